@@ -175,7 +175,7 @@ async fn a_child_that_ignores_sigterm_is_killed_after_the_grace_with_its_descend
     assert!(runner.stop().await.success());
     assert!(is_gone(child));
     let log = runner.log().join("\n");
-    assert!(log.contains("Signal(9)") && log.contains("\"orphans\":2"), "{log}");
+    assert!(log.contains("Signal(9)") && log.contains("\"strays\":2"), "{log}");
 }
 
 #[tokio::test]
