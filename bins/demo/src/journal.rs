@@ -1,4 +1,4 @@
-//! The values on disk: a line for each update, read again at the next start.
+//! The values on disk: a line for each write, read again at the next start.
 
 use std::fs::{File, OpenOptions, rename};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Write};
@@ -12,7 +12,7 @@ use crate::store::{Store, from_shown, show};
 /// The file is written anew, without what was replaced, when it is longer than this and four times what it was then.
 const MIN_REWRITE: u64 = 64 << 20;
 
-/// Where updates are stored. An update that was written outlives this process, however that ends; it is not synced, so
+/// Where writes are stored. A stored write outlives this process, however that ends; it is not synced, so
 /// a power cut may take the newest.
 #[derive(Debug)]
 pub(crate) struct Journal {
@@ -82,7 +82,7 @@ fn rewrite(path: &Path, store: &Store) -> io::Result<Journal> {
     Ok(Journal { path: path.to_owned(), file, length, limit: MIN_REWRITE.max(length * 4) })
 }
 
-/// The last line may be torn: its update was never answered.
+/// The last line may be torn: its write was never answered.
 fn read(mut file: impl BufRead) -> anyhow::Result<Store> {
     let mut store = Store::default();
     let mut line = String::new();
@@ -92,7 +92,7 @@ fn read(mut file: impl BufRead) -> anyhow::Result<Store> {
         if read == 0 || !line.ends_with('\n') {
             break;
         }
-        let Some(()) = apply(&line, &mut store) else { bail!("line {number} is no update") };
+        let Some(()) = apply(&line, &mut store) else { bail!("line {number} is no write") };
     }
     Ok(store)
 }
@@ -122,7 +122,7 @@ mod tests {
         assert_eq!(read_text(text).unwrap(), r#"{"a":"2","b":{"hex":"ff"}}"#);
         assert_eq!(read_text("").unwrap(), "{}");
         let damaged = read_text("{\"put\":\"a\",\"value\":\"1\"}\nx\n{\"delete\":\"a\"}\n").unwrap_err();
-        assert_eq!(damaged.to_string(), "line 2 is no update");
+        assert_eq!(damaged.to_string(), "line 2 is no write");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The values. Pure: the same updates in the same order make the same state and the same answers.
+//! The values. Pure: the same writes in the same order make the same state and the same answers.
 
 use std::collections::BTreeMap;
 

@@ -79,12 +79,12 @@ async fn stored_values_outlive_a_kill() {
         process.listening("http").await;
         assert_eq!(get(addr, "/dump").await.text(), dump);
     }
-    std::fs::write(folder.join("damaged"), "no update\n").unwrap();
+    std::fs::write(folder.join("damaged"), "no write\n").unwrap();
     let mut second = Program::new(env!("CARGO_BIN_EXE_demo"))
         .args(["--address", "127.0.0.1:0", "--data"])
         .arg(folder.join("damaged"))
         .start();
-    assert!(second.logs("cannot read").await.contains("line 1 is no update"));
+    assert!(second.logs("cannot read").await.contains("line 1 is no write"));
 }
 
 #[tokio::test]
