@@ -29,15 +29,15 @@ pub struct Metrics {
 impl Metrics {
     /// Adds the counters to `/metrics`.
     pub fn register(&self, registry: &mut Registry) {
-        registry.register("updates_answered", "Updates answered with a node's answer", self.answered.clone());
+        registry.register("updates_answered", "Writes answered with a node's answer", self.answered.clone());
         registry.register(
             "updates_accepted",
-            "Updates answered 202: no answer in time, or ack = queued",
+            "Writes answered 202: no answer in time, or ack = queued",
             self.accepted.clone(),
         );
         registry.register(
             "updates_replayed",
-            "Updates answered from an earlier one with the same Idempotency-Key",
+            "Writes answered from an earlier one with the same Idempotency-Key",
             self.replayed.clone(),
         );
         registry.register(
@@ -45,7 +45,7 @@ impl Metrics {
             "Requests that the proxy answered itself with an error",
             self.refused.clone(),
         );
-        registry.register("updates_rejected", "Updates that every node refused", self.rejected.clone());
+        registry.register("updates_rejected", "Writes that every node refused", self.rejected.clone());
         registry.register(
             "reads_verified",
             "Reads whose answers from several nodes were compared",
@@ -53,12 +53,12 @@ impl Metrics {
         );
         registry.register(
             "reads_unverified",
-            "Reads that could not be compared: updates were on their way, or an answer was missing",
+            "Reads that could not be compared: writes were on their way, or an answer was missing",
             self.reads_unverified.clone(),
         );
         registry.register(
             "read_divergences",
-            "Reads that nodes with the same updates answered differently",
+            "Reads that nodes with the same writes answered differently",
             self.read_divergences.clone(),
         );
         registry.register(

@@ -42,7 +42,7 @@ const LISTENING: &str = "Listening";
 const TLS: &str = "TLS";
 const READS: &str = "Reads";
 const HEALTH: &str = "Health checks";
-const UPDATES: &str = "Updates";
+const WRITES: &str = "Writes";
 const LIMITS: &str = "Limits";
 
 const SECONDS: Kind = Kind::Duration { min: Duration::from_secs(1), max: Duration::from_secs(86_400) };
@@ -225,7 +225,7 @@ static SETTINGS: &[Setting] = &[
         "When a write is answered: by the first node, once most or all nodes have answered, or at once (202)",
     )
     .flag("ack")
-    .group(UPDATES)
+    .group(WRITES)
     .default("first"),
     Setting::new(
         "updates.ordering",
@@ -233,43 +233,43 @@ static SETTINGS: &[Setting] = &[
         "Which writes keep their order: all, those that may depend on each other, or only those whose paths conflict",
     )
     .flag("ordering")
-    .group(UPDATES)
+    .group(WRITES)
     .default("global"),
     Setting::new("updates.order", Kind::Tables(ORDER), "Paths whose writes have an order of their own")
-        .group(UPDATES),
+        .group(WRITES),
     Setting::new("updates.methods", Kind::Texts, "Methods that go to all nodes")
-        .group(UPDATES)
+        .group(WRITES)
         .default("POST PUT PATCH DELETE"),
     Setting::new("updates.match", Kind::Tables(MATCH), "Requests that are writes whatever their method")
-        .group(UPDATES),
+        .group(WRITES),
     Setting::new(
         "updates.max-attempts",
         Kind::Integer { min: 1, max: 1_000_000 },
         "Failures at a healthy node after which a write is a dead letter there",
     )
     .flag("max-attempts")
-    .group(UPDATES)
+    .group(WRITES)
     .default("12"),
     Setting::new("updates.retry-max", Kind::WAIT, "Longest wait between two attempts")
         .flag("retry-max")
-        .group(UPDATES)
+        .group(WRITES)
         .default("5s"),
     Setting::new("updates.timeout", Kind::WAIT, "How long one delivery to a node may take")
-        .group(UPDATES)
+        .group(WRITES)
         .default("60s"),
     Setting::new(
         "updates.concurrency",
         Kind::Integer { min: 1, max: 4096 },
         "Deliveries to one node at once",
     )
-    .group(UPDATES)
+    .group(WRITES)
     .default("64"),
     Setting::new(
         "updates.unanimous-5xx",
         Kind::Choice(&["answer", "retry"]),
         "When every node refuses a write (5xx, 408, 425, 429): answer the client, or retry",
     )
-    .group(UPDATES)
+    .group(WRITES)
     .default("answer"),
     Setting::new(
         "updates.when-full",
@@ -277,21 +277,21 @@ static SETTINGS: &[Setting] = &[
         "When the log is full: suspend the node that fills it while others keep up, or refuse writes (503)",
     )
     .flag("when-full")
-    .group(UPDATES)
+    .group(WRITES)
     .default("park"),
     Setting::new("updates.status-url", Kind::Url, "Base of the Location that a 202 carries")
-        .group(UPDATES)
+        .group(WRITES)
         .default_note("the API's address"),
     Setting::new("updates.remember", Kind::DURATION, "How long a client's Idempotency-Key is remembered")
-        .group(UPDATES)
+        .group(WRITES)
         .default("10m")
         .at_start(),
     Setting::new("updates.retain", Kind::DURATION, "How long a write is kept once every node has it")
-        .group(UPDATES)
+        .group(WRITES)
         .default("10m")
         .at_start(),
     Setting::new("updates.retain-bytes", Kind::SIZE, "How much is kept of writes that every node has")
-        .group(UPDATES)
+        .group(WRITES)
         .default("256MiB")
         .at_start(),
     Setting::new(
@@ -299,7 +299,7 @@ static SETTINGS: &[Setting] = &[
         Kind::Choice(&["strict", "relaxed"]),
         "A log in Redis: refused unless Redis keeps all that it acknowledges, or taken with what it may lose",
     )
-    .group(UPDATES)
+    .group(WRITES)
     .default("strict")
     .at_start(),
     Setting::new(
@@ -307,7 +307,7 @@ static SETTINGS: &[Setting] = &[
         Kind::Duration { min: Duration::from_secs(2), max: Duration::from_secs(3600) },
         "A log in Redis: how long it takes at most until another proxy delivers in the place of a dead one; the same on all",
     )
-    .group(UPDATES)
+    .group(WRITES)
     .default("5s")
     .at_start(),
     Setting::new(
@@ -317,14 +317,14 @@ static SETTINGS: &[Setting] = &[
     )
     .flag("clone-command")
     .value_name("LINE")
-    .group(UPDATES),
+    .group(WRITES),
     Setting::new(
         "clone-timeout",
         Kind::DURATION,
         "How long a clone may take until the copied node gets writes again and the clone is cancelled",
     )
     .flag("clone-timeout")
-    .group(UPDATES)
+    .group(WRITES)
     .default("1h"),
     // Limits.
     Setting::new("max-body", Kind::SIZE, "Largest body of a request")

@@ -81,20 +81,20 @@ async fn watch_log(shared: &Shared, condition: &ConditionHandle) {
         };
         // The connection to Redis is checked all the time, even if there are no writes.
         match &*shared_log.log.outage().borrow() {
-            Some(what) => condition.set(false, format!("updates cannot be written: {what}{lost}")),
-            None => condition.set(true, format!("Redis takes updates{lost}")),
+            Some(what) => condition.set(false, format!("writes cannot be stored: {what}{lost}")),
+            None => condition.set(true, format!("Redis takes writes{lost}")),
         }
         return;
     }
     if shared.log_health.is_good() {
-        condition.set(true, "the last update was written");
+        condition.set(true, "the last write was stored");
         return;
     }
     match shared.log.spool().await.map(drop) {
-        Err(AppendError::Log(error)) => condition.set(false, format!("updates cannot be written: {error}")),
+        Err(AppendError::Log(error)) => condition.set(false, format!("writes cannot be stored: {error}")),
         Ok(()) | Err(_) => {
             shared.log_health.note(true);
-            condition.set(true, "the disk takes updates again");
+            condition.set(true, "the disk takes writes again");
         }
     }
 }

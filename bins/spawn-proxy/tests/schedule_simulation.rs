@@ -29,7 +29,7 @@ enum Mood {
     Well,
     /// Answers everything, health checks included, with 503.
     Migrating,
-    /// Answers updates with 503 while health checks pass.
+    /// Answers writes with 503 while health checks pass.
     Refusing,
     /// Cannot be connected to; health checks fail.
     Gone,
@@ -50,11 +50,11 @@ struct World {
     entered: u64,
     orders: OrderingRules,
     places: BTreeMap<Sequence, OrderingKey>,
-    /// Updates that no client has an answer to.
+    /// Writes that no client has an answer to.
     unanswered: BTreeSet<u64>,
     finished: BTreeSet<Sequence>,
     given_up: Vec<Sequence>,
-    /// Updates that this node alone always refuses.
+    /// Writes that this node alone always refuses.
     poison: BTreeSet<Sequence>,
     attempts: BTreeMap<Sequence, u32>,
     seed: u64,
@@ -204,8 +204,8 @@ impl World {
         let deadline = Duration::from_secs(24 * 3600);
         let calm_after = Duration::from_secs(4 * 3600);
         while self.finished.len() < UPDATES as usize {
-            assert!(self.now < deadline, "seed {}: {} updates are stuck", self.seed, self.schedule.len());
-            // A well node gets more than updates. (One that refuses several updates and gets nothing
+            assert!(self.now < deadline, "seed {}: {} writes are stuck", self.seed, self.schedule.len());
+            // A well node gets more than writes. (One that refuses several writes and gets nothing
             // else looks like one that is unwell: its queue waits, as it should.)
             self.outcome_counts.fine += u64::from(self.mood == Mood::Well && self.rng.random_bool(0.2));
             if self.entered < UPDATES && self.rng.random_bool(0.5) {
@@ -250,9 +250,9 @@ fn order_holds_nothing_is_lost_and_only_poison_is_given_up() {
         assert!(world.schedule.is_empty(), "seed {seed}");
         given_up_poison += world.given_up.iter().filter(|sequence| world.poison.contains(sequence)).count();
         let delivered_poison = world.poison.iter().find(|sequence| !world.given_up.contains(sequence));
-        assert_eq!(delivered_poison, None, "seed {seed}: a poisonous update was not given up");
+        assert_eq!(delivered_poison, None, "seed {seed}: a poisonous write was not given up");
     }
-    println!("{given_up_poison} poisonous updates given up");
+    println!("{given_up_poison} poisonous writes given up");
 }
 
 /// A service that answers 503 to everything for five minutes while it migrates loses nothing.
@@ -282,7 +282,7 @@ fn a_migrating_node_gives_nothing_up() {
     }
 }
 
-/// What was unanswered together goes together; what came after an answer waits for that update alone.
+/// What was unanswered together goes together; what came after an answer waits for that write alone.
 #[test]
 fn causal_order_replays_with_the_concurrency_of_the_clients() {
     let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));

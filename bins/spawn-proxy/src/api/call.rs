@@ -262,7 +262,7 @@ fn source(query: &Query) -> Result<NodeId, Fault> {
 }
 
 fn bad_from() -> Fault {
-    Fault::unrecognized("from", "Use the sequence of the first update to send, or start")
+    Fault::unrecognized("from", "Use the sequence of the first write to send, or start")
 }
 
 fn filter(query: &Query) -> Result<UpdateFilter, Fault> {

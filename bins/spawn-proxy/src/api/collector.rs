@@ -118,13 +118,13 @@ fn by_kind(kinds: &RequestCounts) -> [(&'static str, u64); 3] {
 #[expect(clippy::cast_precision_loss, reason = "what Prometheus stores is a float anyway")]
 fn queues(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow], now_ms: u64) -> fmt::Result {
     let pending = |row: &NodeRow| row.queue.as_ref().map(|queue| queue.pending as f64);
-    per_node(encoder, ("queue_pending_updates", "Updates that wait for the node"), rows, pending)?;
+    per_node(encoder, ("queue_pending_updates", "Writes that wait for the node"), rows, pending)?;
     let bytes = |row: &NodeRow| row.queue.as_ref().map(|queue| queue.bytes as f64);
-    per_node(encoder, ("queue_pending_bytes", "Size of the updates that wait for the node"), rows, bytes)?;
+    per_node(encoder, ("queue_pending_bytes", "Size of the writes that wait for the node"), rows, bytes)?;
     let oldest = |row: &NodeRow| row.queue.as_ref().map(|queue| oldest_seconds(queue, now_ms));
     per_node(
         encoder,
-        ("queue_oldest_seconds", "Age of the oldest update that waits for the node"),
+        ("queue_oldest_seconds", "Age of the oldest write that waits for the node"),
         rows,
         oldest,
     )?;
@@ -140,7 +140,7 @@ fn queues(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow], now_ms: u64) ->
     )?;
     let limited =
         |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.live.is_limited_by_order())));
-    let help = "Whether updates wait for each other's order and not for the node";
+    let help = "Whether writes wait for each other's order and not for the node";
     per_node(encoder, ("queue_limited_by_order", help), rows, limited)?;
     per_node(encoder, ("queue_waiting", "Whether the queue waits for the node to be well"), rows, waiting)
 }
@@ -153,24 +153,24 @@ fn log(encoder: &mut DescriptorEncoder<'_>, usage: &LogUsage) -> fmt::Result {
         usage.pending_bytes,
     )?;
     single(encoder, "log_disk_bytes", "Bytes of the log on disk", usage.disk_bytes)?;
-    single(encoder, "log_segments", "Files that hold updates", usage.segments)?;
+    single(encoder, "log_segments", "Files that hold writes", usage.segments)?;
     single(encoder, "log_keys", "Idempotency keys remembered", usage.keys)?;
     single(
         encoder,
         "log_dead_letters",
-        "Updates that were given up on a node and are kept",
+        "Writes that were given up on a node and are kept",
         usage.dead_letters,
     )?;
     let counters = [
-        ("log_appends", "Updates appended", usage.appends),
+        ("log_appends", "Writes appended", usage.appends),
         ("log_commits", "Commits made durable, one for many appends", usage.commits),
         (
             "divergences",
-            "First answers that differed from another node's to the same update",
+            "First answers that differed from another node's to the same write",
             usage.divergences,
         ),
         ("log_refused", "Appends refused because the log was full or the disk failed", usage.refused),
-        ("log_lost", "Updates that Redis acknowledged and lost, as far as is known", usage.lost),
+        ("log_lost", "Writes that Redis acknowledged and lost, as far as is known", usage.lost),
     ];
     for (name, help, count) in counters {
         ConstCounter::new(count).encode(encoder.encode_descriptor(

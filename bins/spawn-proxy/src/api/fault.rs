@@ -109,9 +109,9 @@ impl Fault {
     /// 409: the node already has a later write that must not come before this one.
     pub(super) fn overtaken(sequence: Sequence, by: Sequence) -> Self {
         let info = format!(
-            "Update {by} has to come after {sequence}, as every later one with --ordering global: repeat the request with ?reorder=true to send {sequence} nevertheless"
+            "Write {by} has to come after {sequence}, as every later one with --ordering global: repeat the request with ?reorder=true to send {sequence} nevertheless"
         );
-        Self::new(StatusCode::CONFLICT, "A later update was already delivered there", info)
+        Self::new(StatusCode::CONFLICT, "A later write was already delivered there", info)
     }
 
     /// 503: the maximum number of event streams is open.
@@ -146,7 +146,7 @@ impl Fault {
             CloneError::Log(error) => return Self::log(error),
             CloneError::Active(id) => (
                 "The node is active, and its data would be overwritten",
-                format!("Set {id} inactive first, with ?discard=true if updates wait for it"),
+                format!("Set {id} inactive first, with ?discard=true if writes wait for it"),
             ),
             CloneError::Busy(from, to) => (
                 "One of the nodes is parked, or takes part in another clone",
@@ -158,14 +158,14 @@ impl Fault {
             ),
             CloneError::NotReady(from) => (
                 "The data cannot be copied yet",
-                format!("{from} still gets updates from before the clone: wait until the state is copying"),
+                format!("{from} still gets writes from before the clone: wait until the state is copying"),
             ),
             CloneError::Filling(id) => (
                 "The node is being filled with another one's data",
                 format!("Call /nodes/{}/{}/clone/done when the data is there", id.host(), id.port()),
             ),
             CloneError::Changed(_) => (
-                "The node that was copied got updates since",
+                "The node that was copied got writes since",
                 "What was copied is of no use, and the clone has ended: begin again".to_owned(),
             ),
         };
@@ -176,7 +176,7 @@ impl Fault {
     pub(super) fn log(error: &LogError) -> Self {
         match error {
             LogError::Node(id) => {
-                Self::no_such(format!("No updates are kept for {id}: it is unknown or inactive"))
+                Self::no_such(format!("No writes are kept for {id}: it is unknown or inactive"))
             }
             LogError::Copied(id) => Self::new(
                 StatusCode::CONFLICT,
@@ -242,7 +242,7 @@ fn trimmed(first: Sequence) -> Value {
     json!({
         "error": StatusCode::GONE.as_u16(),
         "first": first.0,
-        "info": format!("The log holds updates from {first} on. If the node lacks earlier ones, clone another node to it"),
+        "info": format!("The log holds writes from {first} on. If the node lacks earlier ones, clone another node to it"),
         "message": "The update log does not go back that far",
         "success": false,
     })

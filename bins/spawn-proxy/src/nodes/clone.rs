@@ -32,7 +32,7 @@ pub enum CloneError {
     #[error("{0} is being filled with another node's data")]
     Filling(NodeId),
     /// The copied node got writes since the clone began, so the copy is not consistent.
-    #[error("the node that was copied to {0} got updates since")]
+    #[error("the node that was copied to {0} got writes since")]
     Changed(NodeId),
     /// The deliveries to the node could not be paused.
     #[error("{1}")]

@@ -108,7 +108,7 @@ pub enum ChangeError<E> {
     #[error("{0}")]
     Refused(E),
     /// Writes wait for nodes that the change would remove or deactivate. Nothing was changed.
-    #[error("updates wait for nodes that would go away")]
+    #[error("writes wait for nodes that would go away")]
     WouldDiscard(Vec<(NodeId, u64)>),
     /// A clone to one of the nodes prevents the change.
     #[error(transparent)]

@@ -6,7 +6,7 @@ use testkit::{Act, RecorderNode, Rule};
 
 use crate::harness::{Flags, Proxy};
 
-/// Three nodes: one at once, one a little later, one that holds its first update for so long.
+/// Three nodes: one at once, one a little later, one that holds its first write for so long.
 async fn staggered(ack: &str, longest: Duration, timeout: &str) -> (Vec<RecorderNode>, Proxy) {
     let nodes = RecorderNode::start_many(3);
     nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(100))).updates());

@@ -1,4 +1,4 @@
-//! What a node's answer to an update means, and how it reaches the client.
+//! What a node's answer to a write means, and how it reaches the client.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use testkit::{Act, RecorderNode, Rule, eventually};
 
 use crate::harness::{Flags, SOON};
 
-/// An update that every reachable node refuses blocks nothing, although another node is unreachable.
+/// A write that every reachable node refuses blocks nothing, although another node is unreachable.
 #[tokio::test]
 async fn write_refused_by_all_reachable_nodes_is_rejected_everywhere() {
     let mut nodes = RecorderNode::start_many(3);
@@ -38,7 +38,7 @@ async fn an_accepted_update_is_not_rejected_while_a_node_is_unreachable() {
     proxy.healthy(nodes[1].addr(), false).await;
     nodes[0].rule(Rule::new(Act::Status(503)).updates().times(2));
     assert_eq!(proxy.put("/kv/a", "x").await.status, 202);
-    eventually("the update to be taken", SOON, async || (nodes[0].applied() == 1).then_some(())).await;
+    eventually("the write to be taken", SOON, async || (nodes[0].applied() == 1).then_some(())).await;
     nodes[1].restart();
     proxy.caught_up().await;
     assert_eq!(nodes[1].applied(), 1);
@@ -51,7 +51,7 @@ async fn an_accepted_update_is_not_rejected_while_a_node_is_in_maintenance() {
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);
     nodes[0].rule(Rule::new(Act::Status(500)).updates().times(2));
     assert_eq!(proxy.put("/kv/a", "x").await.status, 202);
-    eventually("the update to be taken", SOON, async || (nodes[0].applied() == 1).then_some(())).await;
+    eventually("the write to be taken", SOON, async || (nodes[0].applied() == 1).then_some(())).await;
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":false}"#).await, 202);
     proxy.caught_up().await;
     assert_eq!(nodes[1].applied(), 1);
@@ -135,7 +135,7 @@ async fn the_status_counts_even_if_the_rest_cannot_be_read() {
     }
 }
 
-/// A client sees each part when the node sends it, and the next update waits for the answer's end.
+/// A client sees each part when the node sends it, and the next write waits for the answer's end.
 #[tokio::test]
 async fn answers_to_updates_stream() {
     let nodes = RecorderNode::start_many(2);

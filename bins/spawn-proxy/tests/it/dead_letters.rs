@@ -1,4 +1,4 @@
-//! Updates that were given up: tried again, removed, and what faults do to that.
+//! Writes that were given up: tried again, removed, and what faults do to that.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ async fn dead_letter_is_retried_unless_overtaken() {
     assert_eq!((&data["total"], &data["results"][0]["sequence"]), (&json!(1), &json!(1)));
     takes(sick, &[2, 1]).await;
     eventually("the letter to go", SOON, async || letters(&proxy, sick).await.is_empty().then_some(())).await;
-    eventually("update 1 to be delivered", SOON, async || {
+    eventually("write 1 to be delivered", SOON, async || {
         let update = &proxy.results("/updates/1").await[0];
         (update["nodes"][sick.addr().to_string()]["state"] == "delivered").then_some(())
     })
@@ -96,7 +96,7 @@ async fn dead_letter_is_retried_unless_overtaken() {
     for _ in 0..2 {
         let refused = post(&proxy, &letter).await;
         assert_eq!(refused.status, 409, "{}", refused.text());
-        assert!(refused.text().contains("Update 4"), "{}", refused.text());
+        assert!(refused.text().contains("Write 4"), "{}", refused.text());
         // That it was overtaken is known after a kill, too.
         proxy.restart_hard().await;
     }
@@ -150,7 +150,7 @@ async fn a_letter_is_overtaken_by_what_waited_for_it() {
         .await;
         let refused = post(&proxy, &format!("/dead-letters/{}/{given_up}/retry", sick.addr())).await;
         assert_eq!(refused.status, 409, "{}", refused.text());
-        assert!(refused.text().contains(&format!("Update {by}")), "{}", refused.text());
+        assert!(refused.text().contains(&format!("Write {by}")), "{}", refused.text());
     }
 }
 

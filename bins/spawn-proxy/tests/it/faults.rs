@@ -31,13 +31,13 @@ async fn start(nodes: &[RecorderProcess], flags: &[&str]) -> Proxy {
     flags.start_in(TempDir::new()).await
 }
 
-/// The first of the arrivals of each update that was applied.
+/// The first of the arrivals of each write that was applied.
 pub(crate) fn first_of_each<'a>(record: impl Iterator<Item = &'a Entry>) -> Vec<Entry> {
     let mut known = HashSet::new();
     record.filter(|entry| entry.applied && known.insert(entry.sequence)).cloned().collect()
 }
 
-/// Checks that every node has all accepted updates, in the order of their paths.
+/// Checks that every node has all accepted writes, in the order of their paths.
 pub(crate) fn check_records(
     nodes: &[RecorderProcess],
     records: &[Vec<Entry>],
@@ -49,7 +49,7 @@ pub(crate) fn check_records(
             let lost = missing(report.accepted(), record);
             assert!(
                 lost.is_empty(),
-                "seed {seed}: {} lacks {} accepted updates, such as {:?}",
+                "seed {seed}: {} lacks {} accepted writes, such as {:?}",
                 node.name(),
                 lost.len(),
                 lost.first()

@@ -102,7 +102,7 @@ impl Proxy {
         ask("PUT", &target).header("Content-Type", "application/json").body(change).of(self.api).await.status
     }
 
-    /// Updates that wait for a node.
+    /// Writes that wait for a node.
     pub(crate) async fn pending(&self, addr: SocketAddr) -> u64 {
         let queues = self.results("/queues").await;
         let own = queues.iter().find(|queue| queue["node"] == addr.to_string());

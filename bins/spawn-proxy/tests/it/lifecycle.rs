@@ -302,7 +302,7 @@ async fn the_log_goes_to_stderr_and_nothing_to_stdout() {
 #[tokio::test]
 async fn the_logs_directory_may_have_spaces_in_its_name() {
     let dir = TempDir::new();
-    let place = dir.join("the log of updates");
+    let place = dir.join("the log of writes");
     let log = format!("file:{}", place.display());
     let node = RecorderNode::start("node");
     let proxy = Flags::new().node(node.addr()).and(&["--log", &log]).start_in(dir).await;

@@ -11,7 +11,7 @@ use testkit::{Act, RecorderNode, Rng, Rule};
 
 use crate::harness::{Flags, Proxy};
 
-/// Clients at once. All write one path, so that a node's count of updates says which it has.
+/// Clients at once. All write one path, so that a node's count of writes says which it has.
 const CLIENTS: u64 = 6;
 
 fn tries() -> u64 {
@@ -22,13 +22,13 @@ async fn read(proxy: &Proxy, min_sequence: &str) -> Response {
     ask("GET", "/k").header("Spawn-Min-Sequence", min_sequence).of(proxy.addr).await
 }
 
-/// How many updates the node had that served a read.
+/// How many writes the node had that served a read.
 pub(crate) fn had(answer: &Response) -> u64 {
     let text = answer.text();
     text.split_whitespace().last().unwrap_or_default().parse().unwrap_or_else(|_| panic!("{answer:?}"))
 }
 
-/// Every update takes a node as long as the dice say.
+/// Every write takes a node as long as the dice say.
 pub(crate) fn lags(node: &RecorderNode, seed: u64) {
     for (one_in, pause) in [(40, 60), (8, 12), (2, 3)] {
         let mut dice = Rng::new(seed + one_in);

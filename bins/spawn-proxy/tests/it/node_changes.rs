@@ -1,4 +1,4 @@
-//! Nodes that rest, move or go while updates wait for them.
+//! Nodes that rest, move or go while writes wait for them.
 
 use std::time::Duration;
 

@@ -26,7 +26,7 @@ fn sequences(node: &RecorderNode) -> BTreeSet<u64> {
     node.entries().iter().filter(|entry| entry.applied).filter_map(|entry| entry.sequence).collect()
 }
 
-/// The last arrival of each update, in order.
+/// The last arrival of each write, in order.
 fn last_of_each(node: &RecorderNode) -> Vec<Entry> {
     let mut known = BTreeSet::new();
     let entries = node.entries();

@@ -1,4 +1,4 @@
-//! One order: no update overtakes a conflicting one on any node.
+//! One order: no write overtakes a conflicting one on any node.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use testkit::{Act, Load, RecorderNode, Rule, seed};
 
 use crate::harness::Flags;
 
-/// Updates of each of the load tests; the long runs take 100,000.
+/// Writes of each of the load tests; the long runs take 100,000.
 fn updates() -> u64 {
     std::env::var("MUSTER_UPDATES").map_or(2_000, |text| text.parse().unwrap())
 }
@@ -55,7 +55,7 @@ async fn sixteen_writers_are_in_one_order_by_default() {
     proxy.caught_up().await;
     for node in &nodes {
         let sequences: Vec<_> = node.entries().iter().map(|entry| entry.sequence.unwrap()).collect();
-        assert!(sequences.is_sorted(), "{} got updates in another order than the log's", node.name());
+        assert!(sequences.is_sorted(), "{} got writes in another order than the log's", node.name());
     }
 }
 
@@ -64,7 +64,7 @@ fn paths(node: &RecorderNode) -> Vec<String> {
     node.entries().iter().map(|entry| entry.path().to_owned()).collect()
 }
 
-/// What depends on an answered update comes after it, at a node that catches up too; what was under way together goes together.
+/// What depends on an answered write comes after it, at a node that catches up too; what was under way together goes together.
 #[tokio::test]
 async fn causal_order_keeps_what_clients_build_on_answers() {
     let mut nodes = RecorderNode::start_many(2);

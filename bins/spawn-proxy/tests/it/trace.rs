@@ -8,7 +8,7 @@ use crate::harness::{Flags, Proxy, SOON};
 
 const GIVEN: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
-/// The `traceparent` of the last read, or of the last update on each node.
+/// The `traceparent` of the last read, or of the last write on each node.
 async fn traceparents(
     proxy: &Proxy,
     nodes: &[RecorderNode],

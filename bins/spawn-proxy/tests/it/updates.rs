@@ -1,4 +1,4 @@
-//! Updates: to every node, answered once they are safe, retried until each node has them.
+//! Writes: to every node, answered once they are safe, retried until each node has them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -21,7 +21,7 @@ async fn keyed(proxy: &Proxy, key: &str, target: &str, body: &str) -> Response {
 }
 
 pub(crate) async fn reaches(node: &RecorderNode, count: usize) {
-    eventually(format!("{} to have {count} updates", node.name()), SOON, async || {
+    eventually(format!("{} to have {count} writes", node.name()), SOON, async || {
         (node.applied() >= count).then_some(())
     })
     .await;
@@ -51,7 +51,7 @@ async fn every_method_that_writes_reaches_every_node() {
         assert_eq!(received, expected, "{}", node.name());
         let keys: std::collections::HashSet<_> =
             node.entries().iter().map(|entry| entry.key.clone()).collect();
-        assert!(keys.len() == 4 && !keys.contains(""), "each update has a key of its own: {keys:?}");
+        assert!(keys.len() == 4 && !keys.contains(""), "each write has a key of its own: {keys:?}");
     }
     assert_eq!(nodes[0].entries()[0].key, nodes[1].entries()[0].key);
 }
@@ -220,7 +220,7 @@ async fn a_node_that_migrates_for_a_while_loses_nothing() {
     let nodes = RecorderNode::start_many(2);
     let flags = ["--max-attempts", "2", "--retry-max", "200ms", "--check-url", "/health"];
     let proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
-    // It is well again when the first update comes: one that recovers between two of them may lose some to the dead letters.
+    // It is well again when the first write comes: one that recovers between two of them may lose some to the dead letters.
     let (migrated, first) = (Arc::new(AtomicBool::new(false)), AtomicBool::new(false));
     let done = migrated.clone();
     nodes[1].rule(Rule::new(Act::Status(503)).updates().when(move |request| {
@@ -237,7 +237,7 @@ async fn a_node_that_migrates_for_a_while_loses_nothing() {
     migrated.store(true, SeqCst);
     proxy.caught_up().await;
     assert_eq!(nodes[1].applied(), 50);
-    // While all is refused, later updates are tried as well: only what was taken counts.
+    // While all is refused, later writes are tried as well: only what was taken counts.
     let taken = nodes[1].entries().into_iter().filter(|entry| entry.applied).collect();
     assert_eq!(inversions_per_path(&[nodes[0].entries(), taken]), []);
 }
@@ -265,7 +265,7 @@ async fn what_one_node_always_refuses_becomes_its_dead_letter_and_the_rest_flows
         (&*nodes[1].addr().to_string(), Some(sequence(&poison)))
     );
     assert_eq!((&letter["method"], &letter["status"]), (&json!("PUT"), &json!(500)));
-    eventually("the updates behind it to be given up or delivered", SOON, async || {
+    eventually("the writes behind it to be given up or delivered", SOON, async || {
         (proxy.results("/dead-letters").await.len() == 2).then_some(())
     })
     .await;

@@ -12,7 +12,7 @@ use crate::harness::{Flags, Proxy, SOON};
 /// What froze for ten seconds or for ever has to be far quicker.
 const AT_ONCE: Duration = Duration::from_secs(5);
 
-/// A proxy before a node that works and one that is unreachable with three updates waiting for it.
+/// A proxy before a node that works and one that is unreachable with three writes waiting for it.
 async fn with_backlog() -> (Proxy, RecorderNode, RecorderNode) {
     let mut nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).start().await;

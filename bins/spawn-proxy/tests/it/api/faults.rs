@@ -39,7 +39,7 @@ async fn a_change_that_cannot_be_kept_is_not_made() {
     }
     assert_eq!(proxy.put("/k", "x").await.status, 200);
     proxy.caught_up().await;
-    assert_eq!(nodes[1].applied(), 1, "a node that is still listed still gets updates");
+    assert_eq!(nodes[1].applied(), 1, "a node that is still listed still gets writes");
     fs::remove_dir_all(proxy.dir.join("data/nodes.json")).unwrap();
     fs::write(proxy.dir.join("data/nodes.json"), content).unwrap();
     assert_eq!(call(&proxy, "DELETE", &route, "").await.status, 200);
@@ -56,7 +56,7 @@ async fn cut_short(proxy: &mut Proxy, change: impl FnOnce(&mut Value)) {
     proxy.restart().await;
 }
 
-/// A proxy before a node that works and one that is unreachable with two updates waiting for it.
+/// A proxy before a node that works and one that is unreachable with two writes waiting for it.
 async fn with_backlog() -> (Proxy, Vec<RecorderNode>) {
     let mut nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).start().await;

@@ -1,4 +1,4 @@
-//! The API's lists of queues, updates and dead letters, and the counters.
+//! The API's lists of queues, writes and dead letters, and the counters.
 
 use serde_json::{Value, json};
 use testkit::http::{ask, get};
@@ -133,12 +133,12 @@ async fn a_given_up_update_is_listed_as_a_dead_letter() {
     assert_eq!(proxy.results(&format!("/dead-letters?node={name}")).await.len(), 1);
     assert!(proxy.results(&format!("/dead-letters?node={}", nodes[0].addr())).await.is_empty());
     assert_eq!(proxy.results("/updates/1").await[0]["nodes"][&name]["state"], "dead");
-    // With the default order, every later update overtakes it.
+    // With the default order, every later write overtakes it.
     assert_eq!(proxy.put("/other", "x").await.status, 200);
     proxy.caught_up().await;
     let refused = call(&proxy, "POST", &format!("/dead-letters/{name}/1/retry"), "").await;
     assert_eq!(refused.status, 409, "{}", refused.text());
-    for part in ["Update 2", "--ordering global", "?reorder=true"] {
+    for part in ["Write 2", "--ordering global", "?reorder=true"] {
         assert!(refused.text().contains(part), "{part}: {}", refused.text());
     }
 }

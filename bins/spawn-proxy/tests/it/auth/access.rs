@@ -45,7 +45,7 @@ fn call(method: &str, path: &str) -> Ask {
     ask(method, &format!("{path}{query}")).body(if method == "PUT" { body } else { "" })
 }
 
-/// All that the API shows of nodes and updates.
+/// All that the API shows of nodes and writes.
 async fn state(proxy: &Proxy, token: &str) -> Vec<String> {
     let mut all = Vec::new();
     for target in ["/nodes", "/queues", "/updates", "/dead-letters", "/divergences"] {
@@ -61,7 +61,7 @@ async fn state(proxy: &Proxy, token: &str) -> Vec<String> {
     all
 }
 
-/// Gives the second node something to lose: it rests while an update waits for it, and another one was given up there.
+/// Gives the second node something to lose: it rests while a write waits for it, and another one was given up there.
 /// That one's sequence.
 async fn put_at_stake(proxy: &Proxy, nodes: &[RecorderNode], token: &str) -> u64 {
     let sick = &nodes[1];

@@ -201,7 +201,7 @@ async fn disconnect_within_a_body_stores_no_write() {
     large.send("PUT /half HTTP/1.1\r\nHost: h\r\nContent-Length: 10000000\r\n\r\n").await;
     large.send(vec![b'x'; 5_000_000]).await;
     drop(large);
-    // The log is as if they had never been: the first update is number 1, and no body is left on disk.
+    // The log is as if they had never been: the first write is number 1, and no body is left on disk.
     let answer = proxy.put("/whole", "1").await;
     assert_eq!((answer.status, answer.header("spawn-sequence")), (200, Some("1")));
     proxy.caught_up().await;
@@ -228,7 +228,7 @@ async fn disconnect_after_the_body_keeps_the_write() {
         .await;
         drop(raw);
     }
-    eventually("all 50 updates on both nodes", SOON, async || {
+    eventually("all 50 writes on both nodes", SOON, async || {
         nodes.iter().all(|node| node.applied() == 50).then_some(())
     })
     .await;

@@ -120,7 +120,7 @@ async fn what_waits_for_a_dead_node_takes_disk_and_not_memory() {
     assert_eq!(load.answered(200), 750);
     assert_eq!(proxy.pending(nodes[1].addr()).await, 750);
     let grown = proxy.process.rss().saturating_sub(before);
-    println!("BACKLOG: {} MiB more memory for 94 MiB of updates that wait", grown >> 20);
+    println!("BACKLOG: {} MiB more memory for 94 MiB of writes that wait", grown >> 20);
     assert!(grown < 64 << 20, "{} MiB more", grown >> 20);
     nodes[1].restart();
     proxy.caught_up().await;

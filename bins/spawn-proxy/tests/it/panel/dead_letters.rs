@@ -40,7 +40,7 @@ async fn a_dead_letter_is_tried_again_by_a_click() {
     panel.browser.click(&retry).await;
     panel.browser.sees("#toasts", "is back in the queue").await;
     let came = |entry: &testkit::Entry| entry.sequence == Some(1) && entry.applied;
-    eventually("the update to come", SOON, async || sick.entries().iter().any(came).then_some(())).await;
+    eventually("the write to come", SOON, async || sick.entries().iter().any(came).then_some(())).await;
     panel.browser.sees("#no-letters", "No dead letters").await;
     panel.browser.sees_no("#letter-rows tr").await;
     panel.assert_clean(&[]).await;

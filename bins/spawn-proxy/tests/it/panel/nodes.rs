@@ -72,7 +72,7 @@ async fn a_node_is_drained_given_a_priority_and_synced() {
     nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(500))).updates());
     panel.browser.click("#node [data-ref=sync-form] button").await;
     panel.browser.sees("#node .said", "1 write will be sent").await;
-    eventually("the update to come again", SOON, async || (nodes[1].applied() == 1).then_some(())).await;
+    eventually("the write to come again", SOON, async || (nodes[1].applied() == 1).then_some(())).await;
     panel.browser.press("Escape").await;
     panel.browser.sees_no("#node").await;
     panel.assert_clean(&[]).await;
@@ -101,7 +101,7 @@ async fn panel_asks_before_syncing_from_a_trimmed_sequence() {
     // Empty stands for 1.
     panel.browser.click("#node [data-ref=sync-form] button").await;
     let error = panel.browser.sees("#node [data-ref=sync-error]", "fill it from another node").await;
-    assert!(error.contains("The log holds updates from 6 on"), "{error}");
+    assert!(error.contains("The log holds writes from 6 on"), "{error}");
     assert_eq!(panel.browser.run("return document.querySelector('#sync-from').value").await, "");
     panel.browser.type_into("#sync-from", "6").await;
     panel.browser.press("Enter").await;

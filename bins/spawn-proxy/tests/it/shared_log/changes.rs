@@ -175,7 +175,7 @@ async fn half_finished_node_change_is_completed_by_another_proxy() {
         queues.iter().any(|queue| queue["node"] == nodes[2].addr().to_string()).then_some(())
     })
     .await;
-    // A node with pending updates is kept.
+    // A node with pending writes is kept.
     agree(&proxies, "all three", |listed| {
         listed.len() == 3 && named(listed, nodes[1].addr()).is_some_and(|node| node["maintenance"] == true)
     })

@@ -16,7 +16,7 @@ fn kills() -> u64 {
     std::env::var("MUSTER_KILLS").map_or(5, |text| text.parse().unwrap())
 }
 
-/// Whether a node has taken an update; who delivered before and died may have it delivered once more.
+/// Whether a node has taken a write; who delivered before and died may have it delivered once more.
 fn has(node: &RecorderNode, sequence: u64) -> Option<()> {
     node.entries().iter().any(|entry| entry.applied && entry.sequence == Some(sequence)).then_some(())
 }
@@ -78,7 +78,7 @@ async fn without_redis_reads_go_on_and_updates_are_refused_until_it_is_back() {
         assert_eq!(proxy.get("/k").await.status, 200);
         eventually("the condition", SOON, async || {
             let ready = get(proxy.api, "/readyz").await;
-            (ready.status == 503 && ready.text().contains("updates cannot be written")).then_some(())
+            (ready.status == 503 && ready.text().contains("writes cannot be stored")).then_some(())
         })
         .await;
         let refused = proxy.change(nodes[0].addr(), r#"{"priority":1}"#).await;
@@ -87,7 +87,7 @@ async fn without_redis_reads_go_on_and_updates_are_refused_until_it_is_back() {
     let before: Vec<_> = nodes.iter().map(RecorderNode::applied).collect();
     server.restart().await;
     for proxy in &proxies {
-        eventually("updates to be taken", SOON, async || {
+        eventually("writes to be taken", SOON, async || {
             (proxy.put("/k", "v").await.status == 200).then_some(())
         })
         .await;
@@ -181,7 +181,7 @@ async fn whatever_is_killed_nothing_is_lost_or_reordered_and_deliveries_move() {
         assert_eq!(
             keys.len(),
             first.len(),
-            "seed {seed}: no update is there under two numbers at {}",
+            "seed {seed}: no write is there under two numbers at {}",
             node.name()
         );
     }

@@ -38,7 +38,7 @@ async fn cuttable(
     [first, start(flags(server)).await]
 }
 
-/// What came to a node that answers everything but its first update.
+/// What came to a node that answers everything but its first write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Event {
     Update {

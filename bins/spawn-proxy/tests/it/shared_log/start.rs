@@ -117,7 +117,7 @@ async fn behind_a_sentinel_the_log_and_the_leases_go_on_at_the_replica() {
     .await;
     drop(master);
     for proxy in [&first, &second] {
-        eventually("the new master to take updates", SOON * 2, async || {
+        eventually("the new master to take writes", SOON * 2, async || {
             (proxy.put("/k", "v").await.status == 200).then_some(())
         })
         .await;

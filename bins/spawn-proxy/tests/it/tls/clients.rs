@@ -40,7 +40,7 @@ async fn reads_and_updates_come_by_both_versions_and_nodes_learn_which() {
         let unread = client.ask(ask("BREW", "/pot")).await.unwrap();
         assert_eq!(unread.status, 501);
         for node in &nodes {
-            eventually("both updates to arrive", SOON, async || {
+            eventually("both writes to arrive", SOON, async || {
                 let all = node.entries();
                 let [.., small, large] = &all[..] else { return None };
                 let https = [small, large].iter().all(|e| e.header("x-forwarded-proto") == Some("https"));

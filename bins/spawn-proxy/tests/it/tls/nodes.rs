@@ -43,7 +43,7 @@ async fn https_nodes_and_others_get_the_same_updates_in_order() {
     for (node, record) in nodes.iter().zip(&records) {
         assert_eq!(missing(report.accepted(), record), [] as [String; 0], "seed {seed}");
         assert!(node.reads() >= 10, "reads take turns");
-        // Connections are kept: one for each check, and no more than updates that went at once.
+        // Connections are kept: one for each check, and no more than writes that went at once.
         assert!(node.connections() < 500, "{} connections", node.connections());
     }
 }
