@@ -1,9 +1,9 @@
-//! Queues of updates: their sequence numbers, how far a node has come, and what its queue is doing.
+//! Queues of writes: their sequence numbers, how far a node has come, and what its queue is doing.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// The place of an update in the log: 1 is the first, and the log leaves none out.
+/// The place of a write in the log: 1 is the first, and the log leaves none out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Sequence(pub u64);
 
@@ -26,7 +26,7 @@ impl fmt::Display for Sequence {
 
 /// How far one node has come through the log.
 ///
-/// Everything before [`low`](Self::low) is finished (delivered, given up or rejected). Updates that
+/// Everything before [`low`](Self::low) is finished (delivered, given up or rejected). Writes that
 /// do not conflict finish out of order: those are remembered above `low` until the gap closes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor {
