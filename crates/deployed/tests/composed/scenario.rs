@@ -91,9 +91,9 @@ pub(crate) async fn all_well<S: Stage>(stage: &S) {
     beating(stage, |_, _| true).await;
 }
 
-/// Every demo has every update.
+/// Every demo has every write.
 pub(crate) async fn caught_up<S: Stage>(stage: &S) {
-    eventually("all updates to be delivered", SOON, async || {
+    eventually("all writes to be delivered", SOON, async || {
         let queues = get(stage, "spawn-proxy", stage.places().proxy_api, "/queues").await?.json();
         let queues = queues["data"]["results"].as_array()?.clone();
         (queues.len() == 3 && queues.iter().all(|queue| queue["pending"] == 0)).then_some(())

@@ -31,7 +31,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: page, node: "n1:80"}
-            exp_annotations: {summary: "n1:80 takes no reads, and its updates wait"}
+            exp_annotations: {summary: "n1:80 takes no reads, and its writes wait"}
       - alertname: SpawnProxyNodeDownInMaintenance
         eval_time: 35m
         exp_alerts:

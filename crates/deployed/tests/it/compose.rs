@@ -42,6 +42,6 @@ fn the_log_of_several_proxies_fits_into_redis() {
         + mebibytes(&proxies["x-log"]["SPAWN_PROXY_UPDATES_RETAIN_BYTES"]);
     let redis = all["services"]["redis"]["command"].as_sequence().unwrap();
     let at = redis.iter().position(|word| word.as_str() == Some("--maxmemory")).unwrap();
-    // Redis keeps more of an update than its size.
+    // Redis keeps more of a write than its size.
     assert!(3 * needed <= mebibytes(&redis[at + 1]), "{needed} MiB");
 }

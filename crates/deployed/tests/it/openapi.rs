@@ -135,10 +135,10 @@ impl Caller {
             let login = ask("POST", "/login").header("Content-Type", "application/json");
             let answer = login.body(caller.login.clone()).of(api).await.json();
             caller.session = answer["token"].as_str().unwrap_or("none").to_owned();
-            // Something to be shown: an update, which every node has.
+            // Something to be shown: a write, which every node has.
             let proxy = demo.address("spawn-proxy", "proxy");
             assert_eq!(ask("PUT", "/kv/a").body("1").of(proxy).await.status, 201);
-            eventually("an update to be delivered", Duration::from_secs(30), async || {
+            eventually("a write to be delivered", Duration::from_secs(30), async || {
                 get(api, "/updates/1").await.text().matches("delivered").nth(2).map(drop)
             })
             .await;
