@@ -13,7 +13,7 @@ use crate::seed::Rng;
 /// How long a writer waits before it tries again with the same key.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Writers with keep-alive connections, each sending one update after another.
+/// Writers with keep-alive connections, each sending one write after another.
 #[derive(Clone, Debug)]
 pub struct Load {
     addr: SocketAddr,
@@ -27,7 +27,7 @@ pub struct Load {
     pause: Duration,
 }
 
-/// The outcome of an update, as its writer knows it.
+/// The outcome of a write, as its writer knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// A response.
@@ -37,11 +37,11 @@ pub enum Outcome {
         /// Its `Spawn-Sequence`.
         sequence: Option<u64>,
     },
-    /// Nothing: the connection failed, and whether the update was accepted is not known.
+    /// Nothing: the connection failed, and whether the write was accepted is not known.
     Unknown(String),
 }
 
-/// One update that was sent.
+/// One write that was sent.
 #[derive(Clone, Debug)]
 pub struct Sent {
     /// Its `Idempotency-Key`, unique for the load's seed.
@@ -89,7 +89,7 @@ impl Report {
         self.sent.iter().filter(is).count()
     }
 
-    /// The time that this share of updates (0.5, 0.99) took at most.
+    /// The time that this share of writes (0.5, 0.99) took at most.
     pub fn percentile(&self, share: f64) -> Duration {
         let mut times: Vec<Duration> = self.sent.iter().map(|sent| sent.took).collect();
         times.sort_unstable();
@@ -99,7 +99,7 @@ impl Report {
         times.get(rank).copied().unwrap_or_default()
     }
 
-    /// Updates a second.
+    /// Writes a second.
     pub fn rate(&self) -> f64 {
         self.sent.len() as f64 / self.took.as_secs_f64().max(1e-9)
     }
@@ -137,7 +137,7 @@ impl Load {
         self
     }
 
-    /// So many updates in all, then the end.
+    /// So many writes in all, then the end.
     pub fn requests(mut self, requests: u64) -> Self {
         self.requests = requests;
         self
@@ -162,13 +162,13 @@ impl Load {
     }
 
     /// Tries again with the same key until there is a response, through broken connections and what a proxy says without
-    /// having taken the update on: 502, 503, 504.
+    /// having taken the write on: 502, 503, 504.
     pub fn retry(mut self) -> Self {
         self.retry = true;
         self
     }
 
-    /// Each writer rests for so long after each update.
+    /// Each writer rests for so long after each write.
     pub fn pause(mut self, pause: Duration) -> Self {
         self.pause = pause;
         self
@@ -213,7 +213,7 @@ impl Running {
         self.sent.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// Lets each writer finish its update, and gives the report.
+    /// Lets each writer finish its write, and gives the report.
     pub async fn stop(self) -> Report {
         self.stop.store(true, Ordering::Relaxed);
         self.finish().await

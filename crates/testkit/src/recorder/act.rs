@@ -71,7 +71,7 @@ impl Rule {
         self
     }
 
-    /// Only for updates: POST, PUT, PATCH, DELETE.
+    /// Only for writes: POST, PUT, PATCH, DELETE.
     pub fn updates(self) -> Self {
         self.method(Method::POST).method(Method::PUT).method(Method::PATCH).method(Method::DELETE)
     }

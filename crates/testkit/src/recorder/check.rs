@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::record::Entry;
 
-/// An update that reached a node after a conflicting one that comes later in the log.
+/// A write that reached a node after a conflicting one that comes later in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inversion {
     /// The node, by its place in what was checked.
@@ -17,7 +17,7 @@ pub struct Inversion {
     pub late: u64,
 }
 
-/// An update that a node took in twice, though the second was not marked as a retry.
+/// A write that a node took in twice, though the second was not marked as a retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Duplicate {
     /// The node, by its place in what was checked.
@@ -30,9 +30,9 @@ pub struct Duplicate {
     pub attempts: (Option<u64>, Option<u64>),
 }
 
-/// Every place where updates that conflict reached a node in another order than the log's.
+/// Every place where writes that conflict reached a node in another order than the log's.
 ///
-/// Two updates conflict when their paths are equal or one is a segment prefix of the other. Each node's
+/// Two writes conflict when their paths are equal or one is a segment prefix of the other. Each node's
 /// arrivals, failed attempts included, are held against `Spawn-Sequence`; and what the nodes took in is held
 /// against the first node's order by key, which also catches sequences that were given twice.
 pub fn inversions_per_path(nodes: &[Vec<Entry>]) -> Vec<Inversion> {
@@ -63,7 +63,7 @@ pub fn missing<'a>(keys: impl IntoIterator<Item = &'a str>, node: &[Entry]) -> V
     keys.into_iter().filter(|key| !known.contains(key)).map(str::to_owned).collect()
 }
 
-/// Every update that reached a node again without the same key and a higher `Spawn-Attempt`.
+/// Every write that reached a node again without the same key and a higher `Spawn-Attempt`.
 pub fn duplicates(nodes: &[Vec<Entry>]) -> Vec<Duplicate> {
     let mut found = Vec::new();
     for (node, entries) in nodes.iter().enumerate() {
@@ -85,7 +85,7 @@ pub fn duplicates(nodes: &[Vec<Entry>]) -> Vec<Duplicate> {
 
 type Name<'a> = (&'a str, &'a str, &'a str);
 
-/// What an update is known by on every node: the scope of a key is its method and target.
+/// What a write is known by on every node: the scope of a key is its method and target.
 fn name_of(entry: &Entry) -> Name<'_> {
     (&entry.key, &entry.method, &entry.target)
 }
@@ -96,7 +96,7 @@ fn first_taken_in(entries: &[Entry]) -> Vec<&Entry> {
     keyed.filter(|entry| names.insert(name_of(entry))).collect()
 }
 
-/// Reports each update whose number is lower than that of a conflicting one before it.
+/// Reports each write whose number is lower than that of a conflicting one before it.
 fn against_numbers<'a>(
     node: usize,
     updates: impl Iterator<Item = (&'a str, u64)>,

@@ -12,10 +12,10 @@ use super::serve::{Shared, serve};
 use crate::port::free_port;
 use crate::thread::OwnThread;
 
-/// A scriptable HTTP node that writes down every update that reaches it.
+/// A scriptable HTTP node that writes down every write that reaches it.
 ///
-/// Updates (POST, PUT, PATCH, DELETE) are answered 200 `ok`, the same on every node; reads say which node
-/// answered and how many updates it had applied. It runs on a thread of its own, so that it can be stopped
+/// Writes (POST, PUT, PATCH, DELETE) are answered 200 `ok`, the same on every node; reads say which node
+/// answered and how many writes it had applied. It runs on a thread of its own, so that it can be stopped
 /// like a killed process, frozen like a stopped one, and brought back on the same port with its record.
 #[derive(Debug)]
 pub struct RecorderNode {
@@ -91,7 +91,7 @@ impl RecorderNode {
         self.shared.lock().rules.push(rule);
     }
 
-    /// Answers every update with this status from now on.
+    /// Answers every write with this status from now on.
     pub fn fail_with(&self, status: u16) {
         self.rule(Rule::new(Act::Status(status)).updates());
     }
@@ -106,17 +106,17 @@ impl RecorderNode {
         self.shared.lock().keep_headers = true;
     }
 
-    /// Every update so far, in order of arrival.
+    /// Every write so far, in order of arrival.
     pub fn entries(&self) -> Vec<Entry> {
         self.shared.lock().record.entries.clone()
     }
 
-    /// The number of updates so far, attempts counted.
+    /// The number of writes so far, attempts counted.
     pub fn count(&self) -> usize {
         self.shared.lock().record.entries.len()
     }
 
-    /// The number of updates so far that it took in.
+    /// The number of writes so far that it took in.
     pub fn applied(&self) -> usize {
         self.shared.lock().record.applied
     }

@@ -56,7 +56,7 @@ impl RecorderProcess {
         self.process.listening("http").await;
     }
 
-    /// Every update that was ever recorded, in order of arrival, whether it runs or not.
+    /// Every write that was ever recorded, in order of arrival, whether it runs or not.
     pub fn entries(&self) -> Vec<Entry> {
         load(&self.file).expect("the record can be read")
     }

@@ -1,4 +1,4 @@
-//! One entry per update that reached a node whole, in order of arrival.
+//! One entry per write that reached a node whole, in order of arrival.
 
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::{HeaderMap, request::Parts};
 use serde::{Deserialize, Serialize};
 
-/// An update as it reached a node.
+/// A write as it reached a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// Its place in this node's order of arrival, from 0.
