@@ -12,9 +12,9 @@ pub struct OngoingClone {
     pub to: NodeId,
     /// Whose data it gets; `None` when that node was removed meanwhile.
     pub from: Option<NodeId>,
-    /// The last update that the copied data holds.
+    /// The last write that the copied data holds.
     pub sequence: Sequence,
-    /// Whether `from` is done with all updates up to that one, so that its data can be copied.
+    /// Whether `from` is done with all writes up to that one, so that its data can be copied.
     pub ready: bool,
     /// Since it began.
     pub elapsed: Duration,

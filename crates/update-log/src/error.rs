@@ -8,7 +8,7 @@ use common::queue::Sequence;
 /// Why an append did not happen. The client may send it again: no node got it, but for [`AppendError::InDoubt`].
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The undelivered updates fill their space.
+    /// The undelivered writes fill their space.
     #[error("the update log is full: {pending_bytes} of {limit} bytes wait for a node")]
     Full {
         /// Bytes that wait.
@@ -22,9 +22,9 @@ pub enum AppendError {
         /// The bound.
         limit: u64,
     },
-    /// The connection broke before the answer came and did not come back in time: the update may be in the log, once, or
-    /// not. Repeating it with the same key makes one update in either case.
-    #[error("it is not known whether the update was taken: {what}")]
+    /// The connection broke before the answer came and did not come back in time: the write may be in the log, once, or
+    /// not. Repeating it with the same key makes one write in either case.
+    #[error("it is not known whether the write was taken: {what}")]
     InDoubt {
         /// What happened.
         what: String,
@@ -102,7 +102,7 @@ pub enum LogError {
 #[derive(Debug, thiserror::Error)]
 pub enum RewindError {
     /// The log does not hold that any more.
-    #[error("the log holds updates from {0} on")]
+    #[error("the log holds writes from {0} on")]
     Gone(Sequence),
     /// The engine failed.
     #[error(transparent)]
@@ -112,8 +112,8 @@ pub enum RewindError {
 /// Why a node could not be unsubscribed.
 #[derive(Debug, thiserror::Error)]
 pub enum UnsubscribeError {
-    /// Updates wait for it, and the caller did not ask to discard them.
-    #[error("{0} updates wait for the node")]
+    /// Writes wait for it, and the caller did not ask to discard them.
+    #[error("{0} writes wait for the node")]
     Pending(u64),
     /// The engine failed.
     #[error(transparent)]

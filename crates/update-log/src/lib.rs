@@ -1,7 +1,7 @@
-//! An ordered, durable log of updates, with one cursor per node.
+//! An ordered, durable log of writes, with one cursor per node.
 //!
-//! An update is a write: a client's request that changes something, and that every node gets. It is stored once, however many
-//! nodes it is for. An update that was appended is durable. That a node has carried it out is recorded a moment later and never
+//! A write ([`Update`]) is a client's request that changes something, and that every node gets. It is stored once, however many
+//! nodes it is for. A write that was appended is durable. That a node has carried it out is recorded a moment later and never
 //! before it is true, so a crash can only repeat a delivery, with the same key and a higher attempt number.
 //!
 //! Engines implement [`UpdateLog`]; callers do not depend on which one they use.
@@ -50,17 +50,17 @@ pub type LogFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// Every method is safe to call from any thread and from any runtime. A future that is dropped
 /// before it resolves may or may not have had its effect; it never has half of it.
 pub trait UpdateLog: Send + Sync + 'static {
-    /// Appends an update for every subscribed node. When this resolves with
-    /// [`Appended::New`], the update is durable and only then do readers see it.
+    /// Appends a write for every subscribed node. When this resolves with
+    /// [`Appended::New`], the write is durable and only then do readers see it.
     ///
     /// # Errors
-    /// [`AppendError`]; the update is then not in the log and no node will ever get it.
+    /// [`AppendError`]; the write is then not in the log and no node will ever get it.
     fn append(&self, update: NewUpdate) -> LogFuture<'_, Result<Appended, AppendError>>;
 
     /// Begins a body that is too large to be held in memory.
     fn spool(&self) -> LogFuture<'_, Result<Box<dyn Spool>, AppendError>>;
 
-    /// Up to `max` updates from `from` on that `node` has not finished, in order, each with what is
+    /// Up to `max` writes from `from` on that `node` has not finished, in order, each with what is
     /// known of its delivery there; a dead letter that is tried again shows as [`DeliveryState::Dead`]. Empty when there are
     /// none yet: wait for [`tail`](Self::tail).
     fn read(
@@ -109,7 +109,7 @@ pub trait UpdateLog: Send + Sync + 'static {
         failure: FailedAttempt,
     ) -> LogFuture<'_, Result<(), LogError>>;
 
-    /// Asks to make an attempt. False when the update needs no more there (rejected or discarded
+    /// Asks to make an attempt. False when the write needs no more there (rejected or discarded
     /// meanwhile, or the node is not claimed any more). While it is in flight, [`reject`](Self::reject) refuses.
     /// Resolves once every dead letter of the node is durable: nothing may overtake one that a crash would make pending.
     fn begin_attempt(&self, node: &NodeId, sequence: Sequence) -> LogFuture<'_, bool>;
@@ -118,49 +118,49 @@ pub trait UpdateLog: Send + Sync + 'static {
     /// one that was sent, [`failed`](Self::failed) and [`record_outcome`](Self::record_outcome) end it.
     fn end_attempt(&self, node: &NodeId, sequence: Sequence);
 
-    /// Records that `node` is done with an update, and reports it to the update's [`Tracker`].
+    /// Records that `node` is done with a write, and reports it to the write's [`Tracker`].
     fn record_outcome(&self, node: &NodeId, update: &Arc<Update>, finished: DeliveryOutcome);
 
-    /// Finishes an update as rejected on every node that has not finished it. False, and nothing
+    /// Finishes a write as rejected on every node that has not finished it. False, and nothing
     /// changes, when a node has already delivered it or an attempt is under way.
     fn reject(&self, sequence: Sequence, answer: Arc<UpdateResponse>) -> LogFuture<'_, bool>;
 
-    /// Begins to keep updates for `node`, from the next append on. Durable when it resolves.
+    /// Begins to keep writes for `node`, from the next append on. Durable when it resolves.
     /// Does nothing for a node that is subscribed already.
     fn subscribe(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>>;
 
-    /// Ends keeping updates for `node`. Durable when it resolves; returns how many updates were
+    /// Ends keeping writes for `node`. Durable when it resolves; returns how many writes were
     /// discarded.
     ///
     /// # Errors
     /// [`UnsubscribeError::Pending`] when there are any and `discard` is false: nothing changed.
     fn unsubscribe(&self, node: &NodeId, discard: bool) -> LogFuture<'_, Result<u64, UnsubscribeError>>;
 
-    /// Hands `old`'s cursor and pending updates to `new`, which must not be subscribed, and drops the dead letters that `new` had,
+    /// Hands `old`'s cursor and pending writes to `new`, which must not be subscribed, and drops the dead letters that `new` had,
     /// but for those from before `old`'s queue: these count as overtaken. Durable when it resolves.
     fn rename(&self, old: &NodeId, new: &NodeId) -> LogFuture<'_, Result<(), LogError>>;
 
-    /// Discards everything pending for `node`; returns how many updates that were. A suspended node accumulates again.
+    /// Discards everything pending for `node`; returns how many writes that were. A suspended node accumulates again.
     fn discard(&self, node: &NodeId) -> LogFuture<'_, Result<u64, LogError>>;
 
     /// Makes everything that the log holds from `from` on pending for `node` again, whatever it did with it before and
     /// whether it was subscribed then; `None` is from the first that the log holds. Dead letters among that are pending, too.
     /// Left out is what was rejected, and in Redis also what no node carried out and its key can make anew.
-    /// A suspended node accumulates again. Durable when it resolves; returns how many updates wait now. Nothing may be in flight
+    /// A suspended node accumulates again. Durable when it resolves; returns how many writes wait now. Nothing may be in flight
     /// from this process to the node; another process that delivers to it is waited for.
     ///
     /// # Errors
-    /// [`RewindError::Gone`] with the first update that the log holds, when `from` is before it; [`LogError::Copied`].
+    /// [`RewindError::Gone`] with the first write that the log holds, when `from` is before it; [`LogError::Copied`].
     fn rewind(&self, node: &NodeId, from: Option<Sequence>) -> LogFuture<'_, Result<u64, RewindError>>;
 
     /// Discards what waits for `node` and keeps nothing more for it until [`rewind`](Self::rewind) or
-    /// [`discard`](Self::discard). Durable when it resolves; returns how many updates were discarded.
+    /// [`discard`](Self::discard). Durable when it resolves; returns how many writes were discarded.
     fn suspend(&self, node: &NodeId) -> LogFuture<'_, Result<u64, LogError>>;
 
     /// Whether nothing is kept for a subscribed node since [`suspend`](Self::suspend).
     fn is_suspended(&self, node: &NodeId) -> bool;
 
-    /// Subscribes `to` as a clone of `from`: it gets what comes after the updates that `from` has now, and `from` gets nothing
+    /// Subscribes `to` as a clone of `from`: it gets what comes after the writes that `from` has now, and `from` gets nothing
     /// beyond these until [`finish_clone`](Self::finish_clone), or [`unsubscribe`](Self::unsubscribe) of `to`, which gives the
     /// clone up. Meanwhile the caller copies the data of `from`. Durable when it resolves. Nothing may be in flight from this
     /// process to `from`; another process that delivers to it is waited for.
@@ -170,7 +170,7 @@ pub trait UpdateLog: Send + Sync + 'static {
     fn begin_clone(&self, from: &NodeId, to: &NodeId) -> LogFuture<'_, Result<(), LogError>>;
 
     /// The data was copied: both nodes go on, and `to` has the dead letters of `from` instead of its own. Durable when it
-    /// resolves. False, and nothing changes, when `from` lacks updates that the clone is to have, or got later ones.
+    /// resolves. False, and nothing changes, when `from` lacks writes that the clone is to have, or got later ones.
     ///
     /// # Errors
     /// [`LogError::Node`] when `to` is not being cloned.
@@ -179,7 +179,7 @@ pub trait UpdateLog: Send + Sync + 'static {
     /// The clones in progress.
     fn clones(&self) -> Vec<OngoingClone>;
 
-    /// The first update that [`read`](Self::read) holds back from `node`, because its data is being copied.
+    /// The first write that [`read`](Self::read) holds back from `node`, because its data is being copied.
     fn held_from(&self, node: &NodeId) -> Option<Sequence>;
 
     /// The subscribed nodes, suspended ones too, without those that are being cloned from another.
@@ -188,19 +188,19 @@ pub trait UpdateLog: Send + Sync + 'static {
     /// The queue of one node; `None` when it is not subscribed.
     fn queue(&self, node: &NodeId) -> Option<NodeQueue>;
 
-    /// Whether `node` has an update for sure: it is done with it, and has not given it up as far as the log knows.
+    /// Whether `node` has a write for sure: it is done with it, and has not given it up as far as the log knows.
     fn has_applied(&self, node: &NodeId, sequence: Sequence) -> bool;
 
-    /// What each node has done with one update; `None` when the log does not (or no longer) hold it.
+    /// What each node has done with one write; `None` when the log does not (or no longer) hold it.
     fn status(&self, sequence: Sequence) -> LogFuture<'_, Result<Option<UpdateStatus>, LogError>>;
 
-    /// The newest updates that match, newest first.
+    /// The newest writes that match, newest first.
     fn list(&self, filter: UpdateFilter) -> LogFuture<'_, Result<Vec<UpdateStatus>, LogError>>;
 
-    /// The updates that were given up, by node and sequence, but for those that are tried again.
+    /// The writes that were given up, by node and sequence, but for those that are tried again.
     fn dead_letters(&self, node: Option<&NodeId>) -> LogFuture<'_, Result<Vec<DeadLetter>, LogError>>;
 
-    /// One update that was given up on `node`, body included; `None` when there is no such dead letter.
+    /// One write that was given up on `node`, body included; `None` when there is no such dead letter.
     fn dead_letter(
         &self,
         node: &NodeId,
@@ -209,7 +209,7 @@ pub trait UpdateLog: Send + Sync + 'static {
 
     /// Makes a dead letter pending again, in its old place: [`read`](Self::read) gives it before whatever came after it, and
     /// its attempts count on. It is a dead letter again when it is given up again, or its queue is discarded. Not done when a
-    /// later update overtook it, unless `reorder`. Durable when it resolves. Nothing may be under way from this process to
+    /// later write overtook it, unless `reorder`. Durable when it resolves. Nothing may be under way from this process to
     /// the node; another process that delivers to it is waited for.
     ///
     /// # Errors
@@ -233,7 +233,7 @@ pub trait UpdateLog: Send + Sync + 'static {
     /// Removes a dead letter for good; false when there is none. A spooled body goes with it.
     fn drop_dead_letter(&self, node: &NodeId, sequence: Sequence) -> LogFuture<'_, Result<bool, LogError>>;
 
-    /// The newest updates that nodes answered differently, by sequence; they outlive their updates.
+    /// The newest writes that nodes answered differently, by sequence; they outlive their writes.
     fn divergences(&self) -> LogFuture<'_, Result<Vec<Divergence>, LogError>>;
 
     /// Space and counts for metrics.
@@ -254,7 +254,7 @@ pub trait Spool: Send {
 
 /// What [`UpdateLog::append`] found or did.
 pub enum Appended {
-    /// The update is new and durable.
+    /// The write is new and durable.
     New {
         /// Its place in the log.
         sequence: Sequence,
@@ -263,24 +263,24 @@ pub enum Appended {
     },
     /// The client has sent this key before, with the same body.
     Known {
-        /// The place of the update that came first.
+        /// The place of the write that came first.
         sequence: Sequence,
         /// The first answer, if it was kept.
         answer: Option<Arc<UpdateResponse>>,
-        /// Follows the update if its first answer is still to come.
+        /// Follows the write if its first answer is still to come.
         tracker: Option<Arc<Tracker>>,
     },
     /// The client has sent this key before, with another body.
     KeyReused {
-        /// The place of the update that came first.
+        /// The place of the write that came first.
         sequence: Sequence,
     },
 }
 
-/// An update that a node still has to get.
+/// A write that a node still has to get.
 #[derive(Clone)]
 pub struct PendingUpdate {
-    /// The update.
+    /// The write.
     pub update: Arc<Update>,
     /// What has been tried so far.
     pub progress: Progress,
@@ -301,7 +301,7 @@ pub struct FailedAttempt {
     pub answer: Option<Arc<UpdateResponse>>,
 }
 
-/// How an update ended on one node.
+/// How a write ended on one node.
 #[derive(Clone)]
 pub enum DeliveryOutcome {
     /// The node has decided: any answer that does not say that nothing was done.
@@ -331,7 +331,7 @@ pub enum DeliveryOutcome {
 pub struct NodeQueue {
     /// How far the node has come.
     pub cursor: Cursor,
-    /// Updates not finished.
+    /// Writes not finished.
     pub pending: u64,
     /// How many of them are DELETEs.
     pub deletes: u64,
@@ -341,7 +341,7 @@ pub struct NodeQueue {
     pub oldest_ms: Option<u64>,
 }
 
-/// What each node has done with one update.
+/// What each node has done with one write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpdateStatus {
     /// Its place in the log.
@@ -360,23 +360,23 @@ pub struct UpdateStatus {
     pub nodes: Vec<(NodeId, Progress, Option<String>)>,
 }
 
-/// Which updates to list.
+/// Which writes to list.
 #[derive(Debug, Clone, Default)]
 pub struct UpdateFilter {
     /// Only those for this node.
     pub node: Option<NodeId>,
     /// Only those in this state (on `node` where given, else on any).
     pub state: Option<DeliveryState>,
-    /// Maximum number of updates.
+    /// Maximum number of writes.
     pub limit: usize,
 }
 
-/// An update that was given up on one node.
+/// A write that was given up on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetter {
     /// The node that never took it.
     pub node: NodeId,
-    /// The update.
+    /// The write.
     pub sequence: Sequence,
     /// Its Idempotency-Key.
     pub id: String,
@@ -392,7 +392,7 @@ pub struct DeadLetter {
     pub error: String,
     /// When it was given up, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// The first conflicting update after it that the node took; or where the queue begins that its name got by a rename.
+    /// The first conflicting write after it that the node took; or where the queue begins that its name got by a rename.
     pub overtaken: Option<Sequence>,
 }
 
@@ -403,14 +403,14 @@ pub enum RetryResult {
     Back,
     /// There is no such dead letter.
     Unknown,
-    /// This later update, which conflicts with it, was delivered; or the node got its name by a rename, and its queue begins here.
+    /// This later write, which conflicts with it, was delivered; or the node got its name by a rename, and its queue begins here.
     Overtaken(Sequence),
 }
 
-/// An update that nodes answered differently at the first attempt.
+/// A write that nodes answered differently at the first attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Divergence {
-    /// The update.
+    /// The write.
     pub sequence: Sequence,
     /// Its method.
     pub method: http::Method,
@@ -427,11 +427,11 @@ pub struct LogUsage {
     pub pending_bytes: u64,
     /// Bytes on disk.
     pub disk_bytes: u64,
-    /// Files that hold updates.
+    /// Files that hold writes.
     pub segments: u64,
     /// Commits made durable (one for many appends).
     pub commits: u64,
-    /// Updates appended since start.
+    /// Writes appended since start.
     pub appends: u64,
     /// Client keys remembered.
     pub keys: u64,

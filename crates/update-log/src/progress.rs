@@ -1,6 +1,6 @@
-//! How far one update has come on one node. Pure.
+//! How far one write has come on one node. Pure.
 
-/// What is known of one update on one node.
+/// What is known of one write on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Progress {
     /// Its state.
@@ -17,7 +17,7 @@ pub struct Progress {
     pub digest: u64,
 }
 
-/// The state of one update on one node.
+/// The state of one write on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DeliveryState {
     /// Not yet answered in a way that finishes it.
@@ -47,12 +47,12 @@ impl DeliveryState {
 }
 
 impl Progress {
-    /// Whether the node may have carried the update out although no answer said so.
+    /// Whether the node may have carried the write out although no answer said so.
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.attempts > 0 && self.first_status == 0
     }
 
-    /// Whether the node has not carried the update out and never will: the same request can be made anew.
+    /// Whether the node has not carried the write out and never will: the same request can be made anew.
     pub(crate) fn is_refused(&self) -> bool {
         let refused = match self.state {
             DeliveryState::Rejected => true,

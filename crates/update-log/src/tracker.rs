@@ -1,4 +1,4 @@
-//! Collects the nodes' responses to an update for the client that waits for them.
+//! Collects the nodes' responses to a write for the client that waits for them.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,7 +10,7 @@ use http1::Fields;
 use smallvec::SmallVec;
 use tokio::sync::{Notify, mpsc};
 
-/// A node's response to an update.
+/// A node's response to a write.
 #[derive(Debug)]
 pub struct UpdateResponse {
     /// The status.
@@ -40,20 +40,20 @@ pub enum ResponseBody {
     Streamed(Mutex<Option<mpsc::Receiver<std::io::Result<Bytes>>>>),
 }
 
-/// What one node made of the update, once.
+/// What one node made of the write, once.
 #[derive(Debug, Clone)]
 pub struct Report {
     /// The node.
     pub node: NodeId,
     /// The attempt that was answered or failed, from 1.
     pub attempt: u32,
-    /// Whether this finishes the update there.
+    /// Whether this finishes the write there.
     pub finished: bool,
     /// Whether the response has begun and may still come; another report follows when the log knows that the node is done.
     pub begun: bool,
     /// Whether the node was caught up with the log, so that its response may be the client's.
     pub caught_up: bool,
-    /// Whether every node refused the update, so that this response is the client's although it is an error.
+    /// Whether every node refused the write, so that this response is the client's although it is an error.
     pub rejected: bool,
     /// Compares first responses between nodes; 0 when not to be compared.
     pub digest: u64,
@@ -61,15 +61,15 @@ pub struct Report {
     pub answer: Option<Arc<UpdateResponse>>,
 }
 
-/// Collects the reports of one update while a client may be waiting for them.
+/// Collects the reports of one write while a client may be waiting for them.
 ///
-/// It lives as long as its update is in memory, the responses in it only until those who waited have
+/// It lives as long as its write is in memory, the responses in it only until those who waited have
 /// what they waited for: a response holds on to the buffer that it was read into.
 #[derive(Debug)]
 pub struct Tracker {
     /// The nodes that were subscribed at the append.
     pub nodes: Arc<[NodeId]>,
-    /// Whether the update's client is one of this process.
+    /// Whether the write's client is one of this process.
     pub own: bool,
     inner: Mutex<Inner>,
     changed: Notify,
@@ -95,30 +95,30 @@ impl Inner {
 }
 
 impl Tracker {
-    /// A tracker for an update that `nodes` are to get, and that a client of this process sent.
+    /// A tracker for a write that `nodes` are to get, and that a client of this process sent.
     pub fn new(nodes: Arc<[NodeId]>) -> Self {
         let (inner, changed, answered) = Default::default();
         Self { nodes, own: true, inner, changed, answered }
     }
 
-    /// The same for an update of another process.
+    /// The same for a write of another process.
     pub(crate) fn of_another(nodes: Arc<[NodeId]>) -> Self {
         Self { own: false, ..Self::new(nodes) }
     }
 
-    /// The update is about to be sent to a node. Reads from there may see its effect from now on.
+    /// The write is about to be sent to a node. Reads from there may see its effect from now on.
     pub fn sent(&self, reads: &ReadCounter) {
         if !self.answered.load(SeqCst) {
             self.lock().sent.push((reads.clone(), reads.load(SeqCst)));
         }
     }
 
-    /// The client of the update gets a response now, or has gone.
+    /// The client of the write gets a response now, or has gone.
     pub fn answer(&self) {
         self.answered.store(true, SeqCst);
     }
 
-    /// Whether any client can know the result of the update: a node answered it, its client got a response or left, or
+    /// Whether any client can know the result of the write: a node answered it, its client got a response or left, or
     /// a read was answered by a node that it had been sent to.
     pub(crate) fn is_answered(&self) -> bool {
         self.answered.load(SeqCst)
@@ -151,7 +151,7 @@ impl Tracker {
         }
     }
 
-    /// Whether anybody waits for responses, or (where the update is this process's `own`) is still to begin with that.
+    /// Whether anybody waits for responses, or (where the write is this process's `own`) is still to begin with that.
     pub fn is_awaited(&self, own: bool) -> bool {
         let inner = self.lock();
         inner.waiting > 0 || own && !inner.waited

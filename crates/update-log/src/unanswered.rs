@@ -1,4 +1,4 @@
-//! Which earlier updates had no answer yet when an update came in: it cannot depend on them. Pure.
+//! Which earlier writes had no answer yet when a write came in: it cannot depend on them. Pure.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,13 +7,13 @@ use common::queue::Sequence;
 
 use crate::codec::{Corrupt, Decoded, Input, put_number};
 
-/// Maximum number of ranges. Beyond it, older updates count as answered, which only makes an update wait for more of them.
+/// Maximum number of ranges. Beyond it, older writes count as answered, which only makes a write wait for more of them.
 const MOST_RANGES: usize = 64;
 
-/// The updates before one that were still unanswered when it came in.
+/// The writes before one that were still unanswered when it came in.
 ///
-/// A client whose request depends on an update has received an answer to it, or read its effect, before. So a node may get an
-/// update together with those that are in here.
+/// A client whose request depends on a write has received an answer to it, or read its effect, before. So a node may get a
+/// write together with those that are in here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unanswered {
     /// All from here on.
@@ -23,10 +23,10 @@ pub struct Unanswered {
 }
 
 impl Unanswered {
-    /// Every earlier update was answered, as far as is known.
+    /// Every earlier write was answered, as far as is known.
     pub const NONE: Self = Self { since: u64::MAX, before: None };
 
-    /// Whether `earlier` was unanswered. Meaningful only for updates that came earlier.
+    /// Whether `earlier` was unanswered. Meaningful only for writes that came earlier.
     pub fn contains(&self, earlier: Sequence) -> bool {
         let within = |ranges: &Arc<[Range<u64>]>| {
             let at = ranges.partition_point(|range| range.start > earlier.0);
@@ -78,7 +78,7 @@ impl Unanswered {
 
     /// Reads what [`encode`](Self::encode) wrote, to the end of `input`.
     pub(crate) fn decode(input: &mut Input<'_>, sequence: u64) -> Decoded<Self> {
-        let too_far = Corrupt("an update is said to be older than the log");
+        let too_far = Corrupt("a write is said to be older than the log");
         let mut below = |at: u64| at.checked_sub(input.number()?).ok_or(too_far.clone());
         let since = below(sequence)?;
         let (mut at, mut ranges) = (since, Vec::new());

@@ -1,4 +1,4 @@
-//! An update as it comes in and as the log keeps it.
+//! A write as it comes in and as the log keeps it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::{Tracker, Unanswered};
 /// 128 bits of SHA-256.
 pub type Digest = [u8; 16];
 
-/// An update that a client sent, before it has a place in the log.
+/// A write that a client sent, before it has a place in the log.
 ///
 /// It stays in memory for a while: its headers and body must not be views into larger buffers.
 pub struct NewUpdate {
@@ -81,7 +81,7 @@ pub struct SpooledBody {
     pub(crate) guard: Option<Arc<BodyFileGuard>>,
 }
 
-/// An update in the log.
+/// A write in the log.
 pub struct Update {
     /// Its place.
     pub sequence: Sequence,
@@ -99,10 +99,10 @@ pub struct Update {
     pub headers: Fields,
     /// The body.
     pub body: UpdateBody,
-    /// Which earlier updates were unanswered when it came in.
+    /// Which earlier writes were unanswered when it came in.
     pub unanswered: Unanswered,
     /// When this process appended it or first saw it; `None` when it was read back, and so is older.
     pub appended: Option<Instant>,
-    /// Follows the answers; present while the update has not left memory since its append.
+    /// Follows the answers; present while the write has not left memory since its append.
     pub tracker: Option<Arc<Tracker>>,
 }

@@ -15,14 +15,14 @@ pub(crate) const MAX_ANSWER_BODY: usize = 64 * 1024;
 /// Nor are those whose headers take more than this.
 const MAX_ANSWER_HEADERS: usize = 64 * 1024;
 
-/// A key written down apart from its update, so that it outlives it.
+/// A key stored apart from its write, so that it outlives it.
 #[derive(Debug, Clone)]
 pub(crate) struct SavedAnswer {
     /// Of method, target and key.
     pub(crate) scope: Digest,
     /// Of the body.
     pub(crate) body: Digest,
-    /// The update.
+    /// The write.
     pub(crate) sequence: u64,
     /// The log's time of its append.
     pub(crate) at_ms: u64,
@@ -39,7 +39,7 @@ pub(crate) enum Rank {
     Interim = 0,
     /// This answer.
     Final = 1,
-    /// No answer: no node carried the update out, and the request makes another one.
+    /// No answer: no node carried the write out, and the request makes another one.
     Void = 2,
 }
 

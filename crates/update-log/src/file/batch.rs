@@ -42,11 +42,11 @@ pub(crate) struct Batch {
     failures: Vec<(Slot, u64, FailedAttempt, DoneReply)>,
     flushes: Vec<DoneReply>,
     scopes: HashMap<Digest, usize>,
-    /// Updates that no node carried out, and that a new one with the same key replaces.
+    /// Writes that no node carried out, and that a new one with the same key replaces.
     replaced: Vec<u64>,
     bytes: u64,
     nodes: Option<Arc<[NodeId]>>,
-    /// The updates that were unanswered at the first append, and all of this batch.
+    /// The writes that were unanswered at the first append, and all of this batch.
     unanswered: Option<Unanswered>,
     /// There is only space for cleaning up.
     short: bool,
@@ -266,7 +266,7 @@ impl Batch {
             if let Err(error) = core.state.append(&new.append, offset as u32, at_ms) {
                 tracing::error!(
                     error = error.0,
-                    "cannot apply an update that was just written: this is a bug"
+                    "cannot apply a write that was just appended: this is a bug"
                 );
             }
             let sequence = new.append.sequence;

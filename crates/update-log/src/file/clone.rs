@@ -20,7 +20,7 @@ use crate::{DeadLetter, DeliveryState, LogError, OngoingClone, UpdateBody};
 const DEAD_LETTER_COPY_PAUSE: Duration = Duration::from_micros(100);
 
 impl State {
-    /// The first update that a node does not get for now, because its data is being copied.
+    /// The first write that a node does not get for now, because its data is being copied.
     pub(crate) fn held_from(&self, slot: Slot) -> Option<u64> {
         let copies = self.live().filter(|(_, node)| node.source.is_some_and(|(from, _)| from == slot));
         copies.map(|(_, node)| node.since).min()

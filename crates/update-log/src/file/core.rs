@@ -26,14 +26,14 @@ pub(crate) struct Core {
     pub(crate) state: State,
     pub(crate) keys: Keys,
     pub(crate) cache: Cache,
-    /// How nodes are done with updates: recorded in memory and not yet written.
+    /// How nodes are done with writes: recorded in memory and not yet written.
     pub(crate) outcomes: Vec<Record>,
     pub(crate) pending_dead_letters: BTreeMap<(Slot, u64), PendingDeadLetter>,
     /// Attempts in flight.
     pub(crate) attempting: FastSet<(Slot, u64)>,
     pub(crate) trackers: FastMap<u64, Weak<Tracker>>,
     pub(crate) unanswered: UnansweredUpdates,
-    /// Keys and answers to be written down, one for an update.
+    /// Keys and answers to be stored, one for a write.
     pub(crate) unwritten: BTreeMap<u64, SavedAnswer>,
     pub(crate) files: HashMap<u64, Arc<dyn DiskFile>>,
     pub(crate) bodies: BTreeMap<u64, SpooledBody>,
@@ -133,7 +133,7 @@ impl Core {
         self.complete();
     }
 
-    /// An update's copy among the dead letters is durable: its node is done with it.
+    /// A write's copy among the dead letters is durable: its node is done with it.
     pub(crate) fn dead_letter_written(&mut self, slot: Slot, sequence: u64, letter: DeadLetter) {
         let Some(dead_letter) = self.pending_dead_letters.remove(&(slot, sequence)) else { return };
         if let Some(before) = self.state.progress(slot, sequence) {
@@ -224,7 +224,7 @@ impl Core {
         }
     }
 
-    /// Reports to waiting clients that a node's pending updates were discarded.
+    /// Reports to waiting clients that a node's pending writes were discarded.
     pub(crate) fn report_discarded(&self, slot: Slot) {
         let Some(node) = self.state.node(slot).map(|node| node.name.clone()) else { return };
         for (sequence, tracker) in &self.trackers {
@@ -250,7 +250,7 @@ impl Core {
         self.unwritten.insert(sequence, entry);
     }
 
-    /// Cleans up after updates that every node is done with.
+    /// Cleans up after writes that every node is done with.
     pub(crate) fn complete(&mut self) {
         for sequence in self.state.take_completed() {
             self.trackers.remove(&sequence);
@@ -260,7 +260,7 @@ impl Core {
         }
     }
 
-    /// Decides what a repeated request with this update's key gets. If every node refused the update, the request makes a new one;
+    /// Decides what a repeated request with this write's key gets. If every node refused the write, the request makes a new one;
     /// else it gets this one's answer.
     fn update_key_rank(&mut self, sequence: u64) {
         let Some((scope, key)) = self.keys.of(sequence) else { return };
@@ -272,12 +272,12 @@ impl Core {
         }
     }
 
-    /// Does the same for all updates from `first` on.
+    /// Does the same for all writes from `first` on.
     pub(crate) fn update_key_ranks(&mut self, first: u64) {
         self.keys.since(first).into_iter().for_each(|sequence| self.update_key_rank(sequence));
     }
 
-    /// Has a key written down apart from its update, unless it is already.
+    /// Has a key stored apart from its write, unless it is already.
     pub(crate) fn write_down(&mut self, sequence: u64) {
         let Some((scope, key)) = self.keys.of(sequence) else { return };
         if key.place.is_none() {
@@ -293,7 +293,7 @@ impl Core {
         }
     }
 
-    /// After recovery: forgets old keys, and has the keys of finished updates written down.
+    /// After recovery: forgets old keys, and has the keys of finished writes stored.
     pub(crate) fn restore_keys(&mut self, now_ms: u64) {
         self.update_key_ranks(self.state.first());
         self.keys.expire(now_ms, |sequence| self.state.is_open(sequence));
@@ -336,7 +336,7 @@ impl Core {
         tracker
     }
 
-    /// Remembers the tracker of an update while it is in use.
+    /// Remembers the tracker of a write while it is in use.
     pub(crate) fn follow(&mut self, sequence: u64, tracker: &Arc<Tracker>) {
         self.trackers.insert(sequence, Arc::downgrade(tracker));
         if self.trackers.len() > self.sweep_at {
@@ -345,13 +345,13 @@ impl Core {
         }
     }
 
-    /// The tracker of an update, if it is in use.
+    /// The tracker of a write, if it is in use.
     pub(crate) fn find_tracker(&self, sequence: u64) -> Option<Arc<Tracker>> {
         self.trackers.get(&sequence)?.upgrade()
     }
 }
 
-/// That a node is done with an update, without an answer.
+/// That a node is done with a write, without an answer.
 fn finished_report(node: NodeId, attempt: u32) -> Report {
     Report {
         node,
@@ -365,7 +365,7 @@ fn finished_report(node: NodeId, attempt: u32) -> Report {
     }
 }
 
-/// The newest updates, in memory.
+/// The newest writes, in memory.
 pub(crate) struct Cache {
     first: u64,
     updates: VecDeque<(Arc<Update>, u64)>,
@@ -374,9 +374,9 @@ pub(crate) struct Cache {
 }
 
 impl Cache {
-    /// Adds the next update.
+    /// Adds the next write.
     pub(crate) fn push(&mut self, update: Arc<Update>, len: u64) {
-        // An update in memory is larger than its record: headers in a table, the tracker, the reports.
+        // A write in memory is larger than its record: headers in a table, the tracker, the reports.
         let size = len + 2560;
         self.updates.push_back((update, size));
         self.bytes += size;
@@ -387,7 +387,7 @@ impl Cache {
         }
     }
 
-    /// An update, if it is there.
+    /// A write, if it is there.
     pub(crate) fn get(&self, sequence: u64) -> Option<&Arc<Update>> {
         let update = self.updates.get(sequence.checked_sub(self.first)? as usize).map(|(update, _)| update);
         debug_assert!(update.is_none_or(|update| update.sequence == Sequence(sequence)));

@@ -1,4 +1,4 @@
-//! Updates that were given up on one node, each a file of its own, so that segments can go.
+//! Writes that were given up on one node, each a file of its own, so that segments can go.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,7 +33,7 @@ pub(crate) fn body_name(slot: Slot, sequence: u64) -> String {
 /// The state of a dead letter: stored behind it in its file, and rewritten when it changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct DeadLetterState {
-    /// The first conflicting update after it that the node took.
+    /// The first conflicting write after it that the node took.
     pub(crate) overtaken: Option<u64>,
     /// It is being tried again: attempts so far, and the failures since then that count.
     pub(crate) retrying: Option<(u32, u32)>,
@@ -48,7 +48,7 @@ pub(crate) struct StoredDeadLetter {
     pub(crate) bytes: u64,
 }
 
-/// An update that was given up on a node, and whose dead letter is not written yet.
+/// A write that was given up on a node, and whose dead letter is not written yet.
 pub(crate) struct PendingDeadLetter {
     pub(crate) update: Arc<Update>,
     pub(crate) attempts: u32,
@@ -97,7 +97,7 @@ pub(crate) fn write(
         spooled.path = disk.path(&to);
     }
     let mut update = encode::encode_append(&Parts { body: &body, ..Parts::from(update) })
-        .ok_or_else(|| io::Error::other("the update does not fit a record"))?;
+        .ok_or_else(|| io::Error::other("the write does not fit a record"))?;
     encode::number_append(&mut update, sequence);
     let mut payload = frame::begin();
     put_bytes(&mut payload, letter.node.as_str().as_bytes());
@@ -188,7 +188,7 @@ pub(crate) fn load(disk: &dyn Disk) -> Result<BTreeMap<(Slot, u64), StoredDeadLe
     Ok(letters)
 }
 
-/// Reads one dead letter with its update.
+/// Reads one dead letter with its write.
 pub(crate) fn read(disk: &dyn Disk, slot: Slot, sequence: u64) -> Result<StoredDeadLetter, RecoverError> {
     let name = name(slot, sequence);
     let bytes = files::read_file(disk, &name)?;
@@ -267,7 +267,7 @@ fn update(disk: &dyn Disk, slot: Slot, whole: DecodedUpdate) -> Update {
     }
 }
 
-/// What is kept of an update that is given up.
+/// What is kept of a write that is given up.
 pub(crate) fn letter(
     node: common::node::NodeId,
     dead_letter: &PendingDeadLetter,

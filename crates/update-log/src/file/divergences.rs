@@ -1,4 +1,4 @@
-//! Updates that nodes answered differently. They are kept in a file of their own, which is written now and then: a crash may
+//! Writes that nodes answered differently. They are kept in a file of their own, which is written now and then: a crash may
 //! take the newest. A file that does not read back is replaced, for nothing else depends on it.
 
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ impl Divergences {
         Self { found, count: 0, dirty: false }
     }
 
-    /// A node has answered the first attempt at an update: compares that with what others answered.
+    /// A node has answered the first attempt at a write: compares that with what others answered.
     pub(crate) fn compare(&mut self, state: &State, slot: Slot, update: &Update, digest: u64) {
         let sequence = update.sequence.0;
         let answered = |progress: &crate::Progress| progress.state == DeliveryState::Delivered;

@@ -7,7 +7,7 @@ use super::record::{APPEND, DELETE, KEYED, RECORD_HEADER, Record, SPOOLED, Snaps
 use crate::codec::{put_bytes, put_number};
 use crate::{ClientKey, DeliveryState, NewUpdate, Unanswered, Update, UpdateBody};
 
-/// An update's parts, wherever they come from.
+/// A write's parts, wherever they come from.
 pub(crate) struct Parts<'a> {
     pub(crate) id: &'a str,
     pub(crate) key: Option<ClientKey>,
@@ -32,7 +32,7 @@ impl<'a> From<&'a Update> for Parts<'a> {
     }
 }
 
-/// Encodes an update without its sequence: kind, length, checksum, eight bytes for the sequence, data.
+/// Encodes a write without its sequence: kind, length, checksum, eight bytes for the sequence, data.
 /// `None` when it is too large for a record.
 pub(crate) fn encode_append(update: &Parts<'_>) -> Option<Vec<u8>> {
     let mut out = vec![0; RECORD_HEADER + 8];
@@ -68,7 +68,7 @@ pub(crate) fn encode_append(update: &Parts<'_>) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Gives an encoded update its sequence.
+/// Gives an encoded write its sequence.
 pub(crate) fn number_append(encoded: &mut [u8], sequence: u64) {
     encoded[RECORD_HEADER..RECORD_HEADER + 8].copy_from_slice(&sequence.to_le_bytes());
 }
@@ -92,12 +92,12 @@ fn state_code(state: DeliveryState) -> u8 {
     }
 }
 
-/// Appends a record to a frame. Updates go by [`encode_append`].
+/// Appends a record to a frame. Writes go by [`encode_append`].
 pub(crate) fn encode(out: &mut Vec<u8>, record: &Record) {
     enclose(out, |out| encode_data(out, record));
 }
 
-/// Appends what belongs to the update before it in the frame.
+/// Appends what belongs to the write before it in the frame.
 pub(crate) fn encode_unanswered(out: &mut Vec<u8>, unanswered: &Unanswered, sequence: u64) {
     enclose(out, |out| {
         unanswered.encode(out, sequence);
@@ -126,7 +126,7 @@ fn put_all(out: &mut Vec<u8>, numbers: &[u64]) {
 fn encode_data(out: &mut Vec<u8>, record: &Record) -> u8 {
     match record {
         Record::Append(append) => {
-            debug_assert!(false, "update {} was to be encoded whole", append.sequence);
+            debug_assert!(false, "write {} was to be encoded whole", append.sequence);
             0
         }
         Record::Failed { slot, sequence, attempts, failures, status, error } => {

@@ -7,7 +7,7 @@ use super::frame::{self, FileHead, HeadError};
 use super::journal::FileNaming;
 use crate::disk::{self, Disk};
 
-/// The files of updates.
+/// The files of writes.
 pub(crate) const LOG: FileNaming = FileNaming { folder: "log", suffix: "log", kind: *b"MUSTERUP" };
 /// The files of answers.
 pub(crate) const ANSWERS: FileNaming = FileNaming { folder: "answers", suffix: "ans", kind: *b"MUSTERAN" };

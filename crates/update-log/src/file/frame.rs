@@ -5,7 +5,7 @@
 
 use crate::codec::{Corrupt, Input};
 
-/// The version of every file written here. The first had nothing about which updates were unanswered.
+/// The version of every file written here. The first had nothing about which writes were unanswered.
 pub(crate) const VERSION: u32 = 2;
 /// The length of a file's header.
 pub(crate) const FILE_HEADER: usize = 32;

@@ -19,13 +19,13 @@ pub(crate) struct AnswerLocation {
 /// A remembered key.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Key {
-    /// The update that came with it.
+    /// The write that came with it.
     pub(crate) sequence: u64,
     /// The digest of its body.
     pub(crate) body: Digest,
     /// The log's time of the append.
     pub(crate) at_ms: u64,
-    /// Where it is written down apart from its update.
+    /// Where it is stored apart from its write.
     pub(crate) place: Option<AnswerLocation>,
     /// Whether there is an answer at `place`.
     pub(crate) answered: bool,
@@ -34,7 +34,7 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    /// One that is written down with its update alone.
+    /// One that is stored with its write alone.
     pub(crate) fn new(sequence: u64, body: Digest, at_ms: u64) -> Self {
         Self { sequence, body, at_ms, place: None, answered: false, rank: Rank::Interim }
     }
@@ -65,7 +65,7 @@ pub(crate) struct Keys {
     by_scope: HashMap<Digest, Key>,
     by_sequence: BTreeMap<u64, Digest>,
     files: BTreeMap<u32, AnswersFile>,
-    /// Keys of updates before this one have been remembered long enough.
+    /// Keys of writes before this one have been remembered long enough.
     passed: u64,
     remember_ms: u64,
 }
@@ -82,7 +82,7 @@ impl Keys {
         self.by_scope.len() as u64
     }
 
-    /// Looks a key up. `open` tells whether a node still needs an update.
+    /// Looks a key up. `open` tells whether a node still needs a write.
     pub(crate) fn find(
         &self,
         scope: &Digest,
@@ -100,12 +100,12 @@ impl Keys {
         }
     }
 
-    /// The update that no node carried out, and whose key makes another one.
+    /// The write that no node carried out, and whose key makes another one.
     pub(crate) fn void(&self, scope: &Digest) -> Option<u64> {
         self.by_scope.get(scope).filter(|key| key.rank == Rank::Void).map(|key| key.sequence)
     }
 
-    /// Remembers a key. Of two with one scope, the later update counts.
+    /// Remembers a key. Of two with one scope, the later write counts.
     pub(crate) fn insert(&mut self, scope: Digest, key: Key) {
         match self.by_scope.get(&scope).map(|old| old.sequence) {
             Some(old) if old > key.sequence => return,
@@ -123,13 +123,13 @@ impl Keys {
         }
     }
 
-    /// The key of an update.
+    /// The key of a write.
     pub(crate) fn of(&self, sequence: u64) -> Option<(Digest, Key)> {
         let scope = self.by_sequence.get(&sequence)?;
         Some((*scope, *self.by_scope.get(scope)?))
     }
 
-    /// Notes where a key is written down.
+    /// Notes where a key is stored.
     pub(crate) fn place(&mut self, sequence: u64, place: AnswerLocation, answered: bool, rank: Rank) {
         let key = self.by_sequence.get(&sequence).and_then(|scope| self.by_scope.get_mut(scope));
         let Some(key) = key else { return };
@@ -170,7 +170,7 @@ impl Keys {
         lost
     }
 
-    /// Forgets the keys that were remembered long enough, but for those of open updates.
+    /// Forgets the keys that were remembered long enough, but for those of open writes.
     pub(crate) fn expire(&mut self, now_ms: u64, open: impl Fn(u64) -> bool) {
         let mut gone = Vec::new();
         for (sequence, scope) in self.by_sequence.range(self.passed..) {
@@ -185,7 +185,7 @@ impl Keys {
         gone.into_iter().for_each(|sequence| self.forget(sequence));
     }
 
-    /// An update was finished everywhere: its key goes too if only that kept it.
+    /// A write was finished everywhere: its key goes too if only that kept it.
     pub(crate) fn completed(&mut self, sequence: u64) {
         if sequence < self.passed {
             self.forget(sequence);
@@ -201,12 +201,12 @@ impl Keys {
         }
     }
 
-    /// The updates from `first` on that came with a key.
+    /// The writes from `first` on that came with a key.
     pub(crate) fn since(&self, first: u64) -> Vec<u64> {
         self.by_sequence.range(first..).map(|(sequence, _)| *sequence).collect()
     }
 
-    /// The updates whose keys are written down nowhere else.
+    /// The writes whose keys are stored nowhere else.
     pub(crate) fn unplaced(&self) -> Vec<u64> {
         self.by_scope.values().filter(|key| key.place.is_none()).map(|key| key.sequence).collect()
     }
@@ -227,7 +227,7 @@ impl Keys {
         self.files.values().map(|file| file.len).sum()
     }
 
-    /// Updates whose keys keep an old file that is mostly empty: writing them again frees it.
+    /// Writes whose keys keep an old file that is mostly empty: storing the keys again frees it.
     pub(crate) fn sparse(&self, now_ms: u64, current: Option<u32>, max: usize) -> Vec<u64> {
         let sparse = |(file, state): &(&u32, &AnswersFile)| {
             let old = state.newest_ms.saturating_add(self.remember_ms) < now_ms;

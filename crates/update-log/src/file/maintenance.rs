@@ -1,4 +1,4 @@
-//! Background work of the writer: storing answers apart from their updates, and removing old files.
+//! Background work of the writer: storing answers apart from their writes, and removing old files.
 
 use super::answers;
 use super::divergences;
@@ -21,7 +21,7 @@ const ANSWERS_BYTES: u64 = 64 << 20;
 const MAX_UNWRITTEN: usize = 16 * 1024;
 
 impl Writer {
-    /// Writes keys and answers apart from their updates. Not synced: an answer that a crash of the
+    /// Stores keys and answers apart from their writes. Not synced: an answer that a crash of the
     /// machine takes is only not known any more.
     pub(super) fn write_answers(&mut self) -> Result<(), LogError> {
         loop {
@@ -132,7 +132,7 @@ impl Writer {
         }
         let (mut retain_ms, mut retain_bytes) = (self.limits.retain_ms, self.limits.retain_bytes);
         if self.shared.disk.is_short() {
-            // New updates are worth more than old ones that every node has.
+            // New writes are worth more than old ones that every node has.
             (retain_ms, retain_bytes) = (0, 0);
             if let Err(error) = self.end_finished_segment() {
                 tracing::debug!(%error, "cannot start a new segment yet, retrying");

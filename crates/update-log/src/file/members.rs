@@ -71,7 +71,7 @@ impl Writer {
         if known {
             return Ok(());
         }
-        // As many as the count of those who need an update can tell.
+        // As many as the count of those who need a write can tell.
         if count >= usize::from(u16::MAX) {
             return Err(LogError::Node(node));
         }

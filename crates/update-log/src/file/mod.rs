@@ -90,7 +90,7 @@ impl FileLog {
 
     async fn append_update(&self, update: NewUpdate) -> Result<Appended, AppendError> {
         let encoded = encode::encode_append(&Parts::from(&update)).ok_or_else(|| {
-            let error = io::Error::new(io::ErrorKind::FileTooLarge, "the update is too large for a record");
+            let error = io::Error::new(io::ErrorKind::FileTooLarge, "the write is too large for a record");
             AppendError::Log(disk_error(&*self.shared.disk, "write", "log", error))
         })?;
         let outcome = self.ask(|reply| Command::Append { update, encoded, reply }).await??;

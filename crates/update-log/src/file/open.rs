@@ -26,21 +26,21 @@ const PURPOSE: &str = "update-log";
 pub struct FileLogOptions {
     /// The directory, for this log alone.
     pub dir: PathBuf,
-    /// A file of updates is closed when it has grown to this; at most 1 GiB.
+    /// A file of writes is closed when it has grown to this; at most 1 GiB.
     pub segment_bytes: u64,
     /// Appends are refused while nodes still need more than this.
     pub max_pending_bytes: u64,
-    /// Updates that every node has are kept for this long ...
+    /// Writes that every node has are kept for this long ...
     pub retain: Duration,
     /// ... unless they take more than this.
     pub retain_bytes: u64,
-    /// A client's key is remembered for this long, and as long as its update is undelivered anywhere.
+    /// A client's key is remembered for this long, and as long as its write is undelivered anywhere.
     pub remember: Duration,
     /// Appends with a key are refused while this many are remembered.
     pub max_keys: u64,
-    /// The newest updates are held in memory, up to this.
+    /// The newest writes are held in memory, up to this.
     pub cache_bytes: u64,
-    /// Maximum delay for writing down that a node is done with an update.
+    /// Maximum delay for recording that a node is done with a write.
     pub outcome_delay: Duration,
 }
 
@@ -98,7 +98,7 @@ pub enum OpenError {
     /// Something that was durable is not there any more, or not as it was.
     #[error(
         "{} is damaged at byte {offset}: {what}. Nothing was changed. Restore the directory from a copy, or \
-         move it away to begin with an empty log: updates that no node had yet are then only in what you moved",
+         move it away to begin with an empty log: writes that no node had yet are then only in what you moved",
         path.display()
     )]
     Damaged {

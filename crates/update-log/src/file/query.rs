@@ -56,12 +56,12 @@ impl State {
         &self.segments
     }
 
-    /// The segment that takes the next update.
+    /// The segment that takes the next write.
     pub(crate) fn last_segment(&mut self) -> Option<&mut Segment> {
         self.segments.back_mut()
     }
 
-    /// The segment of an update that the log holds.
+    /// The segment of a write that the log holds.
     pub(crate) fn segment(&self, sequence: u64) -> Option<&Segment> {
         self.segment_index(sequence).map(|index| &self.segments[index])
     }
@@ -76,24 +76,24 @@ impl State {
         self.pending_bytes
     }
 
-    /// How many updates wait for the node that has the shortest queue.
+    /// How many writes wait for the node that has the shortest queue.
     pub(crate) fn least_pending(&self) -> u64 {
         self.live().map(|(_, node)| node.pending).min().unwrap_or(0)
     }
 
-    /// Whether a node still needs an update.
+    /// Whether a node still needs a write.
     pub(crate) fn is_open(&self, sequence: u64) -> bool {
         let Some(segment) = self.segment(sequence) else { return false };
         segment.entries[(sequence - segment.first) as usize].needed > 0
     }
 
-    /// Whether an update is finished everywhere and no node carried it out, or will.
+    /// Whether a write is finished everywhere and no node carried it out, or will.
     pub(crate) fn is_refused(&self, sequence: u64) -> bool {
         let mut nodes = self.nodes_of(sequence).peekable();
         nodes.peek().is_some() && nodes.all(|(_, progress)| progress.is_refused())
     }
 
-    /// What a node made of an update; `None` when it was not for that node or is not held.
+    /// What a node made of a write; `None` when it was not for that node or is not held.
     pub(crate) fn progress(&self, slot: Slot, sequence: u64) -> Option<Progress> {
         let node = self.nodes.get(&slot)?;
         if sequence < node.since || node.until.is_some_and(|until| sequence >= until) {
@@ -102,12 +102,12 @@ impl State {
         Some(self.segment(sequence)?.progress(slot, sequence))
     }
 
-    /// Every node that an update was for.
+    /// Every node that a write was for.
     pub(crate) fn nodes_of(&self, sequence: u64) -> impl Iterator<Item = (Slot, Progress)> {
         self.nodes.keys().filter_map(move |slot| Some((*slot, self.progress(*slot, sequence)?)))
     }
 
-    /// The last error of an update on a node.
+    /// The last error of a write on a node.
     pub(crate) fn error(&self, slot: Slot, sequence: u64) -> Option<&str> {
         self.errors.get(&(sequence, slot)).map(String::as_str)
     }
@@ -151,7 +151,7 @@ impl State {
         })
     }
 
-    /// The updates that became finished everywhere since the last call.
+    /// The writes that became finished everywhere since the last call.
     pub(crate) fn take_completed(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.completed)
     }

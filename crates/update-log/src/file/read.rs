@@ -1,4 +1,4 @@
-//! Reads updates back: from memory when they are recent, else in large pieces from the disk.
+//! Reads writes back: from memory when they are recent, else in large pieces from the disk.
 
 use std::sync::Arc;
 
@@ -17,12 +17,12 @@ use crate::{
     UpdateStatus,
 };
 
-/// A batch of updates takes no more memory than this, but for a single larger one.
+/// A batch of writes takes no more memory than this, but for a single larger one.
 const BATCH_BYTES: u64 = 4 << 20;
-/// Updates further apart than this are read one by one.
+/// Writes further apart than this are read one by one.
 const GAP: u64 = 64 << 10;
 
-/// Where an update is on disk, and what is known of it apart from that.
+/// Where a write is on disk, and what is known of it apart from that.
 struct RecordLocation {
     sequence: u64,
     segment: u64,
@@ -178,7 +178,7 @@ fn read_run(
         let range = at..at + place.len as usize;
         let record = (bytes.len() >= range.end).then(|| bytes.slice(range));
         let record = record.ok_or_else(|| damaged("the file ends too early"))?;
-        // Its own memory, so that one update in a slow node's hands does not hold on to the whole run.
+        // Its own memory, so that one write in a slow node's hands does not hold on to the whole run.
         let record = Bytes::copy_from_slice(&record);
         let whole =
             record::decode_whole(&record, Sequence(place.sequence)).map_err(|error| damaged(error.0))?;
@@ -233,7 +233,7 @@ fn matches(core: &Core, sequence: u64, filter: &UpdateFilter) -> bool {
     })
 }
 
-/// What each node has done with each of these updates; those that the log does not hold are left out.
+/// What each node has done with each of these writes; those that the log does not hold are left out.
 pub(crate) async fn statuses(
     shared: Arc<Shared>,
     sequences: Vec<u64>,

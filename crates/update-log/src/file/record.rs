@@ -22,11 +22,11 @@ pub(crate) type Slot = u32;
 /// A record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Record {
-    /// An update came.
+    /// A write came.
     Append(Append),
     /// An attempt failed.
     Failed { slot: Slot, sequence: u64, attempts: u32, failures: u32, status: u16, error: String },
-    /// A node is done with an update.
+    /// A node is done with a write.
     Finished {
         slot: Slot,
         sequence: u64,
@@ -36,7 +36,7 @@ pub(crate) enum Record {
         digest: u64,
         error: String,
     },
-    /// Every node that had not finished an update refused it.
+    /// Every node that had not finished a write refused it.
     Rejected { sequence: u64, status: u16 },
     /// A node gets what comes from now on.
     Subscribe { slot: Slot, name: String },
@@ -56,7 +56,7 @@ pub(crate) enum Record {
     Snapshot(Snapshot),
     /// The segments before this one are needed no more.
     Trim { segment: u64 },
-    /// The log was opened after an end without [`Record::Closed`]: each pending update may have been tried.
+    /// The log was opened after an end without [`Record::Closed`]: each pending write may have been tried.
     Reopened,
     /// The log was closed in order, and nothing is under way.
     Closed,
@@ -81,7 +81,7 @@ pub(crate) struct Snapshot {
     pub(crate) clones: Vec<(Slot, Slot, u64)>,
 }
 
-/// What recovery needs of an update; the rest is read when a node needs it.
+/// What recovery needs of a write; the rest is read when a node needs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Append {
     /// Its place.
@@ -99,7 +99,7 @@ pub(crate) struct Append {
 }
 
 pub(super) const APPEND: u8 = 1;
-/// Stands behind an update and belongs to it: which others were [unanswered](Unanswered).
+/// Stands behind a write and belongs to it: which others were [unanswered](Unanswered).
 pub(super) const UNANSWERED: u8 = 15;
 pub(super) const KEYED: u8 = 1;
 pub(super) const SPOOLED: u8 = 2;
@@ -115,7 +115,7 @@ pub(crate) fn headers(input: &mut Input<'_>) -> Decoded<Fields> {
     Ok(headers)
 }
 
-/// An update as its record has it. A spooled body is given by name.
+/// A write as its record has it. A spooled body is given by name.
 pub(crate) struct DecodedUpdate {
     pub(crate) head: Append,
     pub(crate) id: Arc<str>,
@@ -133,18 +133,18 @@ impl DecodedUpdate {
     }
 }
 
-/// Reads one whole update, `bytes` being its record and nothing else.
+/// Reads one whole write, `bytes` being its record and nothing else.
 pub(crate) fn decode_whole(bytes: &Bytes, expected: Sequence) -> Decoded<DecodedUpdate> {
     let mut input = Input(bytes);
     let (kind, data) = envelope(&mut input)?;
     let unanswered = unanswered(&mut input, expected)?;
     if kind != APPEND || !input.is_empty() {
-        return Err(Corrupt("an update does not stand where it should"));
+        return Err(Corrupt("a write does not stand where it should"));
     }
     let mut input = Input(data);
     let head = append_head(&mut input, bytes.len() as u32)?;
     if head.sequence != expected.0 {
-        return Err(Corrupt("another update stands where one should"));
+        return Err(Corrupt("another write stands where one should"));
     }
     let id = input.text()?.into();
     let method = Method::from_bytes(input.bytes()?).map_err(|_| Corrupt("a method is not one"))?;
@@ -153,7 +153,7 @@ pub(crate) fn decode_whole(bytes: &Bytes, expected: Sequence) -> Decoded<Decoded
     Ok(DecodedUpdate { head, id, method, target, headers, body: bytes.slice_ref(input.0), unanswered })
 }
 
-/// Reads what stands behind an update, if anything does.
+/// Reads what stands behind a write, if anything does.
 fn unanswered(input: &mut Input<'_>, sequence: Sequence) -> Decoded<Unanswered> {
     if input.0.first() != Some(&UNANSWERED) {
         return Ok(Unanswered::NONE);
@@ -195,7 +195,7 @@ fn append_head(data: &mut Input<'_>, len: u32) -> Decoded<Append> {
     let received_ms = data.number()?;
     let flags = data.byte()?;
     if flags & !(KEYED | SPOOLED | DELETE) != 0 {
-        return Err(Corrupt("an update has unknown flags"));
+        return Err(Corrupt("a write has unknown flags"));
     }
     let key = if flags & KEYED != 0 { Some((data.array()?, data.array()?)) } else { None };
     let spooled = match flags & SPOOLED {

@@ -271,7 +271,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Whether a dead letter counts. It is written once an update has been given up, so one whose
+    /// Whether a dead letter counts. It is written once a write has been given up, so one whose
     /// outcome was lost in a crash is finished by it; one that was delivered since goes.
     fn is_dead(&mut self, slot: Slot, sequence: u64, letter: &DeadLetter) -> bool {
         let name = self.state.node(slot).map_or(&letter.node, |node| &node.name);
@@ -388,7 +388,7 @@ pub(crate) fn answers_beginning(previous: Option<(u64, u64)>) -> Vec<u8> {
 /// A snapshot names the nodes; it is never as long as this.
 const MAX_SNAPSHOT: u32 = 64 << 20;
 
-/// Every body that a node still needs has to be there; a file that no update knows is left over.
+/// Every body that a node still needs has to be there; a file that no write knows is left over.
 fn check_bodies(disk: &dyn Disk, recovered: &Recovered) -> Result<(), RecoverError> {
     let mut known = HashSet::new();
     for (sequence, body) in &recovered.bodies {
@@ -400,7 +400,7 @@ fn check_bodies(disk: &dyn Disk, recovered: &Recovered) -> Result<(), RecoverErr
         let len = match disk.open(name).and_then(|file| file.len()) {
             Ok(len) => len,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(damaged(disk, name, 0, "the body of an undelivered update is missing"));
+                return Err(damaged(disk, name, 0, "the body of an undelivered write is missing"));
             }
             Err(error) => return Err(io_error(disk, "open", name, error)),
         };

@@ -38,7 +38,7 @@ impl Core {
         tried.find(own).map(|(slot, _)| *slot)
     }
 
-    /// Whether an update was given up on a node and its dead letter is not written yet.
+    /// Whether a write was given up on a node and its dead letter is not written yet.
     pub(crate) fn has_unwritten_dead_letter(&self, node: &NodeId) -> bool {
         let own = self.state.slot(node);
         let of_node = |(slot, sequence): &(Slot, u64)| {
@@ -76,7 +76,7 @@ impl Core {
         Some(queue)
     }
 
-    /// What one node made of an update, as it stands now.
+    /// What one node made of a write, as it stands now.
     pub(crate) fn progress(&self, slot: Slot, sequence: u64) -> Option<Progress> {
         match self.retried.get(&(slot, sequence)) {
             Some(retried) => Some(retried.progress),
@@ -153,7 +153,7 @@ pub(crate) async fn retry(
     .await
 }
 
-/// Waits until every update that was given up on a node has its dead letter on disk.
+/// Waits until every write that was given up on a node has its dead letter on disk.
 pub(crate) async fn wait_for_dead_letters(shared: &Shared, node: &NodeId) {
     while shared.core().has_unwritten_dead_letter(node) {
         tokio::time::sleep(DEAD_LETTER_POLL_INTERVAL).await;

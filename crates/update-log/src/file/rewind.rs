@@ -62,7 +62,7 @@ impl State {
             node.bytes += size;
             node.deletes += u64::from(entry.delete);
         }
-        // Attempts count on; updates that were answered are sent again. One that the node took is not to be rejected.
+        // Attempts count on; writes that were answered are sent again. One that the node took is not to be rejected.
         let attempts = segment_attempts(before, self.segments[index].unreported());
         let taken = before.state == DeliveryState::Delivered && !before.is_refused();
         let first_status = if taken { 0 } else { before.first_status };
@@ -71,7 +71,7 @@ impl State {
         self.set(slot, sequence, again);
     }
 
-    /// Whether an update was made pending again for a node since the segments that are held begin.
+    /// Whether a write was made pending again for a node since the segments that are held begin.
     pub(crate) fn is_rewound(&self, slot: Slot, sequence: u64) -> bool {
         self.nodes
             .get(&slot)
@@ -87,7 +87,7 @@ impl State {
         }
     }
 
-    /// Resumes a suspended node: it gets the updates that come from now on.
+    /// Resumes a suspended node: it gets the writes that come from now on.
     pub(crate) fn resume(&mut self, slot: Slot) {
         let next = self.next();
         if let Some(node) = self.nodes.get_mut(&slot).filter(|node| node.suspended) {
@@ -97,7 +97,7 @@ impl State {
     }
 }
 
-/// Attempts at an update that becomes pending again: unlike that of a finished one, its count includes the segment's unreported
+/// Attempts at a write that becomes pending again: unlike that of a finished one, its count includes the segment's unreported
 /// attempts.
 fn segment_attempts(before: Progress, unreported: u32) -> u32 {
     before.attempts.max(unreported)

@@ -1,9 +1,9 @@
-//! The in-memory index of a segment: where its updates are, and how far each node has got with them. Pure.
+//! The in-memory index of a segment: where its writes are, and how far each node has got with them. Pure.
 
 use super::record::{Append, Slot};
 use crate::{DeliveryState, Progress};
 
-/// Where an update is in its segment's file, and who still needs it.
+/// Where a write is in its segment's file, and who still needs it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct UpdateEntry {
     /// Where its record begins.
@@ -20,11 +20,11 @@ pub(crate) struct UpdateEntry {
     pub(crate) rejected: bool,
 }
 
-/// What one node made of one update: 20 bytes, and none before it is first touched.
+/// What one node made of one write: 20 bytes, and none before it is first touched.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct NodeProgress {
     digest: [u32; 2],
-    /// While the update is pending: without the segment's unreported attempts.
+    /// While the write is pending: without the segment's unreported attempts.
     attempts: u32,
     status: u16,
     first_status: u16,
@@ -32,16 +32,16 @@ pub(crate) struct NodeProgress {
     pub(crate) state: DeliveryState,
 }
 
-/// The updates of one file.
+/// The writes of one file.
 #[derive(Debug)]
 pub(crate) struct Segment {
     /// The file's number.
     pub(crate) number: u64,
-    /// The sequence of its first update, whether it has come or not.
+    /// The sequence of its first write, whether it has come or not.
     pub(crate) first: u64,
-    /// Its updates, in order.
+    /// Its writes, in order.
     pub(crate) entries: Vec<UpdateEntry>,
-    /// Updates that a node still needs.
+    /// Writes that a node still needs.
     pub(crate) open: u32,
     /// When it was last needed, in the log's time: at its last append, or when the last node had all of it.
     pub(crate) last_needed_ms: u64,
@@ -51,12 +51,12 @@ pub(crate) struct Segment {
     pub(crate) len: u64,
     cells: Vec<(Slot, Vec<NodeProgress>)>,
     base_ms: u64,
-    /// Attempts at each pending update that may have been cut off by a crash.
+    /// Attempts at each pending write that may have been cut off by a crash.
     unreported: u32,
 }
 
 impl Segment {
-    /// A segment without updates; the next one is `first`.
+    /// A segment without writes; the next one is `first`.
     pub(crate) fn new(number: u64, first: u64) -> Self {
         Self {
             number,
@@ -72,12 +72,12 @@ impl Segment {
         }
     }
 
-    /// The sequence behind its last update.
+    /// The sequence behind its last write.
     pub(crate) fn end(&self) -> u64 {
         self.first + self.entries.len() as u64
     }
 
-    /// Adds an update that `needed` nodes are to get.
+    /// Adds a write that `needed` nodes are to get.
     pub(crate) fn append(&mut self, append: &Append, offset: u32, needed: u16, at_ms: u64) {
         if self.entries.is_empty() {
             self.base_ms = append.received_ms;
@@ -91,13 +91,13 @@ impl Segment {
         self.spooled += append.spooled.as_ref().map_or(0, |spooled| spooled.1);
     }
 
-    /// When an update of this segment was received.
+    /// When a write of this segment was received.
     pub(crate) fn received_ms(&self, sequence: u64) -> Option<u64> {
         let entry = self.entries.get(sequence.checked_sub(self.first)? as usize)?;
         Some(self.base_ms.saturating_add_signed(entry.received.into()))
     }
 
-    /// What a node made of an update of this segment.
+    /// What a node made of a write of this segment.
     pub(crate) fn progress(&self, slot: Slot, sequence: u64) -> Progress {
         let cells = self.cells(slot);
         let cell = cells.get((sequence - self.first) as usize).copied().unwrap_or_default();
@@ -113,7 +113,7 @@ impl Segment {
         }
     }
 
-    /// Replaces what a node made of an update of this segment.
+    /// Replaces what a node made of a write of this segment.
     pub(crate) fn set(&mut self, slot: Slot, sequence: u64, progress: Progress) {
         let unreported = if progress.state == DeliveryState::Pending { self.unreported } else { 0 };
         let cell = NodeProgress {
@@ -136,12 +136,12 @@ impl Segment {
         cells[index] = cell;
     }
 
-    /// What a node made of the updates, as far as it touched any.
+    /// What a node made of the writes, as far as it touched any.
     pub(crate) fn cells(&self, slot: Slot) -> &[NodeProgress] {
         self.cells.iter().find(|(known, _)| *known == slot).map_or(&[], |(_, cells)| cells)
     }
 
-    /// Number of attempts at each pending update that may have been cut off by a crash.
+    /// Number of attempts at each pending write that may have been cut off by a crash.
     pub(crate) fn unreported(&self) -> u32 {
         self.unreported
     }

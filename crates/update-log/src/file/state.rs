@@ -10,7 +10,7 @@ use super::segment::Segment;
 use crate::codec::{Corrupt, Decoded};
 use crate::{DeliveryState, FailedAttempt, Progress};
 
-/// How many error texts are kept, the newest updates' first.
+/// How many error texts are kept, the newest writes' first.
 const MAX_ERRORS: usize = 4096;
 
 /// A node that is or was subscribed.
@@ -30,7 +30,7 @@ pub(crate) struct Node {
     pub(crate) rewound: (u64, u64),
     /// How far it has come.
     pub(crate) cursor: Cursor,
-    /// Updates that it has not finished.
+    /// Writes that it has not finished.
     pub(crate) pending: u64,
     /// How many of them are DELETEs.
     pub(crate) deletes: u64,
@@ -38,7 +38,7 @@ pub(crate) struct Node {
     pub(crate) bytes: u64,
 }
 
-/// How an update ended on a node, as it is recorded.
+/// How a write ended on a node, as it is recorded.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FinalProgress {
     /// Anything but pending.
@@ -54,7 +54,7 @@ pub(crate) struct FinalProgress {
 /// The whole of it.
 #[derive(Debug)]
 pub(crate) struct State {
-    /// The log's time, half a second late at most while updates are pending.
+    /// The log's time, half a second late at most while writes are pending.
     pub(super) now_ms: u64,
     pub(super) next: u64,
     pub(super) next_slot: Slot,
@@ -180,14 +180,14 @@ impl State {
         Ok(())
     }
 
-    /// Adds the next update to the last segment.
+    /// Adds the next write to the last segment.
     pub(crate) fn append(&mut self, append: &Append, offset: u32, at_ms: u64) -> Decoded<()> {
         let live =
             self.nodes.values().filter(|node| node.until.is_none()).count().try_into().unwrap_or(u16::MAX);
         let segment =
-            self.segments.back_mut().ok_or(Corrupt("an update stands before a segment's beginning"))?;
+            self.segments.back_mut().ok_or(Corrupt("a write stands before a segment's beginning"))?;
         if append.sequence != self.next {
-            return Err(Corrupt("an update's sequence does not follow the one before"));
+            return Err(Corrupt("a write's sequence does not follow the one before"));
         }
         segment.append(append, offset, live, at_ms);
         let size = size(append);
@@ -206,7 +206,7 @@ impl State {
         Ok(())
     }
 
-    /// Records a failed attempt. False when the update is not pending there.
+    /// Records a failed attempt. False when the write is not pending there.
     pub(crate) fn fail(&mut self, slot: Slot, sequence: u64, failure: &FailedAttempt) -> bool {
         let Some(mut progress) = self.progress(slot, sequence).filter(pending) else { return false };
         progress.attempts = progress.attempts.max(failure.attempt);
@@ -220,7 +220,7 @@ impl State {
         true
     }
 
-    /// Records how an update ended on a node. False when it was finished before.
+    /// Records how a write ended on a node. False when it was finished before.
     pub(crate) fn finish(&mut self, slot: Slot, sequence: u64, ending: FinalProgress) -> bool {
         let Some(mut progress) = self.progress(slot, sequence) else { return false };
         let was_pending = pending(&progress);
@@ -280,7 +280,7 @@ impl State {
         count
     }
 
-    /// Ends a subscription; says how many updates were discarded.
+    /// Ends a subscription; says how many writes were discarded.
     pub(crate) fn unsubscribe(&mut self, slot: Slot) -> u64 {
         let count = self.discard(slot, self.next);
         if let Some(node) = self.nodes.get_mut(&slot).filter(|node| node.until.is_none() || node.suspended) {
@@ -368,7 +368,7 @@ impl State {
         }
     }
 
-    /// Keeps the last error of an update on a node, for people.
+    /// Keeps the last error of a write on a node, for people.
     pub(crate) fn note(&mut self, slot: Slot, sequence: u64, error: &str) {
         if error.is_empty() || self.progress(slot, sequence).is_none() {
             return;
@@ -380,7 +380,7 @@ impl State {
     }
 }
 
-/// What an update counts for.
+/// What a write counts for.
 pub(crate) fn size(append: &Append) -> u64 {
     u64::from(append.len) + append.spooled.as_ref().map_or(0, |spooled| spooled.1)
 }

@@ -1,4 +1,4 @@
-//! The newest updates without any answer yet.
+//! The newest writes without any answer yet.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use crate::{Tracker, Unanswered};
 /// No more are followed; older ones count as answered.
 const MOST: usize = 4096;
 
-/// Updates of this run, by sequence, while no client can know their result.
+/// Writes of this run, by sequence, while no client can know their result.
 #[derive(Default)]
 pub(crate) struct UnansweredUpdates(VecDeque<(u64, Arc<Tracker>)>);
 
 impl UnansweredUpdates {
-    /// Adds the newest update.
+    /// Adds the newest write.
     pub(crate) fn push(&mut self, sequence: u64, tracker: Arc<Tracker>) {
         if self.0.len() == MOST {
             self.0.pop_front();
@@ -21,7 +21,7 @@ impl UnansweredUpdates {
         self.0.push_back((sequence, tracker));
     }
 
-    /// What is unanswered now, for updates from `next` on.
+    /// What is unanswered now, for writes from `next` on.
     pub(crate) fn snapshot(&mut self, next: u64) -> Unanswered {
         self.0.retain(|(_, tracker)| !tracker.is_answered());
         Unanswered::new(self.0.iter().map(|(sequence, _)| *sequence), next)

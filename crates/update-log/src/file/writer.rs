@@ -21,7 +21,7 @@ const MAX_UNSYNCED_OUTCOMES: usize = 16 * 1024;
 const GATHER_FROM: usize = 24;
 /// The writer waits no longer than this for a crowd to gather.
 const LONGEST_GATHER: Duration = Duration::from_millis(1);
-/// When every node has a queue longer than this, an update is not answered soon.
+/// When every node has a queue longer than this, a write is not answered soon.
 const QUEUED: u64 = 128;
 /// The writer then waits this long to batch more of them.
 const QUEUED_GATHER: Duration = Duration::from_millis(2);
@@ -69,7 +69,7 @@ pub(crate) struct Writer {
     pub(super) limits: Limits,
     /// Delivery records written since the last sync.
     unsynced: Vec<Record>,
-    /// Bodies of refused updates that may be on disk nevertheless.
+    /// Bodies of refused writes that may be on disk nevertheless.
     in_doubt: Vec<UpdateBody>,
     /// Since when delivery records have been waiting.
     waiting: Option<Instant>,
@@ -179,7 +179,7 @@ impl Writer {
         let core = self.shared.core();
         let outcomes = !core.outcomes.is_empty() || !core.unwritten.is_empty();
         let tend = core.keys.len() > 0 || core.state.segments().len() > 1 || self.answers.is_dirty();
-        // Updates grow old from the moment when the last node has them.
+        // Writes grow old from the moment when the last node has them.
         let tend = tend || core.diverged.dirty || core.state.pending_bytes() > 0;
         let has_dead_letters = !core.pending_dead_letters.is_empty() || !core.gone.is_empty();
         drop(core);
@@ -200,7 +200,7 @@ impl Writer {
         old && self.retry.is_none_or(|retry| retry <= Instant::now())
     }
 
-    /// An answer is written before the outcome that ends its update: were only the outcome to survive,
+    /// An answer is written before the outcome that ends its write: were only the outcome to survive,
     /// no node would ever give that answer again.
     fn answers_first(&mut self) {
         if let Err(error) = self.write_answers() {

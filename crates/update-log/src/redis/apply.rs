@@ -52,7 +52,7 @@ pub(super) fn apply(
                 code => {
                     match code {
                         "rejected-before" => tracing::error!(log = %inner.options.address(), %node, sequence,
-                            "this node took an update that was rejected meanwhile: nodes differ"),
+                            "this node took a write that was rejected meanwhile: nodes differ"),
                         "differs" | "diverged" => diverged(inner, &node, sequence, code == "differs"),
                         _ => {}
                     }
@@ -72,14 +72,14 @@ pub(super) fn apply(
     inner.advance(next);
     for (reply, mut outcome) in replies {
         if let (Some(what), Ok(Appended::New { sequence, .. })) = (missing_replicas, &outcome) {
-            let what = format!("update {sequence}: {what}");
+            let what = format!("write {sequence}: {what}");
             outcome = Err(AppendError::InDoubt { what });
         }
         let _ = reply.send(outcome);
     }
 }
 
-/// Puts an update that nodes answered differently on the list of divergences.
+/// Puts a write that nodes answered differently on the list of divergences.
 fn diverged(inner: &Arc<Inner>, node: &NodeId, sequence: u64, is_new: bool) {
     let (inner, node) = (inner.clone(), node.clone());
     inner.core().usage.divergences += u64::from(is_new);
@@ -100,7 +100,7 @@ fn diverged(inner: &Arc<Inner>, node: &NodeId, sequence: u64, is_new: bool) {
 
 type Reply = tokio::sync::oneshot::Sender<Result<Appended, AppendError>>;
 
-/// Puts a new update into memory. The answer is given when readers may see it.
+/// Puts a new write into memory. The answer is given when readers may see it.
 fn appended(
     inner: &Arc<Inner>,
     append: PendingAppend,
@@ -141,7 +141,7 @@ fn appended(
                 "keys" => AppendError::TooManyKeys { limit: inner.options.max_keys },
                 // Given up before it was sent again, or a body that waited longer than Redis kept it.
                 "" | "no-body" => {
-                    let what = "the update came too late and was not taken".to_owned();
+                    let what = "the write came too late and was not taken".to_owned();
                     AppendError::Log(LogError::Unavailable { log: inner.options.address(), what })
                 }
                 other => AppendError::Log(inner.unexpected_answer(other)),

@@ -40,7 +40,7 @@ impl Driver {
                 break;
             }
         }
-        // Beside the requests: large updates must not keep what was delivered from being recorded.
+        // Beside the requests: large writes must not keep what was delivered from being recorded.
         let (mut ops, mut bytes) = (Vec::new(), 0);
         let mut core = self.inner.core();
         let due = core.records_since.is_some_and(|since| since.elapsed() >= self.inner.options.outcome_delay);
@@ -137,7 +137,7 @@ impl Driver {
         let Some(batch) = &mut self.inflight else { return };
         let log = self.inner.options.address();
         if without_memory && self.short.replace(Instant::now()).is_none() {
-            tracing::error!(%log, error = what, "Redis has no memory left: updates are refused until nodes have got what waits, or \
+            tracing::error!(%log, error = what, "Redis has no memory left: writes are refused until nodes have got what waits, or \
                  maxmemory is raised");
         }
         let error = LogError::Unavailable { log, what: what.to_owned() };

@@ -1,15 +1,15 @@
-//! What the scripts keep of updates and nodes, as numbers of fixed width. Pure.
+//! What the scripts keep of writes and nodes, as numbers of fixed width. Pure.
 
 use crate::{DeliveryState, Progress};
 
-/// Updates in one string of entries or cells.
+/// Writes in one string of entries or cells.
 pub(super) const CHUNK: u64 = 1024;
-/// The length of an entry: what an update is.
+/// The length of an entry: what a write is.
 pub(super) const ENTRY: usize = 23;
-/// The length of a cell: what a node has done with an update.
+/// The length of a cell: what a node has done with a write.
 pub(super) const CELL: usize = 21;
 
-/// What an update is.
+/// What a write is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct UpdateEntry {
     /// Its size; 0 for a sequence that was lost with the end of a log.
@@ -54,7 +54,7 @@ pub(super) fn cell(bytes: &[u8], index: usize, unreported: u32) -> Progress {
     }
 }
 
-/// Number of interruptions since an update was appended. Each may have left one attempt at it unreported.
+/// Number of interruptions since a write was appended. Each may have left one attempt at it unreported.
 pub(super) fn interruptions_since(sequence: u64, interruptions: &[u64]) -> u32 {
     interruptions.iter().filter(|next| **next > sequence).count() as u32
 }

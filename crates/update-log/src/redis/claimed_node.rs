@@ -21,7 +21,7 @@ pub(super) struct ClaimedNode {
     unrecorded: BTreeMap<u64, Progress>,
     /// Those of them that were given up.
     letters: BTreeSet<u64>,
-    /// Open updates of which every attempt is announced: they may be rejected.
+    /// Open writes of which every attempt is announced: they may be rejected.
     promised: BTreeSet<u64>,
     /// Dead letters that are tried again, with where each is kept.
     retried: BTreeMap<u64, (Progress, String)>,
@@ -50,7 +50,7 @@ pub(super) struct LoadedNode {
     pub(super) admin_requests: bool,
 }
 
-/// An update that a node still has to get.
+/// A write that a node still has to get.
 pub(super) struct PendingEntry {
     pub(super) sequence: u64,
     pub(super) progress: Progress,
@@ -123,7 +123,7 @@ impl ClaimedNode {
         }
     }
 
-    /// From now on every attempt at an update is announced; false when it is finished.
+    /// From now on every attempt at a write is announced; false when it is finished.
     pub(super) fn promise(&mut self, sequence: u64) -> bool {
         let finished = self.cursor.is_finished(Sequence(sequence));
         if !finished {
@@ -140,15 +140,15 @@ impl ClaimedNode {
         }
     }
 
-    /// Whether the next attempt at an update must be announced to the other processes first, which costs a round trip: they may
-    /// reject the update meanwhile. Processes of the previous release announce an attempt only after a first answer of 5xx, and
+    /// Whether the next attempt at a write must be announced to the other processes first, which costs a round trip: they may
+    /// reject the write meanwhile. Processes of the previous release announce an attempt only after a first answer of 5xx, and
     /// rely on others to do the same.
     pub(super) fn is_announced(&self, sequence: u64) -> bool {
         let refused = |progress: Progress| (500..600).contains(&progress.first_status);
         self.promised.contains(&sequence) || self.progress(sequence).is_some_and(refused)
     }
 
-    /// What is known of an open update; `None` for a finished one.
+    /// What is known of an open write; `None` for a finished one.
     pub(super) fn progress(&self, sequence: u64) -> Option<Progress> {
         if let Some((progress, _)) = self.retried.get(&sequence) {
             return Some(*progress);
@@ -163,7 +163,7 @@ impl ClaimedNode {
         Some(self.touched.get(&sequence).copied().unwrap_or_else(untouched))
     }
 
-    /// An update was finished here; false when it was already.
+    /// A write was finished here; false when it was already.
     pub(super) fn finish(&mut self, sequence: u64, progress: Progress) -> bool {
         let open = self.retried.remove(&sequence).is_some() || !self.cursor.is_finished(Sequence(sequence));
         self.set(sequence, progress);
@@ -180,7 +180,7 @@ impl ClaimedNode {
         self.letters.remove(&sequence);
     }
 
-    /// Whether an update was given up and its dead letter is not recorded yet.
+    /// Whether a write was given up and its dead letter is not recorded yet.
     pub(super) fn has_unrecorded_dead_letter(&self) -> bool {
         !self.letters.is_empty()
     }
@@ -200,14 +200,14 @@ impl ClaimedNode {
         self.touched.insert(sequence, progress);
     }
 
-    /// Another process finished an update.
+    /// Another process finished a write.
     pub(super) fn close(&mut self, sequence: u64) {
         self.touched.remove(&sequence);
         self.promised.remove(&sequence);
         self.cursor.finish(Sequence(sequence));
     }
 
-    /// Up to `max` open updates from `from` on and before `tail`, in order.
+    /// Up to `max` open writes from `from` on and before `tail`, in order.
     pub(super) fn pending(&self, from: u64, tail: u64, max: usize) -> Vec<PendingEntry> {
         let again = self.retried.range(from..).map(|(sequence, (progress, letter))| PendingEntry {
             sequence: *sequence,
@@ -226,7 +226,7 @@ impl ClaimedNode {
         open
     }
 
-    /// The first update that it does not get for now, because its data is being copied.
+    /// The first write that it does not get for now, because its data is being copied.
     pub(super) fn held_from(&self) -> Option<u64> {
         self.held_from
     }

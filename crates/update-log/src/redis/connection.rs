@@ -110,7 +110,7 @@ async fn check(
                 required: directive,
             });
         }
-        tracing::warn!(%log, setting, %found, required, "Redis may lose updates that it acknowledged");
+        tracing::warn!(%log, setting, %found, required, "Redis may lose writes that it acknowledged");
     }
     Ok(())
 }

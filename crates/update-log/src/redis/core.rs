@@ -1,4 +1,4 @@
-//! The in-memory state of a log in Redis: the newest updates, the last known state of the nodes, and waiting callers.
+//! The in-memory state of a log in Redis: the newest writes, the last known state of the nodes, and waiting callers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -98,7 +98,7 @@ impl Core {
         Some(NodeQueue { cursor, pending, deletes, bytes, oldest_ms })
     }
 
-    /// Whether a node has an update for sure: it is done with it, and did not give it up.
+    /// Whether a node has a write for sure: it is done with it, and did not give it up.
     pub(super) fn has_applied(&self, node: &NodeId, token: Option<u64>, sequence: Sequence) -> bool {
         let Some(row) = self.nodes.get(node) else { return false };
         let claimed = self.claimed(node, token).filter(|claimed_node| claimed_node.slot == row.slot);
@@ -127,7 +127,7 @@ impl Core {
         }
     }
 
-    /// A notification said that a node is done with an update.
+    /// A notification said that a node is done with a write.
     pub(super) fn moved(&mut self, node: &NodeId, sequence: u64) {
         if let Some(row) = self.nodes.get_mut(node) {
             row.cursor.finish(Sequence(sequence));
@@ -154,7 +154,7 @@ impl Core {
         }
     }
 
-    /// When an update was first known here; `None` when that is long ago, or before this process began.
+    /// When a write was first known here; `None` when that is long ago, or before this process began.
     pub(super) fn arrival(&self, sequence: u64) -> Option<Instant> {
         let (first, _) = self.arrivals.front()?;
         if sequence < *first {
@@ -164,7 +164,7 @@ impl Core {
         self.arrivals.get(index).map(|(_, at)| *at)
     }
 
-    /// Remembers the tracker of an update while it is in use.
+    /// Remembers the tracker of a write while it is in use.
     pub(super) fn follow(&mut self, sequence: u64, tracker: &Arc<Tracker>) {
         self.trackers.insert(sequence, Arc::downgrade(tracker));
         if self.trackers.len() > self.sweep_at {
@@ -173,7 +173,7 @@ impl Core {
         }
     }
 
-    /// The updates before `before` that clients wait for.
+    /// The writes before `before` that clients wait for.
     pub(super) fn followed(&self, before: u64) -> Vec<u64> {
         let awaited = |(sequence, tracker): (&u64, &Weak<Tracker>)| {
             let tracker = tracker.upgrade()?;
@@ -182,7 +182,7 @@ impl Core {
         self.trackers.iter().filter(|(sequence, _)| **sequence < before).filter_map(awaited).collect()
     }
 
-    /// The tracker of an update, if it is in use.
+    /// The tracker of a write, if it is in use.
     pub(super) fn tracker(&self, sequence: u64) -> Option<Arc<Tracker>> {
         self.trackers.get(&sequence)?.upgrade()
     }
@@ -229,7 +229,7 @@ pub(super) fn bare(status: u16) -> Option<Arc<UpdateResponse>> {
     Some(Arc::new(UpdateResponse { status, headers: http1::Fields::default(), body }))
 }
 
-/// The newest updates, in memory.
+/// The newest writes, in memory.
 pub(super) struct Cache {
     /// Each with whether this process appended it, and its size.
     updates: BTreeMap<u64, (Arc<Update>, bool, u64)>,
@@ -238,9 +238,9 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    /// Keeps an update; the oldest ones go.
+    /// Keeps a write; the oldest ones go.
     pub(super) fn put(&mut self, update: Arc<Update>, own: bool, len: u64) {
-        // An update in memory is larger than its record: headers in a table, the tracker, the reports.
+        // A write in memory is larger than its record: headers in a table, the tracker, the reports.
         let size = len + 2560;
         let sequence = update.sequence.0;
         if let Some((.., old)) = self.updates.insert(sequence, (update, own, size)) {
@@ -253,12 +253,12 @@ impl Cache {
         }
     }
 
-    /// An update, if it is there.
+    /// A write, if it is there.
     pub(super) fn get(&self, sequence: u64) -> Option<&Arc<Update>> {
         self.updates.get(&sequence).map(|(update, ..)| update)
     }
 
-    /// Whether an update is known to have been appended here.
+    /// Whether a write is known to have been appended here.
     pub(super) fn is_own(&self, sequence: u64) -> bool {
         self.updates.get(&sequence).is_some_and(|(_, own, _)| *own)
     }

@@ -24,7 +24,7 @@ impl DeadLetterIndex {
         self.version
     }
 
-    /// Whether this update is certainly not a dead letter. False for every update while the index is incomplete.
+    /// Whether this write is certainly not a dead letter. False for every write while the index is incomplete.
     pub(super) fn surely_lack(&self, slot: &str, sequence: u64) -> bool {
         self.version != UNKNOWN && !self.of.get(slot).is_some_and(|of| of.contains(&sequence))
     }

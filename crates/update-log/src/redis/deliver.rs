@@ -17,7 +17,7 @@ use crate::{DeliveryState, FailedAttempt, LogError, Progress, Report, Update, Up
 const MAX_ERROR: usize = 512;
 /// Interval for checking whether something is recorded.
 const RECORD_POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// How long others are waited for that are to announce their attempts, before each further try to reject an update.
+/// How long others are waited for that are to announce their attempts, before each further try to reject a write.
 const PROMISED: [Duration; 3] =
     [Duration::from_millis(5), Duration::from_millis(10), Duration::from_millis(20)];
 /// Between attempts to announce a delivery while the log is unavailable.
@@ -31,7 +31,7 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    /// For an operation under it whose result no caller waits for; `sequence` is the update that it finishes, or 0.
+    /// For an operation under it whose result no caller waits for; `sequence` is the write that it finishes, or 0.
     pub(super) fn record(self, sequence: u64) -> OnResult {
         OnResult::Record { node: self.node, token: self.token, sequence }
     }
@@ -42,7 +42,7 @@ impl Claim {
     }
 }
 
-/// Promises the other processes to announce every attempt at an update, for each claimed node without an attempt in flight: then
+/// Promises the other processes to announce every attempt at a write, for each claimed node without an attempt in flight: then
 /// it can be rejected there although it was never sent to the node.
 pub(super) fn promise(inner: &Inner, sequence: u64) {
     let mut core = inner.core();
@@ -90,7 +90,7 @@ impl RedisLog {
         begun.is_none_or(|token| *token == claimed_node.token).then_some(claim)
     }
 
-    /// Finishes an update of a claimed node in memory, and has it recorded.
+    /// Finishes a write of a claimed node in memory, and has it recorded.
     fn finish_here(
         &self,
         claim: Claim,
@@ -173,7 +173,7 @@ impl RedisLog {
         Ok(())
     }
 
-    /// Waits until every update that was given up on a node is recorded as a dead letter, or the node is not claimed any more.
+    /// Waits until every write that was given up on a node is recorded as a dead letter, or the node is not claimed any more.
     pub(super) async fn wait_for_dead_letters(&self, node: &NodeId) {
         loop {
             let token = self.inner.lease.token(node);
@@ -269,7 +269,7 @@ impl RedisLog {
 
     pub(super) async fn reject_everywhere(&self, sequence: u64, answer: Arc<UpdateResponse>) -> bool {
         // Only a process that delivers may reject: use the token of any node that this one has claimed and that still needs the
-        // update.
+        // write.
         let holder = {
             let core = self.inner.core();
             let mut claimed = core
@@ -291,7 +291,7 @@ impl RedisLog {
             };
             match (fields[0].as_str(), timeout.next()) {
                 ("ok", _) => break,
-                // Another process delivers to a node that has not got the update yet, and was asked to promise that it announces
+                // Another process delivers to a node that has not got the write yet, and was asked to promise that it announces
                 // attempts.
                 ("unsure", Some(wait)) => tokio::time::sleep(wait).await,
                 _ => return false,
@@ -311,7 +311,7 @@ impl RedisLog {
             }
         }
         drop(core);
-        tracing::debug!(sequence, status, "every node refused an update");
+        tracing::debug!(sequence, status, "every node refused a write");
         if tracker.is_some() {
             let inner = self.inner.clone();
             self.inner.handle.spawn(async move { read::follow_up(&inner, sequence).await });

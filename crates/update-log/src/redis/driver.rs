@@ -47,7 +47,7 @@ pub(super) struct Driver {
     pub(super) stale_view: bool,
     pub(super) last_maintenance: Instant,
     pub(super) last_view: Instant,
-    /// When Redis last refused updates for want of memory.
+    /// When Redis last refused writes for want of memory.
     pub(super) short: Option<Instant>,
 }
 
@@ -161,7 +161,7 @@ impl Driver {
         if changed {
             self.broken = Instant::now();
             tracing::error!(log = %self.inner.options.address(), error = what,
-                "cannot reach the update log: updates are refused until it is back");
+                "cannot reach the update log: writes are refused until it is back");
         }
         self.inner.core().disconnected();
         let inner = self.inner.clone();
@@ -180,7 +180,7 @@ impl Driver {
             let lost = self.known.next.saturating_sub(reply.lost_from);
             tracing::error!(%log, lost, from = reply.lost_from, to = self.known.next.saturating_sub(1),
                 records = reply.lost_batches,
-                "Redis came back without the end of the log: these updates were acknowledged, and nodes that had not got \
+                "Redis came back without the end of the log: these writes were acknowledged, and nodes that had not got \
                  them yet never will; deliveries may be repeated");
             let mut core = self.inner.core();
             core.lost += lost.max(u64::from(reply.lost_batches > 0));
@@ -200,7 +200,7 @@ impl Driver {
     }
 
     /// What nodes did last was recorded, and is lost. What they did after that must not be recorded by itself: the earlier
-    /// updates would be sent once more, and the later ones, which they undo, would not.
+    /// writes would be sent once more, and the later ones, which they undo, would not.
     fn reset_claims(&mut self) {
         if let Some(batch) = &mut self.inflight {
             batch.ops.retain(|(_, op)| !matches!(op.then, OnResult::Record { .. }));

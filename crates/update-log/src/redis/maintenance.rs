@@ -7,7 +7,7 @@ use redis::aio::MultiplexedConnection;
 use super::driver::{Driver, MAINTENANCE_INTERVAL, VIEW_INTERVAL};
 use super::{read, view};
 
-/// For this long after Redis ran out of memory, updates that every node has are not retained.
+/// For this long after Redis ran out of memory, writes that every node has are not retained.
 const MEMORY_SHORTAGE: Duration = Duration::from_secs(5);
 
 impl Driver {

@@ -59,11 +59,11 @@ pub struct RedisLog {
 /// Progress of a node, as known to a process that does not deliver to it.
 #[derive(Debug, Clone, Copy)]
 pub struct NodePosition {
-    /// The first update that it may still have to get.
+    /// The first write that it may still have to get.
     pub low: Sequence,
     /// Whether there is none such.
     pub caught_up: bool,
-    /// When this process first learned of that update; `None` when that is not known.
+    /// When this process first learned of that write; `None` when that is not known.
     pub known_since: Option<Instant>,
     /// When it was received, in milliseconds since the Unix epoch, if that is known.
     pub received_ms: Option<u64>,
@@ -241,7 +241,7 @@ impl RedisLog {
     async fn append_update(&self, update: NewUpdate) -> Result<Appended, AppendError> {
         let outage = self.inner.outage.borrow().is_some();
         let encoded = encode::encode_append(&Parts::from(&update)).ok_or_else(|| {
-            let what = "the update is too large for a record".to_owned();
+            let what = "the write is too large for a record".to_owned();
             AppendError::Log(LogError::Answer { log: self.inner.options.address(), what })
         })?;
         let op = append_op(update, encoded);

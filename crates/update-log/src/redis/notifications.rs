@@ -48,7 +48,7 @@ enum Notification {
         /// Of the list of dead letters, without this one.
         version: u64,
     },
-    /// A process wants to reject an update, and has to know of every attempt at it.
+    /// A process wants to reject a write, and has to know of every attempt at it.
     Unsure {
         sequence: u64,
     },

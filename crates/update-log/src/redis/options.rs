@@ -25,17 +25,17 @@ pub struct RedisLogOptions {
     pub spool_dir: PathBuf,
     /// Appends are refused while nodes still need more than this.
     pub max_pending_bytes: u64,
-    /// Updates that every node has are kept for this long, counted from when the last one got it ...
+    /// Writes that every node has are kept for this long, counted from when the last one got it ...
     pub retain: Duration,
     /// ... unless they take more than this.
     pub retain_bytes: u64,
-    /// A client's key is remembered for this long, and as long as its update is undelivered anywhere.
+    /// A client's key is remembered for this long, and as long as its write is undelivered anywhere.
     pub remember: Duration,
     /// Appends with a key are refused while this many are remembered.
     pub max_keys: u64,
-    /// The newest updates are held in memory, up to this.
+    /// The newest writes are held in memory, up to this.
     pub cache_bytes: u64,
-    /// Maximum delay for recording that a node is done with an update, if no client waits for it.
+    /// Maximum delay for recording that a node is done with a write, if no client waits for it.
     pub outcome_delay: Duration,
     /// What Redis has to promise.
     pub durability: Durability,
@@ -126,7 +126,7 @@ pub enum RedisOpenError {
     },
     /// Redis may lose what it acknowledged.
     #[error(
-        "{log}: Redis is set to {found}, so it may lose updates that were acknowledged: set {required} there, or \
+        "{log}: Redis is set to {found}, so it may lose writes that were acknowledged: set {required} there, or \
          updates.durability = \"relaxed\" here"
     )]
     Unsafe {

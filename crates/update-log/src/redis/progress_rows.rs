@@ -1,4 +1,4 @@
-//! What all nodes have done with a range of updates.
+//! What all nodes have done with a range of writes.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::cells;
 use super::shared::Inner;
 use crate::LogError;
 
-/// What nodes have done with a range of updates.
+/// What nodes have done with a range of writes.
 pub(super) struct ProgressRows {
     pub(super) first: u64,
     pub(super) entries: Vec<u8>,
@@ -42,7 +42,7 @@ impl NodeRow {
 }
 
 impl ProgressRows {
-    /// What each node that an update was for has done with it.
+    /// What each node that a write was for has done with it.
     pub(super) fn of(&self, sequence: u64) -> Vec<(NodeId, crate::Progress)> {
         self.rows(sequence).map(|(row, progress)| (row.node.clone(), progress)).collect()
     }
@@ -58,7 +58,7 @@ impl ProgressRows {
 type RowReply = (String, String, u64, u64, String, Vec<u8>, Vec<u64>);
 type StatusReply = (u64, Vec<u8>, Vec<RowReply>, Vec<String>);
 
-/// What nodes have done with the updates from `first` to `last`, which are in one chunk.
+/// What nodes have done with the writes from `first` to `last`, which are in one chunk.
 pub(super) async fn cells_of(inner: &Inner, first: u64, last: u64) -> Result<ProgressRows, LogError> {
     let mut call = inner.scripts.status.prepare_invoke();
     call.key(inner.options.key("meta")).arg(first).arg(last);

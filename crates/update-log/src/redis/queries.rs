@@ -1,4 +1,4 @@
-//! Queries for operators: states of updates, dead letters.
+//! Queries for operators: states of writes, dead letters.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::read;
 use super::shared::Inner;
 use crate::{DeadLetter, Divergence, LogError, Update, UpdateFilter, UpdateStatus};
 
-/// The state of one update; `None` when the log does not hold it.
+/// The state of one write; `None` when the log does not hold it.
 pub(super) async fn status(inner: &Inner, sequence: Sequence) -> Result<Option<UpdateStatus>, LogError> {
     let rows = cells_of(inner, sequence.0, sequence.0).await?;
     Ok(statuses(inner, &rows, &[sequence.0]).await?.pop())
@@ -49,7 +49,7 @@ async fn statuses(
     Ok(sequences.iter().filter_map(status).collect())
 }
 
-/// The newest updates that match, newest first.
+/// The newest writes that match, newest first.
 pub(super) async fn list(inner: &Inner, filter: &UpdateFilter) -> Result<Vec<UpdateStatus>, LogError> {
     let matches = |rows: &ProgressRows, sequence: u64| {
         rows.rows(sequence).any(|(row, progress)| {
@@ -106,7 +106,7 @@ pub(super) async fn letters(
     Ok(found)
 }
 
-/// The update of one dead letter.
+/// The write of one dead letter.
 pub(super) async fn letter(
     inner: &Inner,
     node: &NodeId,

@@ -1,4 +1,4 @@
-//! What is read from Redis: nodes, updates, answers.
+//! What is read from Redis: nodes, writes, answers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::{
     Update, UpdateBody, UpdateResponse,
 };
 
-/// Updates read at once.
+/// Writes read at once.
 const RUN: usize = 128;
 
 type LoadReply = (Vec<String>, Vec<(u64, Vec<u8>)>, Vec<(u64, u32, u32, u16, String)>);
@@ -66,7 +66,7 @@ pub(super) async fn load(inner: &Inner, node: &NodeId) -> Result<Option<LoadedNo
     }
 }
 
-/// Part by part: there may be a long row of finished updates above one that is not, and Redis has others to serve.
+/// Part by part: there may be a long row of finished writes above one that is not, and Redis has others to serve.
 async fn load_over(
     inner: &Inner,
     connection: &mut MultiplexedConnection,
@@ -121,7 +121,7 @@ pub(super) async fn reload(
     Ok(())
 }
 
-/// Reports what happened to followed updates while there was no connection.
+/// Reports what happened to followed writes while there was no connection.
 pub(super) async fn catch_up(inner: &Inner) {
     let followed = inner.core().followed(u64::MAX);
     for sequence in followed {
@@ -130,7 +130,7 @@ pub(super) async fn catch_up(inner: &Inner) {
     view::text(inner).await;
 }
 
-/// Reports what nodes have done with one followed update, as far as it was not reported.
+/// Reports what nodes have done with one followed write, as far as it was not reported.
 pub(super) async fn follow_up(inner: &Inner, sequence: u64) {
     let Some(tracker) = inner.core().tracker(sequence) else { return };
     if let Ok(rows) = cells_of(inner, sequence, sequence).await {
@@ -191,7 +191,7 @@ fn scope_key(inner: &Inner, scope: &[u8]) -> Vec<u8> {
     key
 }
 
-/// The answer kept for an update.
+/// The answer kept for a write.
 pub(super) async fn answer(inner: &Inner, sequence: u64) -> Option<Arc<UpdateResponse>> {
     answer_with_rank(inner, sequence).await.map(|(answer, _)| answer)
 }
@@ -205,7 +205,7 @@ async fn answer_with_rank(inner: &Inner, sequence: u64) -> Option<(Arc<UpdateRes
     kept(inner, sequence, key).await.ok()?
 }
 
-/// With the key, or apart from it when there was none, or when it makes another update by now.
+/// With the key, or apart from it when there was none, or when it makes another write by now.
 async fn kept(
     inner: &Inner,
     sequence: u64,
@@ -231,7 +231,7 @@ async fn stored(
     Ok(entry.answer.map(|answer| (answer, last.as_deref() == Some("1"))))
 }
 
-/// Up to `max` updates from `from` on that a node has not finished.
+/// Up to `max` writes from `from` on that a node has not finished.
 pub(super) async fn pending(
     inner: &Inner,
     node: &NodeId,
@@ -260,7 +260,7 @@ pub(super) async fn pending(
         };
         let Some(update) = update else {
             let path = inner.options.address();
-            let what = format!("update {sequence} is not there");
+            let what = format!("write {sequence} is not there");
             return Err(LogError::Damaged { path, offset: sequence, what });
         };
         found.push(PendingUpdate { update, progress });
@@ -268,7 +268,7 @@ pub(super) async fn pending(
     Ok(found)
 }
 
-/// The update of a dead letter, which the log itself may have removed.
+/// The write of a dead letter, which the log itself may have removed.
 async fn dead_letter_update(
     inner: &Inner,
     sequence: u64,
@@ -280,7 +280,7 @@ async fn dead_letter_update(
     Ok(Some(Arc::new(decode(inner, sequence, record, None).await?)))
 }
 
-/// These updates, from memory or from Redis; those that the log does not hold are left out.
+/// These writes, from memory or from Redis; those that the log does not hold are left out.
 pub(super) async fn fetch(inner: &Inner, sequences: &[u64]) -> Result<BTreeMap<u64, Arc<Update>>, LogError> {
     let mut found = BTreeMap::new();
     let mut missing = Vec::new();
@@ -360,7 +360,7 @@ pub(super) fn whole(mut record: Vec<u8>, sequence: u64) -> Decoded<DecodedUpdate
     record::decode_whole(&Bytes::from(record), Sequence(sequence))
 }
 
-/// Makes an update of its record; its body is brought here where it is not in it.
+/// Makes a write of its record; its body is brought here where it is not in it.
 pub(super) async fn decode(
     inner: &Inner,
     sequence: u64,

@@ -16,7 +16,7 @@ pub(super) const FOLDER: &str = "bodies";
 const PART: usize = 1 << 20;
 /// Bytes that are stored at once. Each upload under way holds as many.
 const BUFFER: usize = 64 * 1024;
-/// How long Redis keeps a body whose update has not come.
+/// How long Redis keeps a body whose write has not come.
 const UNUSED_BODY_TTL_SECONDS: u64 = 3600;
 
 /// A body being taken in: written to a file here, and to Redis.
@@ -104,7 +104,7 @@ async fn store(inner: Arc<Inner>, key: String, at: u64, bytes: Bytes) -> Result<
     Ok(())
 }
 
-/// Removes a body that no update has: it was broken off, refused or repeated. Those that updates have are kept without an end.
+/// Removes a body that no write has: it was broken off, refused or repeated. Those that writes have are kept without an end.
 async fn remove_unused_body(inner: Arc<Inner>, name: String) {
     let mut call = inner.scripts.remove_unused_body.prepare_invoke();
     call.key(inner.options.key(&format!("b:{name}")));

@@ -49,7 +49,7 @@ async fn a_client_hears_the_answer_that_came_to_another_process() {
     assert!(tracker.reports().iter().any(|report| !report.finished && report.node == node(2)));
     // The other way around, and once more while the link is down: what was missed is read later.
     let (sequence, tracker) = append(&*a.log, update("/2", b"x")).await;
-    eventually("the update to come", LIMIT, async || (*b.log.tail().borrow() > sequence).then_some(())).await;
+    eventually("the write to come", LIMIT, async || (*b.log.tail().borrow() > sequence).then_some(())).await;
     a.link.cut();
     let pending = open_at(&*b.log, &node(1)).await;
     begin(&*b.log, &node(1), &pending[0].update).await;
@@ -188,7 +188,7 @@ async fn an_update_is_rejected_or_sent_and_never_both() {
             1 => (rejection.await, returns.await),
             _ => tokio::join!(rejection, returns),
         };
-        assert!(!(reject && begun), "update {sequence} is rejected and on its way");
+        assert!(!(reject && begun), "write {sequence} is rejected and on its way");
         (rejected, sent) = (rejected + u64::from(reject), sent + u64::from(begun));
     }
     assert!(rejected > 0 && sent > 0, "{rejected} rejected, {sent} sent");
@@ -312,7 +312,7 @@ async fn what_a_node_has_is_not_sent_again_while_others_change_its_queue() {
         tracker.wait_for(|_| Some(())).await;
         for one in open_at(&*a.log, &node(1)).await {
             let sequence = one.update.sequence;
-            assert!(sequence > last, "update {sequence} is open again after {last} was delivered");
+            assert!(sequence > last, "write {sequence} is open again after {last} was delivered");
             if a.log.begin_attempt(&node(1), sequence).await {
                 a.log.record_outcome(&node(1), &one.update, delivered(1));
             }
@@ -356,7 +356,7 @@ async fn leftover_attempts_do_not_block_recording() {
     }
     append(&*a.log, update("/1", b"x")).await;
     let pending = open_at(&*a.log, &node(1)).await;
-    // One attempt is cut off with its claim; the update is given up under the next one without another.
+    // One attempt is cut off with its claim; the write is given up under the next one without another.
     begin(&*a.log, &node(1), &pending[0].update).await;
     a.claim(&node(1), 2).await;
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 503, error: "x".into() };
@@ -365,7 +365,7 @@ async fn leftover_attempts_do_not_block_recording() {
         (a.log.dead_letters(Some(&node(1))).await.ok()?.len() == 1).then_some(())
     })
     .await;
-    // An update that was discarded while it was being sent ends no claim.
+    // A write that was discarded while it was being sent ends no claim.
     begin(&*a.log, &node(2), &pending[0].update).await;
     b.log.suspend(&node(2)).await.unwrap();
     b.log.discard(&node(2)).await.unwrap();

@@ -66,7 +66,7 @@ async fn write(world: Arc<World>, writer: usize, mut rng: Rng) {
             false => update(&target, &body),
         };
         let mut outcome = proxy.log.append(make()).await;
-        // A client may send a key again, to any proxy, and gets one update.
+        // A client may send a key again, to any proxy, and gets one write.
         for _ in 0..100 {
             if !with_key || !matches!(outcome, Err(AppendError::InDoubt { .. })) {
                 break;
@@ -229,7 +229,7 @@ fn judge(world: &World) {
     let (taken, in_doubt) = (world.taken.lock().unwrap(), world.in_doubt.lock().unwrap());
     let refused = world.refused.lock().unwrap();
     let sequences: HashSet<u64> = taken.values().copied().collect();
-    assert_eq!(sequences.len(), taken.len(), "each acknowledged update has its own sequence");
+    assert_eq!(sequences.len(), taken.len(), "each acknowledged write has its own sequence");
     for (index, arrivals) in world.arrivals.iter().enumerate() {
         let arrivals = arrivals.lock().unwrap();
         let mut first = HashMap::new();
@@ -238,7 +238,7 @@ fn judge(world: &World) {
         for (sequence, target, number) in arrivals.iter() {
             match first.insert(*sequence, target.clone()) {
                 None => order.push(*sequence),
-                Some(before) => assert_eq!(before, *target, "sequence {sequence} is two updates"),
+                Some(before) => assert_eq!(before, *target, "sequence {sequence} is two writes"),
             }
             assert!(!refused.contains(target), "{target} was known not to be taken");
             numbers.insert((*sequence, *number));
@@ -246,7 +246,7 @@ fn judge(world: &World) {
         let inversions = order.windows(2).filter(|pair| pair[0] > pair[1]).count();
         assert_eq!(inversions, 0, "first arrivals at node {index} are in order");
         let targets: HashSet<_> = first.values().collect();
-        assert_eq!(targets.len(), first.len(), "no update is there twice");
+        assert_eq!(targets.len(), first.len(), "no write is there twice");
         for (target, sequence) in taken.iter() {
             assert_eq!(first.get(sequence), Some(target), "{target} was acknowledged as {sequence}");
         }

@@ -144,7 +144,7 @@ async fn kills_lose_nothing_that_was_acknowledged_and_deliveries_move_on() {
         // An instance that has lost the node may not know it yet: only its own numbers can be the same as another's.
         assert!(distinct.len() + 1 >= numbers.len(), "sequence {sequence} had the attempts {numbers:?}");
     }
-    eprintln!("{} updates over {kills} kills", end.0);
+    eprintln!("{} writes over {kills} kills", end.0);
 }
 
 fn take(lines: Vec<String>, acknowledged: &mut HashMap<u64, String>, sent: &mut BTreeMap<u64, Vec<u32>>) {

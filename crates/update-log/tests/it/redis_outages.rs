@@ -47,7 +47,7 @@ async fn without_redis_updates_are_refused_at_once_and_all_goes_on_when_it_is_ba
     server.restart().await;
     eventually("the log to be back", LIMIT, async || a.log.append(update("/2", b"x")).await.ok().map(drop))
         .await;
-    assert_eq!(sequences(&open_at(&*a.log, &node(1)).await), [2], "no refused update is there");
+    assert_eq!(sequences(&open_at(&*a.log, &node(1)).await), [2], "no refused write is there");
     eventually("the finishing to be recorded", LIMIT, async || {
         let status = a.log.status(Sequence(1)).await.ok()??;
         (status.nodes[0].1.state == DeliveryState::Delivered).then_some(())
@@ -288,7 +288,7 @@ async fn what_waits_for_a_replica_survives_the_failover() {
     .await;
     drop(master);
     // Nobody replicates from the new master: what it has is reported as such, and not as safe.
-    let missing_replicas = eventually("the new master to take updates", LIMIT * 2, async || {
+    let missing_replicas = eventually("the new master to take writes", LIMIT * 2, async || {
         match log.append(update("/after", b"x")).await {
             Err(AppendError::InDoubt { what }) if what.contains("0 of 1 replicas") => Some(what),
             _ => None,
@@ -392,7 +392,7 @@ async fn a_redis_without_memory_has_some_again_when_nodes_have_got_what_waits() 
         begin(&*a.log, &node(1), &one.update).await;
         a.log.record_outcome(&node(1), &one.update, delivered(1));
     }
-    eventually("updates to be taken again", LIMIT, async || {
+    eventually("writes to be taken again", LIMIT, async || {
         b.log.append(update("/k", &body)).await.ok().map(drop)
     })
     .await;

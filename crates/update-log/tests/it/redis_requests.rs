@@ -30,7 +30,7 @@ fn lets_go(server: &RedisServer) -> Proxy {
     })
 }
 
-/// Appends this many updates.
+/// Appends this many writes.
 async fn fill(log: &Arc<RedisLog>, count: usize) {
     let mut appends = JoinSet::new();
     for _ in 0..count {
@@ -46,13 +46,13 @@ async fn pending(log: &Arc<RedisLog>, count: usize) -> Vec<PendingUpdate> {
     while pending.len() < count {
         let from = pending.last().map_or(Sequence::FIRST, |last| last.update.sequence.next());
         let more = log.read(&node(1), from, count).await.unwrap();
-        assert!(!more.is_empty(), "updates from {from} on are missing");
+        assert!(!more.is_empty(), "writes from {from} on are missing");
         pending.extend(more);
     }
     pending
 }
 
-/// Appends this many updates, and delivers them to node 1.
+/// Appends this many writes, and delivers them to node 1.
 async fn deliver(log: &Arc<RedisLog>, count: usize) {
     fill(log, count).await;
     for one in pending(log, count).await {

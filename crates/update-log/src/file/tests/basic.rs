@@ -337,7 +337,7 @@ fn a_spooled_body_stays_while_anyone_reads_it_and_leaves_nothing_behind() {
     log.record_outcome(&node("a"), &get(&log, "a", 2), delivered(1));
     append(&log, update("fill", 3000));
     until("the segment is gone", || (log.shared.core().state.first() > 1).then_some(()));
-    assert_eq!(disk.files("spool/").len(), 1, "somebody still holds the update");
+    assert_eq!(disk.files("spool/").len(), 1, "somebody still holds the write");
     drop(held);
     until("the body is gone", || disk.files("spool/").is_empty().then_some(()));
     let killed = disk.killed();

@@ -1,4 +1,4 @@
-//! Keys of updates that no node carried out.
+//! Keys of writes that no node carried out.
 
 use super::mem::{EIO, Fault, Op};
 use super::*;
@@ -29,7 +29,7 @@ fn is_known(log: &FileLog) -> bool {
 fn key_is_valid_again_after_lost_refusals() {
     let (disk, log) = two_nodes();
     append(&log, keyed());
-    // The answers reach the disk, and what nodes did with the update does not.
+    // The answers reach the disk, and what nodes did with the write does not.
     disk.faults(|_, name| name.starts_with("log/").then_some(Fault::Error(EIO)));
     answered(&log, 401);
     until("the key to be written", || log.shared.core().unwritten.is_empty().then_some(()));
@@ -55,7 +55,7 @@ fn key_is_valid_again_after_a_sync() {
     assert!(is_known(&log), "it was carried out");
 }
 
-/// A log that lets go of a segment as soon as no node needs it, and a first update whose segment is full.
+/// A log that lets go of a segment as soon as no node needs it, and a first write whose segment is full.
 fn letting_go(disk: &MemDisk, outcome_delay: Duration) -> Arc<FileLog> {
     let options = FileLogOptions { retain: Duration::ZERO, retain_bytes: 0, outcome_delay, ..options() };
     let log = FileLog::open_on(Arc::new(disk.clone()), options, None).unwrap();

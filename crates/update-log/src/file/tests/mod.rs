@@ -95,7 +95,7 @@ fn node(name: &str) -> NodeId {
     NodeId::new(name, 80).unwrap()
 }
 
-/// An update that carries its name in every part.
+/// A write that carries its name in every part.
 fn update(name: &str, body: usize) -> NewUpdate {
     let mut headers = Fields::default();
     headers.push("x-name", name);
@@ -160,7 +160,7 @@ fn get(log: &FileLog, name: &str, sequence: u64) -> Arc<Update> {
     found
 }
 
-/// A spooled update.
+/// A spooled write.
 fn spooled(log: &FileLog, name: &str, len: usize) -> NewUpdate {
     let mut spool: Box<dyn Spool> = wait(log.spool()).unwrap();
     for chunk in body_of(name, len).chunks(100) {

@@ -1,4 +1,4 @@
-//! How long updates are kept that every node has.
+//! How long writes are kept that every node has.
 
 use super::*;
 use crate::DeliveryState;

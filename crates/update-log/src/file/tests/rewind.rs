@@ -172,7 +172,7 @@ fn a_log_that_lost_its_beginning_after_a_rewinding_still_reads_back() {
     wait(log.subscribe(&node("late"))).unwrap();
     rewind(&log, "late", Some(5)).unwrap();
     fill();
-    // One update keeps the middle of the log, in which the rewinding is written.
+    // One write keeps the middle of the log, in which the rewinding is written.
     for one in read(&log, "a").into_iter().filter(|one| one.update.sequence.0 != 20) {
         log.record_outcome(&node("a"), &one.update, delivered(1));
     }

@@ -9,7 +9,7 @@ use super::mem::{EIO, ENOSPC, Fault, Op};
 use super::*;
 use crate::{DeliveryState, FailedAttempt, LogError, UnsubscribeError};
 
-/// What the model knows of an update on a node that has not finished it.
+/// What the model knows of a write on a node that has not finished it.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct Try {
     attempts: u32,
@@ -51,7 +51,7 @@ pub(super) struct Script {
     ids: BTreeMap<u64, (String, usize)>,
     nodes: Vec<Node>,
     keys: BTreeMap<u8, Key>,
-    /// Keys of updates that every node refused.
+    /// Keys of writes that every node refused.
     void: Vec<u8>,
     faulty: bool,
     /// Something was refused since the last success: a crash may show it nevertheless.
@@ -174,7 +174,7 @@ impl Script {
         }
     }
 
-    /// A random pending update of a random node.
+    /// A random pending write of a random node.
     fn pick(&mut self) -> Option<(usize, u64)> {
         let index = self.dice.below(self.nodes.len());
         let node = self.nodes.get(index)?;
@@ -183,14 +183,14 @@ impl Script {
         Some((index, sequence))
     }
 
-    /// The update of the log, its attempt number, checked and counted as sent.
+    /// The write of the log, its attempt number, checked and counted as sent.
     fn send(&mut self, index: usize, sequence: u64) -> Option<(NodeId, PendingUpdate, u32)> {
         let node = node(&self.nodes[index].name);
         if self.nodes[index].pending[&sequence].unreported {
             return None;
         }
         let found = wait(self.log.read(&node, Sequence(sequence), 1)).unwrap().remove(0);
-        assert_eq!(found.update.sequence.0, sequence, "a pending update is not given to {node}");
+        assert_eq!(found.update.sequence.0, sequence, "a pending write is not given to {node}");
         let attempt = found.progress.attempts + 1;
         let known = self.nodes[index].pending.get_mut(&sequence).unwrap();
         assert!(attempt > known.sent, "attempt {attempt} of {sequence} is sent twice to {node}: {known:?}");
@@ -239,7 +239,7 @@ impl Script {
                 && !stuck
                 && !wait(self.log.begin_attempt(&node(&self.nodes[index].name), Sequence(sequence)))
             {
-                panic!("a retry of a pending update is refused");
+                panic!("a retry of a pending write is refused");
             }
             let Some((_, _, attempt)) = self.send(index, sequence) else { return };
             attempt
@@ -292,7 +292,7 @@ impl Script {
         assert!(!delivered, "rejected although delivered");
         holders.iter().for_each(|index| self.finished(*index, sequence));
         if status.nodes.iter().all(|(_, p, _)| p.state == DeliveryState::Pending) {
-            // No node carried it out: its key makes another update.
+            // No node carried it out: its key makes another write.
             let void = self.keys.extract_if(.., |_, key| key.sequence == sequence);
             self.void.extend(void.map(|(number, _)| number));
         }

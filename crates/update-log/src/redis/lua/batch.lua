@@ -74,7 +74,7 @@ local function note(seq, slot, text)
 end
 
 local ops = {}
--- Updates of this batch so far. They came in together: none of them can depend on another.
+-- Writes of this batch so far. They came in together: none of them can depend on another.
 local appended = 0
 
 function ops.append()
@@ -255,7 +255,7 @@ function ops.dead()
   return 'ok'
 end
 
--- Who delivers to a node announces every attempt at an update from now on (`try`), so that it can be rejected.
+-- Who delivers to a node announces every attempt at a write from now on (`try`), so that it can be rejected.
 function ops.promise()
   local slot, why = held()
   local key = P .. 'p:' .. int(num())
@@ -265,7 +265,7 @@ function ops.promise()
   return 'ok'
 end
 
--- Whether no attempt at an update can be under way that was not announced.
+-- Whether no attempt at a write can be under way that was not announced.
 local function is_announced(slot, seq, c)
   return (slot.fields.holder or '') == '' or c.first >= 500
     or call('HGET', P .. 'p:' .. int(seq), slot.number) == int(get(slot, 'token'))

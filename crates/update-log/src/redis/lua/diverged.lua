@@ -1,4 +1,4 @@
--- The updates that nodes answered differently. KEYS[1] is their hash.
+-- The writes that nodes answered differently. KEYS[1] is their hash.
 local rows, flat = {}, redis.call('HGETALL', KEYS[1])
 for i = 1, #flat, 2 do
   local one = cmsgpack.unpack(flat[i + 1])

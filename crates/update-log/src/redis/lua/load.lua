@@ -1,4 +1,4 @@
--- What a node has done with the updates from its cursor on, a bounded part of it. ARGV: its name, the chunk to begin with.
+-- What a node has done with the writes from its cursor on, a bounded part of it. ARGV: its name, the chunk to begin with.
 local number = call('HGET', P .. 'names', ARGV[1])
 if not number then return { {}, {}, {} } end
 local slot = slot_of(number)

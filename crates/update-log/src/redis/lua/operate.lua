@@ -1,5 +1,5 @@
 -- Operations on dead letters, and on what is done while nothing is under way to a node.
--- Lists what nodes have answered so far to an update that they answered differently.
+-- Lists what nodes have answered so far to a write that they answered differently.
 function ops.diverged()
   local seq, method, target = arg(), arg(), arg()
   local before = call('HGET', P .. 'diverged', seq)
@@ -37,7 +37,7 @@ function ops.drop_letter()
   return 'ok'
 end
 
--- A later update that conflicts with these dead letters is being delivered: the first one counts.
+-- A later write that conflicts with these dead letters is being delivered: the first one counts.
 function ops.overtake()
   local slot, why = held()
   local by, letters = arg(), arg()
@@ -89,7 +89,7 @@ local function retry(slot, seq, reorder)
 end
 
 -- Makes all from `from` on and before `to` pending again, the newest first, so that whatever is left half done is a rewinding
--- from a later update.
+-- from a later write.
 local REWOUND = 2000
 local function rewind(slot, from, to)
   local begin = max(from, to - REWOUND)
@@ -170,7 +170,7 @@ local function begin_clone(slot, name)
   return 'ok'
 end
 
--- Whether a node got an update from `since` on.
+-- Whether a node got a write from `since` on.
 local function got_more(slot, since)
   for chunk = floor(since / CHUNK), floor(get(meta, 'next') / CHUNK) do
     local cells = call('GET', P .. 'c:' .. slot.number .. ':' .. int(chunk)) or ''

@@ -91,7 +91,7 @@ local function store_all()
   for _, slot in pairs(slots) do store(slot) end
 end
 
--- Entries: what an update is, 23 bytes each.
+-- Entries: what a write is, 23 bytes each.
 local function entry_key(seq)
   return P .. 'e:' .. int(floor(seq / CHUNK))
 end
@@ -108,13 +108,13 @@ end
 local function set_entry(seq, e)
   call('SETRANGE', entry_key(seq), (seq % CHUNK) * 23, packed_entry(e))
 end
--- REFUSED: it was rejected, or its key makes another update. No node is to get it any more.
+-- REFUSED: it was rejected, or its key makes another write. No node is to get it any more.
 local DELETE, KEYED, SPOOLED, REFUSED = 1, 2, 4, 8
 local function has(flags, flag)
   return floor(flags / flag) % 2 == 1
 end
 
--- Cells: what a node has done with an update, 21 bytes each.
+-- Cells: what a node has done with a write, 21 bytes each.
 local NO_DIGEST = string.rep('\0', 8)
 local function cell_key(slot, seq)
   return P .. 'c:' .. slot.number .. ':' .. int(floor(seq / CHUNK))
@@ -134,7 +134,7 @@ end
 local function set_cell(slot, seq, c)
   call('SETRANGE', cell_key(slot, seq), (seq % CHUNK) * 21, packed_cell(c))
 end
--- Writes the same `bytes` for each update from `from` on and before `to`, a whole string at a time.
+-- Stores the same `bytes` for each write from `from` on and before `to`, a whole string at a time.
 local function fill(key_of, bytes, from, to)
   while from < to do
     local count = min(to - from, CHUNK - from % CHUNK)
@@ -145,17 +145,17 @@ end
 local function is_open(state)
   return state == PENDING or state == TRYING
 end
--- Where a slot's updates end, once it has ended or was suspended.
+-- Where a slot's writes end, once it has ended or was suspended.
 local function till_of(slot)
   return tonumber(slot.fields['until'] or '') or tonumber(slot.fields.parked or '')
 end
--- The first update that a slot does not get for now, because its data is being copied for the slot that has it as `source`.
+-- The first write that a slot does not get for now, because its data is being copied for the slot that has it as `source`.
 local function held_from(slot)
   for _, other in ipairs(live()) do
     if other.fields.source == slot.number then return get(other, 'since') end
   end
 end
--- Whether an update is one of those that the slot got.
+-- Whether a write is one of those that the slot got.
 local function is_for(slot, seq)
   local till = till_of(slot)
   return seq >= get(slot, 'since') and seq < get(meta, 'next') and (not till or seq < till)
@@ -205,7 +205,7 @@ local function drop_letter(field, letter, name)
   local body, seq = letter[BODY], string.match(field, ':(%d+)$')
   if body ~= '' and call('HINCRBY', P .. 'bodies', body, -1) <= 0 then
     call('HDEL', P .. 'bodies', body)
-    -- The log itself may still hold the update.
+    -- The log itself may still hold the write.
     if #call('XRANGE', P .. 'updates', seq .. '-0', seq .. '-0') == 0 then call('UNLINK', P .. 'b:' .. body) end
   end
   if name then tell_letter('g', seq, name) else add(meta, 'letters', 1) end
@@ -241,7 +241,7 @@ local function give_back(slot)
   for _, field in ipairs({ 'retried', 'retried_bytes', 'retried_deletes' }) do put(slot, field, 0) end
 end
 
--- Attempts that may have been made by those who did not live to tell: one for each mark above the update.
+-- Attempts that may have been made by those who did not live to tell: one for each mark above the write.
 local function bumps(slot, seq)
   local count = 0
   for mark in string.gmatch(slot.fields.bumps or '', '%d+') do
@@ -276,7 +276,7 @@ local function purge_keys()
   return #old
 end
 
--- Whether a node has answered every attempt in a way that says the update was not carried out. The same rule as
+-- Whether a node has answered every attempt in a way that says the write was not carried out. The same rule as
 -- `Progress::is_refused`.
 local NOT_DONE = { [401] = true, [407] = true, [408] = true, [421] = true, [425] = true, [429] = true }
 local function is_refused(c)
@@ -290,7 +290,7 @@ local function all_refused(nodes, seq)
   return true
 end
 
--- An update is finished on every node: its space is free, its key is remembered from now on by time alone, and not at all when no
+-- A write is finished on every node: its space is free, its key is remembered from now on by time alone, and not at all when no
 -- node carried it out. Who waits for the answer then finds it for a minute.
 local function completed(seq, e)
   e.at_ms = now_ms
@@ -329,7 +329,7 @@ local function advance(slot, seq)
   put(slot, 'low', low)
 end
 
--- Records how an update ended on a node. `c` is its cell with everything set but what was pending before.
+-- Records how a write ended on a node. `c` is its cell with everything set but what was pending before.
 local function finish(slot, seq, c, was_open)
   set_cell(slot, seq, c)
   if not was_open then return end

@@ -1,4 +1,4 @@
--- What every node has done with the updates of a range within one chunk. ARGV: the first, the last.
+-- What every node has done with the writes of a range within one chunk. ARGV: the first, the last.
 local first, last = tonumber(ARGV[1]), min(tonumber(ARGV[2]), get(meta, 'next') - 1)
 first = max(first, get(meta, 'first'))
 if not meta.fields.epoch or last < first then return { '0', '', {}, {} } end

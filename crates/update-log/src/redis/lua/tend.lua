@@ -73,7 +73,7 @@ store_all()
 -- Slots that nothing held refers to.
 for _, slot in ipairs(ended()) do
   if tonumber(slot.fields['until']) <= first and get(slot, 'pending') <= 0 then
-    -- Its earlier chunks went together with the updates.
+    -- Its earlier chunks went together with the writes.
     call('DEL', P .. 'c:' .. slot.number .. ':' .. int(floor(first / CHUNK)), slot.key)
     call('SREM', P .. 'ended', slot.number)
   end

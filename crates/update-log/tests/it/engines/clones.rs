@@ -52,7 +52,7 @@ pub(crate) async fn a_clone_goes_on_where_the_copied_data_ends(place: Place) {
     let (_, tracker) = append(&*log, update("/4", b"x")).await;
     assert_eq!(*tracker.nodes, [node(1), node(2)], "nobody waits for one that is being filled");
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2, 3]);
-    assert!(!log.finish_clone(&node(3)).await.unwrap(), "it lacks two updates");
+    assert!(!log.finish_clone(&node(3)).await.unwrap(), "it lacks two writes");
     deliver(&*log, 1).await;
     ready(&*log).await;
     let retried = log.retry_dead_letter(&node(1), Sequence(1), false).await;

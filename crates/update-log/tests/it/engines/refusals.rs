@@ -1,4 +1,4 @@
-//! Idempotency keys, and updates that nodes refuse.
+//! Idempotency keys, and writes that nodes refuse.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,7 +73,7 @@ pub(crate) async fn a_key_makes_one_update(place: Place) {
     .await;
 }
 
-/// A node answers an update for good.
+/// A node answers a write for good.
 async fn answers(log: &dyn UpdateLog, port: u16, sequence: Sequence, attempt: u32, status: u16) {
     let open = open_at(log, &node(port)).await;
     let one = open.iter().find(|one| one.update.sequence == sequence).expect("it is open");
@@ -91,7 +91,7 @@ async fn fails(log: &dyn UpdateLog, port: u16, sequence: Sequence, attempt: u32,
     log.failed(&node(port), sequence, failure(attempt, status)).await.unwrap();
 }
 
-/// Repeats a request; the sequence of the update that it makes, or the status that it is answered with and who still waits.
+/// Repeats a request; the sequence of the write that it makes, or the status that it is answered with and who still waits.
 async fn repeat(log: &dyn UpdateLog, key: u8) -> Result<Sequence, (Option<u16>, Option<Arc<Tracker>>)> {
     match log.append(keyed("/k", b"same", key)).await.unwrap() {
         Appended::New { sequence, .. } => Ok(sequence),
@@ -102,9 +102,9 @@ async fn repeat(log: &dyn UpdateLog, key: u8) -> Result<Sequence, (Option<u16>, 
     }
 }
 
-/// Waits until every node is done with an update.
+/// Waits until every node is done with a write.
 async fn finished(log: &dyn UpdateLog, sequence: Sequence) {
-    eventually("the update to be finished", LIMIT, async || {
+    eventually("the write to be finished", LIMIT, async || {
         let status = log.status(sequence).await.unwrap()?;
         status.nodes.iter().all(|(_, progress, _)| progress.state != DeliveryState::Pending).then_some(())
     })

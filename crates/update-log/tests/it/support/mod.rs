@@ -1,4 +1,4 @@
-//! Both engines, updates, and nodes for the tests.
+//! Both engines, writes, and nodes for the tests.
 
 pub(crate) mod proxy;
 
