@@ -3,7 +3,7 @@
 #   docker-compose -f deploy/docker-compose.consul-template.yml up -d
 #
 # Consul itself asks the demos whether they live (consul/demo.json), and spawn-proxy has its nodes by configuration: out
-# of order they get no reads, and their updates wait. The other daemons have no part in this; docker-compose.yml has them.
+# of order they get no reads, and their writes wait. The other daemons have no part in this; docker-compose.yml has them.
 # Consul has no access lists here, and nobody but these containers reaches it.
 
 x-container: &container

@@ -30,7 +30,7 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.node }} takes no reads, and its updates wait"
+          summary: "{{ $labels.node }} takes no reads, and its writes wait"
       - alert: SpawnProxyNoNodes
         # Nodes that have died may be in maintenance, or deleted.
         expr: >-
@@ -63,27 +63,27 @@ groups:
         expr: spawn_proxy_queue_parked == 1
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.node }} held the full log up and lacks updates: sync it"
+          summary: "{{ $labels.node }} held the full log up and lacks writes: sync it"
       - alert: SpawnProxyDeadLetters
         expr: spawn_proxy_log_dead_letters > 0
         labels: {severity: page}
         annotations:
-          summary: "a node lacks {{ $value }} updates for good: /dead-letters"
+          summary: "a node lacks {{ $value }} writes for good: /dead-letters"
       - alert: SpawnProxyDivergence
         expr: increase(spawn_proxy_divergences_total[10m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "nodes answered the same update differently: /divergences"
+          summary: "nodes answered the same write differently: /divergences"
       - alert: SpawnProxyReadDivergence
         expr: increase(spawn_proxy_read_divergences_total[10m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "nodes with the same updates answer reads differently: /divergences/reads"
+          summary: "nodes with the same writes answer reads differently: /divergences/reads"
       - alert: SpawnProxyUpdatesRefused
         expr: increase(spawn_proxy_log_refused_total[5m]) > 0
         labels: {severity: page}
         annotations:
-          summary: "updates are refused: the log or the disk is full"
+          summary: "writes are refused: the log or the disk is full"
 
   - name: keyrouter
     rules:

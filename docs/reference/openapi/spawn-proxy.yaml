@@ -2,7 +2,7 @@
 openapi: 3.0.3
 info:
   title: 'spawn-proxy: the API'
-  description: Nodes, queues, updates. JSON comes in the envelope `{duration, took, data}`; a slash at the end of a path makes no difference;
+  description: Nodes, queues, writes. JSON comes in the envelope `{duration, took, data}`; a slash at the end of a path makes no difference;
     `?pretty=true` indents.
   version: 0.1.0
   license:
@@ -244,7 +244,7 @@ paths:
       parameters:
         - name: discard
           in: query
-          description: '`true`: drop updates that wait for a node that goes away'
+          description: '`true`: drop writes that wait for a node that goes away'
           schema:
             type: boolean
       requestBody:
@@ -302,7 +302,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Updates would be dropped, or an order broken
+          description: Writes would be dropped, or an order broken
           content:
             application/json:
               schema:
@@ -331,7 +331,7 @@ paths:
       parameters:
         - name: discard
           in: query
-          description: '`true`: drop updates that wait for a node that goes away'
+          description: '`true`: drop writes that wait for a node that goes away'
           schema:
             type: boolean
       security:
@@ -339,7 +339,7 @@ paths:
         - {}
       responses:
         '200':
-          description: How many updates were dropped
+          description: How many writes were dropped
           content:
             application/json:
               schema:
@@ -365,7 +365,7 @@ paths:
                         type: integer
                         format: int64
         '409':
-          description: Updates would be dropped, or an order broken
+          description: Writes would be dropped, or an order broken
           content:
             application/json:
               schema:
@@ -460,7 +460,7 @@ paths:
             type: string
         - name: discard
           in: query
-          description: '`true`: drop updates that wait for a node that goes away'
+          description: '`true`: drop writes that wait for a node that goes away'
           schema:
             type: boolean
       security:
@@ -468,7 +468,7 @@ paths:
         - {}
       responses:
         '200':
-          description: How many updates were dropped
+          description: How many writes were dropped
           content:
             application/json:
               schema:
@@ -506,7 +506,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Updates would be dropped, or an order broken
+          description: Writes would be dropped, or an order broken
           content:
             application/json:
               schema:
@@ -617,7 +617,7 @@ paths:
             maximum: 65535
         - name: discard
           in: query
-          description: '`true`: drop updates that wait for a node that goes away'
+          description: '`true`: drop writes that wait for a node that goes away'
           schema:
             type: boolean
       requestBody:
@@ -709,7 +709,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Updates would be dropped, or an order broken
+          description: Writes would be dropped, or an order broken
           content:
             application/json:
               schema:
@@ -752,7 +752,7 @@ paths:
             maximum: 65535
         - name: discard
           in: query
-          description: '`true`: drop updates that wait for a node that goes away'
+          description: '`true`: drop writes that wait for a node that goes away'
           schema:
             type: boolean
       security:
@@ -760,7 +760,7 @@ paths:
         - {}
       responses:
         '200':
-          description: How many updates were dropped
+          description: How many writes were dropped
           content:
             application/json:
               schema:
@@ -798,7 +798,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Updates would be dropped, or an order broken
+          description: Writes would be dropped, or an order broken
           content:
             application/json:
               schema:
@@ -899,7 +899,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Updates would be dropped, or an order broken
+          description: Writes would be dropped, or an order broken
           content:
             application/json:
               schema:
@@ -1000,7 +1000,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Updates would be dropped, or an order broken
+          description: Writes would be dropped, or an order broken
           content:
             application/json:
               schema:
@@ -1147,7 +1147,7 @@ paths:
         - {}
       responses:
         '200':
-          description: How many updates waited for the node
+          description: How many writes waited for the node
           content:
             application/json:
               schema:
@@ -1360,7 +1360,7 @@ paths:
         - {}
       responses:
         '200':
-          description: How many updates were dropped
+          description: How many writes were dropped
           content:
             application/json:
               schema:
@@ -1418,7 +1418,7 @@ paths:
   /updates:
     get:
       operationId: updates
-      summary: The newest updates, newest first
+      summary: The newest writes, newest first
       parameters:
         - name: node
           in: query
@@ -1445,7 +1445,7 @@ paths:
             maximum: 1000
       responses:
         '200':
-          description: The updates
+          description: The writes
           content:
             application/json:
               schema:
@@ -1489,7 +1489,7 @@ paths:
   /updates/{sequence}:
     get:
       operationId: update
-      summary: One update
+      summary: One write
       parameters:
         - name: sequence
           in: path
@@ -1500,7 +1500,7 @@ paths:
             format: int64
       responses:
         '200':
-          description: The update
+          description: The write
           content:
             application/json:
               schema:
@@ -1550,7 +1550,7 @@ paths:
   /dead-letters:
     get:
       operationId: deadLetters
-      summary: Updates that were given up
+      summary: Writes that were given up
       parameters:
         - name: node
           in: query
@@ -1614,7 +1614,7 @@ paths:
         - {}
       responses:
         '200':
-          description: How many updates were dropped
+          description: How many writes were dropped
           content:
             application/json:
               schema:
@@ -1675,7 +1675,7 @@ paths:
             type: string
         - name: reorder
           in: query
-          description: '`true`: also where an update that has to follow was delivered already'
+          description: '`true`: also where a write that has to follow was delivered already'
           schema:
             type: boolean
       security:
@@ -1765,7 +1765,7 @@ paths:
         - {}
       responses:
         '200':
-          description: How many updates were dropped
+          description: How many writes were dropped
           content:
             application/json:
               schema:
@@ -1840,7 +1840,7 @@ paths:
             format: int64
         - name: reorder
           in: query
-          description: '`true`: also where an update that has to follow was delivered already'
+          description: '`true`: also where a write that has to follow was delivered already'
           schema:
             type: boolean
       security:
@@ -1896,7 +1896,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Updates would be dropped, or an order broken
+          description: Writes would be dropped, or an order broken
           content:
             application/json:
               schema:
@@ -1922,7 +1922,7 @@ paths:
   /divergences:
     get:
       operationId: divergences
-      summary: Updates that nodes answered differently
+      summary: Writes that nodes answered differently
       responses:
         '200':
           description: By sequence
@@ -1963,7 +1963,7 @@ paths:
   /divergences/reads:
     get:
       operationId: readDivergences
-      summary: Reads that nodes with the same updates answered differently
+      summary: Reads that nodes with the same writes answered differently
       responses:
         '200':
           description: Those found last come last

@@ -1,4 +1,4 @@
-"""spawn-proxy: reads, updates, and a node that was unavailable."""
+"""spawn-proxy: reads, writes, and a node that was unavailable."""
 
 import contextlib
 import statistics
@@ -42,7 +42,7 @@ def get(bench, rounds, seconds):
 
 
 def post(bench, rounds, seconds):
-    """Updates to three nodes."""
+    """Writes to three nodes."""
     nodes = Nodes(bench)
     proxy, mirror = nodes.spawn_proxy("spawn-proxy-post", "--ordering", "path"), nodes.nginx_mirror()
 
@@ -91,7 +91,7 @@ def get_tls(bench, rounds, seconds):
 
 
 def post_tls(bench, rounds, seconds):
-    """Updates within TLS; haproxy sends each to one node."""
+    """Writes within TLS; haproxy sends each to one node."""
     nodes = Nodes(bench)
     proxy = nodes.spawn_proxy("spawn-proxy-post-tls", tls=True)
     one, two = nodes.haproxy(1, tls=True), nodes.haproxy(2, tls=True)
@@ -122,7 +122,7 @@ ORDERS = ("global", "causal", "path")
 
 
 def orders(bench, rounds, seconds):
-    """Updates in each of the orders, to nodes that answer at once and to nodes that take 5 ms."""
+    """Writes in each of the orders, to nodes that answer at once and to nodes that take 5 ms."""
     sections = []
     for kind, nodes in (("answer at once", Nodes(bench)), ("take 5 ms", SlowNodes(bench, 5))):
         proxies = {order: nodes.spawn_proxy(f"spawn-proxy-{order}", "--ordering", order) for order in ORDERS}
@@ -197,7 +197,7 @@ def xadd(port, seconds):
 
 
 def redis(bench, rounds, seconds):
-    """Updates with the log in Redis, through two proxies, against bare XADDs of the same bytes."""
+    """Writes with the log in Redis, through two proxies, against bare XADDs of the same bytes."""
     nodes = Nodes(bench)
     server = nodes.redis()
     address = f"redis://127.0.0.1:{server.port}/0?stream=bench"

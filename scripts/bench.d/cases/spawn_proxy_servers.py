@@ -128,7 +128,7 @@ class SlowNodes(Nodes):
 
 
 def pending(proxy):
-    """Updates that each node has not got yet, by node."""
+    """Writes that each node has not got yet, by node."""
     status, body = ask(proxy.api, "GET", "/queues", tls=proxy.tls)
     if status != 200:
         raise SystemExit(f"bench: GET /queues says {status}: {body[:300]!r}")
