@@ -8,14 +8,14 @@ use anyhow::{Context, bail};
 
 const LIMIT: Duration = Duration::from_secs(3);
 
-/// Asks for /info at the address that the demo was given; a wildcard is asked over loopback.
+/// Requests /info at the address that the demo was given; a wildcard address is reached over loopback.
 pub(crate) fn ask(address: &str) -> anyhow::Result<()> {
     let host = address.replacen("0.0.0.0", "127.0.0.1", 1);
     let host = if host.starts_with(':') { format!("127.0.0.1{host}") } else { host };
     let answer = exchange(&host).with_context(|| format!("{host} does not answer"))?;
     let head = answer.lines().next().unwrap_or_default();
     if !head.contains(" 200 ") {
-        bail!("{host} is not well: it answered '{head}'");
+        bail!("{host} is unhealthy: it answered '{head}'");
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::store::{Store, from_shown, show};
 
-/// The file is written anew, without what was replaced, when it is longer than this and four times what it was then.
+/// The file is rewritten, without what was replaced, when it is longer than this and four times what it was then.
 const MIN_REWRITE: u64 = 64 << 20;
 
 /// Where writes are stored. A stored write outlives this process, however that ends; it is not synced, so
@@ -19,7 +19,7 @@ pub(crate) struct Journal {
     path: PathBuf,
     file: File,
     length: u64,
-    /// The length at which it is written anew.
+    /// The length at which it is rewritten.
     limit: u64,
 }
 
