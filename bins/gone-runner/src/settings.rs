@@ -172,7 +172,7 @@ const RUN: Subcommand = Subcommand {
         Setting::new(
             "check.failures",
             Kind::Integer { min: 1, max: 1_000_000 },
-            "So many failed checks in a row free the lease",
+            "Number of consecutive failed checks that frees the lease",
         )
         .flag("check-failures")
         .group(HEALTH)
@@ -245,7 +245,7 @@ const ONCE: Subcommand = Subcommand {
         Setting::new(
             "at-least",
             Kind::DURATION,
-            "Keep the lease so long from the start, for hosts whose clocks are late; less than the time between two runs",
+            "Keep the lease this long from the start, for hosts whose clocks are late; less than the time between two runs",
         )
         .flag("at-least")
         .group(CHILD)

@@ -48,7 +48,7 @@ impl RunnerMetrics {
         let metrics = [
             ("renewals", "Renewals of the lease", &self.renewals),
             ("acquisitions", "Leases that were acquired", &self.acquisitions),
-            ("losses", "Leases that ended while the child ran well", &self.losses),
+            ("losses", "Leases that ended while the child was healthy", &self.losses),
             ("child_starts", "Children that ran", &self.starts),
             ("child_restarts", "Children that were started again under the same lease", &self.restarts),
             ("child_unwell", "Children that lost the lease by failed health checks", &self.unhealthy),
