@@ -70,7 +70,7 @@ fn serve(start: &Start<Config>) -> anyhow::Result<()> {
         lifecycle.run_and(apply, || lock(&services_file).read()).await;
     });
     drop(inside);
-    // A disk that hangs must not hold up the end.
+    // A disk that hangs must not delay the shutdown.
     control.shutdown_background();
     for thread in threads {
         thread.join().map_err(|_| Failure::running("a thread that answers broke"))??;

@@ -30,7 +30,7 @@ pub struct Arguments<'a> {
 #[error("{0}")]
 pub struct ArgumentError(String);
 
-/// Said where a body is JSON and its content type says something else.
+/// The hint for when a body is JSON and its content type says something else.
 pub const JSON_TYPE: &str = "a JSON body has to come with Content-Type: application/json";
 
 /// Characters of a sentence. It may quote the request, which may be long.

@@ -148,7 +148,7 @@ struct Pieces {
     keys: std::vec::IntoIter<Vec<u8>>,
     count: usize,
     ranking: Ranking,
-    /// Made in order to know whether there is another.
+    /// Produced ahead, to know whether another piece follows.
     first: Option<Bytes>,
     /// In the making.
     piece: Vec<u8>,

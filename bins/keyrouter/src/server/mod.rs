@@ -318,7 +318,7 @@ pub fn refuse(why: BadRequest) -> Response<AnswerBody> {
     refused(&Refusal { close: true, ..Refusal::new(why.status(), why.to_string()) })
 }
 
-/// The answer to HEAD: everything but the body, whose length it still tells.
+/// The answer to HEAD: everything but the body, whose length it still states.
 fn without_body(mut response: Response<AnswerBody>) -> Response<AnswerBody> {
     if let Some(length) = response.body().size_hint().exact() {
         response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));

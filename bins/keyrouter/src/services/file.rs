@@ -67,7 +67,7 @@ impl From<&Metadata> for Stamp {
 pub struct Content {
     /// All of it.
     pub bytes: Vec<u8>,
-    /// What the system said of the file when it was opened.
+    /// The file's metadata when it was opened.
     pub stamp: Stamp,
     /// Its hash.
     pub hash: Hash,

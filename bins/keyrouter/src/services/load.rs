@@ -36,10 +36,10 @@ pub fn load(path: &Path, algorithm: Algorithm, max: u64, problems: &mut Problems
 /// # Errors
 /// Exit code 78 without a message: all problems were written to stderr, each on a line of its own.
 pub fn require(path: &Path, options: &LoadOptions) -> Result<Spec, Failure> {
-    load_or_tell(path, options, &mut io::stderr())
+    load_or_report(path, options, &mut io::stderr())
 }
 
-fn load_or_tell(path: &Path, options: &LoadOptions, errors: &mut dyn Write) -> Result<Spec, Failure> {
+fn load_or_report(path: &Path, options: &LoadOptions, errors: &mut dyn Write) -> Result<Spec, Failure> {
     let mut problems = Problems::default();
     let read = file::read_to_end(path, options.max_size);
     let spec = interpret(path, &read, options.algorithm, &mut Sections::default(), &mut problems);
@@ -94,12 +94,12 @@ mod tests {
         let dir = TempDir::new();
         let path = dir.write("f", "a = 1\n[[Services]]\nName = 'x'\nNodes = ['a ', 7]\n");
         let options = LoadOptions { algorithm: Algorithm::Ring, hold_empty: false, max_size: 1000 };
-        let mut told = Vec::new();
-        let failure = load_or_tell(&path, &options, &mut told).unwrap_err();
+        let mut reported = Vec::new();
+        let failure = load_or_report(&path, &options, &mut reported).unwrap_err();
         assert_eq!((failure.exit_code(), failure.to_string()), (78, String::new()));
         let at = path.display();
         assert_eq!(
-            String::from_utf8(told).unwrap(),
+            String::from_utf8(reported).unwrap(),
             format!(
                 "keyrouter: warning: {at}:4: node \"a \" begins or ends with white space\n\
                  {at}:1: unknown key 'a'\n{at}:4: 'Nodes' holds addresses, not a whole number\n"

@@ -7,18 +7,18 @@ use super::catalog::Service;
 /// Why a lookup gives no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Shortage {
-    /// The most nodes wanted are fewer than the least.
+    /// The requested maximum is below the requested minimum.
     #[error("max cannot be less than min: max is {max}, min is {min}")]
     MaxBelowMin {
-        /// The least nodes wanted.
+        /// The requested minimum.
         min: i64,
-        /// The most nodes wanted.
+        /// The requested maximum.
         max: i64,
     },
-    /// The service does not have the least number of nodes wanted.
+    /// The service has fewer nodes than the requested minimum.
     #[error("not enough nodes: min is {min}, and the service has {nodes}")]
     TooFewNodes {
-        /// The least nodes wanted.
+        /// The requested minimum.
         min: i64,
         /// How many there are.
         nodes: usize,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::error::Error;
 use super::file::{self, Content, LastRead, Observed, SharedLastRead, Stamp};
 
-/// Interval between checks: twice within two seconds, with room for a slow system.
+/// Interval between checks: twice within two seconds, with a margin for a slow system.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long after a stamp was first observed the file may change without getting another one: a coarse file
@@ -147,7 +147,7 @@ impl Watcher {
 /// than what `last_read` has: content to put in force, or why there is none. What is not taken is handed
 /// over again after further looks.
 ///
-/// `max` is asked for the size limit at each check, in bytes. Checks run on the runtime's blocking threads,
+/// `max` is called at each check and returns the size limit in bytes. Checks run on the runtime's blocking threads,
 /// one at a time. `on_change` says whether to go on.
 pub async fn watch(
     path: PathBuf,

@@ -138,11 +138,11 @@ impl Reader<'_, '_> {
     }
 
     fn check(&mut self, node: &Node<'_>, algorithm: Option<Algorithm>) {
-        let original = algorithm == Some(Algorithm::Keyrouter02);
+        let legacy = algorithm == Some(Algorithm::Keyrouter02);
         // keyrouter 0.2 accepts any text as an address.
-        let tell: fn(&mut Findings, usize, String) =
-            if original { Findings::warning } else { Findings::error };
-        if original && node.weight != 1.0 {
+        let report: fn(&mut Findings, usize, String) =
+            if legacy { Findings::warning } else { Findings::error };
+        if legacy && node.weight != 1.0 {
             let message = format!(
                 "node {} has weight {}, and keyrouter-0.2 knows no weights: leave it out, or choose ring or \
                  rendezvous",
@@ -161,13 +161,13 @@ impl Reader<'_, '_> {
         } else if is_list(node.address) {
             let message =
                 format!("node {} is a list in one text: write [\"a:1\", \"b:1\"]", quoted(node.address));
-            tell(self.findings, node.line, message);
+            report(self.findings, node.line, message);
         }
         for text in [Some(node.address), node.name].into_iter().flatten() {
             if let Some(odd) = text_file::unseen(text) {
                 // A name may be the ID that somebody registered: it must not block the other services.
-                let tell = if text == node.address { tell } else { Findings::warning };
-                tell(self.findings, node.line, format!("node {} has {odd}: write it anew", quoted(text)));
+                let report = if text == node.address { report } else { Findings::warning };
+                report(self.findings, node.line, format!("node {} has {odd}: write it anew", quoted(text)));
             } else if text.trim() != text {
                 let message = format!("node {} begins or ends with white space", quoted(text));
                 self.findings.warning(node.line, message);
@@ -187,7 +187,7 @@ impl Reader<'_, '_> {
             );
             return self.findings.error(node.line, message);
         }
-        // An instance that was killed and started anew may be in a store under two IDs.
+        // An instance that was killed and restarted may be in a store under two IDs.
         let address = quoted(node.address);
         if first.weight == node.weight {
             let message =
