@@ -15,7 +15,7 @@ pub enum Query {
     List(Name, Scope),
     /// The names.
     Services,
-    /// Who leads a name.
+    /// The leader of a name.
     Leader(Name),
 }
 

@@ -90,7 +90,7 @@ static SETTINGS: &[Setting] = &[
         .flag("check-http")
         .group(CONSUL)
         .at_start(),
-    Setting::new("check.host", Kind::Host, "Consul's agent asks a health server of ours, which it reaches by this host")
+    Setting::new("check.host", Kind::Host, "Consul's agent polls our health server, which it reaches by this host")
         .flag("check-host")
         .group(CONSUL)
         .at_start(),
@@ -112,7 +112,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "deregister-after",
         Kind::WAIT,
-        "Consul forgets an instance that was critical for so long; its own floor is a minute",
+        "Consul forgets an instance that was critical for this long; its own floor is a minute",
     )
     .flag("deregister-after")
     .group(CONSUL)

@@ -123,7 +123,7 @@ fn failed(regression: TokenRegression) -> Failure {
 async fn cancel(elector: &Elector, timeout: Duration) {
     if tokio::time::timeout(timeout, elector.cancel()).await.is_err() {
         tracing::warn!(
-            "cannot tell the store that this candidate leaves: its place in the queue expires after its ttl"
+            "cannot remove this candidate from the store: its place in the queue expires after its ttl"
         );
     }
 }

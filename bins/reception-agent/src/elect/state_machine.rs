@@ -65,7 +65,7 @@ pub enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the store gives smaller tokens than before ({now} after {before}): it lost its data, or another one answers at its address. \
-     Started anew, this candidate takes them; whatever compares tokens has to forget the old ones first"
+     After a restart, this candidate takes them; whatever compares tokens has to forget the old ones first"
 )]
 pub struct TokenRegression {
     /// The largest so far.

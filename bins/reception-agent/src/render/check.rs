@@ -27,14 +27,14 @@ impl Check {
         let words = ["sh", "-c", &line].map(str::to_owned);
         let ran = command::run(&words, self.timeout, &[("RENDER_PATH", path.into())]).await?;
         ran.result.map_err(|how| {
-            let said = ran
+            let output = ran
                 .output
                 .iter()
                 .flat_map(|text| text.lines())
                 .map(str::trim)
                 .filter(|line| !line.is_empty());
-            let said = said.collect::<Vec<_>>().join("; ");
-            format!("its check `{line}` {how}{}{said}", if said.is_empty() { "" } else { ": " })
+            let output = output.collect::<Vec<_>>().join("; ");
+            format!("its check `{line}` {how}{}{output}", if output.is_empty() { "" } else { ": " })
         })
     }
 }

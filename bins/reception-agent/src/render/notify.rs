@@ -112,7 +112,7 @@ async fn run(words: &[String], timeout: Duration, path: &Path) -> Result<(), Str
     let shown = words.join(" ");
     for (stream, text) in ["stdout", "stderr"].into_iter().zip(ran.output) {
         if !text.is_empty() {
-            tracing::info!(command = shown, stream, "the command said: {text}");
+            tracing::info!(command = shown, stream, "command output: {text}");
         }
     }
     if ran.left > 0 && std::env::var_os("INVOCATION_ID").is_some() {

@@ -277,7 +277,7 @@ impl FileTask {
             Ok(found) => {
                 if !self.look_failed {
                     let what = if found.is_none() { "removed" } else { "changed" };
-                    tracing::warn!(%path, "somebody {what} the file: it is written again");
+                    tracing::warn!(%path, "the file was {what} externally, rewriting it");
                 }
                 self.look_failed = self.write(held).await.is_err();
                 if self.look_failed {

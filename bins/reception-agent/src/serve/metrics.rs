@@ -42,7 +42,7 @@ impl Counters {
             ("expired", "Instances and candidates that their callers did not keep alive", &self.expired),
             ("refused", "Requests refused because a bound was reached", &self.refused),
             ("unanswered", "Requests that the store did not answer in time", &self.unanswered),
-            ("forbidden", "Changes that were asked for and not allowed", &self.forbidden),
+            ("forbidden", "Change requests that were not allowed", &self.forbidden),
             ("store_outages", "Times at which the store stopped answering", &self.outages),
         ];
         for (name, help, counter) in counters {

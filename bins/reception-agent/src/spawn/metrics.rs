@@ -87,7 +87,7 @@ impl ProxyMetrics {
         self.counters.failures.get_or_create(&self.proxy).inc();
     }
 
-    /// A round was successful. Sets how many nodes are ours, and how many desired ones somebody else's.
+    /// A round was successful. Sets how many nodes are ours, and how many desired ones others added.
     pub fn up_to_date(&self, nodes: usize, foreign: usize) {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         self.counters.nodes.get_or_create(&self.proxy).set(number(nodes));

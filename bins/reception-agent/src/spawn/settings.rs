@@ -29,7 +29,7 @@ pub fn specs(values: &Values, problems: &mut Problems) -> Option<Vec<SpawnSpec>>
         let message = format!("another [[spawn]] keeps {:?} at {} already", spec.service, spec.api);
         match specs.iter().find(|other| other.service == spec.service && other.api == spec.api) {
             None => specs.push(spec),
-            // A proxy that was killed and started anew is in a store twice for a while.
+            // A proxy that was killed and restarted is in a store twice for a while.
             Some(other) if *other == spec => {
                 problems.warn(row, key!("api"), format!("{message}, with the same settings: it counts once"));
             }
