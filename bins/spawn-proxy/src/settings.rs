@@ -18,7 +18,7 @@ pub static PROGRAM: Program = Program {
         name: "passwd",
         about: "Ask for a password, or read it from stdin, and print an entry for auth.file",
         settings: logins::PASSWD,
-        arguments: &[Argument::required("name", "Who logs in with it")],
+        arguments: &[Argument::required("name", "The user's login name")],
     }],
     shared: &[LISTENER_SETTINGS, logins::SETTINGS],
     api: Api::HostPort { host: "api.host", port: "api.port", certificates: &["tls.api-cert", "tls.cert"] },

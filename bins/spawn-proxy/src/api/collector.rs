@@ -81,7 +81,7 @@ fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
     per_node(encoder, ("node_active", "Whether the node takes part"), rows, |row| {
         flag(row.entry.node.active)
     })?;
-    per_node(encoder, ("node_maintenance", "Whether the node rests"), rows, |row| {
+    per_node(encoder, ("node_maintenance", "Whether the node is in maintenance"), rows, |row| {
         flag(row.entry.node.maintenance)
     })?;
     per_node(encoder, ("node_draining", "Whether the node is being drained"), rows, |row| {
@@ -142,7 +142,7 @@ fn queues(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow], now_ms: u64) ->
         |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.live.is_limited_by_order())));
     let help = "Whether writes wait for each other's order and not for the node";
     per_node(encoder, ("queue_limited_by_order", help), rows, limited)?;
-    per_node(encoder, ("queue_waiting", "Whether the queue waits for the node to be well"), rows, waiting)
+    per_node(encoder, ("queue_waiting", "Whether the queue waits for the node to be healthy"), rows, waiting)
 }
 
 fn log(encoder: &mut DescriptorEncoder<'_>, usage: &LogUsage) -> fmt::Result {

@@ -23,7 +23,6 @@ pub type ApiBody = Either<Full<Bytes>, EventBody>;
 /// An answer that is not written out yet.
 #[derive(Debug)]
 pub(super) struct Reply {
-    /// The status.
     pub(super) status: StatusCode,
     /// The body.
     pub(super) content: Content,

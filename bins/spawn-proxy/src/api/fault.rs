@@ -197,7 +197,6 @@ impl Fault {
         }
     }
 
-    /// The status.
     pub(super) fn status(&self) -> StatusCode {
         match self {
             Self::UnknownPath(_) => StatusCode::NOT_FOUND,

@@ -107,33 +107,33 @@ async fn change(
 ) -> Result<Reply, Fault> {
     let nodes = nodes.clone();
     let work = async move {
-        let mut said = Plan::default();
+        let mut planned = Plan::default();
         let made = nodes.change(|nodes| {
             let mut plan = plan(nodes)?;
             let change = std::mem::take(&mut plan.change);
-            said = plan;
+            planned = plan;
             Ok(change)
         });
         let changed = made.await.map_err(Fault::from)?;
-        Ok::<_, Fault>((said, changed.discarded))
+        Ok::<_, Fault>((planned, changed.discarded))
     };
-    let (said, discarded) = finish_detached(work).await??;
-    Ok(changed(&said, discarded))
+    let (planned, discarded) = finish_detached(work).await??;
+    Ok(changed(&planned, discarded))
 }
 
-fn changed(said: &Plan, discarded: u64) -> Reply {
-    let data = if said.status == StatusCode::OK {
+fn changed(plan: &Plan, discarded: u64) -> Reply {
+    let data = if plan.status == StatusCode::OK {
         dropped(discarded)
     } else {
-        let views: Vec<NodeView> = said.echo.iter().map(NodeView::from).collect();
+        let views: Vec<NodeView> = plan.echo.iter().map(NodeView::from).collect();
         let mut data = listed(&views);
-        if let (true, Value::Object(map)) = (said.ends_queue, &mut data) {
+        if let (true, Value::Object(map)) = (plan.ends_queue, &mut data) {
             // Keys are in alphabetical order.
             map.shift_insert(0, "discarded".to_owned(), discarded.into());
         }
         data
     };
-    Reply::new(said.status, Content::Wrapped(data))
+    Reply::new(plan.status, Content::Wrapped(data))
 }
 
 fn counted(shared: &Shared) -> Vec<(NodeId, Counters)> {

@@ -97,7 +97,7 @@ fn fault(denied: Denied) -> Fault {
         Denied::Unavailable(_) => later(
             StatusCode::SERVICE_UNAVAILABLE,
             "Logins are not possible now",
-            "The directory that knows the users cannot be asked; who has logged in stays so",
+            "The LDAP directory is unavailable; existing logins stay valid",
             5,
         ),
     }

@@ -147,7 +147,7 @@ pub async fn answer(
     let status = reply.status.as_u16();
     let user = caller.session().map(|session| session.person.uid.as_str());
     if changes {
-        tracing::info!(peer = %peer_addr, user, method = %head.method, path, status, "change asked for");
+        tracing::info!(peer = %peer_addr, user, method = %head.method, path, status, "change requested");
     } else {
         tracing::debug!(peer = %peer_addr, user, method = %head.method, path, status, "API request");
     }

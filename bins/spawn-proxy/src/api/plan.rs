@@ -11,7 +11,6 @@ use crate::nodes::NodeChange;
 /// A change, and the answer for the time when it has been made.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// The change.
     pub(super) change: NodeChange,
     /// The nodes that the call names, as they are after the change.
     pub(super) echo: Vec<Node>,

@@ -18,7 +18,6 @@ pub(super) struct Route {
 /// One method of a route.
 #[derive(Debug)]
 pub(super) struct Verb {
-    /// The method.
     pub(super) method: &'static str,
     /// What it does, for the help.
     pub(super) does: &'static str,
@@ -252,7 +251,7 @@ pub(super) const ROUTES: &[Route] = &[
             query: &[
                 ("node=HOST:PORT", "only those for this node"),
                 ("state=NAME", "only those pending, delivered, dead, discarded or rejected"),
-                ("limit=N", "at most so many: 100, up to 1000"),
+                ("limit=N", "maximum number: 100 by default, up to 1000"),
             ],
         }],
     },

@@ -1,4 +1,4 @@
-//! How an LDAP directory is asked about a login, as configured.
+//! The configuration of logins against an LDAP directory.
 
 use std::fmt;
 

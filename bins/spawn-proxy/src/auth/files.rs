@@ -12,7 +12,6 @@ const LARGEST: u64 = 16 * 1024 * 1024;
 /// The text of a file, with a warning if every user of this host may read it.
 #[derive(Debug)]
 pub(super) struct ProtectedFile {
-    /// The text.
     pub(super) text: Zeroizing<String>,
     /// A warning for the operator.
     pub(super) warning: Option<String>,

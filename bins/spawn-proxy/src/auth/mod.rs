@@ -37,7 +37,7 @@ pub enum Denied {
     TooOften(Duration),
     /// Too many passwords are being checked.
     Busy,
-    /// The LDAP directory cannot be asked, for this reason.
+    /// The LDAP directory is unavailable, for this reason.
     Unavailable(String),
 }
 

@@ -53,7 +53,6 @@ pub(super) struct Attempt {
     pub ordering: Ordering,
 }
 
-/// The result of an attempt.
 pub(super) struct AttemptResult {
     /// The write.
     pub sequence: Sequence,
@@ -299,7 +298,7 @@ impl Attempt {
     /// Whether the client still waits for an answer, and has not received a 202. This is not known of a client of
     /// another proxy, which therefore counts as waiting for half of `--timeout`: the other half allows for delays
     /// between proxies.
-    fn can_tell_client(&self) -> bool {
+    fn client_still_waits(&self) -> bool {
         let config = self.worker.shared.config.load();
         let is_new = self.update.appended.is_some_and(|appended| appended.elapsed() < config.timeout / 2);
         config.updates.ack != Ack::Queued
@@ -317,8 +316,8 @@ impl Attempt {
         let is_available = |NodeEntry { node, live, .. }: &NodeEntry| {
             !node.maintenance && live.is_healthy() && live.lag() <= max_lag
         };
-        let can_tell = self.can_tell_client();
-        if !can_tell && status.nodes.iter().any(|(_, progress, _)| progress.status == 503) {
+        let client_waits = self.client_still_waits();
+        if !client_waits && status.nodes.iter().any(|(_, progress, _)| progress.status == 503) {
             // A node that answers 503 is not ready, whatever its health check says. Rejecting would lose a write that
             // was accepted with a 202.
             return false;
@@ -327,7 +326,7 @@ impl Attempt {
         // would block all later ones until that node is back. A node that is removed before this write never gets it.
         let counts = |entry: &NodeEntry| {
             let gets_it = entry.node.active && self.update.sequence.0 <= entry.live.last();
-            gets_it && (!can_tell || is_available(entry))
+            gets_it && (!client_waits || is_available(entry))
         };
         let nodes = status.nodes.iter();
         is_refused_by_all(nodes.map(|(node, progress, _)| (table.get(node).is_some_and(counts), progress)))

@@ -1,4 +1,4 @@
-//! Tells which dead letters of a node a later write overtakes. Pure.
+//! Decides which dead letters of a node a later write overtakes. Pure.
 
 use std::collections::BTreeMap;
 

@@ -317,7 +317,7 @@ impl Deliverer {
         })
     }
 
-    /// The time `age` ago, but at least so long ago that a node with a pending write of that time counts as behind: it
+    /// The time `age` ago, but early enough that a node with a pending write of that time counts as behind: it
     /// gets no reads while another node is caught up.
     fn behind_since(&self, age: Duration) -> Instant {
         let max_lag = self.worker.shared.config.load().max_lag;

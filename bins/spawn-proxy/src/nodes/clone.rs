@@ -75,8 +75,8 @@ impl Nodes {
     }
 
     /// Stores the last output line of a clone command.
-    pub(super) fn note_clone(&self, to: &NodeId, said: String) {
-        self.notes.set(to, Some(said));
+    pub(super) fn note_clone(&self, to: &NodeId, note: String) {
+        self.notes.set(to, Some(note));
     }
 
     /// Starts a clone of `from` to `to`. If `to` is unknown, it is added as an inactive node, with TLS if `from` has

@@ -99,9 +99,9 @@ async fn run(nodes: Arc<Nodes>, to: NodeId, spec: Spec, limit: Duration) -> Resu
     let (stdout, stderr) = (child.stdout(), child.stderr());
     let (exit, (), ()) =
         tokio::join!(child.wait(), keep_last_line(&nodes, &to, stdout), keep_last_line(&nodes, &to, stderr));
-    let said = nodes.clone_note(&to).map_or(String::new(), |line| format!(": {line}"));
+    let note = nodes.clone_note(&to).map_or(String::new(), |line| format!(": {line}"));
     exit.succeeded(nodes.shared.config.load().clone.timeout)
-        .map_err(|how| format!("the clone-command {how}{said}"))
+        .map_err(|how| format!("the clone-command {how}{note}"))
 }
 
 /// Keeps the last output line, which shows the progress. Progress bars end their lines with a carriage return.

@@ -17,7 +17,6 @@ const FREE_SPACE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Logs with a smaller limit than this can fill up between two checks.
 const SMALL: u64 = 64 << 20;
 
-/// The backlog of one node.
 #[derive(Debug, Clone)]
 struct NodeBacklog {
     id: NodeId,
@@ -141,7 +140,7 @@ impl Nodes {
         match self.suspend(&blocking.id).await {
             Ok(discarded) => {
                 tracing::error!(node = %blocking.id, discarded, bytes = blocking.bytes,
-                    "the node held the full log up and is parked: it gets neither writes nor reads until it is synced or its queue is discarded");
+                    "the node blocked the full log and is parked: it gets neither writes nor reads until it is synced or its queue is discarded");
                 true
             }
             Err(error) => {

@@ -183,7 +183,7 @@ impl Nodes {
         let first = editor.version == 0;
         let is_new = std::mem::take(&mut editor.is_new);
         if first {
-            // If the log was started anew, it may never reach the last write of a drain.
+            // If the log was recreated, it may never reach the last write of a drain.
             let last = self.last();
             editor.stored.draining.iter_mut().for_each(|draining| draining.last = draining.last.min(last));
         }

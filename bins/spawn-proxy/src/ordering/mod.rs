@@ -1,4 +1,4 @@
-//! Tells which earlier writes a write has to wait for at a node, as configured. Pure.
+//! Decides which earlier writes a write has to wait for at a node, as configured. Pure.
 
 pub mod groups;
 pub mod path;

@@ -1,4 +1,4 @@
-//! Tells which writes conflict: those whose paths are the same, or one below the other.
+//! Decides which writes conflict: those whose paths are the same, or one below the other.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,6 +1,5 @@
 //! The files of the panel. They are in `panel/`, and built into the program.
 
-/// One file.
 pub(super) struct File {
     /// The name under `/panel/`.
     pub(super) name: &'static str,

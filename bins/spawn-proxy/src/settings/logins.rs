@@ -65,7 +65,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     .default("5s"),
     Setting::new("auth.ldap.url", Kind::Url, "The directory: ldap://HOST:PORT or ldaps://HOST:PORT")
         .group(LOGINS),
-    Setting::new("auth.ldap.starttls", Kind::Switch, "Go on with TLS on ldap:// before anything is said")
+    Setting::new("auth.ldap.starttls", Kind::Switch, "Switch to TLS on ldap:// before anything is sent")
         .group(LOGINS)
         .default("true"),
     Setting::new("auth.ldap.ca", Kind::Path, "Authorities that the directory's certificate may be of, PEM")
@@ -89,7 +89,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         .compat(percent_s)
         .group(LOGINS)
         .default("(uid={user})"),
-    Setting::new("auth.ldap.search-dn", Kind::Text, "Whom the search is made as")
+    Setting::new("auth.ldap.search-dn", Kind::Text, "DN to bind as for searching")
         .group(LOGINS)
         .default_note("nobody"),
     Setting::new("auth.ldap.search-password-file", Kind::Path, "File with the password of search-dn")

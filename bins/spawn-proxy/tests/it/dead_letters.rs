@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use testkit::http::{Response, ask};
 use testkit::recorder::inversions_per_path;
-use testkit::{Act, RecorderNode, Rng, Rule, Seen, eventually};
+use testkit::{Act, IncomingRequest, RecorderNode, Rng, Rule, eventually};
 
 use crate::faults::first_of_each;
 use crate::harness::{Flags, Proxy, SOON};
@@ -133,7 +133,7 @@ async fn a_letter_is_overtaken_by_what_waited_for_it() {
     let nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).and(&GIVE_UP_SOON).start().await;
     let sick = &nodes[1];
-    let odd = |request: &Seen<'_>| {
+    let odd = |request: &IncomingRequest<'_>| {
         let sequence = request.headers.get("spawn-sequence").and_then(|sequence| sequence.to_str().ok());
         sequence.and_then(|sequence| sequence.parse::<u64>().ok()).is_some_and(|sequence| sequence % 2 == 1)
     };
