@@ -92,7 +92,7 @@ pub enum KeyringError {
     Read {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
     /// Others may read it.

@@ -20,7 +20,7 @@ pub enum Event {
     Leave(Arc<str>),
     /// Whether there is a quorum: at start and at each change.
     Quorum(bool),
-    /// Messages of ours that a node will not get, or of which it is not known whether it got them.
+    /// Messages from this node that a peer will not get, or of which it is not known whether it got them.
     Undelivered(Undelivered),
     /// A node requests an action of this process.
     Api(ApiCall),
@@ -33,7 +33,7 @@ pub enum Event {
 /// A message that came in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Who sent it, by the key of its link.
+    /// The sending node, identified by the key of its link.
     pub node: Arc<str>,
     /// The sender's number of it, the one in its [`Receipt`]. Grows with each message of one run of the sender, by
     /// more than one where others were meant for others.
@@ -80,7 +80,7 @@ pub enum Level {
     Debug,
     /// Normal operation.
     Info,
-    /// Somebody should look.
+    /// Needs an operator's attention.
     Warn,
 }
 
@@ -119,7 +119,7 @@ impl Payload {
         self.bytes.len() + self.content_type.as_ref().map_or(0, |text| text.len()) + MESSAGE_COST
     }
 
-    /// The same bytes, said to be this.
+    /// The same bytes with this content type.
     #[must_use]
     pub fn of_type(mut self, content_type: impl Into<Arc<str>>) -> Self {
         self.content_type = Some(content_type.into());

@@ -30,7 +30,7 @@
 //! | --- | --- |
 //! | [`Manager::new`], [`Manager::builder`] | starts a node of this name; the builder takes settings, a keyring, a key pair, nodes |
 //! | [`Manager::listen`] | listens; gives the address with the real port |
-//! | [`Manager::add_node`], [`Manager::remove_node`] | who is configured; only they join, count and may send |
+//! | [`Manager::add_node`], [`Manager::remove_node`] | which nodes are configured; only they join, count and may send |
 //! | [`Manager::to_cluster`], [`Manager::to_node`] | sends, waiting for capacity; `try_` gives [`SendError::Full`] instead; [`Manager::send_batch`] for the full rate |
 //! | [`Manager::events`] | everything that happens, in one order: [`Event`] |
 //! | [`Manager::from_cluster`], [`Manager::from_api`], [`Manager::node_join`], [`Manager::node_leave`], [`Manager::quorum_state`], [`Manager::log`] | one kind of it each |

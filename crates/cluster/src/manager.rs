@@ -148,7 +148,7 @@ impl Manager {
     ///
     /// # Errors
     ///
-    /// When the address cannot be had, or the node listens already.
+    /// When the address cannot be bound, or the node listens already.
     pub async fn listen(&self, addr: impl Into<String>) -> Result<String, ClusterError> {
         let (reply, answer) = oneshot::channel();
         let command = Command::Listen(addr.into(), reply);

@@ -57,7 +57,7 @@ pub struct NodeStatus {
     pub resent: u64,
     /// Times that it held a sender up because its window was full.
     pub refused: u64,
-    /// Messages of ours that it will not get.
+    /// Messages from this node that it will not get.
     pub undelivered: u64,
     /// Messages of its that we did not get.
     pub missed: u64,

@@ -129,7 +129,6 @@ pub(crate) struct Record {
     pub(crate) payload: Bytes,
 }
 
-/// A frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Frame {
     /// The dialing end's handshake.

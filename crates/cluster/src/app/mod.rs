@@ -75,8 +75,8 @@ pub struct App {
 }
 
 impl App {
-    /// Connects, and waits until the node has answered, however long it takes to start. `credit`: so many events may be
-    /// on their way or unread here; 0: none come, for one that only sends.
+    /// Connects, and waits until the node has answered, however long it takes to start. `credit` is the number of events that may be
+    /// on their way or unread here; 0: none come, for an application that only sends.
     ///
     /// # Errors
     ///

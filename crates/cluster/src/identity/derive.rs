@@ -24,7 +24,7 @@ const FROM_SYSTEM: usize = 3 << 30;
 
 fn memory(blocks: usize) -> Vec<Block> {
     let mut memory = Vec::new();
-    // Where so many addresses cannot be had, it is the allocator's to keep.
+    // If this much address space is not available, the memory stays with the allocator.
     let _ = memory.try_reserve_exact(FROM_SYSTEM / Block::SIZE);
     memory.resize(blocks, Block::new());
     memory
