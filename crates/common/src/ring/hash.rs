@@ -1,6 +1,6 @@
 //! The hashes of names and keys: XXH3 by Yann Collet, and the finalizer of splitmix64 by Sebastiano Vigna.
 //!
-//! None of them is secret or keyed: who chooses keys can choose where they go. What such a chooser
+//! None of them is secret or keyed: a client that chooses keys can choose where they go. What such a client
 //! cannot do is make a lookup or a build expensive.
 
 use twox_hash::{XxHash3_64, XxHash3_128};
