@@ -18,7 +18,7 @@ pub enum IndexChange {
 
 /// The position of a series of blocking queries.
 ///
-/// An index that goes backwards or is zero (a restored or fresh server) begins the series anew; its response
+/// An index that goes backwards or is zero (a restored or fresh server) restarts the series; its response
 /// counts as changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {

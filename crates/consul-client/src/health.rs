@@ -113,7 +113,7 @@ impl Consul {
         }
         if query.wait.is_some() {
             // Since 1.10 an agent answers waiting queries from what is streamed to it, whatever consistency is requested,
-            // and says that it knows no leader. One for the order by distance it hands on to the servers.
+            // and says that it knows no leader. It forwards a query that is sorted by distance to the servers.
             call = call.parameter("near", "_agent");
         }
         let Reply { value, index, known_leader, hidden, last_contact, date } =
