@@ -24,10 +24,10 @@ impl Forwarded {
     pub fn install() -> std::io::Result<Self> {
         let mut caught = Signals::new(FORWARDED)?;
         let handle = caught.handle();
-        let (tell, numbers) = mpsc::channel(WAITING);
+        let (sender, numbers) = mpsc::channel(WAITING);
         std::thread::Builder::new().name("forward".into()).spawn(move || {
             for number in caught.forever() {
-                let _ = tell.try_send(number);
+                let _ = sender.try_send(number);
             }
         })?;
         Ok(Self { numbers, handle })

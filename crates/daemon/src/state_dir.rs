@@ -51,7 +51,7 @@ pub enum StateDirError {
         doing: &'static str,
         /// With which file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
 }

@@ -73,7 +73,7 @@ impl Answer {
     }
 }
 
-/// Dials the first address that answers; a daemon on every interface is asked over loopback.
+/// Dials the first address that answers; a daemon on every interface is reached over loopback.
 fn connect(address: &Address) -> std::io::Result<TcpStream> {
     let candidates: Vec<SocketAddr> = match address.host() {
         None => vec![(Ipv4Addr::LOCALHOST, address.port()).into()],

@@ -263,17 +263,17 @@ impl Service {
             .and_then(|()| std::fs::write(&self.unit, text))
             .map_err(|error| self.refused("written", &error))?;
         let advice = written::advice(&written, request.user.as_deref()) + &written::hidden(&values);
-        let mut said = format!("{} written\n{advice}", self.unit.display());
+        let mut report = format!("{} written\n{advice}", self.unit.display());
         if self.live {
             self.systemctl(&["daemon-reload"])?;
             self.systemctl(&["enable", &self.name])?;
             let name = request.name.as_ref().map_or(String::new(), |name| format!(" --name {name}"));
-            said.push_str(&format!(
+            report.push_str(&format!(
                 "{} will start at boot; start it now with '{} service start{name}'\n",
                 self.name, program.name
             ));
         }
-        Ok(said)
+        Ok(report)
     }
 
     /// Refuses to take the place of a unit that runs something else.
@@ -367,8 +367,8 @@ impl Service {
         if output.status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&output.stderr);
-        let reason = said.trim().lines().next().unwrap_or("no reason given").to_owned();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let reason = stderr.trim().lines().next().unwrap_or("no reason given").to_owned();
         Err(Failure::running(format!("systemctl {} failed: {reason}", arguments.join(" "))))
     }
 

@@ -92,15 +92,15 @@ impl Guard {
         answer.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, allow_origin);
         answer.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(exposed));
         let Some(allow) = allow else { return };
-        let mut tell = |question: HeaderName, name: HeaderName, value: &str| {
+        let mut allow_header = |question: HeaderName, name: HeaderName, value: &str| {
             if let (true, Ok(value)) = (request.contains_key(question), HeaderValue::from_str(value)) {
                 answer.insert(name, value);
             }
         };
-        tell(header::ACCESS_CONTROL_REQUEST_METHOD, header::ACCESS_CONTROL_ALLOW_METHODS, allow);
+        allow_header(header::ACCESS_CONTROL_REQUEST_METHOD, header::ACCESS_CONTROL_ALLOW_METHODS, allow);
         let sendable = "authorization, content-type";
-        tell(header::ACCESS_CONTROL_REQUEST_HEADERS, header::ACCESS_CONTROL_ALLOW_HEADERS, sendable);
-        tell(header::ACCESS_CONTROL_REQUEST_METHOD, header::ACCESS_CONTROL_MAX_AGE, "600");
+        allow_header(header::ACCESS_CONTROL_REQUEST_HEADERS, header::ACCESS_CONTROL_ALLOW_HEADERS, sendable);
+        allow_header(header::ACCESS_CONTROL_REQUEST_METHOD, header::ACCESS_CONTROL_MAX_AGE, "600");
     }
 
     /// The origin of the page that sent the request, if it is neither this API's own nor an allowed one.

@@ -82,7 +82,7 @@ where
         let this = self.project();
         let mut response = ready!(this.future.poll(context))?;
         if *this.head {
-            tell_length(&mut response);
+            set_content_length(&mut response);
         }
         let (stream, head) = (this.stream.take(), *this.head);
         // A client that needs a certificate has to connect again. Other refusals with `close` leave a body unread, which concerns
@@ -97,8 +97,8 @@ where
     }
 }
 
-/// The length that the body would have had, unless the service said it or there is none.
-fn tell_length<B: Body>(response: &mut Response<B>) {
+/// Sets the length that the body would have had, unless the service set it or there is none.
+fn set_content_length<B: Body>(response: &mut Response<B>) {
     let none = matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
     if let Some(length) = response.body().size_hint().exact().filter(|length| *length > 0 && !none) {
         response.headers_mut().entry(CONTENT_LENGTH).or_insert_with(|| HeaderValue::from(length));

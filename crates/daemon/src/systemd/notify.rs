@@ -33,7 +33,7 @@ impl Notifier {
         Self { socket: socket.ok().map(Arc::new), watchdog: micros.map(Duration::from_micros) }
     }
 
-    /// Whether anybody listens.
+    /// Whether a service manager listens.
     pub const fn is_active(&self) -> bool {
         self.socket.is_some()
     }
@@ -74,14 +74,14 @@ impl Notifier {
         std::thread::scope(|scope| {
             let (working, ended) = mpsc::channel::<()>();
             let until = Instant::now() + limit;
-            let tell = move || {
+            let ping = move || {
                 while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) && Instant::now() < until
                 {
                     self.watchdog();
                 }
             };
             // Without a thread the work has the time that the watchdog leaves it.
-            drop(std::thread::Builder::new().name("watchdog".into()).spawn_scoped(scope, tell));
+            drop(std::thread::Builder::new().name("watchdog".into()).spawn_scoped(scope, ping));
             let done = work();
             drop(working);
             done
@@ -104,7 +104,7 @@ fn open(name: &OsStr) -> std::io::Result<UnixDatagram> {
     };
     let socket = UnixDatagram::unbound()?;
     socket.connect_addr(&address)?;
-    // A service manager that does not read must not hold the daemon up.
+    // A service manager that does not read must not block the daemon.
     socket.set_nonblocking(true)?;
     Ok(socket)
 }
