@@ -25,7 +25,7 @@ struct LeaseReply {
 }
 
 #[derive(Deserialize)]
-struct Kept {
+struct KeepAliveResponse {
     result: LeaseReply,
 }
 
@@ -46,7 +46,8 @@ impl Etcd {
     /// [`EtcdError`].
     pub async fn keep_alive(&self, lease: LeaseId) -> Result<bool, EtcdError> {
         let body = json!({ "ID": lease.0.to_string() });
-        let (kept, _) = self.call::<Kept>("keeping a lease", "/v3/lease/keepalive", &body).await?;
+        let (kept, _) =
+            self.call::<KeepAliveResponse>("keeping a lease", "/v3/lease/keepalive", &body).await?;
         // One that has ended is answered without a time, not with an error.
         Ok(kept.result.ttl > 0)
     }
