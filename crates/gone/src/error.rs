@@ -36,7 +36,7 @@ pub enum LockError {
         doing: &'static str,
         /// On which file.
         path: String,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
 }

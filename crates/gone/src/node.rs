@@ -304,7 +304,7 @@ impl Data {
         self.recv_delivery().await.map(|delivery| delivery.data)
     }
 
-    /// Like [`Data::recv`], with who sent it.
+    /// Like [`Data::recv`], with the sender.
     pub async fn recv_delivery(&mut self) -> Option<Delivery> {
         self.acknowledge();
         if self.fetched.is_empty() {

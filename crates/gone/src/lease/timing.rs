@@ -227,7 +227,7 @@ impl Failover {
     }
 }
 
-/// Seconds with as many digits as tell.
+/// Displays a duration in seconds, to the millisecond.
 struct Seconds(Duration);
 
 impl fmt::Display for Seconds {

@@ -27,7 +27,7 @@ const LONGEST_ANSWER: usize = 1 << 20;
 /// Leases in etcd, over TCP or TLS.
 pub struct EtcdLock {
     url: EtcdUrl,
-    /// Shared by all sessions, so that an endpoint which failed is not the first to be asked again.
+    /// Shared by all sessions, so that an endpoint which failed is not tried first again.
     etcd: Etcd,
 }
 

@@ -122,7 +122,7 @@ impl fmt::Display for Id {
 ///
 /// - `redis://[USER:PASSWORD@]HOST[:6379][/DB]`, `rediss://` with TLS
 /// - `redis://HOST1[:26379],HOST2/DB?sentinel=NAME`: the hosts are Sentinels, which name the master.
-///   They are asked without a user and a password; both are the server's
+///   They are queried without a user and a password; both are the server's
 /// - `consul://HOST[:8500][/PREFIX]`: an agent, best the host's own; records lie in its key-value store under
 ///   the prefix (`gone`). Options: `?token-file=PATH` (else the environment's `CONSUL_HTTP_TOKEN`), `?dc=NAME`
 /// - `etcd://HOST1[:2379],HOST2/PREFIX`: members of one cluster, by their client addresses

@@ -79,7 +79,6 @@ enum HolderPhase {
     Refusing(Refusal),
 }
 
-/// Progress of one sender.
 #[derive(Debug)]
 struct SenderProgress<R> {
     /// All messages up to here were given to this child, acknowledged elsewhere, or given up.

@@ -1,4 +1,4 @@
-//! Decides who may take the lease. Pure.
+//! Decides which contender may take the lease. Pure.
 
 use std::time::Duration;
 
@@ -9,7 +9,6 @@ use super::record::LeaseRecord;
 /// What the store has for one id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredState {
-    /// The record.
     pub(crate) record: Option<LeaseRecord>,
     /// The record's version, for compare-and-set; zero when there is none.
     pub(crate) version: u64,

@@ -169,7 +169,7 @@ impl LeaseFiles {
         };
         let differs = |record: &&Record| !record.released && record.expiry_ms != from.expiry_ms;
         let mut locked = flock(&file, FlockOperation::NonBlockingLockExclusive);
-        // Until a new holder has written its record, there is that of the one before, who may have been killed.
+        // Until a new holder has written its record, the record is that of the previous holder, which may have been killed.
         let (tries, pause) = RESTORE_ATTEMPTS;
         for _ in 0..tries {
             if locked != Err(Errno::WOULDBLOCK) || self.load()?.as_ref().filter(differs).is_none() {

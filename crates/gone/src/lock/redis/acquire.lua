@@ -7,7 +7,7 @@ if (rec and rec.run ~= run) or (not fresh and (not rec or rec.token < floor)) th
   save(rec)
 end
 if rec and not rec.released and observed ~= seen(rec) then
-  -- No clock of a server frees a lease: this one only says who is likely to live.
+  -- No clock of a server frees a lease: this one only says which holder is likely to be alive.
   local lives = rec.owner ~= '' and now < rec.end_us
   return reply(lives and rec.expiry_ms ~= expiry_ms and 'other-expiry' or 'busy')
 end

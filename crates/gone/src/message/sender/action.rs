@@ -33,7 +33,7 @@ pub type Patience = SendOptions;
 /// A message was acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delivered {
-    /// Who sent it.
+    /// The sender.
     pub sender: SenderId,
     /// Its number.
     pub sequence: u64,
