@@ -16,7 +16,7 @@ pub enum FetchError {
     /// No connection.
     #[error("cannot connect: {what}")]
     Connect {
-        /// What the system said.
+        /// The underlying error.
         what: String,
     },
     /// No response in time.
