@@ -131,7 +131,7 @@ impl Client {
         self.within(self.backend.names()).await
     }
 
-    /// Who leads a name; none when nobody does.
+    /// The leader of a name, if it has one.
     ///
     /// # Errors
     /// When it cannot be read within the time-out.

@@ -62,7 +62,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// Reads all names that have instances, in order.
     fn names(&self) -> BackendFuture<'_, Result<Names, Error>>;
 
-    /// Who leads a name.
+    /// The leader of a name.
     fn leader<'a>(&'a self, name: &'a Name) -> BackendFuture<'a, Result<Option<Leader>, Error>>;
 
     /// A source of the lists of a name, passing instances only.
@@ -188,7 +188,7 @@ pub enum Standing {
     Waits,
 }
 
-/// Who leads.
+/// The leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leader {
     /// As it was registered for the election.

@@ -23,7 +23,7 @@ async fn the_servers_are_those_that_it_names() {
     presence.enter().await.unwrap();
     assert_eq!(ids(&list(&backend).await), ["x"]);
     assert_eq!(raw(&server).await.list_children("/a/b/web").await.unwrap().len(), 1);
-    assert_eq!(exhibitor.asked(), 1);
+    assert_eq!(exhibitor.request_count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

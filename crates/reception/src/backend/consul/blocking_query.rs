@@ -30,7 +30,7 @@ impl<T: Send + 'static> BlockingQuery<T> {
         Self { store, ask: Box::new(ask), cursor, waiting: None, series, answered: None }
     }
 
-    /// The next answer, and whether anything may be new in it. After an error the series begins anew. Cancel safe.
+    /// The next answer, and whether anything may be new in it. After an error the series restarts. Cancel safe.
     pub(super) async fn answer(&mut self) -> Result<(IndexChange, T), Error> {
         let waiting = self.waiting.get_or_insert_with(|| {
             let (pause, query) =

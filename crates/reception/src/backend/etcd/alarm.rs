@@ -81,7 +81,7 @@ impl Alarms {
         self.set.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether there is still something to listen for; if not, the next alarm begins anew.
+    /// Whether there is still something to listen for; if not, the next alarm starts over.
     fn goes_on(&self) -> bool {
         let mut set = self.lock();
         set.followed = !set.keys.is_empty();

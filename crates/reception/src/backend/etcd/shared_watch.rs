@@ -17,7 +17,6 @@ use crate::error::Error;
 /// Maximum number of events that a list has not processed yet. One that is further behind reads again.
 const UNREAD: usize = 1024;
 
-/// State of the leader.
 #[derive(Clone, Debug)]
 enum LeaderState {
     /// There is none, or it may not read everything: each list has a stream of its own.

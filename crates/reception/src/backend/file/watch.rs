@@ -50,7 +50,7 @@ pub(super) struct Watch<T> {
     /// Number of reads since the last event, and the time of the next one.
     reads: usize,
     next_read: Instant,
-    /// Whether the log said that inotify does not work.
+    /// Whether the failure of inotify was logged.
     warned: bool,
 }
 

@@ -31,7 +31,7 @@ impl<'a> NodeName<'a> {
     }
 }
 
-/// An id and the sequence behind it. After 2^31 nodes under one parent a server either goes on with 19 digits or begins anew at -2^31. Of two readings the one
+/// An id and the sequence behind it. After 2^31 nodes under one parent a server either goes on with 19 digits or wraps to -2^31. Of two readings the one
 /// without a dash at the end of the id counts.
 fn numbered(text: &str) -> Option<(&str, i64)> {
     let split = |digits: usize| {

@@ -193,7 +193,7 @@ async fn committed(client: &Client, path: &str) -> Result<(), zookeeper_client::
 }
 
 impl OwnNodes {
-    /// The paths of all nodes of ours, of whatever session.
+    /// The paths of all our nodes, from any session.
     async fn nodes(&self, client: &Client) -> Result<Vec<String>, Error> {
         let nodes = children(&self.sessions, client, &self.parent).await?;
         let ours =
@@ -201,7 +201,7 @@ impl OwnNodes {
         Ok(ours.map(|node| format!("{}/{node}", self.parent)).collect())
     }
 
-    /// Takes from nodes of ours the one of this session, which an unanswered request made.
+    /// Picks from our nodes the one of this session, which an unanswered request made.
     async fn take_ours(
         &self,
         client: &Client,

@@ -1,4 +1,4 @@
-//! The one session that all records and watches of a backend share: made when first needed, and anew once it is over.
+//! The one session that all records and watches of a backend share: made when first needed, and again once it has ended.
 
 use std::fmt;
 use std::future::Future;
@@ -186,7 +186,7 @@ impl Sessions {
         Error::Silent { backend: self.shown.clone(), within: self.timeout }
     }
 
-    /// An error of the client's as one of ours.
+    /// Converts an error of the ZooKeeper client.
     pub(super) fn to_error(&self, error: &zk::Error) -> Error {
         use zk::Error as Zk;
         let backend = self.shown.clone();
