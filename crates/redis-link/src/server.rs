@@ -26,7 +26,7 @@ impl Server {
     /// Asks a server what it is.
     ///
     /// # Errors
-    /// When it may not be asked, or does not answer.
+    /// When the server denies the query, or does not answer.
     pub async fn query(connection: &mut MultiplexedConnection) -> Result<Self, RedisError> {
         let mut both = redis::pipe();
         both.cmd("INFO").arg("server").cmd("INFO").arg("replication");

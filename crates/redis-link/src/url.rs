@@ -19,7 +19,7 @@ pub struct RedisUrl {
     pub user: Option<String>,
     /// From the address itself, or as `password_file` had it when the address was read.
     pub password: Option<String>,
-    /// Read anew at each connection, so that a password can be changed while jobs run.
+    /// Read again at each connection, so that a password can be changed while jobs run.
     pub password_file: Option<PathBuf>,
     /// The Sentinels' password, where it is not the server's.
     pub sentinel_password_file: Option<PathBuf>,
