@@ -41,17 +41,17 @@ impl Child {
         self.guard.as_raw_nonzero().get()
     }
 
-    /// The pipe to its stdin, when [`crate::Io::Pipe`] was asked for; once.
+    /// The pipe to its stdin, when [`crate::Io::Pipe`] was requested; once.
     pub fn stdin(&mut self) -> Option<pipe::Sender> {
         self.input(0)
     }
 
-    /// The pipe from its stdout, when [`crate::Io::Pipe`] was asked for; once.
+    /// The pipe from its stdout, when [`crate::Io::Pipe`] was requested; once.
     pub fn stdout(&mut self) -> Option<pipe::Receiver> {
         self.output(1)
     }
 
-    /// The pipe from its stderr, when [`crate::Io::Pipe`] was asked for; once.
+    /// The pipe from its stderr, when [`crate::Io::Pipe`] was requested; once.
     pub fn stderr(&mut self) -> Option<pipe::Receiver> {
         self.output(2)
     }

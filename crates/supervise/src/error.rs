@@ -27,7 +27,7 @@ pub enum Error {
     NoGuard {
         /// The command.
         program: String,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
     /// The guard ended before it started the child.
@@ -57,7 +57,7 @@ pub enum Error {
     Exec {
         /// The command.
         program: String,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
     /// The working directory could not be entered.
@@ -67,7 +67,7 @@ pub enum Error {
         program: String,
         /// The working directory.
         directory: String,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
     /// The deadline less the grace had passed before the child could be started.
