@@ -145,13 +145,13 @@ impl Browser {
         self.must("POST", "/actions", keyboard).await;
     }
 
-    /// What the console said since it was asked last, refusals by the page's policy included.
+    /// What the console said since the last call, refusals by the page's policy included.
     pub async fn console(&self) -> Vec<String> {
         let entries = self.log("browser").await;
         entries.iter().map(|entry| entry["message"].as_str().unwrap_or_default().to_owned()).collect()
     }
 
-    /// The addresses of all requests over the network since it was asked last.
+    /// The addresses of all requests over the network since the last call.
     pub async fn requests(&self) -> Vec<String> {
         let entries = self.log("performance").await;
         let messages = entries.iter().filter_map(|entry| entry["message"].as_str());

@@ -63,7 +63,7 @@ impl Exhibitor {
     }
 
     /// How many requests it has received.
-    pub fn asked(&self) -> u64 {
+    pub fn request_count(&self) -> u64 {
         self.answers.lock().unwrap_or_else(PoisonError::into_inner).requests
     }
 }

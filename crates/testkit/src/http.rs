@@ -47,7 +47,7 @@ impl Ask {
         self
     }
 
-    /// Gives the response so long, instead of 10 s.
+    /// Sets the timeout for the response; the default is 10 s.
     pub fn within(self, limit: Duration) -> Self {
         Self { limit, ..self }
     }

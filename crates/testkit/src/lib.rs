@@ -47,7 +47,7 @@ pub use port::free_port;
 pub use process::{Process, Program};
 pub use python::python_with_zmq;
 pub use raw::Raw;
-pub use recorder::{Act, Entry, RecorderNode, RecorderProcess, Rule, Seen};
+pub use recorder::{Act, Entry, IncomingRequest, RecorderNode, RecorderProcess, Rule};
 pub use redis::RedisServer;
 pub use reference::assert_documents;
 pub use seed::{Rng, seed};

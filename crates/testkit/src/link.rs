@@ -62,12 +62,12 @@ impl FaultLink {
         self.state.send_modify(|state| state.blackhole = true);
     }
 
-    /// Holds each piece back for so long.
+    /// Delays each piece by this much.
     pub fn delay(&self, delay: Duration) {
         self.state.send_modify(|state| state.delay = delay);
     }
 
-    /// Passes no more than so many bytes a second, in each direction of each connection.
+    /// Passes at most this many bytes a second, in each direction of each connection.
     pub fn limit(&self, bytes_per_second: u64) {
         self.state.send_modify(|state| state.bytes_per_second = Some(bytes_per_second.max(1)));
     }

@@ -131,13 +131,13 @@ impl Load {
         }
     }
 
-    /// So many writers at once.
+    /// Sets the number of concurrent writers.
     pub fn writers(mut self, writers: u64) -> Self {
         self.writers = writers;
         self
     }
 
-    /// So many writes in all, then the end.
+    /// Stops after this many writes in total.
     pub fn requests(mut self, requests: u64) -> Self {
         self.requests = requests;
         self
@@ -168,7 +168,7 @@ impl Load {
         self
     }
 
-    /// Each writer rests for so long after each write.
+    /// Each writer pauses for this long after each write.
     pub fn pause(mut self, pause: Duration) -> Self {
         self.pause = pause;
         self
@@ -229,7 +229,6 @@ impl Running {
     }
 }
 
-/// One writer.
 struct Writer {
     load: Arc<Load>,
     number: u64,

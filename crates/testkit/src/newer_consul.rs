@@ -1,4 +1,4 @@
-//! A later Consul than can be had, in front of one that can: what differs answers as its source says.
+//! Emulates a newer Consul than is available, in front of a real one. Where they differ, it follows the newer source.
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -272,7 +272,7 @@ fn signed(issuer: &Issuer<'_, KeyPair>, names: &[&str]) -> (rcgen::Certificate, 
 }
 
 impl Ask {
-    /// With HTTP/2 the URI says who is asked, which `Host` says else.
+    /// With HTTP/2 the URI names the host; otherwise `Host` does.
     fn into_request(self, http2: bool) -> http::Request<Full<Bytes>> {
         let origin = if http2 { "https://localhost" } else { "" };
         let uri = format!("{origin}{}", self.target);

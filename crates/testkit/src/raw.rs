@@ -9,7 +9,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use crate::wait::scaled;
 
-/// How long a response may take, unless more is said.
+/// The default timeout for a response.
 pub(crate) const LIMIT: Duration = Duration::from_secs(10);
 
 /// A response, read whole.
@@ -86,7 +86,7 @@ impl Raw {
         Self { stream, rest: Vec::new(), limit: LIMIT }
     }
 
-    /// Gives each response so long, instead of 10 s.
+    /// Sets the timeout for each response; the default is 10 s.
     pub fn within(self, limit: Duration) -> Self {
         Self { limit, ..self }
     }

@@ -151,7 +151,7 @@ impl ZooKeeperServer {
 
     async fn answers(&self) {
         eventually("ZooKeeper to serve", Duration::from_secs(40), async || {
-            // One that is asked before it has loaded its data may never answer anybody.
+            // A server that is queried before it has loaded its data may never answer any client.
             if self.alone && !self.process.log().iter().any(|line| line.contains(READY)) {
                 return None;
             }

@@ -158,7 +158,7 @@ impl Runner {
                         child.take().map(|mut child| child.end(self.options.kill, self.options.kill_timeout));
                         return Ok(Ended(INTERRUPTED));
                     }
-                    // It begins anew, and so does its command.
+                    // It restarts, and so does its command.
                     (SIGHUP, child) => {
                         child.take().map(|mut child| child.end(self.options.kill, self.options.kill_timeout));
                     }

@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 #[derive(Debug)]
 pub struct Child {
     process: std::process::Child,
-    /// It was given to a shell, and signals go to everybody in its process group.
+    /// It was given to a shell, and signals go to its whole process group.
     grouped: bool,
 }
 

@@ -8,7 +8,7 @@ use http::{HeaderMap, Method, Uri};
 
 /// The head of a request, as a rule sees it.
 #[derive(Debug)]
-pub struct Seen<'a> {
+pub struct IncomingRequest<'a> {
     /// The method.
     pub method: &'a Method,
     /// The target.
@@ -28,9 +28,9 @@ pub enum Act {
     RetryAfter(u16, u64),
     /// Answers with a status, headers and a body.
     Answer(u16, Vec<(String, String)>, Bytes),
-    /// Takes it in and answers as usual, so much later.
+    /// Takes it in and answers as usual, after this delay.
     Delay(Duration),
-    /// Takes it in at once and answers so much later.
+    /// Takes it in at once and answers after this delay.
     Late(Duration),
     /// Closes the connection on the head: nothing is taken in.
     CloseBefore,
@@ -46,7 +46,7 @@ pub enum Act {
     Echo,
 }
 
-type When = Box<dyn FnMut(&Seen<'_>) -> bool + Send>;
+type When = Box<dyn FnMut(&IncomingRequest<'_>) -> bool + Send>;
 
 /// Which requests an [`Act`] is for. Without any restriction: all of them, reads and checks too.
 pub struct Rule {
@@ -88,18 +88,18 @@ impl Rule {
     }
 
     /// Only where this says so.
-    pub fn when(mut self, when: impl FnMut(&Seen<'_>) -> bool + Send + 'static) -> Self {
+    pub fn when(mut self, when: impl FnMut(&IncomingRequest<'_>) -> bool + Send + 'static) -> Self {
         self.when = Some(Box::new(when));
         self
     }
 
-    /// Not for the first so many that match.
+    /// Skips this many matching requests first.
     pub fn skip(mut self, skip: u64) -> Self {
         self.skip = skip;
         self
     }
 
-    /// For no more than so many.
+    /// Applies to at most this many requests.
     pub fn times(mut self, times: u64) -> Self {
         self.times = times;
         self
@@ -112,7 +112,7 @@ impl Rule {
         if !by_method || !by_path {
             return None;
         }
-        let request = Seen { method, uri, headers, count: self.count };
+        let request = IncomingRequest { method, uri, headers, count: self.count };
         if !self.when.as_mut().is_none_or(|when| when(&request)) {
             return None;
         }

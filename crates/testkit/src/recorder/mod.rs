@@ -7,7 +7,7 @@ mod process;
 mod record;
 mod serve;
 
-pub use act::{Act, Rule, Seen};
+pub use act::{Act, IncomingRequest, Rule};
 pub use check::{Duplicate, Inversion, duplicates, inversions_per_path, missing};
 pub use node::RecorderNode;
 pub(crate) use node::listen;
