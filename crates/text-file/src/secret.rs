@@ -55,7 +55,7 @@ fn slip(token: &str) -> Option<&'static str> {
 /// [`Error`].
 pub fn private_text(path: &Path) -> Result<Zeroizing<String>, Error> {
     let failed = |source| Error::Read { path: path.to_owned(), source };
-    // The mode is asked of the open file, so that nobody can swap it in between.
+    // The mode is read from the open file, so that nobody can swap it in between.
     let file = File::open(path).map_err(failed)?;
     let meta = file.metadata().map_err(failed)?;
     if others_reach(path, &meta) {
