@@ -46,12 +46,10 @@ impl<'a> Input<'a> {
         Ok(*head)
     }
 
-    /// One byte.
     pub(crate) fn byte(&mut self) -> Decoded<u8> {
         Ok(self.array::<1>()?[0])
     }
 
-    /// A number.
     pub(crate) fn number(&mut self) -> Decoded<u64> {
         let mut number = 0u64;
         for shift in (0..64).step_by(7) {

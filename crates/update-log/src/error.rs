@@ -47,7 +47,7 @@ pub enum LogError {
         doing: &'static str,
         /// On which file.
         path: String,
-        /// What the system said.
+        /// The underlying error.
         source: Arc<std::io::Error>,
     },
     /// A record that was durable does not read back.

@@ -145,7 +145,7 @@ pub trait UpdateLog: Send + Sync + 'static {
 
     /// Makes everything that the log holds from `from` on pending for `node` again, whatever it did with it before and
     /// whether it was subscribed then; `None` is from the first that the log holds. Dead letters among that are pending, too.
-    /// Left out is what was rejected, and in Redis also what no node carried out and its key can make anew.
+    /// Rejected writes are left out, and in Redis also those that no node carried out and whose key can be used again.
     /// A suspended node accumulates again. Durable when it resolves; returns how many writes wait now. Nothing may be in flight
     /// from this process to the node; another process that delivers to it is waited for.
     ///

@@ -52,7 +52,7 @@ impl Progress {
         self.attempts > 0 && self.first_status == 0
     }
 
-    /// Whether the node has not carried the write out and never will: the same request can be made anew.
+    /// Whether the node has not carried the write out and never will: the same request can be made again.
     pub(crate) fn is_refused(&self) -> bool {
         let refused = match self.state {
             DeliveryState::Rejected => true,

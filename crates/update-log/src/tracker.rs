@@ -63,7 +63,7 @@ pub struct Report {
 
 /// Collects the reports of one write while a client may be waiting for them.
 ///
-/// It lives as long as its write is in memory, the responses in it only until those who waited have
+/// It lives as long as its write is in memory, the responses in it only until the waiting clients have
 /// what they waited for: a response holds on to the buffer that it was read into.
 #[derive(Debug)]
 pub struct Tracker {
@@ -151,7 +151,7 @@ impl Tracker {
         }
     }
 
-    /// Whether anybody waits for responses, or (where the write is this process's `own`) is still to begin with that.
+    /// Whether a client waits for responses, or (where the write is this process's `own`) has yet to start waiting.
     pub fn is_awaited(&self, own: bool) -> bool {
         let inner = self.lock();
         inner.waiting > 0 || own && !inner.waited

@@ -82,7 +82,6 @@ impl Batch {
         !self.new.is_empty() || !self.failures.is_empty() || !self.flushes.is_empty()
     }
 
-    /// The frame.
     pub(crate) fn frame(&mut self) -> &mut [u8] {
         &mut self.frame
     }

@@ -84,7 +84,7 @@ pub(crate) async fn copy_dead_letters(shared: Arc<Shared>, to: NodeId) -> Result
         };
         let copy = |(from, sequence): (Slot, u64)| -> Result<Option<DeadLetter>, LogError> {
             std::thread::sleep(DEAD_LETTER_COPY_PAUSE);
-            // Held for one letter at a time: the writer may need it, and all writes wait for the writer.
+            // Held for one dead letter at a time: the writer may need it, and all writes wait for the writer.
             let _alone = shared.letters();
             if !shared.core().dead.contains_key(&(from, sequence)) {
                 return Ok(None);

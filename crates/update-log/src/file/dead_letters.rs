@@ -132,7 +132,7 @@ pub(crate) fn write(
 /// The body's file gets a second name; where that is not possible, it is copied.
 fn copy_body(disk: &dyn Disk, spooled: &SpooledBody, to: &str) -> io::Result<()> {
     if spooled.path == disk.path(to) {
-        // Its own already: the letter is being rewritten.
+        // Its own already: the dead letter is being rewritten.
         return Ok(());
     }
     let from = spooled.guard.as_ref().map(|guard| guard.name()).ok_or(io::ErrorKind::NotFound)?;

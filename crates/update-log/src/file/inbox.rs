@@ -24,7 +24,6 @@ pub(crate) enum AppendOutcome {
     KeyReused { sequence: Sequence },
 }
 
-/// A stored answer.
 #[derive(Clone)]
 pub(crate) enum StoredAnswer {
     Here(Arc<UpdateResponse>),

@@ -11,7 +11,6 @@ use crate::disk::{Disk, DiskFile, write_all};
 /// What its files are called and begin with.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FileNaming {
-    /// The folder.
     pub(crate) folder: &'static str,
     /// What the files' names end with.
     pub(crate) suffix: &'static str,
@@ -65,7 +64,7 @@ impl Journal {
         Self { disk, naming, next, current: None, previous, step: 0 }
     }
 
-    /// The same, with space allocated in steps of so many bytes.
+    /// The same, with space allocated in steps of this many bytes.
     pub(crate) fn with_step(self, step: u64) -> Self {
         Self { step, ..self }
     }

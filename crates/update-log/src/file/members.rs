@@ -24,7 +24,7 @@ impl Writer {
             Command::Rename { old, new, reply } => {
                 let core = self.shared.core();
                 let (from, to) = (core.state.slot(&old), core.state.slot(&new));
-                // Letters from before its queue may be its own, of earlier subscriptions.
+                // Dead letters from before its queue may be its own, of earlier subscriptions.
                 let since = from.and_then(|slot| core.state.node(slot)).map_or(0, |node| node.since);
                 drop(core);
                 let done = match (from, to) {
@@ -71,7 +71,7 @@ impl Writer {
         if known {
             return Ok(());
         }
-        // As many as the count of those who need a write can tell.
+        // The number of nodes that still need a write is stored in 16 bits.
         if count >= usize::from(u16::MAX) {
             return Err(LogError::Node(node));
         }

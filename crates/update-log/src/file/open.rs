@@ -72,7 +72,7 @@ pub enum OpenError {
     Locked {
         /// The directory.
         dir: PathBuf,
-        /// The process, if it said who it is.
+        /// The process that holds it, if known.
         pid: Option<u32>,
     },
     /// A later version wrote it.
@@ -92,7 +92,7 @@ pub enum OpenError {
         doing: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// Something that was durable is not there any more, or not as it was.

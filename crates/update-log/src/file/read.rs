@@ -35,7 +35,7 @@ struct RecordLocation {
 
 enum Item {
     /// In a dead letter's file.
-    Letter(Slot, u64),
+    DeadLetter(Slot, u64),
     Here(Arc<Update>),
     There(RecordLocation),
 }
@@ -79,7 +79,7 @@ fn plan(core: &Core, node: &NodeId, from: Sequence, max: usize) -> Result<Vec<(I
             continue;
         }
         let found = match core.retried.get(&(slot, sequence)) {
-            Some(retried) => Some((Item::Letter(slot, sequence), retried.bytes)),
+            Some(retried) => Some((Item::DeadLetter(slot, sequence), retried.bytes)),
             None => locate(core, sequence),
         };
         let Some((item, len)) = found else { continue };
@@ -88,7 +88,7 @@ fn plan(core: &Core, node: &NodeId, from: Sequence, max: usize) -> Result<Vec<(I
             break;
         }
         let progress = core.progress(slot, sequence).unwrap_or_default();
-        let letter = matches!(item, Item::Letter(..));
+        let letter = matches!(item, Item::DeadLetter(..));
         let state = if letter { DeliveryState::Dead } else { progress.state };
         plan.push((item, Progress { state, ..progress }));
     }
@@ -119,7 +119,7 @@ async fn fetch(shared: Arc<Shared>, items: Vec<Item>) -> Result<Vec<Arc<Update>>
     if items.iter().all(|item| matches!(item, Item::Here(_))) {
         updates.extend(items.into_iter().filter_map(|item| match item {
             Item::Here(update) => Some(update),
-            Item::There(_) | Item::Letter(..) => None,
+            Item::There(_) | Item::DeadLetter(..) => None,
         }));
         return Ok(updates);
     }
@@ -131,7 +131,7 @@ async fn fetch(shared: Arc<Shared>, items: Vec<Item>) -> Result<Vec<Arc<Update>>
                     updates.push(update);
                     continue;
                 }
-                Item::Letter(slot, sequence) => {
+                Item::DeadLetter(slot, sequence) => {
                     updates.push(
                         dead_letters::read(&*shared.disk, slot, sequence)
                             .map_err(dead_letters::log_error)?

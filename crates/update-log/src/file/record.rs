@@ -19,7 +19,6 @@ pub(crate) const RECORD_HEADER: usize = 9;
 /// Numbers a subscription of a node, for ever: a name can be given to another node.
 pub(crate) type Slot = u32;
 
-/// A record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Record {
     /// A write came.

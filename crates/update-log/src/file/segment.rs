@@ -3,7 +3,7 @@
 use super::record::{Append, Slot};
 use crate::{DeliveryState, Progress};
 
-/// Where a write is in its segment's file, and who still needs it.
+/// Where a write is in its segment's file, and how many nodes still need it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct UpdateEntry {
     /// Where its record begins.
@@ -106,7 +106,7 @@ impl Segment {
             state: cell.state,
             attempts: cell.attempts.saturating_add(unreported),
             failures: cell.failures.into(),
-            // One of the attempts may have been carried out without anybody hearing of it.
+            // One of the attempts may have been carried out without a report.
             first_status: if unreported > 0 { 0 } else { cell.first_status },
             status: cell.status,
             digest: u64::from(cell.digest[0]) | u64::from(cell.digest[1]) << 32,

@@ -83,7 +83,7 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     }
 }
 
-/// What the system said about a file.
+/// An I/O error on a file.
 pub(crate) fn disk_error(disk: &dyn Disk, doing: &'static str, name: &str, error: io::Error) -> LogError {
     LogError::Disk { doing, path: disk.path(name).display().to_string(), source: Arc::new(error) }
 }

@@ -32,7 +32,6 @@ pub(crate) struct SpoolFile {
 }
 
 impl SpoolFile {
-    /// Begins one.
     pub(crate) async fn begin(shared: Arc<Shared>) -> Result<Box<dyn Spool>, AppendError> {
         shared.check_capacity(0)?;
         let name = format!("{FOLDER}/{:016x}.body", random());

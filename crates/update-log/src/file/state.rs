@@ -129,7 +129,6 @@ impl State {
         }
     }
 
-    /// Begins a segment.
     pub(crate) fn begin_segment(&mut self, number: u64) {
         self.segments.push_back(Segment::new(number, self.next));
     }

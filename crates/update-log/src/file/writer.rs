@@ -59,7 +59,6 @@ impl LogClock {
     }
 }
 
-/// The writer.
 pub(crate) struct Writer {
     pub(super) shared: Arc<Shared>,
     pub(super) log: Journal,
@@ -145,8 +144,8 @@ impl Writer {
         }
     }
 
-    /// Where many wait for each sync, as long again for more of them costs less than it saves: a sync
-    /// keeps the machine from serving those who are on their way.
+    /// When many appends wait for each sync, waiting as long again for more costs less than it saves: a sync
+    /// keeps the machine from serving the requests that are arriving.
     fn gather(&self) {
         let core = self.shared.core();
         // Where nothing is delivered, clients wait for the log alone.
@@ -208,7 +207,7 @@ impl Writer {
         }
     }
 
-    /// Writes appends, failed attempts and outcomes together, and tells everyone.
+    /// Writes appends, failed attempts and outcomes together, and notifies the waiting callers.
     pub(super) fn group(&mut self, commands: Vec<Command>) {
         self.answers_first();
         let appends = commands.iter().any(|command| matches!(command, Command::Append { .. }));
@@ -344,10 +343,10 @@ impl Writer {
         }
     }
 
-    /// Copies what was given up, and only then lets go of it.
+    /// Copies dead letters to their files, and only then releases the writes in the log.
     pub(super) fn write_dead_letters(&mut self) -> Result<(), LogError> {
         while !self.shared.core().pending_dead_letters.is_empty() {
-            // A letter is dropped before this looks for it, or once memory knows that it is written.
+            // A dead letter is dropped before this looks for it, or once memory knows that it is written.
             let _alone = self.shared.letters();
             let Some((slot, sequence, letter, update)) = self.next_dead() else { break };
             if let Err(error) = dead_letters::write(&*self.shared.disk, slot, &letter, &update, None) {

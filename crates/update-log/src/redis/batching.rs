@@ -85,7 +85,7 @@ impl Driver {
         }
         let (status, detail, nodes, results) = match call.invoke_async::<BatchReply>(connection).await {
             Ok(reply) => reply,
-            // The server has said no, and so has done nothing of it.
+            // The server refused the batch, so none of it was applied.
             Err(error) if error.code().is_some() => {
                 let what = error.to_string();
                 // Before version 7 it is an error of the script, with that one in its text.

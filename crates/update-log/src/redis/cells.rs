@@ -47,7 +47,7 @@ pub(super) fn cell(bytes: &[u8], index: usize, unreported: u32) -> Progress {
         state,
         attempts: if open { attempts + unreported } else { attempts },
         failures: number(&bytes[5..9]) as u32,
-        // One of the attempts may have been carried out without anybody hearing of it.
+        // One of the attempts may have been carried out without a report.
         first_status: if open && unreported > 0 { 0 } else { number(&bytes[9..11]) as u16 },
         status: number(&bytes[11..13]) as u16,
         digest: u64::from_be_bytes(digest),

@@ -7,7 +7,6 @@ use common::queue::{Cursor, Sequence};
 use super::cells::{self, CELL, CHUNK};
 use crate::{DeliveryState, Progress};
 
-/// One claimed node.
 #[derive(Debug, Clone)]
 pub(super) struct ClaimedNode {
     /// The number of its subscription.

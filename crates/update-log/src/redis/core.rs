@@ -187,7 +187,7 @@ impl Core {
         self.trackers.get(&sequence)?.upgrade()
     }
 
-    /// Forgets what is said to be from `sequence` on: it was lost, and may be given again.
+    /// Forgets the writes from `sequence` on: they were lost, and their sequences may be assigned again.
     pub(super) fn forget_from(&mut self, sequence: u64) {
         self.cache.forget_from(sequence);
         self.attempting.retain(|(_, seq), _| *seq < sequence);

@@ -10,7 +10,7 @@ const UNKNOWN: u64 = u64::MAX;
 pub(super) struct DeadLetterIndex {
     /// By number of the subscription.
     of: HashMap<String, BTreeSet<u64>>,
-    /// Each letter that comes or goes makes the next one, in the log.
+    /// Each dead letter that comes or goes makes the next one, in the log.
     version: u64,
 }
 

@@ -47,7 +47,7 @@ pub(super) struct Driver {
     pub(super) stale_view: bool,
     pub(super) last_maintenance: Instant,
     pub(super) last_view: Instant,
-    /// When Redis last refused writes for want of memory.
+    /// When Redis last refused writes for lack of memory.
     pub(super) short: Option<Instant>,
 }
 

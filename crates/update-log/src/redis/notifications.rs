@@ -10,7 +10,6 @@ use super::shared::Inner;
 use super::{deliver, read, view};
 use crate::{Report, ResponseBody};
 
-/// One notification.
 #[derive(Debug, PartialEq, Eq)]
 enum Notification {
     Finished {

@@ -150,7 +150,7 @@ pub enum RedisOpenError {
     Spool {
         /// The directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
 }

@@ -76,7 +76,7 @@ pub(super) async fn list(inner: &Inner, filter: &UpdateFilter) -> Result<Vec<Upd
     Ok(found)
 }
 
-type LetterRow = (String, String, u32, u16, String, u64, Vec<u8>, String);
+type DeadLetterRow = (String, String, u32, u16, String, u64, Vec<u8>, String);
 
 /// The dead letters of a node, or of all, by node and sequence.
 pub(super) async fn letters(
@@ -144,7 +144,7 @@ fn place(field: &str, name: &str) -> Option<(u64, NodeId)> {
     Some((field.split_once(':')?.1.parse().ok()?, name.parse().ok()?))
 }
 
-async fn rows(inner: &Inner, node: Option<&NodeId>) -> Result<Vec<LetterRow>, LogError> {
+async fn rows(inner: &Inner, node: Option<&NodeId>) -> Result<Vec<DeadLetterRow>, LogError> {
     let mut call = inner.scripts.letters.prepare_invoke();
     call.key(inner.options.key("meta")).arg(node.map_or("", |node| node.as_str()));
     inner.ask(&call).await

@@ -20,7 +20,7 @@ local function receivers()
   end
   return nodes
 end
--- Whose answers somebody may wait for.
+-- The nodes whose answers a client may wait for.
 local function names()
   local names = {}
   for _, slot in ipairs(receivers()) do
@@ -124,7 +124,7 @@ function ops.append()
     call('HSET', P .. 'scopes', id, scope)
   end
   put(meta, 'next', seq + 1)
-  tell('a')
+  notify('a')
   return 'new', id
 end
 
@@ -157,10 +157,10 @@ function ops.finish()
   if again then
     took_letter(slot, seq, again,
       { state = DELIVERED, attempts = attempt, failures = 0, first = 0, status = status, digest = NO_DIGEST })
-    tell('s', int(seq), slot.fields.name, int(attempt), int(status), last and '1' or '0', '0', '0', '0')
+    notify('s', int(seq), slot.fields.name, int(attempt), int(status), last and '1' or '0', '0', '0', '0')
     return 'ok'
   end
-  -- Discarded and let go of while it was being sent.
+  -- Discarded and removed while it was being sent.
   if not is_for(slot, seq) or not entry(seq) then return 'ok' end
   local c = cell(slot, seq)
   local open = is_open(c.state)
@@ -175,7 +175,7 @@ function ops.finish()
   keep_answer(seq, last, answer)
   finish(slot, seq, c, open)
   call('HDEL', P .. 'x:' .. int(floor(seq / CHUNK)), int(seq) .. ':' .. slot.number)
-  tell('s', int(seq), slot.fields.name, int(attempt), int(status), last and '1' or '0', answer_stored,
+  notify('s', int(seq), slot.fields.name, int(attempt), int(status), last and '1' or '0', answer_stored,
     int(struct.unpack('>I4', digest)), int(struct.unpack('>I4', string.sub(digest, 5))))
   return late and 'rejected-before' or compare(slot, seq, digest)
 end
@@ -193,7 +193,7 @@ function ops.fail()
       letter[ATTEMPTS], letter[STATUS], letter[ERROR] = int(again[2]), int(status), text
       set_letter(again[1], letter)
     end
-    tell('f', int(seq), slot.fields.name, int(attempt), int(status))
+    notify('f', int(seq), slot.fields.name, int(attempt), int(status))
     return 'ok'
   end
   if not is_for(slot, seq) or not entry(seq) then return 'ok' end
@@ -205,7 +205,7 @@ function ops.fail()
   if attempt == 1 or status == 0 then c.first = status end
   set_cell(slot, seq, c)
   note(seq, slot, text)
-  tell('f', int(seq), slot.fields.name, int(attempt), int(status))
+  notify('f', int(seq), slot.fields.name, int(attempt), int(status))
   return 'ok'
 end
 
@@ -234,7 +234,7 @@ function ops.dead()
       letter[ATTEMPTS], letter[STATUS], letter[ERROR], letter[SINCE] = int(attempts), int(status), text, int(now_ms)
       set_letter(again[1], letter)
     end
-    tell_letter('d', int(seq), slot.fields.name, int(attempts))
+    notify_letter('d', int(seq), slot.fields.name, int(attempts))
     return 'ok'
   end
   local c, e = cell(slot, seq), entry(seq)
@@ -251,11 +251,11 @@ function ops.dead()
   c.state, c.attempts, c.status = DEAD, max(attempts, c.attempts + bumps(slot, seq)), status
   finish(slot, seq, c, true)
   note(seq, slot, text)
-  tell_letter('d', int(seq), slot.fields.name, int(attempts))
+  notify_letter('d', int(seq), slot.fields.name, int(attempts))
   return 'ok'
 end
 
--- Who delivers to a node announces every attempt at a write from now on (`try`), so that it can be rejected.
+-- The process that delivers to a node announces every attempt at a write from now on (`try`), so that it can be rejected.
 function ops.promise()
   local slot, why = held()
   local key = P .. 'p:' .. int(num())
@@ -293,14 +293,14 @@ function ops.reject()
     if is_for(slot, seq) and cell(slot, seq).state == DELIVERED then return 'no' end
   end
   if #open == 0 then return 'no' end
-  for _, slot in ipairs(unsure) do tell('p', int(seq), slot.fields.name) end
+  for _, slot in ipairs(unsure) do notify('p', int(seq), slot.fields.name) end
   if #unsure > 0 then return 'unsure' end
   keep_answer(seq, true, answer)
   for _, each in ipairs(open) do
     local slot, c = each[1], each[2]
     c.state, c.status = REJECTED, status
     finish(slot, seq, c, true)
-    tell('r', int(seq), slot.fields.name, int(c.attempts), int(status))
+    notify('r', int(seq), slot.fields.name, int(c.attempts), int(status))
   end
   local e = entry(seq)
   if not has(e.flags, REFUSED) then e.flags = e.flags + REFUSED end
@@ -315,7 +315,7 @@ function ops.claim()
   if not number then return 'gone' end
   local slot = slot_of(number)
   if token < get(slot, 'token') then return 'stale' end
-  -- Somebody delivered and did not end in order: whatever is open may have been tried once more.
+  -- The previous deliverer did not stop cleanly: each open write may have been tried once more.
   if (slot.fields.holder or '') ~= '' then bump(slot) end
   put(slot, 'token', token)
   put(slot, 'holder', instance)
@@ -335,6 +335,6 @@ function ops.share()
   if version ~= expected then return 'other', version end
   call('SET', P .. 'shared', text)
   add(meta, 'shared', 1)
-  tell('v')
+  notify('v')
   return 'ok', int(get(meta, 'shared'))
 end

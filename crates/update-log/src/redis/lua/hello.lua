@@ -37,7 +37,7 @@ if meta.fields.run ~= run then
   for _, slot in ipairs(live()) do
     if (slot.fields.holder or '') ~= '' then bump(slot) end
   end
-  tell('e')
+  notify('e')
 end
 
 call('SREM', P .. 'gather', instance)
@@ -62,7 +62,7 @@ if known_next > next then
     if not till_of(slot) and get(slot, 'low') == next then put(slot, 'low', known_next) end
   end
   add(meta, 'lost', known_next - next)
-  tell('a')
+  notify('a')
 end
 
 local session_key = P .. 's:' .. instance

@@ -9,7 +9,7 @@ local function subscribe(name)
   put(slot, 'low', next)
   call('HSET', P .. 'names', name, number)
   resubscribed()
-  tell('n')
+  notify('n')
   return slot
 end
 
@@ -35,11 +35,11 @@ function ops.unsubscribe()
   local source = slot.fields.source or ''
   if source ~= '' then
     put(slot, 'source', '')
-    tell('o', '0', slot_of(source).fields.name or name)
+    notify('o', '0', slot_of(source).fields.name or name)
   end
   -- Maintenance does the rest: nobody asks for it any more.
   discard(slot, till_of(slot), 2000)
-  tell('o', '0', name)
+  notify('o', '0', name)
   return 'ok', int(pending)
 end
 
@@ -64,7 +64,7 @@ function ops.rename()
   local number = call('HGET', P .. 'names', old)
   if not number or call('HEXISTS', P .. 'names', new) == 1 then return 'gone' end
   local slot = slot_of(number)
-  -- Letters from before its queue may be its own, of earlier subscriptions.
+  -- Dead letters from before its queue may be its own, of earlier subscriptions.
   drop_letters(new, get(slot, 'since'))
   call('HDEL', P .. 'names', old)
   call('HSET', P .. 'names', new, number)
@@ -75,13 +75,13 @@ function ops.rename()
     local again = cmsgpack.unpack(packed)
     if string.match(again[1], '^%d+') ~= number then drop_retried(slot, tonumber(seq), again) end
   end
-  -- One attempt may be under way to the old name; its outcome will not be reported. Nor does who sent it go on.
+  -- One attempt may be under way to the old name; its outcome will not be reported. The process that sent it stops delivering.
   bump(slot)
-  -- The lease of the new name counts its tokens anew.
+  -- The lease of the new name has its own sequence of tokens.
   put(slot, 'holder', '')
   put(slot, 'token', 0)
-  tell('n')
-  tell('o', '0', old)
+  notify('n')
+  notify('o', '0', old)
   return 'ok'
 end
 
@@ -101,7 +101,7 @@ function ops.discard()
     put(slot, 'since', next)
     put(slot, 'low', next)
   end
-  tell('o', int(before), name)
+  notify('o', int(before), name)
   return 'ok', int(count), more and int(before) or '0'
 end
 
@@ -116,6 +116,6 @@ function ops.park()
   give_back(slot)
   if not till_of(slot) then put(slot, 'parked', get(meta, 'next')) end
   local dropped, more = discard(slot, till_of(slot), 2000)
-  tell('o', '0', name)
+  notify('o', '0', name)
   return 'ok', int(dropped), more and '1' or '0'
 end

@@ -31,7 +31,7 @@ function ops.drop_letter()
   local again = number and retried(slot_of(number), seq)
   if again then
     drop_retried(slot_of(number), seq, again)
-    tell('o', '0', name)
+    notify('o', '0', name)
   end
   drop_letter(field, letter, name)
   return 'ok'
@@ -65,7 +65,7 @@ function ops.request()
   if not slot then return 'gone' end
   local requests = requests_of(slot, kind)
   call('HSET', requests, id, cmsgpack.pack({ kind, number, flag }))
-  tell('q', '0', name)
+  notify('q', '0', name)
   return 'ok', requests
 end
 
@@ -146,7 +146,7 @@ local function rewind_step(slot, request)
       put(slot, 'parked', '')
     end
   end
-  -- A process of the release before may let go of some meanwhile: it cannot be sent any more.
+  -- A process of the previous release may remove some writes meanwhile: they cannot be sent any more.
   local lacks = from < first
   from = max(from, first)
   local begin = rewind(slot, from, tonumber(request[4]))
@@ -200,16 +200,16 @@ function ops.cloned()
       set_letter(number .. ':' .. seq, letter)
       call('SET', P .. 'd:' .. number .. ':' .. seq, call('GET', P .. 'd:' .. field) or '')
       if letter[BODY] ~= '' then call('HINCRBY', P .. 'bodies', letter[BODY], 1) end
-      tell_letter('d', seq, name, letter[ATTEMPTS])
+      notify_letter('d', seq, name, letter[ATTEMPTS])
     end
   end
   put(slot, 'source', '')
-  tell('n')
-  tell('o', '0', source.fields.name)
+  notify('n')
+  notify('o', '0', source.fields.name)
   return 'ok'
 end
 
--- Done by who delivers, with nothing under way.
+-- Run by the delivering process, with no attempt in flight.
 function ops.carry_out()
   local slot, why = held()
   if not slot then return why end
@@ -242,6 +242,6 @@ function ops.carry_out()
     end
     call('DEL', P .. 'f:' .. slot.number)
   end
-  if had then tell('o', '0', slot.fields.name) end
+  if had then notify('o', '0', slot.fields.name) end
   return 'ok', more
 end

@@ -53,7 +53,7 @@ end
 local meta = load(KEYS[1])
 
 -- A Redis without memory refuses a script whose first write may take some, and none that has begun to write. Appends are to be
--- refused; all else has to go on, or nothing would ever be let go of.
+-- refused; all else has to go on, or nothing would ever be freed.
 local function go_on_without_memory()
   call('HDEL', KEYS[1], '')
 end
@@ -163,7 +163,7 @@ end
 
 -- Notifications for the other processes, a line each.
 local lines = {}
-local function tell(...)
+local function notify(...)
   lines[#lines + 1] = table.concat({ ... }, ' ')
 end
 local function publish(instance)
@@ -192,13 +192,13 @@ local function letter_field(slot, seq)
 end
 -- Each dead letter that comes or goes raises the version of their list, so that a process with a copy notices a missed
 -- notification.
-local function tell_letter(...)
+local function notify_letter(...)
   add(meta, 'letters', 1)
   local words = { ... }
   words[#words + 1] = int(get(meta, 'letters'))
-  tell(unpack(words))
+  notify(unpack(words))
 end
--- Without a name there is no notification: processes read the list anew.
+-- Without a name there is no notification: processes read the list again.
 local function drop_letter(field, letter, name)
   call('HDEL', P .. 'dead', field)
   call('DEL', P .. 'd:' .. field)
@@ -208,7 +208,7 @@ local function drop_letter(field, letter, name)
     -- The log itself may still hold the write.
     if #call('XRANGE', P .. 'updates', seq .. '-0', seq .. '-0') == 0 then call('UNLINK', P .. 'b:' .. body) end
   end
-  if name then tell_letter('g', seq, name) else add(meta, 'letters', 1) end
+  if name then notify_letter('g', seq, name) else add(meta, 'letters', 1) end
 end
 
 -- Dead letters that are tried again: t:SLOT has SEQ: the letter's field, attempts, failures, status, size, received, deletes.
@@ -241,7 +241,7 @@ local function give_back(slot)
   for _, field in ipairs({ 'retried', 'retried_bytes', 'retried_deletes' }) do put(slot, field, 0) end
 end
 
--- Attempts that may have been made by those who did not live to tell: one for each mark above the write.
+-- Attempts that may have been made by processes that died before reporting them: one for each mark above the write.
 local function bumps(slot, seq)
   local count = 0
   for mark in string.gmatch(slot.fields.bumps or '', '%d+') do
@@ -291,7 +291,7 @@ local function all_refused(nodes, seq)
 end
 
 -- A write is finished on every node: its space is free, its key is remembered from now on by time alone, and not at all when no
--- node carried it out. Who waits for the answer then finds it for a minute.
+-- node carried it out. A client that waits for the answer then finds it for a minute.
 local function completed(seq, e)
   e.at_ms = now_ms
   add(meta, 'pending_bytes', -e.size)

@@ -1,4 +1,4 @@
--- Lets go of what is not needed any more, a bounded amount of it. ARGV: instance, retain ms, retain bytes.
+-- Removes what is not needed any more, a bounded amount of it. ARGV: instance, retain ms, retain bytes.
 -- Says whether there may be more to do.
 if not meta.fields.epoch or meta.fields.run ~= run then return '0' end
 local retain_ms, retain_bytes = tonumber(ARGV[2]), tonumber(ARGV[3])

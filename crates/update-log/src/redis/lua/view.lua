@@ -1,4 +1,4 @@
--- The log as everybody may see it: numbers, then each subscribed node, then the dead letters unless their version is the one
+-- The state of the log for any process: numbers, then each subscribed node, then the dead letters unless their version is the one
 -- that is known. ARGV: that.
 if not meta.fields.epoch then return { {}, {}, {} } end
 local rows, trying = {}, 0
