@@ -63,7 +63,7 @@ groups:
         expr: spawn_proxy_queue_parked == 1
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.node }} held the full log up and lacks writes: sync it"
+          summary: "{{ $labels.node }} blocked the full log and lacks writes: sync it"
       - alert: SpawnProxyDeadLetters
         expr: spawn_proxy_log_dead_letters > 0
         labels: {severity: page}
