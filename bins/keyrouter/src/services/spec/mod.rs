@@ -10,6 +10,7 @@
 //!
 //! Upper and lower case make no difference in keys, as in keyrouter 0.2.
 
+mod document;
 mod findings;
 mod nodes;
 mod reader;
@@ -17,9 +18,7 @@ mod sections;
 mod table;
 #[cfg(test)]
 mod tests;
-
-use std::collections::HashMap;
-use std::sync::Arc;
+mod types;
 
 use common::ring::Algorithm;
 use daemon::settings::Problems;
@@ -27,46 +26,7 @@ use daemon::settings::Problems;
 use findings::Findings;
 use reader::Reader;
 pub use sections::Sections;
-
-/// What a file says.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Spec {
-    /// For services that name none.
-    pub algorithm: Option<Algorithm>,
-    /// In the order of the file; no two have one name.
-    pub services: Vec<Arc<ServiceSpec>>,
-}
-
-/// What a file says about one service.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ServiceSpec {
-    /// Its name, which may be empty.
-    pub name: Box<str>,
-    /// Its own algorithm.
-    pub algorithm: Option<Algorithm>,
-    /// Name and weight of each node, in the order of the file; no two have one name. Without one it is the address.
-    pub nodes: Vec<(Box<str>, f64)>,
-    /// Where the nodes are that have a name, by that name; no two have one address.
-    pub addresses: HashMap<Box<str>, Box<str>>,
-}
-
-impl ServiceSpec {
-    /// The names of its nodes that have keys, with their weights.
-    pub fn with_keys(&self) -> impl Iterator<Item = (&str, f64)> {
-        self.nodes.iter().filter(|node| node.1 > 0.0).map(|(name, weight)| (&**name, *weight))
-    }
-
-    /// Those of weight 0.
-    pub fn drained(&self) -> impl Iterator<Item = (&str, f64)> {
-        self.nodes.iter().filter(|node| node.1 == 0.0).map(|(name, weight)| (&**name, *weight))
-    }
-
-    /// Where the node of this name is.
-    #[must_use]
-    pub fn address<'a>(&'a self, name: &'a str) -> &'a str {
-        self.addresses.get(name).map_or(name, |address| address)
-    }
-}
+pub use types::{ServiceSpec, Spec};
 
 impl Spec {
     /// Reads the content of a file, which messages call `file`. `default` is the algorithm of services
@@ -90,17 +50,5 @@ impl Spec {
         let spec = Reader::new(content, &mut findings)
             .and_then(|reader| sections.read(reader.text, default).or_else(|| reader.read(default)));
         findings.report(file, problems).then_some(spec).flatten()
-    }
-
-    /// The algorithm that counts for `service`.
-    #[must_use]
-    pub fn algorithm_of(&self, service: &ServiceSpec, default: Algorithm) -> Algorithm {
-        service.algorithm.or(self.algorithm).unwrap_or(default)
-    }
-
-    /// How many nodes all services have together.
-    #[must_use]
-    pub fn node_count(&self) -> usize {
-        self.services.iter().map(|service| service.nodes.len()).sum()
     }
 }

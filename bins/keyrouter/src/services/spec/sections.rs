@@ -9,7 +9,7 @@ use foldhash::quality::RandomState;
 
 use super::findings::Findings;
 use super::reader::Reader;
-use super::{ServiceSpec, Spec};
+use super::types::{ServiceSpec, Spec};
 
 /// What begins a service where it begins a line.
 const HEADER: &str = "[[Services]]";

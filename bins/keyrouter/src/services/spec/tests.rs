@@ -1,4 +1,6 @@
+use std::collections::HashMap;
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use super::*;
 
