@@ -7,7 +7,7 @@ use testkit::http::{ask, get};
 use crate::harness::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_login_opens_what_changes_things() {
+async fn changes_need_a_login() {
     let nodes = Plan::of(2).start().await;
     let [n1, n2] = &nodes[..] else { unreachable!() };
     let answer = try_login(n1.api, SECRET).await;
@@ -50,7 +50,7 @@ async fn a_token_expires() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_that_was_pointed_here_opens_nothing_and_a_stream_ends_with_its_login() {
+async fn dns_rebinding_is_refused_and_a_stream_ends_with_its_login() {
     let nodes = Plan::of(1).flags(&["--token-duration", "5s"]).start().await;
     let n1 = &nodes[0];
     for path in [n1.path(""), n1.path("/events"), n1.path("/settings")] {

@@ -177,7 +177,7 @@ async fn send(app: &mut App, count: u64, most: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_ring_no_longer_has_is_a_gap_in_the_stream() {
+async fn events_dropped_from_the_ring_are_a_gap_in_the_stream() {
     let plan = Plan::of(2);
     let nodes = start(&plan, 2).await;
     let (mut sender, _) = App::hello(&endpoint(&plan, 1), "0").await;

@@ -115,7 +115,7 @@ async fn each_line_goes_at_once_and_the_receiver_outlives_its_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_learn_who_is_there_at_the_start_and_after_a_restart() {
+async fn clients_get_the_members_at_the_start_and_after_a_restart() {
     let plan = Plan::of(2);
     let mut nodes = start(&plan, 2).await;
     let (at, output) = (endpoint(&plan, 1), plan.dir.join("received"));
@@ -143,7 +143,7 @@ async fn clients_learn_who_is_there_at_the_start_and_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_that_stood_still_gets_no_message_twice() {
+async fn suspended_node_gets_no_message_twice() {
     let plan = Plan::of(2).flags(&["--read-timeout", "60s"]);
     let nodes = start(&plan, 2).await;
     let (at, output) = (endpoint(&plan, 1), plan.dir.join("sender"));

@@ -148,7 +148,7 @@ async fn health_check_passes_without_a_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_an_api_there_is_none() {
+async fn disabled_api_does_not_listen() {
     let plan = Plan::of(1);
     let mut process = plan.lone(1).arg("--no-api").start();
     process.listening("link").await;

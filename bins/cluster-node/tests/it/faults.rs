@@ -31,7 +31,7 @@ async fn killed_nodes_leave_at_once_and_the_minority_loses_the_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clean_end_is_a_leave_at_once() {
+async fn clean_shutdown_is_reported_as_a_leave_at_once() {
     let mut nodes = Plan::of(2).flags(&["--read-timeout", "60s"]).start().await;
     let mut events = nodes[0].events(None).await;
     let ended = nodes[1].process.stop().await;
@@ -87,7 +87,7 @@ async fn hanging_node_blocks_no_sender_and_its_losses_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_end_waits_for_acknowledgements_and_a_second_signal_does_not() {
+async fn shutdown_waits_for_acknowledgements_until_a_second_signal() {
     let mut nodes = Plan::of(2).flags(&["--drain-timeout", "60s", "--read-timeout", "60s"]).start().await;
     nodes[1].process.sigstop();
     nodes[0].done("POST", "/broadcast", "x").await;
@@ -101,7 +101,7 @@ async fn the_end_waits_for_acknowledgements_and_a_second_signal_does_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_end_reports_what_waits_for_an_unreachable_peer() {
+async fn shutdown_reports_messages_queued_for_an_unreachable_peer() {
     let mut nodes = Plan::of(2).start().await;
     let mut events = nodes[0].events(None).await;
     nodes[1].process.kill9();

@@ -140,7 +140,7 @@ async fn client_that_sends_everything_first_gets_the_refusal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_derivation_of_keys_took_is_given_back() {
+async fn memory_of_key_derivation_is_released() {
     let node = Node::start(&Plan::of(1).lone(1), 1).await;
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.process.pid())).unwrap();
     let own = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
