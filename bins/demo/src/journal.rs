@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn updates_are_read_up_to_a_torn_line() {
+    fn writes_are_read_up_to_a_torn_line() {
         let text = "{\"put\":\"a\",\"value\":\"1\"}\n{\"put\":\"b\",\"value\":{\"hex\":\"ff\"}}\n\
                     {\"put\":\"a\",\"value\":\"2\"}\n{\"delete\":\"c\"}\n{\"put\":\"a\",\"va";
         assert_eq!(read_text(text).unwrap(), r#"{"a":"2","b":{"hex":"ff"}}"#);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_journal_is_written_anew() {
+    fn long_journal_is_compacted() {
         let folder = testkit::TempDir::new();
         let path = folder.join("journal");
         let (mut journal, mut store) = Journal::open(&path).unwrap();

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn updates_answer_whether_they_changed_anything() {
+    fn writes_answer_whether_they_changed_anything() {
         let mut store = Store::default();
         assert!(store.put("b".to_owned(), "1".into()));
         assert!(!store.put("b".to_owned(), "2".into()));

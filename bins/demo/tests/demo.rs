@@ -33,7 +33,7 @@ async fn values_are_stored_and_shown() {
 }
 
 #[tokio::test]
-async fn what_is_not_offered_is_refused() {
+async fn unsupported_requests_are_refused() {
     let (_process, addr) = start("one").await;
     assert_eq!(get(addr, "/").await.status, 200);
     assert_eq!(get(addr, "/nothing").await.status, 404);
