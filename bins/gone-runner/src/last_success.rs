@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_success_counts_for_nine_tenths_from_start_to_start() {
+    fn success_is_recent_for_nine_tenths_of_the_period() {
         let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
         let (run, every) = (SuccessfulRun { began: minutes(1000), host: "a b".into() }, minutes(60));
         assert_eq!(SuccessfulRun::parse(&run.text()), Some(run.clone()));

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_json_is_the_contracts() {
+    fn json_has_the_documented_shape() {
         let id = Id::new("job").unwrap();
         assert_eq!(
             as_value(&id, &view(Standing::Held)).to_string(),

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_way_to_loopback_is_loopback() {
+    async fn local_address_towards_loopback_is_loopback() {
         assert_eq!(local_address_towards("127.0.0.1:9").await.unwrap(), IpAddr::V4(Ipv4Addr::LOCALHOST));
     }
 

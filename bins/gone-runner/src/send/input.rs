@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_call_says_what_is_sent() {
+    fn arguments_select_the_input_to_send() {
         assert_eq!(source(Some("x"), false), Ok(MessageSource::Message("x".into())));
         assert_eq!(source(Some(""), false), Ok(MessageSource::Message("".into())));
         assert_eq!(source(Some("-"), false), Ok(MessageSource::AllOfStdin));

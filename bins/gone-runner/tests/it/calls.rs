@@ -26,7 +26,7 @@ async fn wrong_calls_are_refused_in_a_sentence() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_safe_is_bad_configuration() {
+async fn unsafe_timing_is_a_configuration_error() {
     for (flags, part) in [
         (&["--grace", "30s"][..], "grace 30s leaves nothing"),
         (&["--extend-every", "25s"], "extend-every 25s is too long"),

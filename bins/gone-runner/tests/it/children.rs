@@ -126,7 +126,7 @@ async fn a_second_signal_ends_all_at_once() {
 }
 
 #[tokio::test]
-async fn drained_is_said_once_the_child_is_dead_and_the_lease_free() {
+async fn drained_is_logged_once_the_child_is_dead_and_the_lease_free() {
     let dir = TempDir::new();
     // Longer than the drain itself.
     let flags = ["--expiry", "60s", "--grace", "10s", "--drain-timeout", "100ms"];
@@ -142,7 +142,7 @@ async fn drained_is_said_once_the_child_is_dead_and_the_lease_free() {
 }
 
 #[tokio::test]
-async fn as_process_1_of_a_container_it_reaps_what_others_leave_there() {
+async fn as_pid_1_it_reaps_orphaned_processes() {
     let dir = TempDir::new();
     let lock = folder_lock(&dir);
     // The shell is process 1 and is handed the orphan; then the runner takes its place.

@@ -19,7 +19,7 @@ async fn written(file: &std::path::Path, expected: &str) {
 }
 
 #[tokio::test]
-async fn a_word_and_standard_input_and_its_lines_reach_the_child() {
+async fn messages_from_an_argument_stdin_or_lines_reach_the_child() {
     let ((dir, file), lock_dir) = (record(), TempDir::new());
     let lock = folder_lock(&lock_dir);
     let setup = Setup::in_folder(&lock_dir).env("OUT", &file).shell("exec cat > \"$OUT\"");

@@ -53,14 +53,14 @@ fn a_lost_lease_stops_the_child_and_then_reports_its_death() {
 }
 
 #[test]
-fn a_lease_that_is_somebody_elses_kills_at_once() {
+fn lease_taken_by_another_runner_kills_the_child_at_once() {
     let mut runner = running(OnExit::Release);
     let actions = at(&mut runner, 10, due(10, 10));
     assert_eq!(actions, [CountLoss, Close, Stop, Rearm { kill_at: s(10) }, Kill]);
 }
 
 #[test]
-fn the_end_of_a_child_is_what_the_rule_says() {
+fn child_exit_follows_the_on_exit_rule() {
     let mut release = running(OnExit::Release);
     assert_eq!(at(&mut release, 5, EXITED), [Close, GiveUp { pause: s(1) }, ChildDead]);
     let mut exit = running(OnExit::Exit);
@@ -125,7 +125,7 @@ fn a_killed_guard_releases_the_lease_even_with_on_exit_restart() {
 }
 
 #[test]
-fn a_guard_that_is_faster_than_the_lease_lets_go_of_it() {
+fn lease_is_released_when_the_guard_kills_the_child_first() {
     let mut runner = running(OnExit::Exit);
     let end = Event::Ended { status: Status::Signal(15), why: Why::DeadlineReached };
     assert_eq!(at(&mut runner, 19, end), [CountLoss, Close, GiveUp { pause: s(0) }, ChildDead]);
