@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_names_the_field() {
+    fn errors_name_the_field() {
         assert_eq!(parse(br#"{"keys":["a","b","c","d"],"#, 3), Err(BatchError::TooMany(3)));
         for body in
             [r#"{}"#, "null", r#"{"keys":null}"#, r#"{"keys":"a"}"#, r#"{"keys":[1]}"#, r#"{"keys":[null]}"#]

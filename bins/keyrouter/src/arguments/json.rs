@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_names_the_field() {
+    fn errors_name_the_field() {
         for (body, named) in [
             (r#"{"min":"1"}"#, "min"),
             (r#"{"min":1.0}"#, "min"),

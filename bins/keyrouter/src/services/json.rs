@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn the_escapes_are_those_of_the_original() {
+    fn escapes_match_the_legacy_format() {
         for (text, expected) in [
             ("", r#""""#),
             ("bar1:8080", r#""bar1:8080""#),

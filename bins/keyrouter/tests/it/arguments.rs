@@ -123,7 +123,7 @@ fn form(method: &str, target: &str, kind: &str, body: &str) -> Ask {
 }
 
 #[tokio::test]
-async fn forms_and_json_ask_too() {
+async fn lookups_accept_forms_and_json() {
     let router = router().await;
     let plain = "/service/bar";
     let urlencoded = |method: &str, target: &str, body: &str| {

@@ -193,7 +193,7 @@ async fn with_names_a_node_keeps_its_keys_under_another_address() {
 
 /// Other people's templates: every list ends in a comma, and blank lines stand anywhere.
 #[tokio::test]
-async fn a_template_without_any_care_works_too() {
+async fn naive_template_works_too() {
     let text = "\n\n\n[[Services]]\nName = \"bar\"\n\nNodes = [\n\n    \"bar1:8080\",\n\n\n    \"bar2:8080\",\n\n]\n\n\n\n\
                 [[Services]]\r\nName = \"empty\"\nNodes = [\n\n]\n\n  \t\n[[Services]]\nName = \"one\"\nNodes = [\"x:1\",]";
     let router = Router::start("", &[]).await;

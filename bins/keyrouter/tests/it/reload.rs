@@ -252,7 +252,7 @@ async fn settings_are_read_again_whatever_the_services_are_like() {
 }
 
 #[tokio::test]
-async fn a_request_that_takes_its_time_gets_the_nodes_of_its_end() {
+async fn slow_request_gets_the_nodes_current_when_it_completes() {
     let router = Router::start(&service("s", &["a:1"]), &[]).await;
     let mut raw = testkit::Raw::connect(router.addr).await;
     let head =

@@ -128,7 +128,7 @@ fn changes_list_names() {
 }
 
 #[test]
-fn json_is_as_the_original_writes_it() {
+fn json_has_the_legacy_format() {
     let spec = spec(
         "[[Services]]\nName='b\"<'\nNodes=['x&y', {Address='é',Weight=2}, {Address='\u{2028}',Weight=0.5}]\n\
          [[Services]]\nName=''",
@@ -159,7 +159,7 @@ fn json_is_as_the_original_writes_it() {
 }
 
 #[test]
-fn min_and_max_mean_what_they_meant() {
+fn min_and_max_keep_their_legacy_meaning() {
     let catalog = build(&services(&["s a b c", "empty"]), None, 1);
     let three = catalog.service("s").unwrap();
     let empty = catalog.service("empty").unwrap();

@@ -90,7 +90,7 @@ fn only_sections_that_changed_are_read_again() {
 }
 
 #[test]
-fn a_header_that_is_none_begins_no_section() {
+fn misleading_headers_begin_no_section() {
     for text in [
         "[[Services]]\nName = \"\"\"\n[[Services]]\nName = 'a'\n\"\"\"",
         "Services = []\n[[Services]]\nName = 'a'",
@@ -105,7 +105,7 @@ fn a_header_that_is_none_begins_no_section() {
 }
 
 #[test]
-fn other_ways_to_write_the_same_are_the_same() {
+fn equivalent_toml_forms_give_the_same_spec() {
     let (spec, _) = good(WHOLE);
     assert_eq!(good(WHOLE.replace('\n', "\r\n")).0, spec);
     assert_eq!(good(format!("\u{feff}{WHOLE}")).0, spec);
@@ -371,7 +371,7 @@ proptest::proptest! {
     }
 
     #[test]
-    fn a_good_file_after_an_accident_is_read_or_refused(
+    fn corrupted_file_is_read_or_refused(
         at in 0..WHOLE.len(), length in 0usize..20, insert in "[\\[\\]{}=\"',\n\\PC]{0,3}",
     ) {
         let mut content = WHOLE.as_bytes().to_vec();

@@ -50,7 +50,7 @@ fn play(known: LastRead, looks: &str, taken: bool) -> Vec<(usize, String)> {
 }
 
 #[test]
-fn a_change_counts_when_it_is_seen_twice() {
+fn change_is_reported_once_stable_for_two_checks() {
     let table: &[(&str, &[(usize, &str)])] = &[
         ("1111", &[]),
         ("1122", &[(3, "2")]),
