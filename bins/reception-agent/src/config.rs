@@ -427,7 +427,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_words_are_no_lines() {
+    fn exit_and_log_are_not_shell_commands() {
         assert_eq!(OnDisconnect::of("exit"), OnDisconnect::Exit);
         assert_eq!(OnDisconnect::of("log"), OnDisconnect::Log);
         assert_eq!(OnDisconnect::of("exit 1"), OnDisconnect::Command("exit 1".into()));

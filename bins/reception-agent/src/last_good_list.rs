@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_read_changes_nothing() {
+    fn failed_read_keeps_the_list() {
         let mut held = LastGoodList::new(RULE, false);
         held.update(at(0), None);
         assert_eq!((count(&held), held.why()), (None, Some(HoldReason::Unconfirmed)));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_list_may_be_empty_unless_there_was_a_full_one_before_our_time() {
+    fn first_list_may_be_empty_unless_a_previous_run_had_instances() {
         let mut fresh = LastGoodList::new(RULE, false);
         fresh.update(at(0), Some(&[]));
         assert_eq!(count(&fresh), Some(0));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_never_count() {
+    fn list_below_min_instances_is_never_accepted() {
         let mut held = LastGoodList::new(Rule { min_instances: 2, ..RULE }, false);
         held.update(at(0), Some(&[web(1)]));
         assert_eq!((count(&held), held.why()), (None, Some(HoldReason::Few)));

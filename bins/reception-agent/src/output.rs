@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn the_json_is_the_contracts() {
+    fn json_has_the_documented_shape() {
         let name = Name::new("web").unwrap();
         let mut a = web("a", "h", 80);
         a.attributes.insert("k".into(), "v".into());

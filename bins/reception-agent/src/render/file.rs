@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_written_leaves_the_old() {
+    fn failed_write_keeps_the_old_file() {
         let dir = tempfile::tempdir().unwrap();
         assert!(write(&dir.path().join("none/f"), b"x", false).is_err());
         // A folder stands where the file should be.

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_kept_is_known_again() {
+    fn saved_lists_are_restored() {
         let web = Service::new("web", "::1", 80)
             .unwrap()
             .with_attributes([("a".into(), "b\n".into())].into())

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_an_error_with_its_line() {
+    fn undefined_value_is_an_error_with_its_line() {
         let error = template("ok\n{{ services.api }}\n").render(&snapshot()).unwrap_err();
         assert_eq!(error.line, 2, "{error}");
         assert!(error.to_string().starts_with("t.conf:2: undefined value"), "{error}");

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_instance_has_is_named_with_what_is_like_it() {
+    fn unknown_field_is_reported_with_a_suggestion() {
         for (source, what) in [
             ("{{ services.web[0].adress }}", "no \"adress\": did you mean \"address\"?"),
             ("{% for i in services.web %}{{ i['prot'] }}{% endfor %}", "did you mean \"port\"?"),

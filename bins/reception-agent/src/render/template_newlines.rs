@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_lines_with_something_else_are_marked() {
+    fn lines_of_only_tags_are_not_marked() {
         for (source, marked) in [
             ("{% for i in x %}\n{% endfor %}\n", "{% for i in x %}\n{% endfor %}\n"),
             ("a{% if b %} c{% endif %}\nd", "a{% if b %} c{% endif +%}\nd"),

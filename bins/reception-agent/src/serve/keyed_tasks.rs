@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn none_begins_at_the_end() {
+    async fn no_task_starts_during_shutdown() {
         let drain = Drain::new();
         let all_tasks = KeyedTasks::new(permits(1), drain.clone());
         drain.begin();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn more_than_there_are_places_for_are_refused() {
+    async fn tasks_beyond_the_limit_are_refused() {
         let all_tasks = KeyedTasks::new(permits(1), Drain::new());
         let key = |id: &str| (Name::new("a").unwrap(), id.to_owned());
         assert_eq!(all_tasks.call(&key("a"), |reply| reply, count).await, Ok(1));

@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_list_is_rendered_once_for_all_and_anew_when_it_is_another() {
+    async fn list_is_rendered_once_and_again_when_it_changes() {
         let dir = tempfile::tempdir().unwrap();
         let url = format!("file:{}", dir.path().display());
         let client = reception::dial(&url, reception::Options::default()).unwrap();

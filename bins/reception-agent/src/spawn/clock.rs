@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_it_shows_is_an_instant() {
+    fn clock_readings_convert_to_instants() {
         let clock = PlanClock::start();
         let later = clock.now() + Duration::from_secs(60);
         assert!(clock.instant(later) >= clock.0 + Duration::from_secs(60));

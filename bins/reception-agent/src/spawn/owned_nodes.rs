@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_found_again() {
+    fn owned_nodes_are_restored() {
         let temp = tempfile::tempdir().unwrap();
         let dir = Arc::new(StateDir::open(temp.path()).unwrap());
         check_format(&dir).unwrap();

@@ -63,7 +63,7 @@ async fn a_long_poll_answers_when_the_list_changes_or_after_its_wait() {
 }
 
 #[tokio::test]
-async fn events_tell_the_list_and_each_change_with_heartbeats_between() {
+async fn event_stream_sends_the_list_changes_and_heartbeats() {
     let store = Folder::new();
     let (mut agent, api) = serve(&store.url(), &["--heartbeat", "50ms", "--max-streams", "1"]).await;
     let mut raw = Raw::connect(api).await;
@@ -89,7 +89,7 @@ async fn events_tell_the_list_and_each_change_with_heartbeats_between() {
 }
 
 #[tokio::test]
-async fn more_lists_than_may_be_are_refused_until_one_is_idle() {
+async fn lists_beyond_the_limit_are_refused_until_one_is_idle() {
     let store = Folder::new();
     let (_agent, api) = serve(&store.url(), &["--max-watches", "1", "--watch-idle", "1s"]).await;
     let mut raw = Raw::connect(api).await;
@@ -130,7 +130,7 @@ async fn invalid_requests_are_answered_in_json() {
 }
 
 #[tokio::test]
-async fn changes_from_elsewhere_need_a_token_a_certificate_or_the_operators_word() {
+async fn remote_changes_need_a_token_a_certificate_or_insecure_api() {
     let store = Folder::new();
     let token = store.dir().write("token", "0123456789abcdef\n");
     let start = async |flags: &[&str]| {

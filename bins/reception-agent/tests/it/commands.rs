@@ -76,7 +76,7 @@ async fn a_registration_in_zookeeper() {
 }
 
 #[tokio::test]
-async fn the_commands_end_is_the_agents_and_signals_reach_it() {
+async fn agent_exits_with_its_command_and_forwards_signals() {
     let store = Folder::new();
     let script = "trap 'exit 7' USR1; echo $RECEPTION_NAME $RECEPTION_ID $RECEPTION_ADDRESS $RECEPTION_PORT
                   while :; do sleep 0.02; done";

@@ -72,17 +72,17 @@ async fn values_change_and_no_list_is_without(store: &str) {
 }
 
 #[tokio::test]
-async fn values_change_in_etcd_and_no_list_is_without() {
+async fn instance_stays_listed_while_its_values_change_in_etcd() {
     values_change_and_no_list_is_without(&EtcdServer::start().await.url()).await;
 }
 
 #[tokio::test]
-async fn values_change_in_consul_and_no_list_is_without() {
+async fn instance_stays_listed_while_its_values_change_in_consul() {
     values_change_and_no_list_is_without(&ConsulServer::start().await.url()).await;
 }
 
 #[tokio::test]
-async fn more_than_may_be_held_are_refused() {
+async fn registrations_beyond_the_limit_are_refused() {
     let store = Folder::new();
     let (_agent, api) = serve(&store.url(), &["--max-registrations", "1"]).await;
     assert_eq!(send(api, "PUT", "/v1/services/web/a", &instance(1, "60s")).await.status, 200);
@@ -192,7 +192,7 @@ async fn elect_and_api_candidates_share_one_queue() {
 }
 
 #[tokio::test]
-async fn a_shorter_repetition_does_not_take_back_what_was_promised() {
+async fn repeated_request_with_a_shorter_ttl_does_not_shorten_the_term() {
     let store = Folder::new();
     let (_agent, api) = serve(&store.url(), &[]).await;
     let leads = async |ttl| {

@@ -200,7 +200,7 @@ async fn what_is_not_certain_changes_nothing_and_an_empty_list_waits() {
 }
 
 #[tokio::test]
-async fn others_nodes_and_operators_doings_stay() {
+async fn foreign_nodes_and_operator_changes_stay() {
     let nodes = RecorderNode::start_many(3);
     let [a, b, c] = &nodes[..] else { panic!() };
     let proxy = Proxy::start(&["--node", &name(a)]).await;
@@ -221,7 +221,7 @@ async fn others_nodes_and_operators_doings_stay() {
 }
 
 #[tokio::test]
-async fn a_node_for_which_updates_wait_is_kept_until_they_are_delivered() {
+async fn node_with_pending_writes_is_kept_until_they_are_delivered() {
     let mut nodes = RecorderNode::start_many(2);
     let proxy = Proxy::start(&[]).await;
     let agent = Agent::start(spec(&proxy, OnLeave::Delete { after: Duration::ZERO }), &proxy.dir);

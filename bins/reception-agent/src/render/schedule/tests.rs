@@ -112,7 +112,7 @@ fn an_empty_list_is_held_and_then_shown() {
 }
 
 #[test]
-fn of_all_services_those_that_go_are_held_and_those_that_come_join() {
+fn with_all_services_removed_ones_are_held_and_new_ones_added() {
     let mut schedule = begun(rule(ServiceSelection::All), &[("a", &[1]), ("b", &[2])]);
     // An unconfirmed list does not delay the others.
     let mut three = views(&[("a", &[1]), ("c", &[3])]);
@@ -134,7 +134,7 @@ fn of_all_services_those_that_go_are_held_and_those_that_come_join() {
 }
 
 #[test]
-fn no_service_at_all_is_no_file_over_a_full_one_until_it_is_certain() {
+fn empty_catalog_replaces_no_file_until_it_is_certain() {
     let full = PreviousFile { full: true, ..PreviousFile::default() };
     let mut schedule = RenderSchedule::new(rule(ServiceSelection::All), full, at(0));
     schedule.update(at(0), &views(&[]));
@@ -261,7 +261,7 @@ fn pending_notification_is_sent_after_a_restart() {
 }
 
 #[test]
-fn a_spoilt_file_is_written_again() {
+fn externally_changed_file_is_rewritten() {
     let mut schedule = begun(named(&["a"]), &[("a", &[1])]);
     schedule.file_changed(at(5000));
     assert_eq!(ports(schedule.due_action(at(5100)), "a"), Some(vec![1]));
@@ -431,7 +431,7 @@ impl World {
 }
 
 #[test]
-fn random_faults_never_empty_a_file_and_it_always_comes_right() {
+fn random_faults_never_empty_a_file_and_it_converges() {
     let seed = testkit::seed();
     for round in 0..400 {
         let mut world = World::new(seed.wrapping_add(round));

@@ -26,7 +26,7 @@ fn load(text: &str) -> Result<Vec<RenderSpec>, String> {
 }
 
 #[test]
-fn the_least_is_path_services_and_format() {
+fn only_path_services_and_format_are_required() {
     let specs = load("[[render]]\npath = 'HERE/a'\nservices = ['*']\nformat = 'keyrouter'\n").unwrap();
     let [spec] = &specs[..] else { panic!("{specs:?}") };
     assert_eq!(
@@ -44,7 +44,7 @@ fn the_least_is_path_services_and_format() {
 }
 
 #[test]
-fn everything_can_be_said() {
+fn every_setting_is_parsed() {
     let specs = load(
         "[[render]]\npath = 'HERE/a'\nservices = ['web', 'db']\ntemplate = 'HERE/good.conf'\ndebounce = '5s'\n\
          min_instances = 2\nempty_grace = '1m'\non_change = 'signal'\npid_file = 'HERE/pid'\nsignal = 'SIGUSR1'\n\
@@ -100,7 +100,7 @@ fn a_directory_below_run_may_be_missing() {
 }
 
 #[test]
-fn what_the_agent_reads_is_no_file_to_write() {
+fn input_file_is_refused_as_output() {
     let render =
         |path: &str| format!("[[render]]\npath = '{path}'\nservices = ['a']\ntemplate = 'HERE/good.conf'\n");
     for (path, what) in [

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_400_and_said() {
+    fn invalid_body_is_400_with_a_reason() {
         for (body, part) in [
             (r#"{"port":80}"#, "address"),
             (r#"{"address":"h","port":65536}"#, "65536"),
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_candidate_may_say_only_who_it_is() {
+    fn candidate_body_needs_only_an_id() {
         let (service, brief, _) = candidate("job", br#"{"id":"a","ttl":"10s"}"#, DEFAULT).unwrap();
         assert!(brief && service.id == "a" && service.port == 0);
         let (_, brief, _) = candidate("job", br#"{"id":"a","port":1}"#, DEFAULT).unwrap();

@@ -40,7 +40,7 @@ fn nodes_come_before_others_go() {
 }
 
 #[test]
-fn what_is_somebody_elses_is_not_touched() {
+fn nodes_added_by_others_are_not_touched() {
     let theirs = listed(&[(1, UP), (2, RESTING), (3, UP)]);
     let plan = plan(&desired(&[1, 2]), &BTreeMap::new(), &theirs, OnLeave::Delete { after: at(0) }, at(5));
     assert_eq!((plan.actions, plan.foreign), (vec![], vec![id(1), id(2)]));
@@ -75,7 +75,7 @@ fn a_change_that_may_be_under_way_is_not_forgotten_yet() {
 }
 
 #[test]
-fn after_a_crash_in_between_what_is_listed_is_ours() {
+fn node_listed_after_a_crash_during_its_add_is_owned() {
     let own = owned(&[1, 2, 3, 4].map(|port| (port, NodeStatus::Changing)));
     let there = listed(&[(1, UP), (3, UP), (4, RESTING)]);
     let plan = plan(&desired(&[1, 2, 4]), &own, &there, MAINTENANCE, at(5));
@@ -110,7 +110,7 @@ fn a_priority_that_changes_is_given_and_one_that_goes_stays() {
 
 /// A proxy with nodes of ours and of others, and an agent that crashes between any two steps.
 #[test]
-fn a_proxy_always_comes_in_step_and_others_nodes_stay() {
+fn proxy_converges_and_foreign_nodes_stay() {
     let seed = testkit::seed();
     for round in 0..500 {
         let mut rng = Rng::new(seed.wrapping_add(round));

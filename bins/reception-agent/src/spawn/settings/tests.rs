@@ -32,7 +32,7 @@ fn load(text: &str) -> Result<(Vec<SpawnSpec>, Vec<String>), String> {
 }
 
 #[test]
-fn the_least_is_service_and_api() {
+fn only_service_and_api_are_required() {
     let (specs, _) = load("[[spawn]]\nservice = 'web'\napi = 'http://[::1]:7118/'\n").unwrap();
     let [spec] = &specs[..] else { panic!("{specs:?}") };
     assert_eq!((spec.service.as_str(), spec.api.as_str()), ("web", "http://[::1]:7118"));
@@ -41,7 +41,7 @@ fn the_least_is_service_and_api() {
 }
 
 #[test]
-fn everything_can_be_said() {
+fn every_setting_is_parsed() {
     let (specs, warnings) = load(
         "[[spawn]]\nservice = 'web'\napi = 'https://h:7118'\ntoken_file = 'HERE/token'\nca_file = 'CA'\n\
          on_leave = 'delete'\ndelete_after = '5m'\nmin_instances = 1\nempty_grace = '1m'\n\
