@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_makes_way_for_a_new_one() {
+    fn invalid_traceparent_is_replaced() {
         let fresh = |flags: &str| format!("00-{:032x}-{:016x}-{flags}", 0xabc, 1);
         let bad = [
             "",
@@ -151,7 +151,7 @@ mod tests {
     proptest! {
         /// Whatever came and whatever the dice say, what goes on can be read.
         #[test]
-        fn what_goes_on_can_be_read(value in "[0-9a-f-]{50,60}|[ -~]{0,80}", trace: u128, parent: u64) {
+        fn forwarded_traceparent_is_always_valid(value in "[0-9a-f-]{50,60}|[ -~]{0,80}", trace: u128, parent: u64) {
             let mut fields = Fields::default();
             fields.push(TRACEPARENT, value);
             normalize(&mut fields, NewTrace::Sampled, || (trace, parent));

@@ -315,7 +315,7 @@ fn causal_order_replays_with_the_concurrency_of_the_clients() {
 
 /// However often the earlier ones were refused.
 #[test]
-fn no_update_goes_ahead_of_a_conflicting_one_that_is_in_flight() {
+fn no_write_goes_ahead_of_a_conflicting_one_that_is_in_flight() {
     let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     let mut schedule = Schedule::new(DeliveryPolicy { concurrency: 64, max_attempts: 2, backoff });
     let orders = OrderingRules { general: Ordering::Path, apart: Vec::new() };
@@ -344,7 +344,7 @@ fn no_update_goes_ahead_of_a_conflicting_one_that_is_in_flight() {
 }
 
 #[test]
-fn an_update_that_is_entered_twice_does_not_wait_for_itself() {
+fn a_write_that_is_entered_twice_does_not_wait_for_itself() {
     let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     for general in [Ordering::Global, Ordering::Causal, Ordering::Path] {
         let mut schedule = Schedule::new(DeliveryPolicy { concurrency: 64, max_attempts: 2, backoff });

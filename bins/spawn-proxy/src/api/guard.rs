@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_in_the_words_of_this_api() {
+    fn refusals_have_this_apis_messages() {
         let open = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 7118);
         let check =
             |guard: Guard, headers: &HeaderMap| refused(guard.check(headers, false, open).unwrap_err());

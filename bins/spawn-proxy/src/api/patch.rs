@@ -209,7 +209,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_body_is_too_strange(body in "[\\[\\]{}:,\"a-z0-9. -]{0,60}") {
+        fn arbitrary_bodies_do_not_panic(body in "[\\[\\]{}:,\"a-z0-9. -]{0,60}") {
             let _ = one(body.as_bytes());
             let _ = many(body.as_bytes());
         }

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_node_is_what_was_said_and_otherwise_nothing() {
+    fn new_node_has_the_given_fields_and_defaults() {
         let patch = Patch { priority: Some(5), ..named(Some("other"), Some(9)) };
         let plan = put(&[node(1, 0, true, false)], &id(2), &patch, false).unwrap();
         assert_eq!(plan.status, StatusCode::CREATED);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_known_node_keeps_what_was_not_said() {
+    fn known_node_keeps_omitted_fields() {
         let nodes = [node(1, 7, true, false)];
         let plan = put(&nodes, &id(1), &Patch { maintenance: Some(true), ..Patch::default() }, true).unwrap();
         assert_eq!(
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rename_stays_in_its_place_and_replaces_who_was_there() {
+    fn rename_keeps_the_position_and_replaces_the_target_node() {
         let nodes = [node(1, 1, true, false), node(2, 2, true, false), node(3, 3, true, true)];
         let plan = put(&nodes, &id(3), &named(None, Some(1)), false).unwrap();
         assert_eq!(plan.change.nodes, [node(2, 2, true, false), node(1, 3, true, true)]);

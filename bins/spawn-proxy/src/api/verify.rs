@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_is_a_path_with_or_without_headers() {
+    fn verify_request_is_a_path_with_optional_headers() {
         let (target, headers) =
             question(br#"{"path":"/a?b=c%20d","headers":{"Host":"shop.example","X":""}}"#).unwrap();
         assert_eq!(

@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_shows_only_the_marks_that_it_has() {
+    fn node_view_omits_unset_flags() {
         let mut view = NodeView::from(&Node { active: false, ..Node::new(id()) });
         let plain = r#"{"host":"::1","port":80,"priority":0,"active":false,"maintenance":false}"#;
         assert_eq!(serde_json::to_string(&view).unwrap(), plain);
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_says_what_each_node_did() {
+    fn write_view_shows_the_state_on_each_node() {
         let progress =
             Progress { state: DeliveryState::Delivered, attempts: 2, status: 201, ..Progress::default() };
         let status = UpdateStatus {

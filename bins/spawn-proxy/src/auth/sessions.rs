@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_never_more_than_allowed_and_nobody_ends_anothers_while_having_own() {
+    fn sessions_are_bounded_and_a_user_evicts_their_own_first() {
         let (mut sessions, start) = (Sessions::default(), Instant::now());
         sessions.open("bob", session("bob", start, 60), start, 3);
         for number in 0..100 {

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clone_is_to_blame_where_nobody_flows() {
+    fn clone_is_blamed_when_no_queue_flows() {
         assert_eq!(blamed_of(&[(100, false)], Some(1)), Some(1), "the only node");
         assert_eq!(blamed_of(&[(100, false), (90, false)], Some(2)), Some(2));
         assert_eq!(blamed_of(&[(100, true), (10, false)], Some(2)), None, "a burst");

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rename_keeps_the_queue_and_replaces_who_was_there() {
+    fn rename_keeps_the_queue_and_replaces_the_target_node() {
         let steps = steps(&[id(1), id(2)], &change(&[(2, true)], &[(1, 2)]));
         assert_eq!(steps, [Step::Unsubscribe(id(2)), Step::Rename(id(1), id(2))]);
         assert_eq!(leaving(&steps).collect::<Vec<_>>(), [&id(2)]);

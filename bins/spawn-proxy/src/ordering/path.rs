@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_beyond_all_measure_is_cut_and_so_conflicts_more_and_not_less() {
+    fn overlong_path_is_truncated_and_loses_no_conflict() {
         let deep = "/a".repeat(30_000);
         assert_eq!(ConflictPath::of(&deep), ConflictPath("/a".repeat(64)));
         assert!(ConflictPath::of(&format!("{deep}/b")).conflicts_with(&ConflictPath::of("/a/a")));

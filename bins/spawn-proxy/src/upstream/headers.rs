@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_for_this_hop_goes_no_further() {
+    fn hop_by_hop_headers_are_removed() {
         let mut map = headers(&[
             ("connection", "close, X-Secret"),
             ("Connection", "keep-alive, host, TE"),
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_at_our_api_stays_here() {
+    fn api_login_cookie_is_not_forwarded_to_nodes() {
         let login = format!("spawn={}", "0123456789abcdef".repeat(4));
         let left = |lines: &[&str], version| {
             let mut map = Fields::default();

@@ -31,7 +31,7 @@ async fn write_refused_by_all_reachable_nodes_is_rejected_everywhere() {
 
 /// Its client has a 202.
 #[tokio::test]
-async fn an_accepted_update_is_not_rejected_while_a_node_is_unreachable() {
+async fn an_accepted_write_is_not_rejected_while_a_node_is_unreachable() {
     let mut nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).and(&["--ack", "queued"]).start().await;
     nodes[1].stop();
@@ -45,7 +45,7 @@ async fn an_accepted_update_is_not_rejected_while_a_node_is_unreachable() {
 }
 
 #[tokio::test]
-async fn an_accepted_update_is_not_rejected_while_a_node_is_in_maintenance() {
+async fn an_accepted_write_is_not_rejected_while_a_node_is_in_maintenance() {
     let nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).and(&["--ack", "queued"]).start().await;
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);
@@ -59,7 +59,7 @@ async fn an_accepted_update_is_not_rejected_while_a_node_is_in_maintenance() {
 
 /// Its health check passes all the same.
 #[tokio::test]
-async fn accepted_updates_wait_for_the_only_node_to_be_ready() {
+async fn accepted_writes_wait_for_the_only_node_to_be_ready() {
     let node = RecorderNode::start("n");
     node.rule(Rule::new(Act::Status(503)).updates().times(3));
     let proxy = Flags::new().node(node.addr()).and(&["--ack", "queued"]).start().await;
@@ -137,7 +137,7 @@ async fn the_status_counts_even_if_the_rest_cannot_be_read() {
 
 /// A client sees each part when the node sends it, and the next write waits for the answer's end.
 #[tokio::test]
-async fn answers_to_updates_stream() {
+async fn answers_to_writes_stream() {
     let nodes = RecorderNode::start_many(2);
     let parts = ["one ", "two ", "three"].map(bytes::Bytes::from).to_vec();
     for node in &nodes {

@@ -114,7 +114,7 @@ async fn malformed_header_fields() {
 }
 
 #[tokio::test]
-async fn one_host_and_one_that_can_be_one() {
+async fn exactly_one_valid_host_is_required() {
     let heads = [
         "",
         "Host: a\r\nHost: b\r\n",
@@ -231,7 +231,7 @@ async fn codings_that_are_not_just_chunked() {
 }
 
 #[tokio::test]
-async fn chunks_that_are_none() {
+async fn malformed_chunks() {
     let long = format!("5;{}\r\nhello\r\n0\r\n\r\n", "x".repeat(20_000));
     let chunks = [
         "FFFFFFFFFFFFFFFFF\r\nhello",

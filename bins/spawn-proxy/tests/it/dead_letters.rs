@@ -129,7 +129,7 @@ async fn dead_letter_is_marked_overtaken_before_the_later_write_is_sent() {
 }
 
 #[tokio::test]
-async fn a_letter_is_overtaken_by_what_waited_for_it() {
+async fn dead_letter_is_overtaken_by_writes_that_waited_for_it() {
     let nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).and(&GIVE_UP_SOON).start().await;
     let sick = &nodes[1];

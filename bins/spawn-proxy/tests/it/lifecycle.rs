@@ -42,7 +42,7 @@ async fn start_with(file: &Path, dir: TempDir) -> Proxy {
 }
 
 #[tokio::test]
-async fn the_originals_file_starts_unchanged() {
+async fn legacy_config_file_starts_unchanged() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/spawn.conf");
     let checked = call(&["--check-config", "--config", text(&file)]);
     assert_eq!(code(&checked), Some(0), "{}", stderr(&checked));

@@ -101,7 +101,7 @@ async fn a_read_waits_for_a_node_that_has_it_and_then_is_503() {
 }
 
 #[tokio::test]
-async fn a_node_that_gave_an_update_up_does_not_have_it() {
+async fn dead_lettered_write_does_not_count_as_applied() {
     let nodes = RecorderNode::start_many(2);
     let flags = ["--max-attempts", "1", "--retry-max", "20ms", "--timeout", "5s"];
     let mut proxy = Flags::new().nodes(&nodes).and(&flags).start().await;

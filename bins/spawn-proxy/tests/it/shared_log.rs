@@ -89,7 +89,7 @@ async fn writes_through_both_proxies_reach_every_node_in_one_order() {
 }
 
 #[tokio::test]
-async fn either_says_at_once_what_waits() {
+async fn either_proxy_reports_pending_writes_at_once() {
     let (server, mut nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
     let proxies = two(&server, &nodes, &[]).await;
     nodes[1].stop();

@@ -184,7 +184,7 @@ async fn repetitions_in_flight_wait_for_the_one_answer() {
 }
 
 #[tokio::test]
-async fn a_late_answer_is_202_and_the_update_can_be_followed() {
+async fn a_late_answer_is_202_and_the_write_can_be_followed() {
     let mut node = RecorderNode::start("n");
     let proxy = Flags::new().node(node.addr()).and(&["--timeout", "200ms"]).start().await;
     node.pause();
@@ -439,7 +439,7 @@ async fn bodies_beyond_the_limit_and_bad_keys_are_refused() {
 }
 
 #[tokio::test]
-async fn without_an_active_node_an_update_is_refused() {
+async fn without_an_active_node_a_write_is_refused() {
     let node = RecorderNode::start("n");
     let inactive = format!("{},inactive", node.addr());
     let proxy = Flags::new().and(&["--node", &inactive]).start().await;

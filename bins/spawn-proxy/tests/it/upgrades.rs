@@ -92,7 +92,7 @@ async fn an_upgrade_goes_to_the_next_node_and_may_be_refused() {
 }
 
 #[tokio::test]
-async fn a_node_that_switches_unasked_has_broken_the_connection() {
+async fn unrequested_protocol_switch_counts_as_a_broken_connection() {
     let node = RecorderNode::start("n");
     node.rule(Rule::new(Act::Echo).path("/odd"));
     let proxy = Flags::new().node(node.addr()).start().await;

@@ -218,7 +218,7 @@ async fn a_body_that_is_too_large_is_refused_before_or_while_it_comes() {
 }
 
 #[tokio::test]
-async fn no_error_speaks_of_the_language_that_it_is_written_in() {
+async fn errors_name_no_rust_types() {
     let node = RecorderNode::start("n1");
     let proxy = Flags::new().nodes([&node]).start().await;
     for &(method, target, body, ..) in ROWS {

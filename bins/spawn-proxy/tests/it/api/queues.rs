@@ -81,7 +81,7 @@ async fn a_queue_waits_while_its_node_fails_and_flows_once_nothing_waits() {
 }
 
 #[tokio::test]
-async fn an_update_is_found_by_its_number_by_node_and_by_state() {
+async fn a_write_is_found_by_its_number_by_node_and_by_state() {
     let mut nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).start().await;
     nodes[1].stop();
@@ -112,7 +112,7 @@ async fn an_update_is_found_by_its_number_by_node_and_by_state() {
 }
 
 #[tokio::test]
-async fn a_given_up_update_is_listed_as_a_dead_letter() {
+async fn a_given_up_write_is_listed_as_a_dead_letter() {
     let nodes = RecorderNode::start_many(2);
     let flags = ["--max-attempts", "2", "--retry-max", "20ms"];
     let proxy = Flags::new().nodes(&nodes).and(&flags).start().await;

@@ -166,7 +166,7 @@ async fn a_bad_file_changes_nothing_and_the_next_good_one_applies() {
 }
 
 #[tokio::test]
-async fn a_node_that_left_the_file_with_a_backlog_rests_and_keeps_it() {
+async fn node_removed_from_the_file_keeps_its_backlog_in_maintenance() {
     let mut nodes = RecorderNode::start_many(2);
     let proxy = start(&[&nodes[0], &nodes[1]], "").await;
     nodes[1].stop();

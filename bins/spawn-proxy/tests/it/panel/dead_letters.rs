@@ -110,7 +110,7 @@ async fn an_overtaken_dead_letter_is_sent_only_after_a_second_confirmation_and_d
 }
 
 #[tokio::test]
-async fn a_letter_of_a_node_that_is_being_copied_is_not_offered_out_of_order() {
+async fn dead_letter_of_a_clone_source_is_not_offered_out_of_order() {
     let nodes = RecorderNode::start_many(3);
     let proxy = Flags::new().nodes(&nodes[..2]).and(&["--max-attempts", "1"]).start().await;
     let (sick, new) = (nodes[1].addr(), nodes[2].addr());

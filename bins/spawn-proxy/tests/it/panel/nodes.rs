@@ -128,7 +128,7 @@ async fn a_parked_node_is_not_said_to_have_what_was_dropped() {
 }
 
 #[tokio::test]
-async fn a_node_is_spoken_to_by_tls_or_not() {
+async fn tls_of_a_node_can_be_switched() {
     let proxy = Flags::new().start().await;
     let panel = Panel::of(&proxy).await;
     let node = "127.0.0.1:1".parse().unwrap();
@@ -156,7 +156,7 @@ async fn a_node_is_spoken_to_by_tls_or_not() {
 }
 
 #[tokio::test]
-async fn a_node_is_added_and_removed_and_nothing_is_dropped_unasked() {
+async fn node_is_added_and_removed_and_dropping_writes_needs_confirmation() {
     let mut nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().node(nodes[0].addr()).start().await;
     let panel = Panel::of(&proxy).await;

@@ -110,7 +110,7 @@ async fn a_phone_shows_it_without_scrolling_sideways_and_the_dark_is_dark() {
 }
 
 #[tokio::test]
-async fn text_that_means_harm_is_text() {
+async fn markup_in_data_is_shown_as_text() {
     const HARM: &str = "<img src=x onerror=document.title='harm'>";
     let nodes = RecorderNode::start_many(2);
     let sick = &nodes[1];

@@ -14,7 +14,7 @@ const CONFIGURATION: &str =
     include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/haproxy/haproxy.cfg"));
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn clients_of_haproxy_get_over_the_death_of_any_proxy() {
+async fn clients_of_haproxy_survive_the_death_of_any_proxy() {
     let (seed, server) = (seed(), RedisServer::start().await);
     let nodes = RecorderNode::start_many(3);
     let (folder, port) = (TempDir::new(), free_port());

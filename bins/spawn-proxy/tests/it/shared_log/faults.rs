@@ -59,7 +59,7 @@ async fn the_deliveries_of_a_dead_proxy_move_within_the_takeover_and_of_one_that
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_redis_reads_go_on_and_updates_are_refused_until_it_is_back() {
+async fn without_redis_reads_go_on_and_writes_are_refused_until_it_is_back() {
     let (mut server, nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
     let proxies = two(&server, &nodes, &[]).await;
     assert_eq!(proxies[0].put("/k", "v").await.status, 200);

@@ -21,7 +21,7 @@ async fn set(server: &RedisServer, setting: &str, value: &str) {
 }
 
 #[tokio::test]
-async fn a_redis_that_may_lose_updates_is_refused_unless_durability_is_relaxed() {
+async fn a_redis_that_may_lose_writes_is_refused_unless_durability_is_relaxed() {
     let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(1));
     set(&server, "appendfsync", "everysec").await;
     let (code, said) = ends(flags(&server).nodes(&nodes)).await;

@@ -14,7 +14,7 @@ use crate::harness::{Flags, SOON};
 use crate::lifecycle::{call, stderr};
 
 #[tokio::test]
-async fn reads_and_updates_come_by_both_versions_and_nodes_learn_which() {
+async fn reads_and_writes_come_by_both_versions_and_nodes_learn_which() {
     let nodes = RecorderNode::start_many(2);
     nodes.iter().for_each(RecorderNode::keep_headers);
     let dir = TempDir::new();

@@ -20,7 +20,7 @@ async fn before(node: &RecorderNode, pki: &Pki, dir: TempDir) -> Proxy {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn https_nodes_and_others_get_the_same_updates_in_order() {
+async fn https_nodes_and_others_get_the_same_writes_in_order() {
     let nodes = RecorderNode::start_many(3);
     let dir = TempDir::new();
     let pki = Pki::new(&dir);
@@ -108,7 +108,7 @@ async fn a_node_whose_certificate_is_wrong_is_out_until_it_is_right() {
 }
 
 #[tokio::test]
-async fn a_node_that_renews_its_certificate_is_gone_on_with() {
+async fn node_stays_in_use_after_renewing_its_certificate() {
     let mut node = RecorderNode::start("n");
     let dir = TempDir::new();
     let pki = Pki::new(&dir);
@@ -171,7 +171,7 @@ async fn reload_changes_node_ca_and_client_certificate() {
 }
 
 #[tokio::test]
-async fn the_api_says_how_a_node_is_spoken_to_and_changes_it() {
+async fn api_shows_and_changes_tls_of_a_node() {
     let node = RecorderNode::start("n");
     let dir = TempDir::new();
     let pki = Pki::new(&dir);
