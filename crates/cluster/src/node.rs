@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_node_is_refused() {
+    fn invalid_nodes_are_refused() {
         assert!(Node::new("n2", "tcp://[::1]:9654").check().is_ok());
         assert!(Node::new("n2", "tcp://[fe80::1%eth0]:9654").check().is_ok());
         assert!(Node::new("n2", "ipc:///run/n2.sock").check().is_ok());

@@ -232,7 +232,7 @@ async fn a_secret_that_is_no_longer_the_first_cuts_nothing() {
 }
 
 #[tokio::test]
-async fn an_address_that_cannot_be_had_again_with_another_key_is_tried_until_it_can() {
+async fn failed_rebind_after_a_key_change_is_retried() {
     let folder = testkit::TempDir::new();
     let (inner, moved) = (folder.join("inner"), folder.join("moved"));
     std::fs::create_dir(&inner).unwrap();

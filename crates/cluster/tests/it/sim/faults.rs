@@ -221,6 +221,6 @@ fn invariants_hold_under_all_faults() {
 }
 
 #[test]
-fn the_same_seed_makes_the_same_world() {
+fn same_seed_gives_the_same_simulation() {
     assert_eq!(world(7), world(7));
 }

@@ -83,7 +83,7 @@ const HEAD: &str = "| nodes | links | join storm: time, frames | idle frames a s
 
 /// The sizes come from SIM_NODES, with commas between. A thousand takes minutes of a processor, and 2 GiB.
 #[test]
-fn meshes_become_whole_and_whole_again() {
+fn mesh_connects_fully_and_recovers() {
     let sizes = std::env::var("SIM_NODES").unwrap_or_else(|_| "30,100".to_owned());
     let seed = testkit::seed();
     println!("{HEAD}");
