@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_to_something_moves_everything_and_nothing_to_nothing_nothing() {
+    fn diff_from_an_empty_ring_moves_all_keys_unless_both_are_empty() {
         let (none, some) = (rings(&[]), rings(&[("a", 1.0)]));
         assert_eq!(diff(&none, &some, keys()).moved_share(), 1.0);
         assert_eq!(diff(&none, &some, keys()).needed, 1.0);

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_makes_no_ring_says_why() {
+    fn invalid_node_sets_are_refused_with_a_reason() {
         let error = |nodes: &[(&str, f64)]| Roster::new(nodes, 4).expect_err("refused").to_string();
         assert_eq!(
             error(&[("b", 1.0), ("a", 1.0), ("b", 1.0)]),

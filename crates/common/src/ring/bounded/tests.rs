@@ -47,7 +47,7 @@ fn scores(roster: &Roster, ring: &BoundedRing, key: &[u8]) -> Vec<Candidate> {
 }
 
 #[test]
-fn a_ranking_is_what_asking_every_point_gives() {
+fn ranking_matches_a_scan_of_all_points() {
     let weights = |n: u64, kind: u64| -> Vec<f64> {
         let weight = |i| match kind {
             0 => 1.0,
