@@ -253,7 +253,7 @@ async fn a_blocking_query_comes_back_at_once_and_lives_through_a_restart() {
 }
 
 #[tokio::test]
-async fn tokens_datacenters_and_servers_that_are_not_well() {
+async fn tokens_datacenters_and_unhealthy_servers() {
     let acl = "acl { enabled = true default_policy = \"deny\" tokens { master = \"the-test-s-master\" } }";
     let server = ConsulServer::with(acl).await;
     let at = || Config { token: Token::None, ..Config::at(server.addr().to_string()) };
