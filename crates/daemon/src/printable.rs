@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_steers_the_terminal() {
+    fn control_characters_are_escaped() {
         assert_eq!(printable("a\u{9b}2J\u{1b}[2J\nb\u{202e}c"), "a\\u009b2J\\u001b[2J\\u000ab\\u202ec");
         assert_eq!(printable("größe 日本"), "größe 日本");
         let line = "\u{1b}[2m12:00\u{1b}[0m /ä\u{9b}2J\u{2028}\n";

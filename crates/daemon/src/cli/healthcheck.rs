@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn one_line_says_how_it_is() {
+    fn health_is_reported_in_one_line() {
         assert_eq!(
             interpreted("HTTP/1.0 200 OK\r\n\r\n{\"ready\":true,\"conditions\":[]}").unwrap(),
             "ready\n"

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_held_is_given_back_with_the_last_of_it() {
+    fn memory_is_released_with_the_last_reference() {
         let buffer = Buffer::default();
         let mut reserved = buffer.reserve();
         assert_eq!(reserved.grow(3, 4), Ok(()));

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_its_share_of_a_minute() {
+    fn logins_are_limited_per_address_and_minute() {
         let (mut limiter, start) = (LoginLimiter::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         for second in 0..3 {
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn all_together_have_a_share_too_and_the_table_does_not_grow() {
+    fn logins_are_limited_in_total_and_the_table_is_bounded() {
         let (mut limiter, start) = (LoginLimiter::default(), Instant::now());
         for host in 0..5 {
             assert!(limiter.begin(ip(&format!("10.0.0.{host}")), start, MOST).is_ok());
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_is_one_and_what_succeeds_does_not_count() {
+    fn network_counts_as_one_address_and_successes_do_not_count() {
         let (mut limiter, now) = (LoginLimiter::default(), Instant::now());
         for host in 0..3 {
             assert!(limiter.begin(ip(&format!("2001:db8::{host}")), now, MOST).is_ok());

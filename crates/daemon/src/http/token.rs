@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_holds_it() {
+    fn token_is_read_from_a_file() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("token");
         std::fs::write(&path, "# of the monitoring\n0123456789abcdef\n").expect("written");

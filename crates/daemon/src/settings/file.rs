@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_character_that_nobody_sees_is_named() {
+    fn invisible_character_is_named() {
         assert!(problems_of("a\u{a0}= 1\n")[0].contains("no-break space"));
         assert!(problems_of("a = \u{201c}b\u{201d}\n")[0].contains("curly quote"));
     }

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_a_socket_with_a_path() {
+    fn notifies_a_socket_with_a_path() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_an_abstract_socket() {
+    fn notifies_an_abstract_socket() {
         let name = format!("daemon-notify-{}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).unwrap();
         let socket = UnixDatagram::bind_addr(&address).unwrap();

@@ -93,7 +93,7 @@ fn rest(stream: &mut TcpStream) -> String {
 }
 
 #[test]
-fn a_begun_head_has_its_time() {
+fn incomplete_head_times_out() {
     let mut limits = Limits::new(64);
     limits.header_timeout = Duration::from_millis(100);
     // Longer than the test waits: it cannot be this limit that ends the connection.
@@ -125,7 +125,7 @@ fn an_idle_connection_may_stay_silent_for_longer_than_a_head() {
 }
 
 #[test]
-fn nonsense_concerns_its_own_connection_alone() {
+fn malformed_request_affects_only_its_connection() {
     let server = Running::plain();
     let mut good = server.connect();
     ask(&mut good);
@@ -355,7 +355,7 @@ fn http2_is_spoken_where_the_handshake_chose_it() {
 }
 
 #[test]
-fn what_is_wrong_with_files_is_said_by_name() {
+fn tls_file_errors_name_the_file() {
     let certificates = Certificates::new();
     let error = |files: TlsFiles| files.load().unwrap_err().to_string();
     let mut files = certificates.files();

@@ -248,7 +248,7 @@ async fn an_answer_with_nothing_to_send_may_be_silent() {
 }
 
 #[tokio::test]
-async fn an_upgraded_connection_may_rest() {
+async fn upgraded_connection_may_stay_idle() {
     let server = Running::new(false, |limits| limits.send_timeout = SEND);
     let mut client = http1(&server, false).await;
     send(&mut client, b"GET /tunnel HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n").await;
