@@ -81,14 +81,14 @@ async fn token_grows(lock: &str) {
 }
 
 #[tokio::test]
-async fn what_the_release_kept_in_files_goes_on() {
+async fn file_state_of_the_previous_release_is_usable() {
     goes_on("127.0.78.1", &stored("spawn-proxy"), None).await;
     let locks = stored("locks");
     token_grows(&format!("file:{}", locks.display())).await;
 }
 
 #[tokio::test]
-async fn what_the_release_kept_in_redis_goes_on() {
+async fn redis_state_of_the_previous_release_is_usable() {
     let redis = RedisServer::start_in(stored("redis")).await;
     let log = format!("{}?stream=release", redis.url());
     goes_on("127.0.78.2", &stored("spawn-proxy-redis"), Some(&log)).await;
