@@ -79,7 +79,7 @@ async fn keys_change_together_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn a_lease_takes_its_keys_with_it_and_the_watch_tells() {
+async fn ended_lease_deletes_its_keys_and_the_watch_reports_it() {
     let server = EtcdServer::start().await;
     let etcd = client(vec![server.addr().to_string()]);
     let (lease, ttl) = etcd.grant(Duration::from_secs(60)).await.unwrap();
