@@ -333,7 +333,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_are_too_strange(
+        fn arbitrary_bytes_do_not_panic(
             mut head in prop::collection::vec(any::<u8>(), 0..80),
             kind in 0_u8..6,
             payload in prop::option::of(prop::collection::vec(any::<u8>(), 0..20)),

@@ -86,7 +86,7 @@ fn a_changed_expiry_is_taken_after_a_restart_of_the_store() {
 }
 
 #[test]
-fn a_renewal_that_was_held_up_raises_no_lease_from_the_dead() {
+fn delayed_renewal_does_not_restore_an_ended_lease() {
     let (kept, token, end_us) = held_by_a();
     let renew = Request::Renew { token, end_us };
     let quarantined = {
@@ -123,7 +123,7 @@ fn a_release_frees_nothing_in_another_run() {
 }
 
 #[test]
-fn a_state_that_changed_is_not_taken_by_its_old_name() {
+fn takeover_with_a_stale_observation_is_refused() {
     let (mut kept, token, end_us) = held_by_a();
     let observed = kept.record.as_ref().map(Record::seen);
     let take = Request::Acquire { observed, floor: 0, fresh: false };
@@ -304,7 +304,7 @@ fn an_orderly_stop_keeps_the_lease_until_the_child_is_dead() {
 }
 
 #[test]
-fn a_waiter_takes_what_stood_for_an_expiry_on_its_own_clock() {
+fn waiter_takes_a_lease_unchanged_for_one_expiry_on_its_own_clock() {
     let (mut driven, id) = Driven::connected();
     let (mut kept, token, end_us) = held_by_a();
     let busy = |kept: &mut Kept, now| match ask(kept, now, "one", "b", &acquire()) {

@@ -229,7 +229,7 @@ async fn senders_get_the_reason_of_a_child_that_takes_no_more_until_the_next_one
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_key_for_all_nodes_and_nobody_else() {
+async fn shared_key_admits_all_nodes_and_no_others() {
     let (key, other) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
     let inbox = Inbox::listen(options(Encryption::Key(key.clone()))).await.unwrap();
     let mut receiver = begin(&inbox, "job", 1, Form::Frames);
