@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_are_counted_and_the_first_are_named() {
+    fn unreadable_records_are_counted_and_the_first_are_named() {
         let (unreadable, web) = (UnreadableRecords::default(), Name::new("web").unwrap());
         let ids: Vec<String> = (0..7).map(|number| format!("x{number}")).collect();
         unreadable.set(&web, &ids);

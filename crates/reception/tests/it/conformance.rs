@@ -33,8 +33,8 @@ macro_rules! suite {
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn a_watch_shows_what_was_and_misses_nothing() {
-                super::churn::a_watch_shows_what_was_and_misses_nothing::<Store>().await;
+            async fn watch_shows_only_real_states_and_misses_nothing() {
+                super::churn::watch_shows_only_real_states_and_misses_nothing::<Store>().await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -53,18 +53,18 @@ macro_rules! suite {
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn two_candidates_with_one_id_are_two() {
-                super::elections::two_candidates_with_one_id_are_two::<Store>().await;
+            async fn candidates_with_the_same_id_stay_distinct() {
+                super::elections::candidates_with_the_same_id_stay_distinct::<Store>().await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn the_dead_go_within_the_bounds() {
-                super::losses::the_dead_go_within_the_bounds::<Store>().await;
+            async fn dead_instances_are_removed_within_the_bounds() {
+                super::losses::dead_instances_are_removed_within_the_bounds::<Store>().await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn lost_records_and_restarted_servers_are_got_over() {
-                super::losses::lost_records_and_restarted_servers_are_got_over::<Store>().await;
+            async fn recovers_from_lost_records_and_server_restarts() {
+                super::losses::recovers_from_lost_records_and_server_restarts::<Store>().await;
             }
         }
     };

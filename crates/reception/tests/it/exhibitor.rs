@@ -15,7 +15,7 @@ async fn refusal(backend: &Arc<dyn Backend>) -> Error {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_servers_are_those_that_it_names() {
+async fn servers_are_taken_from_exhibitor() {
     let server = ZooKeeperServer::with_tick(FAST).await;
     let exhibitor = Exhibitor::start(&["127.0.0.1"], server.addr().port());
     let backend = dial(&format!("{}?path=/a/b", exhibitor.url()));
@@ -95,7 +95,7 @@ async fn when_a_server_is_unreachable_the_session_moves_to_one_that_is_named_now
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_that_it_named_before_do_when_it_fails() {
+async fn last_known_servers_are_used_when_exhibitor_fails() {
     let server = ZooKeeperServer::with_tick(FAST).await;
     let link = FaultLink::to(server.addr());
     let exhibitor = Exhibitor::start(&["127.0.0.1"], link.addr().port());

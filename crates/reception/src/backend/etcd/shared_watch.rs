@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_that_is_far_behind_is_let_go() {
+    async fn list_that_lags_far_behind_is_unsubscribed() {
         let (shared_watch, mut reported) = (SharedWatch::default(), false);
         shared_watch.activate(Instant::now());
         let mut web = shared_watch.listen(b"/web/", &mut reported).await.unwrap().unwrap();

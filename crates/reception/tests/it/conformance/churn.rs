@@ -29,7 +29,7 @@ fn record_keys(snapshot: &Snapshot) -> RecordKeys {
     snapshot.instances.iter().map(|one| (one.service.id.clone(), one.created)).collect()
 }
 
-pub(crate) async fn a_watch_shows_what_was_and_misses_nothing<S: Store>() {
+pub(crate) async fn watch_shows_only_real_states_and_misses_nothing<S: Store>() {
     let store = S::start().await;
     let mut rng = Rng::from_env();
     sequential(&store, &mut rng).await;

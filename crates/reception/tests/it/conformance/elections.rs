@@ -63,7 +63,7 @@ pub(crate) async fn cancelled_candidate_leaves_the_queue<S: Store>() {
 }
 
 /// Neither takes the other's place, and the second leads when the first is gone.
-pub(crate) async fn two_candidates_with_one_id_are_two<S: Store>() {
+pub(crate) async fn candidates_with_the_same_id_stay_distinct<S: Store>() {
     let store = S::start().await;
     let job = name("job");
     let first = Runner::start(&store.dial_for(S::TTL), &service("job", "twin")).await;

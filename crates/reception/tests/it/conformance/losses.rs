@@ -10,7 +10,7 @@ use super::stores::{LIMIT, Store};
 /// What a noisy machine adds to a bound.
 pub(crate) const NOISE: Duration = Duration::from_secs(5);
 
-pub(crate) async fn the_dead_go_within_the_bounds<S: Store>() {
+pub(crate) async fn dead_instances_are_removed_within_the_bounds<S: Store>() {
     let store = S::start().await;
     let (own, doomed, other) = (store.dial_for(S::TTL), store.dial_for(S::TTL), store.dial());
     let web = name("web");
@@ -45,7 +45,7 @@ pub(crate) async fn the_dead_go_within_the_bounds<S: Store>() {
     lives.leave().await;
 }
 
-pub(crate) async fn lost_records_and_restarted_servers_are_got_over<S: Store>() {
+pub(crate) async fn recovers_from_lost_records_and_server_restarts<S: Store>() {
     let mut store = S::start().await;
     let (own, other) = (store.dial(), store.dial());
     let web = name("web");

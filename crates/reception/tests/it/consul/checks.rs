@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::{EVENT_TIMEOUT, LIMIT, client, dial, ids, named, ttl, web};
 
 #[tokio::test]
-async fn an_instance_that_is_unwell_is_listed_only_on_request_and_a_forgotten_one_is_lost() {
+async fn unhealthy_instance_is_listed_only_on_request_and_a_deregistered_one_is_lost() {
     let mut server = ConsulServer::start().await;
     let (consul, backend) = (client(&server), dial(&server, &ttl(60)));
     let mut watch = backend.watch(&named("web"));

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::{LIMIT, client, dial, ids, named, ttl, web};
 
 #[tokio::test]
-async fn records_are_the_originals_and_those_of_other_tools_are_instances_as_well() {
+async fn records_have_the_legacy_format_and_those_of_other_tools_are_listed() {
     let server = ConsulServer::start().await;
     let backend = dial(&server, &ttl(60));
     let mut record = backend.register(&web("b"));
