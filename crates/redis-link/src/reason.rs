@@ -62,7 +62,7 @@ mod tests {
     use super::parse_reason;
 
     #[test]
-    fn errors_and_strangers_are_repeated_and_a_pong_is_no_reason() {
+    fn errors_and_foreign_replies_are_quoted_but_pong_is_not() {
         let reason = |text: &str| parse_reason(text.as_bytes()).unwrap_or_default();
         assert_eq!(
             reason("-ERR max number of clients reached\r\n"),
