@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_words_of_an_end_that_closed_on_unread_messages_are_read() {
+    fn last_messages_are_read_after_the_peer_closed_with_unread_data() {
         let (here, there) = pair().unwrap();
         send(there.as_fd(), b"last", &[]).unwrap();
         send(here.as_fd(), b"unread", &[]).unwrap();
