@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_behind_a_conflicting_later_one_is_an_inversion() {
+    fn a_write_behind_a_conflicting_later_one_is_an_inversion() {
         let late = vec![entry("a", "/users/7", 2, 1), entry("b", "/%75sers/", 1, 1)];
         let inversion = Inversion { node: 0, path: "/users".to_owned(), ahead: 2, late: 1 };
         assert_eq!(inversions_per_path(&[late]), [inversion]);

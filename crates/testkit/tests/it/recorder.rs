@@ -10,7 +10,7 @@ use testkit::{Act, Load, Raw, RecorderNode, RecorderProcess, Rule, eventually};
 const LIMIT: Duration = Duration::from_secs(10);
 
 #[tokio::test]
-async fn updates_are_recorded_and_reads_are_served() {
+async fn writes_are_recorded_and_reads_are_served() {
     let node = RecorderNode::start("n1");
     let put = ask("PUT", "/kv/a?x=1").header("Idempotency-Key", "k").header("Spawn-Sequence", 7).body("one");
     assert_eq!(put.of(node.addr()).await.status, 200);
@@ -40,7 +40,7 @@ async fn rules_pick_requests_and_the_first_one_decides() {
 }
 
 #[tokio::test]
-async fn connections_are_closed_before_and_after_taking_the_update_in() {
+async fn connections_are_closed_before_and_after_taking_the_write_in() {
     let node = RecorderNode::start("n1");
     node.rule(Rule::new(Act::CloseBefore).path("/before"));
     node.rule(Rule::new(Act::CloseAfter).path("/after"));
@@ -53,7 +53,7 @@ async fn connections_are_closed_before_and_after_taking_the_update_in() {
 }
 
 #[tokio::test]
-async fn a_second_update_on_a_path_under_way_is_marked() {
+async fn a_second_write_on_a_path_under_way_is_marked() {
     let node = RecorderNode::start("n1");
     node.rule(Rule::new(Act::Hang).path("/slow").times(1));
     let mut first = Raw::connect(node.addr()).await;
