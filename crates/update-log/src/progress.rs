@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_answer_to_every_attempt_shows_that_an_update_was_not_carried_out() {
+    fn only_an_answer_to_every_attempt_shows_that_a_write_was_not_carried_out() {
         let refused = |state, attempts, first_status, status| {
             Progress { state, attempts, first_status, status, ..Progress::default() }.is_refused()
         };

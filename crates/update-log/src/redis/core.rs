@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_letter_of_a_node_that_was_not_read_yet_is_not_taken_for_applied() {
+    fn dead_letter_of_a_node_not_yet_loaded_does_not_count_as_applied() {
         let (node, mut core) = (NodeId::new("h", 1).unwrap(), Core::new(0));
         core.letters.read(core.letters.version(), 0, &[]);
         // Subscribed a moment ago.

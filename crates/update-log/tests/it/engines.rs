@@ -20,22 +20,21 @@ use clones::{
     a_clone_that_is_given_up_or_too_late_leaves_the_copied_node_as_it_was,
 };
 use refusals::{
-    a_key_makes_another_update_when_a_synced_one_is_refused_again,
-    a_key_makes_another_update_when_no_node_carried_the_first_out, a_key_makes_one_update,
-    a_refused_update_is_not_sent_both_by_a_sync_and_by_its_key,
-    a_rejection_covers_nodes_that_it_was_never_sent_to,
-    a_sync_leaves_out_what_was_refused_and_then_made_anew, what_a_node_took_is_not_rejected_after_a_sync,
-    what_every_node_refuses_is_rejected_once,
+    a_key_makes_another_write_when_a_synced_one_is_refused_again,
+    a_key_makes_another_write_when_no_node_carried_the_first_out, a_key_makes_one_write,
+    a_refused_write_is_not_sent_both_by_a_sync_and_by_its_key,
+    a_rejection_covers_nodes_that_it_was_never_sent_to, sync_skips_a_refused_write_that_was_resubmitted,
+    what_a_node_took_is_not_rejected_after_a_sync, what_every_node_refuses_is_rejected_once,
 };
 use repairs::{
     a_dead_letter_is_durable_before_the_next_attempt, a_dead_letter_is_tried_again_in_its_old_place,
-    a_filled_node_keeps_no_dead_letters_of_its_own, a_node_gets_again_what_the_log_holds,
-    a_rename_leaves_earlier_dead_letters_behind,
+    a_filled_node_keeps_no_dead_letters_of_its_own, a_rename_leaves_earlier_dead_letters_behind,
     a_renamed_node_gets_no_dead_letters_of_the_one_that_it_replaces,
     a_renamed_node_has_overtaken_old_dead_letters_of_its_new_name,
     a_suspended_node_gets_nothing_until_a_sync_or_a_discard,
     a_sync_covers_dead_letters_of_an_earlier_subscription,
-    an_overtaken_dead_letter_is_tried_again_only_with_reorder, what_nodes_answered_differently_is_listed,
+    an_overtaken_dead_letter_is_tried_again_only_with_reorder, sync_resends_the_writes_in_the_log,
+    what_nodes_answered_differently_is_listed,
 };
 
 use crate::support::{
@@ -61,13 +60,13 @@ macro_rules! on_each_engine {
 }
 
 on_each_engine! {
-    updates_come_back_whole_and_in_order
+    writes_come_back_whole_and_in_order
     nodes_finish_out_of_order_and_queues_say_so
-    a_key_makes_one_update
-    a_key_makes_another_update_when_no_node_carried_the_first_out
-    a_key_makes_another_update_when_a_synced_one_is_refused_again
-    a_refused_update_is_not_sent_both_by_a_sync_and_by_its_key
-    a_sync_leaves_out_what_was_refused_and_then_made_anew
+    a_key_makes_one_write
+    a_key_makes_another_write_when_no_node_carried_the_first_out
+    a_key_makes_another_write_when_a_synced_one_is_refused_again
+    a_refused_write_is_not_sent_both_by_a_sync_and_by_its_key
+    sync_skips_a_refused_write_that_was_resubmitted
     failed_attempts_and_dead_letters_are_kept
     what_every_node_refuses_is_rejected_once
     a_rejection_covers_nodes_that_it_was_never_sent_to
@@ -78,7 +77,7 @@ on_each_engine! {
     a_refused_piece_of_a_body_is_written_again
     states_are_listed
     all_of_it_is_there_after_a_restart
-    what_nobody_needs_goes
+    unneeded_writes_are_removed
     a_dead_letter_is_tried_again_in_its_old_place
     an_overtaken_dead_letter_is_tried_again_only_with_reorder
     a_rename_leaves_earlier_dead_letters_behind
@@ -87,7 +86,7 @@ on_each_engine! {
     a_dead_letter_is_durable_before_the_next_attempt
     a_filled_node_keeps_no_dead_letters_of_its_own
     a_sync_covers_dead_letters_of_an_earlier_subscription
-    a_node_gets_again_what_the_log_holds
+    sync_resends_the_writes_in_the_log
     a_suspended_node_gets_nothing_until_a_sync_or_a_discard
     what_nodes_answered_differently_is_listed
     a_clone_goes_on_where_the_copied_data_ends
@@ -111,7 +110,7 @@ async fn queue_of(log: &dyn UpdateLog, port: u16, pending: u64) {
     .await;
 }
 
-async fn updates_come_back_whole_and_in_order(place: Place) {
+async fn writes_come_back_whole_and_in_order(place: Place) {
     let log = place.open(|_| {});
     assert!(matches!(log.append(update("/0", b"")).await, Err(AppendError::NoNodes)));
     log.subscribe(&node(1)).await.unwrap();
@@ -389,7 +388,7 @@ async fn all_of_it_is_there_after_a_restart(place: Place) {
     assert_eq!(sequence, Sequence(4));
 }
 
-async fn what_nobody_needs_goes(place: Place) {
+async fn unneeded_writes_are_removed(place: Place) {
     let log = place.open(|limits| (limits.retain, limits.retain_bytes) = (Duration::from_millis(1), 0));
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();

@@ -16,7 +16,7 @@ use crate::support::{
 };
 
 #[tokio::test]
-async fn a_client_hears_the_answer_that_came_to_another_process() {
+async fn client_gets_the_answer_received_by_another_process() {
     let server = RedisServer::start().await;
     let (a, b) = (Proxy::with_long_timeouts(&server), Proxy::with_long_timeouts(&server));
     for port in [1, 2] {
@@ -66,7 +66,7 @@ async fn a_client_hears_the_answer_that_came_to_another_process() {
 }
 
 #[tokio::test]
-async fn processes_that_race_for_a_key_make_one_update() {
+async fn processes_that_race_for_a_key_make_one_write() {
     let server = RedisServer::start().await;
     let proxies: Vec<_> = (0..3).map(|_| Proxy::with_long_timeouts(&server)).collect();
     proxies[0].log.subscribe(&node(1)).await.unwrap();
@@ -159,7 +159,7 @@ async fn a_process_whose_new_claim_is_refused_gives_up_the_old_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_update_is_rejected_or_sent_and_never_both() {
+async fn a_write_is_rejected_or_sent_and_never_both() {
     let server = RedisServer::start().await;
     let (a, b) = (Proxy::with_long_timeouts(&server), Proxy::with_long_timeouts(&server));
     for port in [1, 2] {

@@ -256,7 +256,7 @@ fn judge(world: &World) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_acknowledged_update_reaches_every_node_once_in_order_whatever_breaks() {
+async fn every_acknowledged_write_reaches_every_node_once_in_order_whatever_breaks() {
     let mut rng = Rng::from_env();
     let rounds: u64 = std::env::var("MUSTER_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
     let mut server = RedisServer::start().await;

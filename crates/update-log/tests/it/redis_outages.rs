@@ -16,7 +16,7 @@ use crate::support::{
 };
 
 #[tokio::test]
-async fn without_redis_updates_are_refused_at_once_and_all_goes_on_when_it_is_back() {
+async fn without_redis_writes_are_refused_at_once_and_all_goes_on_when_it_is_back() {
     let mut server = RedisServer::start().await;
     let a = Proxy::new(&server);
     a.log.subscribe(&node(1)).await.unwrap();
@@ -57,7 +57,7 @@ async fn without_redis_updates_are_refused_at_once_and_all_goes_on_when_it_is_ba
 }
 
 #[tokio::test]
-async fn an_update_whose_answer_is_lost_is_there_once_or_never() {
+async fn a_write_whose_answer_is_lost_is_there_once_or_never() {
     let server = RedisServer::start().await;
     let a = Proxy::new(&server);
     a.log.subscribe(&node(1)).await.unwrap();
@@ -221,7 +221,7 @@ async fn lost_log_is_reported_not_recreated() {
 }
 
 #[tokio::test]
-async fn a_redis_that_may_lose_updates_is_refused_unless_durability_is_relaxed() {
+async fn a_redis_that_may_lose_writes_is_refused_unless_durability_is_relaxed() {
     let server = RedisServer::start().await;
     for (setting, value, sound) in [
         ("appendfsync", "everysec", "always"),
@@ -302,7 +302,7 @@ async fn what_waits_for_a_replica_survives_the_failover() {
 }
 
 #[tokio::test]
-async fn a_redis_without_memory_refuses_updates_and_what_was_delivered_is_recorded_later() {
+async fn a_redis_without_memory_refuses_writes_and_what_was_delivered_is_recorded_later() {
     let server = RedisServer::start().await;
     let a = Proxy::new(&server);
     a.log.subscribe(&node(1)).await.unwrap();
@@ -369,7 +369,7 @@ async fn results_after_a_loss_are_not_recorded_without_the_lost_ones() {
 }
 
 #[tokio::test]
-async fn a_redis_without_memory_has_some_again_when_nodes_have_got_what_waits() {
+async fn full_redis_recovers_once_pending_writes_are_delivered() {
     let server = RedisServer::start().await;
     let a = Proxy::with_long_timeouts(&server);
     a.log.subscribe(&node(1)).await.unwrap();
@@ -409,7 +409,7 @@ async fn spooled(log: &RedisLog) -> UpdateBody {
 }
 
 #[tokio::test]
-async fn a_large_body_that_no_update_has_takes_no_space() {
+async fn a_large_body_that_no_write_has_takes_no_space() {
     let server = RedisServer::start().await;
     let a = Proxy::with_long_timeouts(&server);
     a.log.subscribe(&node(1)).await.unwrap();

@@ -190,7 +190,7 @@ async fn a_sync_is_finished_after_an_outage_while_the_lease_is_held() {
 }
 
 #[tokio::test]
-async fn a_sync_of_a_node_that_is_being_suspended_counts_every_update_once() {
+async fn a_sync_of_a_node_that_is_being_suspended_counts_every_write_once() {
     let server = RedisServer::start().await;
     let a = lazy(&server).await;
     fill(&a.log, 2500).await;

@@ -22,7 +22,7 @@ pub(super) fn failure(attempt: u32) -> FailedAttempt {
 }
 
 #[test]
-fn every_part_of_an_update_comes_back_from_memory_and_from_disk() {
+fn every_part_of_a_write_comes_back_from_memory_and_from_disk() {
     let (disk, log) = two_nodes();
     let names: Vec<String> = (0..40).map(|n| format!("thing-{n}")).collect();
     for (index, name) in names.iter().enumerate() {
@@ -162,7 +162,7 @@ fn a_known_key_gets_the_first_answer_across_restarts() {
 }
 
 #[test]
-fn two_requests_with_one_key_at_once_make_one_update() {
+fn two_requests_with_one_key_at_once_make_one_write() {
     let (_, log) = two_nodes();
     let keyed = || NewUpdate { key: Some(key(1, 1)), ..update("keyed", 10) };
     let outcomes = wait(async {

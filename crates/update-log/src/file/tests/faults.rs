@@ -40,7 +40,7 @@ fn a_full_disk_refuses_appends_and_recovers_by_itself() {
 }
 
 #[test]
-fn an_update_that_was_not_synced_is_never_read_and_its_file_never_used_again() {
+fn a_write_that_was_not_synced_is_never_read_and_its_file_never_used_again() {
     let (disk, log) = two_nodes();
     append(&log, update("one", 100));
     log.record_outcome(&node("a"), &get(&log, "a", 1), delivered(1));

@@ -32,7 +32,7 @@ fn state(log: &FileLog, name: &str, sequence: u64) -> DeliveryState {
 }
 
 #[test]
-fn a_retried_letter_is_pending_in_its_old_place_until_it_is_taken() {
+fn retried_dead_letter_is_pending_in_its_old_place_until_delivered() {
     let (_disk, log) = two_nodes();
     for name in ["one", "two", "three"] {
         append(&log, update(name, 10));
@@ -105,7 +105,7 @@ fn delivered_dead_letters_leave_no_file_and_are_not_sent_again() {
 }
 
 #[test]
-fn many_letters_go_with_one_sync() {
+fn many_dead_letters_are_removed_with_one_sync() {
     let (disk, log) = two_nodes();
     for sequence in 1..=3 {
         append(&log, update("one", 10));
@@ -142,7 +142,7 @@ fn unremovable_dead_letter_does_not_block_others() {
 }
 
 #[test]
-fn a_letter_that_was_taken_is_not_sent_after_a_later_update() {
+fn delivered_dead_letter_is_not_resent_after_a_later_write() {
     let disk = MemDisk::default();
     let options = FileLogOptions { retain: Duration::ZERO, retain_bytes: 0, ..options() };
     let log = FileLog::open_on(Arc::new(disk.clone()), options, None).unwrap();
@@ -231,7 +231,7 @@ fn damaged_dead_letter_prevents_opening() {
 }
 
 #[test]
-fn a_rename_counts_an_attempt_of_a_retried_letter_too() {
+fn rename_counts_an_attempt_of_a_retried_dead_letter() {
     let (disk, log) = two_nodes();
     append(&log, update("one", 10));
     append(&log, update("two", 10));

@@ -80,7 +80,7 @@ fn sync_makes_dead_letters_pending_again() {
 }
 
 #[test]
-fn a_kill_before_its_letters_are_removed_undoes_no_part_of_a_sync() {
+fn kill_before_dead_letters_are_removed_undoes_no_part_of_a_sync() {
     let (disk, log) = two_nodes();
     append(&log, update("one", 10));
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 503, error: "no".into() };
@@ -99,7 +99,7 @@ fn a_kill_before_its_letters_are_removed_undoes_no_part_of_a_sync() {
 }
 
 #[test]
-fn what_the_log_let_go_of_is_gone_and_snapshots_agree() {
+fn trimmed_writes_are_gone_and_snapshots_agree() {
     let (disk, log) = two_nodes();
     // Segments are small here: many of them, some trimmed, with rewinding in between.
     for round in 0..6 {

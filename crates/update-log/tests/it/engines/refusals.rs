@@ -13,7 +13,7 @@ use crate::support::{
     LIMIT, Place, answer, append, begin, delivered, keyed, node, open_at, sequences, update,
 };
 
-pub(crate) async fn a_key_makes_one_update(place: Place) {
+pub(crate) async fn a_key_makes_one_write(place: Place) {
     let log = place.open(|limits| (limits.max_keys, limits.remember) = (2, Duration::from_secs(10)));
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
@@ -117,7 +117,7 @@ async fn repeat_finished(log: &dyn UpdateLog, key: u8, first: Sequence) -> Resul
     repeat(log, key).await.map_err(|(status, _)| status)
 }
 
-pub(crate) async fn a_key_makes_another_update_when_no_node_carried_the_first_out(place: Place) {
+pub(crate) async fn a_key_makes_another_write_when_no_node_carried_the_first_out(place: Place) {
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
@@ -172,7 +172,7 @@ pub(crate) async fn a_key_makes_another_update_when_no_node_carried_the_first_ou
     assert_eq!(repeat(&*log, 4).await.unwrap(), refused.next());
 }
 
-pub(crate) async fn a_key_makes_another_update_when_a_synced_one_is_refused_again(place: Place) {
+pub(crate) async fn a_key_makes_another_write_when_a_synced_one_is_refused_again(place: Place) {
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
@@ -187,7 +187,7 @@ pub(crate) async fn a_key_makes_another_update_when_a_synced_one_is_refused_agai
     assert_eq!(repeat_finished(&*log, 1, first).await, Ok(first.next()));
 }
 
-pub(crate) async fn a_refused_update_is_not_sent_both_by_a_sync_and_by_its_key(place: Place) {
+pub(crate) async fn a_refused_write_is_not_sent_both_by_a_sync_and_by_its_key(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
@@ -203,7 +203,7 @@ pub(crate) async fn a_refused_update_is_not_sent_both_by_a_sync_and_by_its_key(p
     assert!(progress.state != DeliveryState::Rejected && progress.status == 401, "{progress:?}");
 }
 
-pub(crate) async fn a_sync_leaves_out_what_was_refused_and_then_made_anew(place: Place) {
+pub(crate) async fn sync_skips_a_refused_write_that_was_resubmitted(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();

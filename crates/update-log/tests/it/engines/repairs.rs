@@ -240,7 +240,7 @@ pub(crate) async fn a_sync_covers_dead_letters_of_an_earlier_subscription(place:
     assert_eq!(letters.iter().map(|letter| letter.sequence.0).collect::<Vec<_>>(), [1]);
 }
 
-pub(crate) async fn a_node_gets_again_what_the_log_holds(place: Place) {
+pub(crate) async fn sync_resends_the_writes_in_the_log(place: Place) {
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
