@@ -7,8 +7,10 @@ use testkit::Rng;
 
 use crate::support::{REQUEST_TIMEOUT, Raw, listener};
 
-/// How many requests.
-const STEPS: usize = 1000;
+/// Requests of one round.
+const STEPS: usize = 500;
+/// The kinds of replies. Some are rare, so rounds go on until each was compared.
+const KINDS: [&str; 7] = ["acquired", "busy", "renewed", "lost", "Released", "OtherExpiry", "shown"];
 
 /// What Redis has, read by hand. The clock of `TIME` moves, so legacy keys are compared by value.
 async fn stored(raw: &mut Raw) -> (Option<Record>, Option<String>) {
@@ -125,12 +127,18 @@ async fn the_scripts_follow_the_rules() {
     let mut rng = Rng::from_env();
     let lock = dial(&server.url()).unwrap();
     let id = Id::new("it").unwrap();
-    let mut replies = std::collections::BTreeMap::new();
-    for compat in [false, true] {
+    let mut replies = std::collections::BTreeMap::<String, u32>::new();
+    for round in 0.. {
+        let missing = KINDS.iter().find(|kind| !replies.contains_key(**kind));
+        if round >= 2 && missing.is_none() {
+            break;
+        }
+        assert!(round < 20, "no {missing:?} among {replies:?}");
+        let compat = round % 2 == 1;
         let address = "tcp://a:1".to_owned();
         let from = Contender { owner: "a".into(), address, expiry_ms: 3000, compat };
         let mut session = lock.open(&id, &from, REQUEST_TIMEOUT, listener().0).await.unwrap();
-        for step in 0..STEPS / 2 {
+        for step in 0..STEPS {
             let now_us = raw.now_us().await;
             let record = random_record(&mut rng, now_us, &run);
             store(&mut raw, record.as_ref()).await;
@@ -158,7 +166,4 @@ async fn the_scripts_follow_the_rules() {
         }
     }
     eprintln!("{replies:?}");
-    for kind in ["acquired", "busy", "renewed", "lost", "Released", "OtherExpiry", "shown"] {
-        assert!(replies.keys().any(|reply| reply.starts_with(kind)), "no {kind} among {replies:?}");
-    }
 }
