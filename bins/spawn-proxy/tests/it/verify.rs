@@ -81,6 +81,7 @@ async fn writes_under_way_raise_no_alarm_and_a_lost_one_does() {
     let proxy = verifying(&nodes, "").await;
     // The second node is always a little later, so that writes also come between the two answers.
     nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(3))));
+    let written = std::cell::Cell::new(false);
     let writes = async {
         for number in 0..150 {
             assert_eq!(proxy.put(&format!("/kv/{number}"), "x").await.status, 200);
@@ -88,14 +89,23 @@ async fn writes_under_way_raise_no_alarm_and_a_lost_one_does() {
                 proxy.caught_up().await;
             }
         }
+        written.set(true);
     };
     let reads = async {
-        loop {
+        let mut reads = 0;
+        while !written.get() {
             assert_eq!(proxy.get("/kv").await.status, 200);
+            reads += 1;
         }
+        reads
     };
-    tokio::select! { () = writes => {}, () = reads => {} }
+    let ((), reads) = tokio::join!(writes, reads);
     proxy.caught_up().await;
+    eventually("each read to be counted", SOON, async || {
+        (count(&proxy, "reads_verified").await + count(&proxy, "reads_unverified").await == reads)
+            .then_some(())
+    })
+    .await;
     let before = count(&proxy, "reads_verified").await;
     proxy.get("/kv").await;
     counts(&proxy, "reads_verified", before + 1).await;
