@@ -9,8 +9,12 @@ use crate::harness::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_queued_is_sent_before_the_end() {
     let (here, there) = (link(), link());
-    let mut router = there.router(plain_router()).await.unwrap();
-    let dealer = here.dealer(plain_dealer(router.endpoint())).await.unwrap();
+    let (mut listens, mut dials) = (plain_router(), plain_dealer(""));
+    // TCP answers a heartbeat to a closed socket with a reset, and drops what that socket has still to send.
+    (listens.socket.heartbeat, dials.socket.heartbeat) = (LIMIT, LIMIT);
+    let mut router = there.router(listens).await.unwrap();
+    dials.endpoint = router.endpoint().to_owned();
+    let dealer = here.dealer(dials).await.unwrap();
     for n in 0..5000 {
         dealer.sender().send(numbered(n, 1000)).await.unwrap();
     }
