@@ -13,39 +13,13 @@ use crate::key::KeyPair;
 use crate::message::PeerId;
 use crate::owner::driver::{Driver, NextService};
 use crate::owner::open;
+use crate::owner::pending::{CloseReport, Closing, Rebinding};
 
 /// libzmq gives a socket up when its linger time is over; a little later it must be gone.
 const GRACE: Duration = Duration::from_millis(500);
 /// The old listener closes in libzmq's own thread, a moment after it was told to.
 const REBIND_WITHIN: Duration = Duration::from_secs(2);
 const REBIND_INTERVAL: Duration = Duration::from_millis(2);
-
-/// What happened to the messages of a closed socket.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CloseReport {
-    /// Messages that never left the queue.
-    pub unsent: usize,
-    /// Their bytes.
-    pub unsent_bytes: usize,
-    /// Messages that came in and had not been read.
-    pub unread: usize,
-    /// Whether all that libzmq had taken was written to its connections in time. Not whether it was received.
-    pub flushed: bool,
-}
-
-/// A socket that is being closed.
-pub(super) struct Closing {
-    deadline: Instant,
-    report: CloseReport,
-    pub(super) reply: Vec<oneshot::Sender<CloseReport>>,
-    done: bool,
-}
-
-/// A socket that changes its key.
-pub(super) struct Rebinding {
-    deadline: Instant,
-    reply: oneshot::Sender<Result<(), LinkError>>,
-}
 
 impl Driver {
     /// Stops taking messages and sends what is there within `linger`.

@@ -15,8 +15,8 @@ use crate::log_throttle::LogThrottle;
 use crate::message::{Incoming, Multipart, Peer, PeerId, received};
 use crate::options::{Limits, SocketOptions};
 use crate::outbox::{Freed, Outgoing};
-use crate::owner::close::{Closing, Rebinding};
 use crate::owner::monitor::{ConnectionState, Monitor};
+use crate::owner::pending::{Closing, Rebinding};
 use crate::owner::readiness::Readiness;
 use crate::owner::reconnect::Reconnector;
 use crate::owner::sender_auth::SenderAuth;
@@ -123,8 +123,8 @@ fn attempt(socket: &mut Socket, to: Option<&PeerId>, message: &Multipart) -> Att
 }
 
 impl Driver {
-    /// Does all that can be done now.
-    pub(super) fn service(&mut self, now: Instant) -> NextService {
+    /// Moves all messages and events that can be moved now. Also says whether libzmq is done with a closed socket.
+    pub(super) fn service(&mut self, now: Instant) -> (NextService, bool) {
         self.shared.signal.lower();
         let report = self.monitor.poll();
         if let (Side::Connects(_), Some(state)) = (&self.side, report.connection) {
@@ -146,10 +146,7 @@ impl Driver {
             };
         }
         self.monitor.publish();
-        let end = self.advance_close(now, report.stopped);
-        next.again |= end.again;
-        next.by = next.by.into_iter().chain(end.by).min();
-        next
+        (next, report.stopped)
     }
 
     fn routes(&self) -> bool {

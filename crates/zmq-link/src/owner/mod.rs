@@ -4,6 +4,7 @@ mod close;
 mod driver;
 mod monitor;
 mod open;
+mod pending;
 mod readiness;
 mod reconnect;
 mod sender_auth;
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot};
 use zmq::{Context, Message, Socket};
 
-pub use self::close::CloseReport;
+pub use self::pending::CloseReport;
 
 use self::driver::{Driver, Scratch, Side};
 use self::monitor::Monitor;
@@ -171,9 +172,11 @@ impl Owner {
             if !driver.shared.signal.is_raised() && due.is_none_or(|due| now < due) {
                 continue;
             }
-            let next = driver.service(now);
-            *due = if next.again { Some(now) } else { next.by };
-            again |= next.again;
+            let (next, stopped) = driver.service(now);
+            let end = driver.advance_close(now, stopped);
+            let more = next.again || end.again;
+            *due = if more { Some(now) } else { next.by.into_iter().chain(end.by).min() };
+            again |= more;
         }
         again
     }
