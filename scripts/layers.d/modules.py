@@ -1,4 +1,4 @@
-"""Finds circles among the top-level modules of a crate, from the paths in its source; tests do not count."""
+"""Finds circles among the modules of a crate, at every level, from the paths in its source; tests do not count."""
 
 import os
 import re
@@ -90,6 +90,16 @@ def shortest_circle(found, start):
     return []
 
 
+def as_crate(module, files):
+    """The files of a top-level module, written as if it were a crate; none where it has no folder."""
+    inner = {path.partition("/")[2]: text for path, text in files.items() if path.startswith(f"{module}/")}
+    if inner:
+        inner["lib.rs"] = inner.pop("mod.rs", None) or files.get(f"{module}.rs", "")
+    # Paths to other modules lead out of it.
+    outer = re.compile(rf"\bcrate::(?!{module}::)|\bkey!")
+    return {path: outer.sub("outer::", text).replace(f"crate::{module}::", "crate::") for path, text in inner.items()}
+
+
 def circles(src, files):
     """One sentence for each circle, the shortest first. No module is in two: mending one may end the other."""
     found, named, sentences = module_imports(files), set(), []
@@ -99,6 +109,8 @@ def circles(src, files):
             steps = zip(circle, [*circle[1:], circle[0]])
             imports = ", ".join(f"{module} -> {other} ({found[module][other]})" for module, other in steps)
             sentences.append(f"{src}: modules import each other in a circle: {imports}")
+    for module in found:
+        sentences += circles(f"{src}/{module}", as_crate(module, files))
     return sentences
 
 
@@ -120,6 +132,7 @@ def self_test():
         {"a": "use crate::b;", "b": "#[cfg(test)]\nmod tests { use crate::a; }"},
         {"a": "use crate::b;", "b__tests": "use crate::a;", "b__inner": "use super::a;"},
         {"a": "use crate::{b::{c, B}};", "c": "use crate::a;"},
+        {"a__mod": "mod b; mod c;", "a__b": "use crate::c;", "a__c": "use super::b;"},
     ]
     bad = [
         {"a": "use crate::b;", "b": "use crate::a::A;"},
@@ -127,6 +140,8 @@ def self_test():
         {"a": "use crate::New;", "b__inner": "#[cfg(test)] use crate::c;\nuse super::super::a;"},
         {"a": "use crate::b;", "b": "const URL: &str = \"http://\"; use crate::c;", "c": "use crate::{b, a};"},
         {"a": "const PORT: Key = key!(\"port\");", "settings": "use crate::a::TABLE;"},
+        {"a__mod": "mod x; mod y;", "a__x": "use crate::a::y::Y;", "a__y": "use super::x;"},
+        {"a": "mod x;", "a__x__mod": "mod y; mod z;", "a__x__y": "use crate::a::x::z;", "a__x__z": "use super::{y};"},
     ]
     for files in fine:
         assert found(lib=root, **files) == [], f"{files} is fine: {found(lib=root, **files)}"
