@@ -2,6 +2,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::header::HeaderMap;
+use http_body::Frame;
 
 use crate::fields::Fields;
 
@@ -23,6 +24,15 @@ pub enum Piece {
     Data(Bytes),
     /// The fields that follow the last chunk.
     Trailers(HeaderMap),
+}
+
+impl From<Piece> for Frame<Bytes> {
+    fn from(piece: Piece) -> Self {
+        match piece {
+            Piece::Data(data) => Self::data(data),
+            Piece::Trailers(fields) => Self::trailers(fields),
+        }
+    }
 }
 
 /// Where in its chunks a body is.

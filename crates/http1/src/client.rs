@@ -13,7 +13,7 @@ use tokio::task::coop::unconstrained;
 
 use crate::BoxError;
 use crate::body::{BadBody, Reading};
-use crate::chunks::{self, Piece};
+use crate::chunks;
 use crate::fields::Fields;
 use crate::framing::{self, Length, Unclear};
 use crate::head::{AnswerHead, BadHead, HeadLimits, MOST_FIELDS, RequestHead, Version};
@@ -237,10 +237,7 @@ where
             let piece = answer.next(&mut self.input);
             self.answer = Some(answer);
             match piece {
-                Ok(Some(Piece::Data(data))) => return Poll::Ready(Some(Ok(Frame::data(data)))),
-                Ok(Some(Piece::Trailers(fields))) => {
-                    return Poll::Ready(Some(Ok(Frame::trailers(fields))));
-                }
+                Ok(Some(piece)) => return Poll::Ready(Some(Ok(piece.into()))),
                 Ok(None) if answer.is_done() => return Poll::Ready(None),
                 Ok(None) => {}
                 Err(error) => return Poll::Ready(Some(Err(error.into()))),

@@ -9,10 +9,9 @@ use http_body::Frame;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::body::{BadBody, Reading};
-use crate::chunks::Piece;
 use crate::head::{AnswerHead, BadHead, HeadLimits, RequestHead};
 use crate::io::{Out, poll_read};
-use crate::server::{Link, Watch};
+use crate::server::{Interim, Link, Watch};
 
 /// The connection of one client.
 pub(crate) struct Connection<S> {
@@ -118,8 +117,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link for RefCell<Connection<S>> {
         let connection = &mut *self.borrow_mut();
         loop {
             match connection.reading.next(&mut connection.input)? {
-                Some(Piece::Data(data)) => return Poll::Ready(Some(Ok(Frame::data(data)))),
-                Some(Piece::Trailers(fields)) => return Poll::Ready(Some(Ok(Frame::trailers(fields)))),
+                Some(piece) => return Poll::Ready(Some(Ok(piece.into()))),
                 None if connection.reading.is_done() => return Poll::Ready(None),
                 None => {}
             }
@@ -145,8 +143,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link for RefCell<Connection<S>> {
     fn left(&self) -> Option<u64> {
         self.borrow().reading.left()
     }
+}
 
-    fn send_early(&self, head: &AnswerHead) {
+impl<S: AsyncRead + AsyncWrite + Unpin> Interim for RefCell<Connection<S>> {
+    fn send(&self, head: &AnswerHead) {
         let connection = &mut *self.borrow_mut();
         end_head(&mut connection.out.joined, head);
         // What does not go at once goes with the answer.

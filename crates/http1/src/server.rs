@@ -101,10 +101,20 @@ pub trait Watch {
 }
 
 /// What requests need of their connection.
-pub(crate) trait Link {
+pub(crate) trait Link: Interim {
     fn poll_frame(&self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BadBody>>>;
     fn left(&self) -> Option<u64>;
-    fn send_early(&self, head: &AnswerHead);
+}
+
+/// A receiver of interim answers.
+pub(crate) trait Interim {
+    fn send(&self, head: &AnswerHead);
+}
+
+impl<F: Fn(&AnswerHead)> Interim for F {
+    fn send(&self, head: &AnswerHead) {
+        self(head);
+    }
 }
 
 /// The body of a request, as it comes.
@@ -155,16 +165,21 @@ impl Body for Incoming {
 
 /// Where interim answers to a request go.
 #[derive(Clone)]
-pub struct Early(pub(crate) Option<Rc<dyn Link>>);
+pub struct Early(pub(crate) Option<Rc<dyn Interim>>);
 
 impl Early {
     /// For a client that gets none.
     pub const NONE: Self = Self(None);
 
+    /// For a client that is reached by this function.
+    pub fn to(send: impl Fn(&AnswerHead) + 'static) -> Self {
+        Self(Some(Rc::new(send)))
+    }
+
     /// Sends one before the answer.
     pub fn send(&self, head: &AnswerHead) {
-        if let Some(link) = &self.0 {
-            link.send_early(head);
+        if let Some(receiver) = &self.0 {
+            receiver.send(head);
         }
     }
 }

@@ -6,9 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use common::node::NodeId;
 use http::StatusCode;
-use http1::Fields;
+use http1::chunks::Piece;
+use http1::{AnswerHead, Fields};
 use smallvec::SmallVec;
 use tokio::sync::{Notify, mpsc};
+
+/// Interim responses that may wait for a client. Further ones are dropped.
+const MAX_INTERIM: usize = 64;
 
 /// A node's response to a write.
 #[derive(Debug)]
@@ -37,7 +41,7 @@ pub enum ResponseBody {
     /// All of it.
     Whole(Bytes),
     /// Too large to hold: the first reader that takes the receiver gets it as it comes.
-    Streamed(Mutex<Option<mpsc::Receiver<std::io::Result<Bytes>>>>),
+    Streamed(Mutex<Option<mpsc::Receiver<std::io::Result<Piece>>>>),
 }
 
 /// What one node made of the write, once.
@@ -84,6 +88,8 @@ struct Inner {
     reports: Vec<Report>,
     /// The nodes that it was sent to, each with the reads that it had answered before.
     sent: SmallVec<[(ReadCounter, u64); 3]>,
+    /// The node whose interim responses go to the client, and those that have not gone yet.
+    interim: Option<Box<(NodeId, Vec<AnswerHead>)>>,
     waiting: usize,
     waited: bool,
 }
@@ -137,14 +143,41 @@ impl Tracker {
         self.changed.notify_waiters();
     }
 
+    /// Offers an interim response (1xx) to the client. It gets those of the first node that sends any.
+    pub fn report_interim(&self, node: &NodeId, head: &AnswerHead) {
+        let mut inner = self.lock();
+        if inner.wants_answers() {
+            let (first, heads) =
+                &mut **inner.interim.get_or_insert_with(|| Box::new((node.clone(), Vec::new())));
+            if first == node && heads.len() < MAX_INTERIM {
+                heads.push(head.clone());
+                self.changed.notify_waiters();
+            }
+        }
+    }
+
     /// Calls `decide` with all reports so far, now and after each new one, until it gives a value.
-    pub async fn wait_for<T>(&self, mut decide: impl FnMut(&[Report]) -> Option<T>) -> T {
+    pub async fn wait_for<T>(&self, decide: impl FnMut(&[Report]) -> Option<T>) -> T {
+        self.wait_with_interim(|_| {}, decide).await
+    }
+
+    /// The same, and calls `pass_on` with each interim response that comes before.
+    pub async fn wait_with_interim<T>(
+        &self,
+        pass_on: impl Fn(&AnswerHead),
+        mut decide: impl FnMut(&[Report]) -> Option<T>,
+    ) -> T {
         let _waiting = Waiting::begin(self);
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            if let Some(value) = decide(&self.lock().reports) {
+            let (interim, decided) = {
+                let mut inner = self.lock();
+                (inner.interim.as_mut().map(|interim| std::mem::take(&mut interim.1)), decide(&inner.reports))
+            };
+            interim.iter().flatten().for_each(&pass_on);
+            if let Some(value) = decided {
                 return value;
             }
             changed.await;
@@ -190,6 +223,7 @@ impl Drop for Waiting<'_> {
         inner.waiting -= 1;
         if inner.waiting == 0 {
             inner.reports.iter_mut().for_each(|report| report.answer = None);
+            inner.interim = None;
         }
     }
 }

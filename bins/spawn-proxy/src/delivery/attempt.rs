@@ -23,6 +23,7 @@ use crate::upstream::headers::{IDEMPOTENCY_KEY, SPAWN_ATTEMPT, SPAWN_SEQUENCE, S
 use crate::upstream::pool::{ExchangeError, NodeRequest};
 use crate::upstream::state::{NodeState, RequestKind};
 use crate::upstream::table::NodeEntry;
+use crate::upstream::trailers::{self, WithTrailers};
 use crate::worker::Worker;
 
 /// Pause before recording a result again, if the log failed.
@@ -194,10 +195,13 @@ impl Attempt {
 
     async fn request(&self) -> Result<NodeRequest, ExchangeError> {
         let update = &self.update;
-        let body = OutBody::of_update(&update.body).await.map_err(|error| {
+        let mut body = OutBody::of_update(&update.body).await.map_err(|error| {
             ExchangeError::Body(format!("write {} cannot be sent: {error}", update.sequence))
         })?;
         let mut fields = update.headers.copy(|_| true);
+        if let Some(trailers) = trailers::take(&mut fields) {
+            body = OutBody::WithTrailers(WithTrailers::new(body, trailers));
+        }
         fields.push(IDEMPOTENCY_KEY, &*update.id);
         fields.push(SPAWN_SEQUENCE, update.sequence.0.to_string());
         fields.push(SPAWN_ATTEMPT, self.number.to_string());
@@ -208,8 +212,12 @@ impl Attempt {
             fields.set("host", &self.live.header);
         }
         let (method, target) = (update.method.clone(), update.target.clone());
+        let early = update.tracker.clone().filter(|tracker| tracker.own).map_or(Early::NONE, |tracker| {
+            let live = self.live.clone();
+            Early::to(move |head| tracker.report_interim(&live.id, head))
+        });
         // Not sent again on another connection: each attempt has its own number.
-        Ok(NodeRequest { method, target, fields, body, again: false, early: Early::NONE })
+        Ok(NodeRequest { method, target, fields, body, again: false, early })
     }
 
     /// Records which dead letters this write overtakes. That has to be durable before the log records that the node

@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
-use http::{HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body::Frame;
 use http_body_util::BodyExt;
+use http1::chunks::Piece;
 use http1::{Fields, framing};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use update_log::{ResponseBody, UpdateResponse};
 
-use crate::upstream::headers::{self, SPAWN_NODE};
+use crate::upstream::headers::{self, SPAWN_NODE, SPAWN_TRAILER};
 use crate::upstream::pool::{NodeAnswer, NodeBody};
+use crate::upstream::trailers;
 
 /// Answers up to this size are kept in the log. After this much of a larger one, the delivery counts as finished.
 const MAX_BUFFERED_ANSWER: usize = 64 * 1024;
@@ -24,7 +26,7 @@ const PART: usize = 64;
 /// Parts that are read ahead of the client once the delivery has finished.
 const AHEAD: usize = 16;
 
-type Part = io::Result<Bytes>;
+type Part = io::Result<Piece>;
 
 /// An answer whose head has been received.
 pub(super) struct AnswerReceiver {
@@ -39,7 +41,8 @@ pub(super) struct AnswerReceiver {
 /// The result of reading from the body.
 enum BodyEvent {
     Data(Bytes),
-    End,
+    /// The body has ended, with these trailers.
+    End(Option<HeaderMap>),
     Broken(io::Error),
 }
 
@@ -47,6 +50,7 @@ impl AnswerReceiver {
     pub(super) fn new(answer: NodeAnswer, node: &HeaderValue) -> Self {
         let NodeAnswer { mut head, body } = answer;
         headers::prepare_answer(&mut head.fields);
+        head.fields.remove(SPAWN_TRAILER);
         head.fields.set(SPAWN_NODE, node);
         let (status, headers) = (head.status, head.fields);
         Self { status, headers, body, held: BytesMut::new(), relay: None }
@@ -83,13 +87,13 @@ impl AnswerReceiver {
                     self.held.extend_from_slice(&part);
                     if let Some(relay) = &self.relay {
                         // The channel has capacity for all parts of this size; an error means that the client has gone.
-                        let _ = relay.try_send(Ok(part));
+                        let _ = relay.try_send(Ok(Piece::Data(part)));
                     }
                     if size > MAX_BUFFERED_ANSWER {
                         return self.relay_rest(longest);
                     }
                 }
-                BodyEvent::End => return self.whole(),
+                BodyEvent::End(trailers) => return self.whole(trailers),
                 BodyEvent::Broken(error) => {
                     if let Some(relay) = &self.relay {
                         let _ = relay.try_send(Err(error));
@@ -101,9 +105,15 @@ impl AnswerReceiver {
         }
     }
 
-    fn whole(self) -> UpdateResponse {
-        let Self { status, mut headers, held, .. } = self;
+    fn whole(self, trailers: Option<HeaderMap>) -> UpdateResponse {
+        let Self { status, mut headers, held, relay, .. } = self;
         headers.remove(framing::LENGTH);
+        if let Some(trailers) = trailers {
+            trailers::store(&trailers, &mut headers);
+            if let Some(relay) = relay {
+                let _ = relay.try_send(Ok(Piece::Trailers(trailers)));
+            }
+        }
         UpdateResponse { status, headers, body: ResponseBody::Whole(held.freeze()) }
     }
 
@@ -111,7 +121,7 @@ impl AnswerReceiver {
     fn relayed(&mut self) -> UpdateResponse {
         let (sender, parts) = mpsc::channel(MAX_BUFFERED_ANSWER / PART + 2);
         if !self.held.is_empty() {
-            let _ = sender.try_send(Ok(Bytes::copy_from_slice(&self.held)));
+            let _ = sender.try_send(Ok(Piece::Data(Bytes::copy_from_slice(&self.held))));
         }
         self.relay = Some(sender);
         self.answer(ResponseBody::Streamed(Mutex::new(Some(parts))))
@@ -139,8 +149,9 @@ impl AnswerReceiver {
             let behind = relay.max_capacity() - AHEAD + 1;
             loop {
                 let part = match timeout(silence, next(&mut body)).await {
-                    Ok(BodyEvent::Data(part)) => Ok(part),
-                    Ok(BodyEvent::End) => return,
+                    Ok(BodyEvent::Data(part)) => Ok(Piece::Data(part)),
+                    Ok(BodyEvent::End(Some(trailers))) => Ok(Piece::Trailers(trailers)),
+                    Ok(BodyEvent::End(None)) => return,
                     Ok(BodyEvent::Broken(error)) => Err(error),
                     Err(_) => Err(io::ErrorKind::TimedOut.into()),
                 };
@@ -160,12 +171,10 @@ impl AnswerReceiver {
 }
 
 async fn next(body: &mut NodeBody) -> BodyEvent {
-    loop {
-        match body.frame().await.map(|frame| frame.map(Frame::into_data)) {
-            None => return BodyEvent::End,
-            Some(Ok(Ok(part))) => return BodyEvent::Data(part),
-            Some(Ok(Err(_trailers))) => {}
-            Some(Err(error)) => return BodyEvent::Broken(io::Error::other(error)),
-        }
+    match body.frame().await.map(|frame| frame.map(Frame::into_data)) {
+        None => BodyEvent::End(None),
+        Some(Ok(Ok(part))) => BodyEvent::Data(part),
+        Some(Ok(Err(last))) => BodyEvent::End(last.into_trailers().ok()),
+        Some(Err(error)) => BodyEvent::Broken(io::Error::other(error)),
     }
 }

@@ -7,9 +7,11 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http1::BoxError;
+use http1::chunks::Piece;
 use tokio::sync::mpsc;
 
 use crate::upstream::pool::NodeBody;
+use crate::upstream::trailers::WithTrailers;
 use crate::verify::answer::SummarizedBody;
 
 /// The body of an answer to a client.
@@ -23,10 +25,12 @@ pub enum ClientBody {
     /// The answer to a write, streamed by the deliverer that receives it.
     Relayed {
         /// The remaining parts.
-        chunks: mpsc::Receiver<io::Result<Bytes>>,
+        chunks: mpsc::Receiver<io::Result<Piece>>,
         /// The length, if the node declared one.
         length: Option<u64>,
     },
+    /// A stored answer to a write that had trailers.
+    WithTrailers(Box<WithTrailers<Self>>),
 }
 
 impl Body for ClientBody {
@@ -42,8 +46,9 @@ impl Body for ClientBody {
             Self::Node(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
             Self::Summarized(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
             Self::Relayed { chunks, .. } => {
-                chunks.poll_recv(cx).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk?))))
+                chunks.poll_recv(cx).map(|chunk| chunk.map(|chunk| Ok(chunk?.into())))
             }
+            Self::WithTrailers(body) => Pin::new(body).poll_frame(cx),
         }
     }
 
@@ -52,7 +57,7 @@ impl Body for ClientBody {
             Self::Whole(bytes) => bytes.is_none(),
             Self::Node(body) => body.is_end_stream(),
             Self::Summarized(body) => body.is_end_stream(),
-            Self::Relayed { .. } => false,
+            Self::Relayed { .. } | Self::WithTrailers(_) => false,
         }
     }
 
@@ -62,6 +67,7 @@ impl Body for ClientBody {
             Self::Node(body) => body.size_hint(),
             Self::Summarized(body) => body.size_hint(),
             Self::Relayed { length, .. } => length.map_or_else(SizeHint::default, SizeHint::with_exact),
+            Self::WithTrailers(body) => body.size_hint(),
         }
     }
 }

@@ -214,7 +214,7 @@ impl OutgoingRead {
 enum ReadBody {
     /// Complete, or empty: can be sent again.
     Held(Option<Bytes>),
-    /// Streamed, so it can be sent only once.
+    /// Large, or with trailers: streamed, so it can be sent only once.
     Stream(Box<RelayedBody>, Rc<RelayState>),
     Gone,
 }
@@ -227,7 +227,11 @@ impl ReadBody {
         let mut intake = Intake::new(body, config.body_limits())?;
         let mut held = BytesMut::new();
         while intake.declared().is_none_or(|length| length <= REPLAYABLE) && held.len() as u64 <= REPLAYABLE {
-            let Some(part) = intake.next().await? else { return Ok(Self::Held(Some(held.freeze()))) };
+            let part = match intake.next().await? {
+                Some(part) => part,
+                None if intake.has_trailers() => break,
+                None => return Ok(Self::Held(Some(held.freeze()))),
+            };
             reserved.grow(part.len() as u64, config.max_buffer)?;
             held.extend_from_slice(&part);
         }

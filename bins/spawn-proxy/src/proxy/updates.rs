@@ -7,9 +7,9 @@ use bytes::Bytes;
 use common::node::NodeId;
 use common::queue::Sequence;
 use daemon::http::{Intake, Parts, Reserved};
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use http1::fields::is;
-use http1::server::Request;
+use http1::server::{Early, Request};
 use http1::{AnswerHead, Fields, Incoming, Version, framing};
 use rand::RngExt;
 use serde_json::json;
@@ -26,7 +26,8 @@ use crate::config::{Ack, ReloadableConfig};
 use crate::nodes::Nodes;
 use crate::refusal::Refusal;
 use crate::shared::Shared;
-use crate::upstream::headers::{IDEMPOTENCY_KEY, SPAWN_NODE, SPAWN_SEQUENCE};
+use crate::upstream::headers::{IDEMPOTENCY_KEY, SPAWN_NODE, SPAWN_SEQUENCE, prepare_trailers};
+use crate::upstream::trailers::{self, WithTrailers};
 
 /// Bodies up to this stay in memory; larger ones are spooled to the data directory.
 const MAX_BUFFERED_BODY: u64 = 64 * 1024;
@@ -66,6 +67,7 @@ pub struct StoredUpdate {
     /// The nodes that have to answer first, if one answer is not enough.
     required: Option<RequiredAcks>,
     repeated: bool,
+    early: Early,
 }
 
 /// Stores a write. Its headers have to be prepared for the nodes.
@@ -75,7 +77,7 @@ pub struct StoredUpdate {
 pub async fn store(nodes: &Nodes, request: Request) -> Result<StoredUpdate, Refusal> {
     let shared = &nodes.shared;
     let config = shared.config.load_full();
-    let Request { head, body, .. } = request;
+    let Request { head, body, early } = request;
     let (id, own_key) = identify(&head.fields)?;
     let mut reserved = shared.buffer.reserve();
     let received = receive(nodes, &config, body, own_key, &mut reserved).await?;
@@ -86,7 +88,7 @@ pub async fn store(nodes: &Nodes, request: Request) -> Result<StoredUpdate, Refu
         received_ms: unix_ms(SystemTime::now()),
         method: head.method,
         target: head.target,
-        headers: to_store(head.fields),
+        headers: to_store(head.fields, received.trailers),
         body: received.body,
     };
     let excluded_nodes = excluded_nodes(shared, config.updates.ack);
@@ -109,18 +111,28 @@ pub async fn store(nodes: &Nodes, request: Request) -> Result<StoredUpdate, Refu
             }
         };
     let required = tracker.as_ref().and_then(|tracker| required(&config, tracker, &excluded_nodes));
-    Ok(StoredUpdate { config, sequence, answer, tracker: tracker.map(AwaitedTracker), required, repeated })
+    Ok(StoredUpdate {
+        config,
+        sequence,
+        answer,
+        tracker: tracker.map(AwaitedTracker),
+        required,
+        repeated,
+        early,
+    })
 }
 
 /// Answers the client of a stored write.
 pub async fn answer(shared: &Shared, stored: StoredUpdate, span: &tracing::Span) -> reply::Answer {
-    let StoredUpdate { config, sequence, answer, tracker, required, repeated } = stored;
+    let StoredUpdate { config, sequence, answer, tracker, required, repeated, early } = stored;
     span.record("sequence", sequence.0);
     let mut given = match (answer, tracker) {
         (Some(answer), _) => {
             to_client(&answer, sequence).unwrap_or_else(|| accepted(shared, &config, sequence, &[]))
         }
-        (None, Some(tracker)) => answer_when(shared, &config, sequence, &tracker, required.as_ref()).await,
+        (None, Some(tracker)) => {
+            answer_when(shared, &config, sequence, &tracker, required.as_ref(), &early).await
+        }
         (None, None) => accepted(shared, &config, sequence, &[]),
     };
     if !span.is_none()
@@ -192,10 +204,14 @@ fn short(hash: Sha256) -> Digest {
     half
 }
 
-/// The header fields to store. Those that concern one connection are set at each delivery.
-fn to_store(mut fields: Fields) -> Fields {
+/// The header fields to store, with the trailers. Those that concern one connection are set at each delivery.
+fn to_store(mut fields: Fields, trailers: Option<HeaderMap>) -> Fields {
     const LEFT_OUT: [&str; 3] = ["connection", "te", IDEMPOTENCY_KEY];
     fields.retain(|name, _| !LEFT_OUT.iter().any(|left_out| is(name, left_out)));
+    match trailers {
+        Some(trailers) => trailers::store(&trailers, &mut fields),
+        None => fields.remove("trailer"),
+    }
     fields
 }
 
@@ -203,6 +219,7 @@ struct Received {
     body: UpdateBody,
     /// The digest of the body, if the client sent a key.
     digest: Option<Digest>,
+    trailers: Option<HeaderMap>,
 }
 
 /// Receives a body: a small one into memory, a large one onto disk.
@@ -247,7 +264,8 @@ async fn receive(
         }
         None => UpdateBody::Memory(Bytes::copy_from_slice(&held.join())),
     };
-    Ok(Received { body, digest: hash.map(short) })
+    let trailers = intake.take_trailers().as_ref().map(prepare_trailers);
+    Ok(Received { body, digest: hash.map(short), trailers })
 }
 
 /// Appends a write to the log. While the log is full, suspends nodes that block it, one by one, and tries again.
@@ -333,6 +351,7 @@ async fn answer_when(
     sequence: Sequence,
     tracker: &Tracker,
     required: Option<&RequiredAcks>,
+    early: &Early,
 ) -> reply::Answer {
     let metrics = &shared.metrics;
     if config.updates.ack == Ack::Queued {
@@ -340,11 +359,13 @@ async fn answer_when(
         // The client does not wait for a node.
         return accepted(shared, config, sequence, &tracker.wait_for(|reports| Some(reports.to_vec())).await);
     }
-    let spoken = tracker.wait_for(|reports| match decide(reports, &tracker.nodes, required) {
-        AckDecision::Answer(report) => Some(Ok(report.answer.clone()?)),
-        AckDecision::Wait => None,
-        AckDecision::Impossible => Some(Err(reports.to_vec())),
-    });
+    let interim = |head: &AnswerHead| early.send(head);
+    let spoken =
+        tracker.wait_with_interim(interim, |reports| match decide(reports, &tracker.nodes, required) {
+            AckDecision::Answer(report) => Some(Ok(report.answer.clone()?)),
+            AckDecision::Wait => None,
+            AckDecision::Impossible => Some(Err(reports.to_vec())),
+        });
     let mut spoken = std::pin::pin!(spoken);
     match tokio::time::timeout(config.timeout, spoken.as_mut()).await {
         Ok(Err(reports)) => {
@@ -366,7 +387,7 @@ async fn answer_when(
 
 /// A node's answer for the client; `None` if it was too large to be kept, and another client got it.
 fn to_client(answer: &UpdateResponse, sequence: Sequence) -> Option<reply::Answer> {
-    let body = match &answer.body {
+    let mut body = match &answer.body {
         ResponseBody::Whole(bytes) if bytes.is_empty() => ClientBody::Whole(None),
         ResponseBody::Whole(bytes) => ClientBody::Whole(Some(bytes.clone())),
         ResponseBody::Streamed(chunks) => {
@@ -376,6 +397,9 @@ fn to_client(answer: &UpdateResponse, sequence: Sequence) -> Option<reply::Answe
         }
     };
     let mut fields = answer.headers.copy(|_| true);
+    if let Some(trailers) = trailers::take(&mut fields) {
+        body = ClientBody::WithTrailers(WithTrailers::new(body, trailers));
+    }
     fields.set(SPAWN_SEQUENCE, sequence.0.to_string());
     let head = AnswerHead { status: answer.status, reason: None, version: Version::Http11, fields };
     Some(reply::Answer { head, body, upgrade: None })

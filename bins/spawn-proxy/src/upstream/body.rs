@@ -11,6 +11,7 @@ use tokio::io::AsyncRead;
 use update_log::UpdateBody;
 
 use super::body_relay::RelayedBody;
+use super::trailers::WithTrailers;
 
 const FILE_CHUNK: usize = 128 * 1024;
 
@@ -29,6 +30,8 @@ pub enum OutBody {
         /// Reused between chunks.
         buffer: BytesMut,
     },
+    /// A stored one that had trailers.
+    WithTrailers(Box<WithTrailers<Self>>),
 }
 
 impl OutBody {
@@ -41,7 +44,7 @@ impl OutBody {
     pub fn copy(&self) -> Option<Self> {
         match self {
             Self::Whole(bytes) => Some(Self::Whole(bytes.clone())),
-            Self::Limited(_) | Self::File { .. } => None,
+            Self::Limited(_) | Self::File { .. } | Self::WithTrailers(_) => None,
         }
     }
 
@@ -72,6 +75,7 @@ impl Body for OutBody {
         match &mut *self {
             Self::Whole(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
             Self::Limited(body) => Pin::new(body).poll_frame(cx),
+            Self::WithTrailers(body) => Pin::new(body).poll_frame(cx),
             Self::File { file, left, buffer } => {
                 if *left == 0 {
                     return Poll::Ready(None);
@@ -96,6 +100,7 @@ impl Body for OutBody {
             Self::Whole(bytes) => bytes.is_none(),
             Self::Limited(body) => body.is_end_stream(),
             Self::File { left, .. } => *left == 0,
+            Self::WithTrailers(body) => body.is_end_stream(),
         }
     }
 
@@ -104,6 +109,7 @@ impl Body for OutBody {
             Self::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |b| b.len() as u64)),
             Self::Limited(body) => body.size_hint(),
             Self::File { left, .. } => SizeHint::with_exact(*left),
+            Self::WithTrailers(body) => body.size_hint(),
         }
     }
 }

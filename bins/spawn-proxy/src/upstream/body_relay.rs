@@ -11,6 +11,8 @@ use daemon::http::{BodyFault, Intake};
 use http_body::{Body, Frame, SizeHint};
 use http1::{BoxError, Incoming};
 
+use super::headers::prepare_trailers;
+
 /// The state of a streamed body.
 #[derive(Default)]
 pub struct RelayState {
@@ -39,7 +41,7 @@ impl RelayState {
     }
 }
 
-/// A streamed body: the part that has been read already, then the rest.
+/// A streamed body: the part that has been read already, then the rest, then its trailers.
 pub struct RelayedBody {
     first: Bytes,
     rest: Intake<Incoming>,
@@ -73,15 +75,21 @@ impl Body for RelayedBody {
         let polled = self.rest.poll_next(cx);
         self.relay.waits_for_client.set(polled.is_pending());
         self.relay.moved.set(Some(Instant::now()));
-        polled.map(|part| part.map(|part| part.map(Frame::data).map_err(|fault| self.note(fault))))
+        polled.map(|part| match part {
+            Some(part) => Some(part.map(Frame::data).map_err(|fault| self.note(fault))),
+            None => {
+                self.rest.take_trailers().map(|trailers| Ok(Frame::trailers(prepare_trailers(&trailers))))
+            }
+        })
     }
 
     fn is_end_stream(&self) -> bool {
-        self.first.is_empty() && self.rest.is_at_end()
+        self.first.is_empty() && self.rest.is_at_end() && !self.rest.has_trailers()
     }
 
     fn size_hint(&self) -> SizeHint {
-        match self.rest.left() {
+        // Only chunks can have trailers.
+        match self.rest.left().filter(|_| !self.rest.has_trailers()) {
             Some(left) => SizeHint::with_exact(left + self.first.len() as u64),
             None => SizeHint::default(),
         }

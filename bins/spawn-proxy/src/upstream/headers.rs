@@ -22,6 +22,8 @@ pub const SPAWN_NODE: &str = "spawn-node";
 pub const SPAWN_MIN_SEQUENCE: &str = "spawn-min-sequence";
 /// In the answer to a read: how many milliseconds the node was behind.
 pub const SPAWN_LAG: &str = "spawn-lag";
+/// In the log only: [a trailer](super::trailers).
+pub const SPAWN_TRAILER: &str = "spawn-trailer";
 
 const X_FORWARDED_FOR: &str = "x-forwarded-for";
 const X_FORWARDED_PROTO: &str = "x-forwarded-proto";
@@ -42,8 +44,6 @@ static OF_ONE_HOP: Names<9> = Names::new([
 /// Header fields that a client cannot send to a node, because the proxy sets or consumes them.
 static OF_THE_PROXY: Names<9> = Names::new([
     "expect",
-    // Trailers of requests are not forwarded.
-    "trailer",
     framing::LENGTH,
     SPAWN_SEQUENCE,
     SPAWN_ATTEMPT,
@@ -51,6 +51,17 @@ static OF_THE_PROXY: Names<9> = Names::new([
     SPAWN_NODE,
     SPAWN_LAG,
     SPAWN_MIN_SEQUENCE,
+    SPAWN_TRAILER,
+]);
+/// Header fields that the proxy checks or completes in the head of a request. As trailers they would bypass that.
+static OF_THE_HEAD: Names<7> = Names::new([
+    "cookie",
+    "host",
+    IDEMPOTENCY_KEY,
+    "via",
+    X_FORWARDED_FOR,
+    X_FORWARDED_HOST,
+    X_FORWARDED_PROTO,
 ]);
 static NOTHING: Names<0> = Names::new([]);
 
@@ -178,12 +189,12 @@ pub fn prepare_answer(fields: &mut Fields) {
     remove_hop_by_hop(fields, &NOTHING);
 }
 
-/// Prepares the trailers of an answer for a client. Removes fields that are only allowed in a head.
-pub fn prepare_trailers(trailers: &mut HeaderMap) {
-    let mut fields = Fields::from(&*trailers);
-    prepare_answer(&mut fields);
-    fields.remove(framing::LENGTH);
-    *trailers = fields.to_map();
+/// Prepares trailers for a node or a client. Removes fields that are only allowed in a head, because some programs add
+/// trailers to it.
+pub fn prepare_trailers(trailers: &HeaderMap) -> HeaderMap {
+    let mut fields = Fields::from(trailers);
+    fields.retain(|name, _| !OF_ONE_HOP.has(name) && !OF_THE_PROXY.has(name) && !OF_THE_HEAD.has(name));
+    fields.to_map()
 }
 
 #[cfg(test)]

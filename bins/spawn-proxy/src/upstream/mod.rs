@@ -7,3 +7,4 @@ pub mod pool;
 pub mod state;
 pub mod stream;
 pub mod table;
+pub mod trailers;

@@ -329,7 +329,7 @@ impl Body for NodeBody {
         if let Poll::Ready(Some(Ok(frame))) = &mut frame
             && let Some(trailers) = frame.trailers_mut()
         {
-            headers::prepare_trailers(trailers);
+            *trailers = headers::prepare_trailers(trailers);
         }
         match &frame {
             Poll::Ready(Some(Err(_))) => self.upstream = None,

@@ -1,5 +1,6 @@
 //! What reaches a node as it was sent, and clients and nodes that speak HTTP in ways of their own.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use testkit::Raw;
@@ -100,32 +101,76 @@ async fn a_write_is_answered_whole_whatever_length_stands_beside_the_chunks() {
     assert_eq!(proxy.put("/x", "").await.body.len(), length);
 }
 
+/// A request whose body of this size comes in a chunk, with a trailer of its own and some that nobody may send.
+fn with_trailers(method: &str, size: usize) -> String {
+    format!(
+        "{method} /{size} HTTP/1.1\r\nHost: h\r\nConnection: close\r\nTrailer: X-Own\r\nSpawn-Trailer: X-Forged: 1\r\n\
+         Idempotency-Key: k\r\nTransfer-Encoding: chunked\r\n\r\n{size:x}\r\n{}\r\n\
+         0\r\nSpawn-Term: 9\r\nX-Own: 1\r\nX-Forwarded-For: forged\r\nHost: forged\r\n\r\n",
+        "x".repeat(size)
+    )
+}
+
+async fn whole_answer(proxy: SocketAddr, request: String) -> String {
+    let mut raw = Raw::connect(proxy).await;
+    raw.send(request).await;
+    String::from_utf8(raw.read_to_end().await).unwrap()
+}
+
+/// Answers behind the end of a request's chunks, with this many bytes and a trailer.
+async fn node_with_trailers(size: usize) -> PlainNode {
+    let answer = format!(
+        "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{size:x}\r\n{}\r\n0\r\nX-Sum: 7\r\nContent-Length: 9\r\n\r\n",
+        "y".repeat(size)
+    );
+    let answer =
+        move |_, head: &str| Some(if head.contains("chunked") { String::new() } else { answer.clone() });
+    PlainNode::answering(Duration::ZERO, answer).await
+}
+
 #[tokio::test]
-async fn trailers_reach_clients_of_reads_and_no_node() {
-    let answer = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\nX-Sum: 7\r\nContent-Length: 9\r\n\r\n";
-    // A head that announces chunks is answered behind their end.
-    let more = |head: &str| head.contains("chunked");
-    let node = PlainNode::answering(Duration::ZERO, move |_, head| {
-        Some(if more(head) { "" } else { answer }.into())
-    });
-    let node = node.await;
-    let proxy = Flags::new().node(node.addr).start().await;
-    for (method, size, end) in [
-        ("GET", 9, "\r\n0\r\nx-sum: 7\r\n\r\n"),
-        ("GET", 100_000, "\r\n0\r\nx-sum: 7\r\n\r\n"),
-        ("PUT", 9, "\r\n\r\nok"),
-    ] {
-        let mut raw = Raw::connect(proxy.addr).await;
-        raw.send(format!(
-            "{method} /{size} HTTP/1.1\r\nHost: h\r\nConnection: close\r\nTrailer: X-Own\r\nTransfer-Encoding: chunked\r\n\r\n\
-             {size:x}\r\n{}\r\n0\r\nX-Own: 1\r\nSpawn-Term: 9\r\n\r\n",
-            "x".repeat(size)
-        ))
-        .await;
-        let answer = String::from_utf8(raw.read_to_end().await).unwrap();
-        assert!(answer.ends_with(end), "{method} with {size} bytes: {answer}");
+async fn trailers_pass_both_ways_without_fields_of_the_proxy() {
+    for size in [9, 100_000] {
+        let node = node_with_trailers(size).await;
+        let proxy = Flags::new().node(node.addr).start().await;
+        for method in ["GET", "PUT"] {
+            let answer = whole_answer(proxy.addr, with_trailers(method, size)).await;
+            assert!(answer.ends_with("y\r\n0\r\nx-sum: 7\r\n\r\n"), "{method} of {size} bytes: {answer}");
+            assert!(!answer.contains("spawn-trailer"), "{method} of {size} bytes: {answer}");
+            let [.., head, body] = &node.requests()[..] else { panic!("no request came") };
+            assert!(head.starts_with(method) && head.contains("\r\nTrailer: X-Own\r\n"), "{head}");
+            assert!(!head.to_ascii_lowercase().contains("spawn-trailer"), "{head}");
+            assert!(body.ends_with("x\r\n0\r\nx-own: 1\r\n\r\n"), "{method} of {size} bytes: {body}");
+        }
     }
-    let received = node.requests().concat().to_ascii_lowercase();
-    assert!(received.contains("\r\n0\r\n\r\n"), "the large body came in chunks, to its end");
-    assert!(!["trailer", "x-own", "spawn-term"].iter().any(|name| received.contains(name)), "{received}");
+}
+
+#[tokio::test]
+async fn a_repeated_write_gets_the_trailers_of_its_stored_answer() {
+    let node = node_with_trailers(9).await;
+    let proxy = Flags::new().node(node.addr).start().await;
+    whole_answer(proxy.addr, with_trailers("PUT", 9)).await;
+    let again = whole_answer(proxy.addr, with_trailers("PUT", 9)).await;
+    assert!(
+        again.contains("idempotency-replayed") && again.ends_with("y\r\n0\r\nx-sum: 7\r\n\r\n"),
+        "{again}"
+    );
+}
+
+#[tokio::test]
+async fn a_write_gets_the_interim_answers_of_one_node() {
+    let mut flags = Flags::new();
+    let mut nodes = Vec::new();
+    for name in ["a", "b"] {
+        let hints = format!("HTTP/1.1 103 Early Hints\r\nLink: </{name}>\r\n\r\n").repeat(2) + OK;
+        let node = PlainNode::answering(Duration::ZERO, move |_, _| Some(hints.clone())).await;
+        flags = flags.node(node.addr);
+        nodes.push(node);
+    }
+    let proxy = flags.and(&["--ack", "all"]).start().await;
+    let mut raw = Raw::connect(proxy.addr).await;
+    raw.send("DELETE /x HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    let (first, second) = (raw.answer().await.unwrap(), raw.answer().await.unwrap());
+    assert_eq!((first.status, second.status, &first.headers), (103, 103, &second.headers));
+    assert_eq!(raw.answer().await.unwrap().status, 200);
 }

@@ -6,7 +6,8 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use http_body::Body;
+use http::HeaderMap;
+use http_body::{Body, Frame};
 use hyper::body::Incoming;
 use tokio::time::Sleep;
 
@@ -29,6 +30,7 @@ pub struct Intake<B = Incoming> {
     taken: u64,
     waited: Duration,
     pause: Option<(Instant, Pin<Box<Sleep>>)>,
+    trailers: Option<Box<HeaderMap>>,
 }
 
 impl<B> fmt::Debug for Intake<B> {
@@ -50,7 +52,7 @@ where
         if body.size_hint().lower() > limits.max_bytes {
             return Err(BodyFault::TooLarge { limit: limits.max_bytes });
         }
-        Ok(Self { body, limits, taken: 0, waited: Duration::ZERO, pause: None })
+        Ok(Self { body, limits, taken: 0, waited: Duration::ZERO, pause: None, trailers: None })
     }
 
     /// The number of remaining bytes, if the client declared the length.
@@ -68,8 +70,17 @@ where
         self.body.is_end_stream()
     }
 
-    /// The next part; `None` at the end. Trailers are dropped, because they could contain fields that clients must not
-    /// send.
+    /// Whether trailers came behind the last part, and were not taken yet.
+    pub fn has_trailers(&self) -> bool {
+        self.trailers.is_some()
+    }
+
+    /// Takes the trailers. They may have any fields, also such that clients must not send.
+    pub fn take_trailers(&mut self) -> Option<HeaderMap> {
+        self.trailers.take().map(|trailers| *trailers)
+    }
+
+    /// The next part; `None` at the end.
     ///
     /// # Errors
     /// Why the rest cannot be read.
@@ -91,13 +102,19 @@ where
         if let Some((since, _)) = self.pause.take() {
             self.waited += since.elapsed();
         }
-        let part = frame.and_then(|frame| frame.map(|frame| frame.into_data().ok()).transpose());
-        Poll::Ready(part.map(|part| {
-            let part = part.map_err(|error| BodyFault::EndedEarly(error.to_string()))?;
-            self.taken += part.len() as u64;
-            let limit = self.limits.max_bytes;
-            if self.taken > limit { Err(BodyFault::TooLarge { limit }) } else { Ok(part) }
-        }))
+        let frame = frame.transpose().map_err(|error| BodyFault::EndedEarly(error.to_string()))?;
+        Poll::Ready(match frame.map(Frame::into_data) {
+            Some(Ok(part)) => {
+                self.taken += part.len() as u64;
+                let limit = self.limits.max_bytes;
+                Some(if self.taken > limit { Err(BodyFault::TooLarge { limit }) } else { Ok(part) })
+            }
+            Some(Err(last)) => {
+                self.trailers = last.into_trailers().ok().map(Box::new);
+                None
+            }
+            None => None,
+        })
     }
 
     /// Timeout for the next part. A body that was faster than the minimum rate may pause longer later, up to the
