@@ -61,19 +61,20 @@ async fn a_slow_page_takes_no_node_out() {
 
 #[tokio::test]
 async fn a_check_asks_for_the_host_that_is_named() {
-    let node = RecorderNode::start("n");
-    node.keep_headers();
-    let own = node.addr().to_string();
     for (flags, target, host) in [
-        (&["--check-url", "http://shop.example/health?deep=1"][..], "/health?deep=1", "shop.example"),
-        (&["--check-url", "HTTPS://shop.example:81"], "/", "shop.example:81"),
-        (&["--check-url", "/a", "--check-host", "shop.example"], "/a", "shop.example"),
-        (&["--check-url", "http://other/b", "--check-host", "[::1]:80"], "/b", "[::1]:80"),
-        (&["--check-url", "/c"], "/c", &own),
+        (&["--check-url", "http://shop.example/health?deep=1"][..], "/health?deep=1", Some("shop.example")),
+        (&["--check-url", "HTTPS://shop.example:81"], "/", Some("shop.example:81")),
+        (&["--check-url", "/a", "--check-host", "shop.example"], "/a", Some("shop.example")),
+        (&["--check-url", "http://other/b", "--check-host", "[::1]:80"], "/b", Some("[::1]:80")),
+        (&["--check-url", "/c"], "/c", None),
     ] {
-        let before = node.read_entries().len();
+        // A node for each proxy: the last check of a killed one may be recorded late.
+        let node = RecorderNode::start("n");
+        node.keep_headers();
+        let own = node.addr().to_string();
+        let host = host.unwrap_or(own.as_str());
         let _proxy = Flags::new().node(node.addr()).and(flags).start().await;
-        let check = eventually("a check", SOON, async || node.read_entries().get(before).cloned()).await;
+        let check = eventually("a check", SOON, async || node.read_entries().first().cloned()).await;
         assert_eq!((&*check.target, check.header("host")), (target, Some(host)), "{flags:?}");
     }
 }
