@@ -1,6 +1,6 @@
 //! `--watch`: the file is read again when its content changes, however it is changed.
 
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{FileExt, symlink};
 use std::time::Duration;
 
 use testkit::{TempDir, eventually};
@@ -39,8 +39,10 @@ async fn any_way_of_changing_the_file_is_noticed() {
     // Replaced, of the same length.
     router.write(&service("s", &["b:1"]));
     has(&router, "b:1").await;
-    // Written over in place.
-    std::fs::write(&router.file, service("s", &["c:1"])).unwrap();
+    // Written over in place. Not truncated first: a file that stays empty for two checks is one more version.
+    let file = std::fs::File::options().write(true).open(&router.file).unwrap();
+    file.write_all_at(service("s", &["c:1"]).as_bytes(), 0).unwrap();
+    drop(file);
     has(&router, "c:1").await;
     // Gone for a while.
     std::fs::remove_file(&router.file).unwrap();
