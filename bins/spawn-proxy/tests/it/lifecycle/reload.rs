@@ -97,7 +97,8 @@ async fn the_order_is_another_one_after_the_reload() {
         let mut first = Raw::connect(proxy.addr).await;
         first.send("PUT /first HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n").await;
         eventually("the first to be in the log", SOON, async || {
-            (proxy.pending(node.addr()).await == 1).then_some(())
+            // It is pending only until the node has it, which may be before the first look.
+            (proxy.pending(node.addr()).await == 1 || node.count() > 0).then_some(())
         })
         .await;
         assert_eq!(proxy.put("/second", "").await.status, 200);
