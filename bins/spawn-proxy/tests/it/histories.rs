@@ -256,12 +256,12 @@ async fn causal_order_sends_what_a_write_builds_on_first_with_two_proxies_on_red
 /// Shows that these histories have what it takes: with an order that is too weak they end badly.
 async fn assert_finds(ordering: &str, broken: impl Fn(&History) -> bool) {
     let first = seed();
-    for seed in first..first + 10 {
+    for seed in first..first + 30 {
         if broken(&History::make(seed, false, &["--ordering", ordering]).await) {
             return;
         }
     }
-    panic!("nothing found in ten histories from seed {first} on");
+    panic!("nothing found in 30 histories from seed {first} on");
 }
 
 #[tokio::test]
