@@ -30,7 +30,7 @@ pub(super) fn requested(fields: &Fields) -> Result<Option<Sequence>, Refusal> {
     match number.filter(|_| values.next().is_none()) {
         Some(number) => Ok(Some(Sequence(number))),
         None => {
-            let info = "Use the number that Spawn-Sequence had in the answer to an update, once";
+            let info = "Use the number that Spawn-Sequence had in the answer to a write, once";
             Err(Refusal::new(StatusCode::BAD_REQUEST, "The Spawn-Min-Sequence cannot be used", info)
                 .closing())
         }

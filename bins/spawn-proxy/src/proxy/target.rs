@@ -52,7 +52,7 @@ pub(super) fn normalize(head: &mut RequestHead) -> Result<(), Refusal> {
             query => format!("/{query}").into(),
         };
     } else if &*own == "*" && head.method != Method::OPTIONS {
-        return Err(bad("Only OPTIONS can be asked of *"));
+        return Err(bad("The target * is only allowed with OPTIONS"));
     } else if !own.starts_with('/') && &*own != "*" {
         return Err(bad("A target begins with a slash or is a whole URL"));
     }

@@ -106,7 +106,7 @@ pub async fn store(nodes: &Nodes, request: Request) -> Result<StoredUpdate, Refu
                 return Err(Refusal::new(
                     StatusCode::UNPROCESSABLE_ENTITY,
                     "This Idempotency-Key was used with another body",
-                    format!("Update {sequence} has it: send the same body again, or use a new key"),
+                    format!("Write {sequence} has it: send the same body again, or use a new key"),
                 ));
             }
         };

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn only_a_504_leaves_open_whether_a_node_gets_the_update() {
+fn only_a_504_means_that_the_write_is_in_doubt() {
     let status = |error, keyed| not_appended(error, keyed, 1).status.as_u16();
     for keyed in [true, false] {
         assert_eq!(status(AppendError::InDoubt { what: "no answer".into() }, keyed), 504);
