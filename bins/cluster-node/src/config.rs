@@ -320,7 +320,7 @@ fn api(
     if let Err(error) = &own {
         problems.report(values, key!("api.secret-file"), error.clone());
     }
-    let tls = ListenerTls::from_values(values, problems, TlsKeys::ONE, ClientAuth::Asked);
+    let tls = ListenerTls::from_values(values, problems, TlsKeys::ONE, ClientAuth::Optional);
     if values.switch(key!("no-api")) {
         return Some(None);
     }

@@ -242,7 +242,7 @@ fn api(values: &Values, problems: &mut Problems) -> Option<Option<ApiConfig>> {
     if let Err(error) = &token {
         problems.report(values, key!("api.token-file"), error.clone());
     }
-    let tls = ListenerTls::from_values(values, problems, TlsKeys::ONE, ClientAuth::Asked);
+    let tls = ListenerTls::from_values(values, problems, TlsKeys::ONE, ClientAuth::Optional);
     let Some(address) = values.opt_address(key!("api.address")) else { return Some(None) };
     Some(Some(ApiConfig { address, token: token.ok()?, tls: tls? }))
 }

@@ -61,7 +61,7 @@ impl DaemonConfig for Config {
         // `lookup` and `diff` do not listen, and their caller may not be allowed to read the private key.
         let listens = !values.knows(key!("min")) && !values.knows(key!("keys"));
         let tls = if listens {
-            ListenerTls::from_values(values, problems, TlsKeys::ONE, ClientAuth::Asked)
+            ListenerTls::from_values(values, problems, TlsKeys::ONE, ClientAuth::Optional)
         } else {
             Some(None)
         };

@@ -381,7 +381,7 @@ fn serve(values: &Values, problems: &mut Problems) -> Option<ServeConfig> {
     if let Err(error) = &token {
         problems.report(values, key!("api.token-file"), error.clone());
     }
-    let tls = ListenerTls::from_values(values, problems, TlsKeys::ONE, ClientAuth::Asked);
+    let tls = ListenerTls::from_values(values, problems, TlsKeys::ONE, ClientAuth::Optional);
     let (render, spawn) = (render::specs(values, problems), spawn::specs(values, problems));
     let (tls, token) = (tls?, token.ok()?);
     let (streams, polls): (usize, usize) =

@@ -20,7 +20,7 @@ impl ListenersTls {
         let own = TlsKeys { certificate: key!("tls.api-cert"), key: key!("tls.api-key"), ..TlsKeys::ONE };
         let has_own = [own.certificate, own.key].into_iter().any(|key| values.opt_path(key).is_some());
         let api = if has_own { own } else { TlsKeys::ONE };
-        let api = ListenerTls::from_values(values, problems, api, ClientAuth::Asked);
+        let api = ListenerTls::from_values(values, problems, api, ClientAuth::Optional);
         let proxy = TlsKeys { client_ca: key!("tls.proxy-client-ca"), ..TlsKeys::ONE };
         let proxy = ListenerTls::from_values(values, problems, proxy, ClientAuth::Required);
         Some(Self { proxy: proxy?, api: api? })

@@ -46,7 +46,7 @@ pub enum ClientAuth {
     None,
     /// A certificate is requested, and clients without one get in: the routes decide by
     /// [`crate::http::TlsPeer::certificate`]. Lets probes reach the admin routes.
-    Asked(PathBuf),
+    Optional(PathBuf),
     /// Clients without one are rejected in the handshake.
     Required(PathBuf),
 }
@@ -72,10 +72,10 @@ impl TlsFiles {
             .map_err(|error| TlsError::new(&self.certificate, error.to_string()))?;
         let builder = match &self.client_auth {
             ClientAuth::None => builder.with_no_client_auth(),
-            ClientAuth::Asked(ca) | ClientAuth::Required(ca) => {
+            ClientAuth::Optional(ca) | ClientAuth::Required(ca) => {
                 let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider());
                 let verifier = match &self.client_auth {
-                    ClientAuth::Asked(_) => verifier.allow_unauthenticated(),
+                    ClientAuth::Optional(_) => verifier.allow_unauthenticated(),
                     _ => verifier,
                 };
                 let verifier = verifier.build().map_err(|error| TlsError::new(ca, error.to_string()))?;

@@ -329,7 +329,7 @@ fn client_certificates_are_optional_or_required() {
         let files = TlsFiles { client_auth, ..certificates.files() };
         Running::new(Limits::new(64), Some(Tls::new(files.load().unwrap())))
     };
-    let optional = server_with(ClientAuth::Asked(ca.clone()));
+    let optional = server_with(ClientAuth::Optional(ca.clone()));
     assert!(ask(&mut certificates.connect(&optional, b"http/1.1")).contains("certificate: none"));
     assert!(
         ask(&mut certificates.connect_as(&optional, b"http/1.1", Some(identity)))
