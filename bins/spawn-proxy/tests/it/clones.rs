@@ -262,11 +262,15 @@ async fn full_log_ends_the_clone_and_parks_no_node() {
         let proxy = Flags::new().nodes([a, b]).and(&flags).start().await;
         assert_eq!(clone_from(&proxy, b, new).await.status, 202);
         for number in 0..60 {
-            assert_eq!(
-                proxy.put(&format!("/k/{number}"), &"x".repeat(4000)).await.status,
-                200,
-                "{when_full}"
-            );
+            let put = async || proxy.put(&format!("/k/{number}"), &"x".repeat(4000)).await.status;
+            let ended = record(&proxy, new).await["clone"]["state"] == "failed";
+            let mut status = put().await;
+            // Once the clone has ended, the log is full again if the client is faster than the node catches up.
+            if ended && status == 503 {
+                proxy.caught_up().await;
+                status = put().await;
+            }
+            assert_eq!(status, 200, "{when_full}");
             if number == 0 {
                 // So long that the copied node counts as one that does not keep up: the clone is to blame, not the node.
                 tokio::time::sleep(Duration::from_millis(1100)).await;
