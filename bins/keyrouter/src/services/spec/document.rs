@@ -62,7 +62,7 @@ impl Reader<'_, '_> {
                 }
                 Some(first) => {
                     let message =
-                        format!("service {} stands on line {first} already: merge the two", quoted(name));
+                        format!("service {} is on line {first} already: merge the two", quoted(name));
                     self.findings.error(line, message);
                 }
             }

@@ -30,6 +30,18 @@ struct Node<'a> {
     line: usize,
 }
 
+impl<'a> Node<'a> {
+    /// What decides which keys it owns.
+    fn key(&self) -> &'a str {
+        self.name.unwrap_or(self.address)
+    }
+
+    /// Its name and its address, if these differ.
+    fn named(&self) -> Option<(Box<str>, Box<str>)> {
+        (self.key() != self.address).then(|| (self.key().into(), self.address.into()))
+    }
+}
+
 impl Reader<'_, '_> {
     /// The nodes of `service`. Without an `algorithm`, nothing is checked that depends on it.
     pub(super) fn nodes(&mut self, service: &str, field: Field<'_>, algorithm: Option<Algorithm>) -> Nodes {
@@ -45,7 +57,8 @@ impl Reader<'_, '_> {
         let expected = items.len().min(limit);
         let (mut nodes, mut addresses) = (Vec::with_capacity(expected), HashMap::new());
         // By name and by address: neither may stand for two addresses.
-        let mut seen: HashMap<&str, Node<'_>> = HashMap::with_capacity(expected);
+        // Each with its place in `nodes`.
+        let mut seen: HashMap<&str, (Node<'_>, usize)> = HashMap::with_capacity(expected);
         for item in items.iter() {
             if self.findings.is_full() {
                 break;
@@ -54,11 +67,19 @@ impl Reader<'_, '_> {
             let known = [Some(node.address), node.name].into_iter().flatten();
             let known = known.filter_map(|text| seen.get(text).copied());
             // Rather one with another address, which is an error.
-            let first = known.max_by_key(|first| first.address != node.address);
+            let first = known.max_by_key(|(first, _)| first.address != node.address);
             match first {
-                Some(first) => {
+                Some((first, at)) => {
                     self.repeated(service, &node, &first);
-                    seen.extend(node.name.map(|name| (name, node)));
+                    seen.extend(node.name.map(|name| (name, (node, at))));
+                    // The lowest name counts, so that the order in the file moves no key.
+                    let (kept, _): &mut (Box<str>, f64) = &mut nodes[at];
+                    if node.key() < &**kept {
+                        self.check(&node, algorithm);
+                        addresses.remove(kept);
+                        addresses.extend(node.named());
+                        *kept = node.key().into();
+                    }
                 }
                 None if nodes.len() == limit => {
                     let message = format!(
@@ -69,13 +90,11 @@ impl Reader<'_, '_> {
                     break;
                 }
                 None => {
-                    seen.insert(node.address, node);
+                    seen.insert(node.address, (node, nodes.len()));
+                    seen.extend(node.name.map(|name| (name, (node, nodes.len()))));
                     self.check(&node, algorithm);
-                    if let Some(name) = node.name.filter(|name| *name != node.address) {
-                        seen.insert(name, node);
-                        addresses.insert(name.into(), node.address.into());
-                    }
-                    nodes.push((node.name.unwrap_or(node.address).into(), node.weight));
+                    addresses.extend(node.named());
+                    nodes.push((node.key().into(), node.weight));
                 }
             }
         }
@@ -160,7 +179,7 @@ impl Reader<'_, '_> {
             }
         } else if is_list(node.address) {
             let message =
-                format!("node {} is a list in one text: write [\"a:1\", \"b:1\"]", quoted(node.address));
+                format!("node {} is a list in one string: write [\"a:1\", \"b:1\"]", quoted(node.address));
             report(self.findings, node.line, message);
         }
         for text in [Some(node.address), node.name].into_iter().flatten() {
@@ -181,17 +200,18 @@ impl Reader<'_, '_> {
     fn repeated(&mut self, service: &str, node: &Node<'_>, first: &Node<'_>) {
         let (service, line) = (quoted(service), first.line);
         if first.address != node.address {
-            let name = quoted(node.name.unwrap_or(node.address));
+            let name = quoted(node.key());
             let message = format!(
-                "name or address of node {name} of service {service} stands on line {line} already: keep one"
+                "name or address of node {name} of service {service} is on line {line} already: keep one"
             );
             return self.findings.error(node.line, message);
         }
         // An instance that was killed and restarted may be in a store under two IDs.
         let address = quoted(node.address);
         if first.weight == node.weight {
+            let how = if first.key() == node.key() { "" } else { ", under its lowest name" };
             let message =
-                format!("node {address} of service {service} stands on line {line} already: it counts once");
+                format!("node {address} of service {service} is on line {line} already: it counts once{how}");
             self.findings.warning(node.line, message);
         } else {
             let message = format!(

@@ -176,26 +176,26 @@ fn problems_name_their_line() {
         ),
         (
             "[[Services]]\nName = 'a'\n\n[[Services]]\nName = 'a'",
-            &["f:4: service \"a\" stands on line 1 already: merge the two"],
+            &["f:4: service \"a\" is on line 1 already: merge the two"],
         ),
         (
             "[[Services]]\nName='a'\nNodes = ['x',\n'y', {Address='x',\nWeight=2}]",
             &["f:4: node \"x\" of service \"a\" has weight 2, and weight 1 on line 3: keep one"],
         ),
         ("[[Services]]\nName='a'\nNodes = ['']", &["f:3: a node with an empty address"]),
-        ("[[Services]]\nName='a'\nNodes = ['a:1,b:1']", &["f:3: node \"a:1,b:1\" is a list in one text"]),
-        ("[[Services]]\nName='a'\nNodes = ['a:1 b:1']", &["f:3: node \"a:1 b:1\" is a list in one text"]),
+        ("[[Services]]\nName='a'\nNodes = ['a:1,b:1']", &["f:3: node \"a:1,b:1\" is a list in one string"]),
+        ("[[Services]]\nName='a'\nNodes = ['a:1 b:1']", &["f:3: node \"a:1 b:1\" is a list in one string"]),
         ("[[Services]]\nName='a'\nNodes = [{Name='', Address='a:1'}]", &["f:3: a node with an empty name"]),
         (
             "[[Services]]\nName='a'\nNodes = ['n1',\n{Name='n1', Address='a:1'}, {Name='n2', Address='a:2'},\n{Name='n3', Address='a:2'},\n{Name='n3', Address='a:3'}]",
             &[
-                "f:4: name or address of node \"n1\" of service \"a\" stands on line 3 already",
-                "f:6: name or address of node \"n3\" of service \"a\" stands on line 5 already",
+                "f:4: name or address of node \"n1\" of service \"a\" is on line 3 already",
+                "f:6: name or address of node \"n3\" of service \"a\" is on line 5 already",
             ],
         ),
         (
             "[[Services]]\nName='a'\nNodes = [{Name='n1', Address='a:1'},\n'n1']",
-            &["f:4: name or address of node \"n1\" of service \"a\" stands on line 3 already"],
+            &["f:4: name or address of node \"n1\" of service \"a\" is on line 3 already"],
         ),
         ("a = = 1\n[[Services]]\nName = 3\n", &["f:1: ", "f:3: 'Name' has to be a text, not a whole number"]),
         ("a = 1\na = 2\nb = [", &["f:1: unknown key 'a'", "f:2: duplicate key", "f:3: "]),
@@ -279,7 +279,7 @@ fn what_depends_on_the_algorithm_follows_the_one_in_force() {
     }
     let (spec, _, warnings) = read("[[Services]]\nName='a'\nNodes=['a:1,b:1']", Algorithm::Keyrouter02);
     assert!(spec.is_some());
-    assert_eq!(warnings, [r#"f:3: node "a:1,b:1" is a list in one text: write ["a:1", "b:1"]"#]);
+    assert_eq!(warnings, [r#"f:3: node "a:1,b:1" is a list in one string: write ["a:1", "b:1"]"#]);
     // What is not known is not held against anything.
     assert_eq!(read(format!("Algorithm='x'\n{service}"), Algorithm::Ring).1.len(), 1);
 }
@@ -295,15 +295,26 @@ fn duplicate_node_counts_once() {
         "[[Services]]\nName='a'\nNodes=['x', 'y',\n'x', 'x ', {Name='old', Address='z'},\n{Name='new', Address='z'}]",
     );
     let names: Vec<_> = spec.services[0].nodes.iter().map(|(name, _)| &**name).collect();
-    assert_eq!(names, ["x", "y", "x ", "old"]);
+    assert_eq!(names, ["x", "y", "x ", "new"]);
     assert_eq!(
         warnings,
         [
-            "f:4: node \"x\" of service \"a\" stands on line 3 already: it counts once",
+            "f:4: node \"x\" of service \"a\" is on line 3 already: it counts once",
             "f:4: node \"x \" begins or ends with white space",
-            "f:5: node \"z\" of service \"a\" stands on line 4 already: it counts once"
+            "f:5: node \"z\" of service \"a\" is on line 4 already: it counts once, under its lowest name"
         ]
     );
+}
+
+#[test]
+fn order_of_names_for_one_address_changes_nothing() {
+    let service = |nodes: [&str; 3]| good(format!("[[Services]]\nName='s'\nNodes=[{}]", nodes.join(","))).0;
+    let [x, y, plain] = ["{Name='x', Address='z'}", "{Name='y', Address='z'}", "'z'"];
+    let expected = service([x, x, x]);
+    assert_eq!(expected.services[0].address("x"), "z");
+    for nodes in [[x, y, plain], [y, x, plain], [plain, y, x]] {
+        assert_eq!(service(nodes), expected, "{nodes:?}");
+    }
 }
 
 #[test]
