@@ -143,7 +143,11 @@ fn trailers(input: &mut BytesMut) -> Result<Option<Fields>, BadChunks> {
     }
     let mut buffer = [httparse::EMPTY_HEADER; MOST_TRAILER_FIELDS];
     let parsed = httparse::parse_headers(input, &mut buffer);
-    match parsed.map_err(|_| BadChunks("the trailers are no header fields"))? {
+    let bad = |error| match error {
+        httparse::Error::TooManyHeaders => BadChunks("there are more than 64 trailers"),
+        _ => BadChunks("a trailer is malformed"),
+    };
+    match parsed.map_err(bad)? {
         httparse::Status::Complete((used, found)) if used <= MOST_TRAILERS => {
             if memchr::memchr_iter(b'\n', &input[..used]).any(|end| end == 0 || input[end - 1] != b'\r') {
                 return Err(NO_CR);
@@ -154,7 +158,7 @@ fn trailers(input: &mut BytesMut) -> Result<Option<Fields>, BadChunks> {
             Ok(Some(fields))
         }
         httparse::Status::Partial if input.len() <= MOST_TRAILERS => Ok(None),
-        _ => Err(BadChunks("the trailers are too long")),
+        _ => Err(BadChunks("the trailers are larger than 16 KiB")),
     }
 }
 

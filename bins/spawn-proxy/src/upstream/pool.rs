@@ -332,7 +332,10 @@ impl Body for NodeBody {
             *trailers = headers::prepare_trailers(trailers);
         }
         match &frame {
-            Poll::Ready(Some(Err(_))) => self.upstream = None,
+            Poll::Ready(Some(Err(error))) => {
+                tracing::warn!(node = %self.node, %error, "the rest of an answer cannot be read");
+                self.upstream = None;
+            }
             Poll::Ready(_) => self.release(),
             Poll::Pending => {}
         }

@@ -174,3 +174,17 @@ async fn a_write_gets_the_interim_answers_of_one_node() {
     assert_eq!((first.status, second.status, &first.headers), (103, 103, &second.headers));
     assert_eq!(raw.answer().await.unwrap().status, 200);
 }
+
+#[tokio::test]
+async fn an_answer_that_breaks_off_is_logged_with_its_cause() {
+    let answer =
+        format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n{}\r\n", "A: 1\r\n".repeat(65));
+    let answer = move |_, head: &str| Some(if head.contains(" /x ") { answer.clone() } else { OK.into() });
+    let node = PlainNode::answering(Duration::ZERO, answer).await;
+    for method in ["GET", "DELETE"] {
+        let mut proxy = Flags::new().node(node.addr).start().await;
+        whole_answer(proxy.addr, format!("{method} /x HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"))
+            .await;
+        proxy.process.logs("more than 64 trailers").await;
+    }
+}
