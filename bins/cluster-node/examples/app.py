@@ -10,7 +10,7 @@ import collections, json, sys, time, zmq
 
 class App:
     def __init__(self, endpoint, credit=0, report=lambda outcome: print(outcome, file=sys.stderr)):
-        """`credit`: events that may be on their way. `report` gets each outcome that is no full success."""
+        """`credit`: events that may be on their way. `report` gets each outcome that is not a full success."""
         self.endpoint, self.credit, self.report = endpoint, credit, report
         self.cursor, self.counted, self.complete = "", 0, True  # the last event came `counted` after the cursor
         self.unanswered, self.size, self.most, self.bytes = collections.deque(), 0, 1, 0

@@ -190,7 +190,7 @@ fn listen(values: &Values, problems: &mut Problems) -> Option<String> {
         problems.report(
             values,
             key!("listen"),
-            format!("'{text}' is no endpoint; write tcp://IP:PORT or tcp://*:PORT"),
+            format!("'{text}' is not an endpoint; write tcp://IP:PORT or tcp://*:PORT"),
         );
         return None;
     };
@@ -292,7 +292,7 @@ fn endpoint(text: &str) -> Result<AppEndpoint, String> {
         return Ok(AppEndpoint::Ipc(path.into()));
     }
     let Some(rest) = text.strip_prefix("tcp://") else {
-        return Err(format!("'{text}' is no endpoint; write ipc:///PATH or tcp://127.0.0.1:PORT"));
+        return Err(format!("'{text}' is not an endpoint; write ipc:///PATH or tcp://127.0.0.1:PORT"));
     };
     let rest = rest.strip_suffix(":*").map_or(rest.to_owned(), |host| format!("{host}:0"));
     let rest = rest.strip_prefix("localhost:").map_or(rest.clone(), |port| format!("127.0.0.1:{port}"));

@@ -68,7 +68,7 @@ fn advice(config: &NodeConfig, node: &Node, findings: &[Finding]) -> String {
         };
     }
     match findings.first().map(|finding| &finding.verdict) {
-        Some(Verdict::NoNode) => format!("what listens on {} is no cluster-node", node.addr),
+        Some(Verdict::NoNode) => format!("what listens on {} is not a cluster-node", node.addr),
         Some(Verdict::Silent) => {
             format!(
                 "{} takes connections and says nothing: the node hangs, or a firewall swallows what is sent",

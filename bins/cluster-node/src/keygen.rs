@@ -9,7 +9,7 @@ use zmq_link::{KeyPair, key_file};
 /// Prints a fresh key file, one for each node; or the public key of a key file, which its peers are given.
 ///
 /// # Errors
-/// When the file is no key file, libzmq cannot encrypt, or stdout cannot be written.
+/// When the file is not a key file, libzmq cannot encrypt, or stdout cannot be written.
 pub fn run(public_of: Option<&Path>, to: &mut impl Write) -> anyhow::Result<()> {
     let said = "writing to standard output";
     match public_of {

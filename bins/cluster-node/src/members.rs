@@ -53,7 +53,7 @@ pub fn node(name: &str, addr: &str, key: Option<&str>) -> Result<Node, String> {
         None => Ok(node),
         Some(text) => {
             let key: PublicKey = text.parse().map_err(|_| {
-                format!("'{text}' is no public key: `cluster-node keygen --public-of FILE` prints it, 40 characters")
+                format!("'{text}' is not a public key: `cluster-node keygen --public-of FILE` prints it, 40 characters")
             })?;
             Ok(node.with_key(key))
         }

@@ -198,10 +198,10 @@ impl Ring {
     /// not known how many are missing: it gets a gap, and all that there are.
     ///
     /// # Errors
-    /// When that is no id.
+    /// When that is not an id.
     pub fn after(&self, id: &str) -> Result<Reader, String> {
         let (same_run, next) =
-            self.next_after(id, 0).ok_or(format!("Last-Event-ID: '{id}' is no id of an event"))?;
+            self.next_after(id, 0).ok_or(format!("Last-Event-ID: '{id}' is not an event id"))?;
         Ok(Reader { ring: self.clone(), lost_place: !same_run, next, progress: self.progress.subscribe() })
     }
 
@@ -217,7 +217,7 @@ impl Ring {
     /// says nothing begins with what comes next.
     ///
     /// # Errors
-    /// When that is no cursor.
+    /// When that is not a cursor.
     pub fn resume(&self, cursor: &str) -> Result<Resumed, String> {
         if cursor.is_empty() {
             let next = self.lock().next;
@@ -226,7 +226,7 @@ impl Ring {
         let (id, more) = cursor.split_once('+').unwrap_or((cursor, "0"));
         let place = more.parse().ok().and_then(|more| self.next_after(id, more));
         let (same_run, from) =
-            place.ok_or_else(|| format!("'{cursor}' is no cursor: write the one that the node said"))?;
+            place.ok_or_else(|| format!("'{cursor}' is not a cursor: use the one that the node sent"))?;
         let kept = self.lock();
         let first = kept.first().max(from);
         let unread = kept.batches.iter().filter(|batch| batch.end() > first);

@@ -100,24 +100,24 @@ impl Tunables {
     }
 
     fn change(&mut self, key: &str, value: &Value) -> Result<(), String> {
-        let wrong = |what: &str| format!("{key}: {value} is no {what}");
+        let wrong = |what: &str| format!("{key}: {value} is not {what}");
         if let Some((_, of)) = DURATIONS.iter().find(|(known, _)| known.name() == key) {
-            let text = value.as_str().ok_or_else(|| wrong("time such as \"500ms\""))?;
+            let text = value.as_str().ok_or_else(|| wrong("a time such as \"500ms\""))?;
             *of(self) = parse_duration(text, None).map_err(|error| format!("{key}: {error}"))?;
         } else if let Some((_, of)) = SIZES.iter().find(|(known, _)| known.name() == key) {
             let bytes = match value {
                 Value::String(text) => parse_size(text).map_err(|error| format!("{key}: {error}"))?,
-                other => other.as_u64().ok_or_else(|| wrong("number of bytes such as \"64MiB\""))?,
+                other => other.as_u64().ok_or_else(|| wrong("a number of bytes such as \"64MiB\""))?,
             };
-            *of(self) = usize::try_from(bytes).map_err(|_| wrong("number of bytes that can be had"))?;
+            *of(self) = usize::try_from(bytes).map_err(|_| wrong("a number of bytes that fits in memory"))?;
         } else if let Some((_, of)) = COUNTS.iter().find(|(known, _)| known.name() == key) {
-            *of(self) = number(value).ok_or_else(|| wrong("whole number"))?;
+            *of(self) = number(value).ok_or_else(|| wrong("a whole number"))?;
         } else if key == LOG_TRAFFIC.name() {
             self.cluster.log_traffic = value.as_bool().ok_or_else(|| wrong("true or false"))?;
         } else if key == EXPECT.name() {
             self.cluster.expect = match value {
                 Value::Null => None,
-                value => Some(number(value).ok_or_else(|| wrong("number of nodes, nor null"))?),
+                value => Some(number(value).ok_or_else(|| wrong("a number of nodes or null"))?),
             };
         } else {
             let known = DURATIONS.iter().map(|(key, _)| *key);

@@ -40,7 +40,7 @@ impl Store {
         self.0.contains_key(key)
     }
 
-    /// Everything, sorted. A value that is no text is `{"hex": "..."}`, so that equal dumps mean equal states.
+    /// Everything, sorted. A value that is not a text is `{"hex": "..."}`, so that equal dumps mean equal states.
     pub(crate) fn dump(&self) -> Value {
         Value::Object(self.iter().map(|(key, value)| (key.to_owned(), show(value))).collect())
     }

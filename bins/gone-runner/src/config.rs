@@ -395,7 +395,7 @@ fn endpoint(values: &Values, problems: &mut Problems, key: Key) -> Option<Option
     let Some(text) = values.opt_text(key) else { return Some(None) };
     let rest = text.strip_prefix("tcp://").map(str::to_owned);
     if rest.is_none() {
-        problems.report(values, key, format!("'{text}' is no endpoint; write tcp://HOST:PORT"));
+        problems.report(values, key, format!("'{text}' is not an endpoint; write tcp://HOST:PORT"));
     }
     rest.map(Some)
 }

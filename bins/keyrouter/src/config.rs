@@ -118,7 +118,7 @@ fn bounds(values: &Values, problems: &mut Problems) -> Option<Bounds> {
     Some(bounds)
 }
 
-/// None, if it is no origin.
+/// None, if it is not an origin.
 #[expect(clippy::option_option, reason = "the outer one is whether the setting makes sense")]
 fn cors_origin(values: &Values, problems: &mut Problems) -> Option<Option<String>> {
     let Some(text) = values.opt_text(key!("api.cors-origin")) else { return Some(None) };

@@ -53,7 +53,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "hold-empty",
         Kind::Switch,
-        "A service keeps its nodes when the file leaves it none that has keys, until confirm-empty",
+        "Keep the previous nodes of a service that a reload would empty, until confirm-empty",
     )
     .flag("hold-empty")
     .group(SERVICES),

@@ -214,7 +214,7 @@ fn client(values: &Values, problems: &mut Problems) -> Option<Client> {
         let dir = default_directory();
         let found = std::fs::symlink_metadata(&dir).ok();
         if found.is_some_and(|found| is_strange(&found, rustix::process::getuid())) {
-            let problem = format!("{dir} is no directory of this user: name a store with --backend");
+            let problem = format!("{dir} is not a directory of this user: name a store with --backend");
             problems.report(values, key!("backend"), problem);
         }
         format!("file:{dir}")
@@ -364,7 +364,7 @@ fn attributes(values: &Values, problems: &mut Problems) -> Option<Attributes> {
     let mut attributes = Attributes::new();
     for text in values.texts(key!("attr")) {
         let problem = match text.split_once('=') {
-            None | Some(("", _)) => format!("'{text}' is no attribute; write KEY=VALUE"),
+            None | Some(("", _)) => format!("'{text}' is not an attribute; write KEY=VALUE"),
             Some((key, value)) => match attributes.insert(key.to_owned(), value.to_owned()) {
                 None => continue,
                 Some(_) => format!("'{key}' is given twice"),

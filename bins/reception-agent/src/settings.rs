@@ -329,7 +329,7 @@ const SERVE: Subcommand = Subcommand {
         .group(LIMITS)
         .default("2000")
         .at_start(),
-        Setting::new("send-timeout", Kind::WAIT, "How long a caller may take nothing of what is sent to it")
+        Setting::new("send-timeout", Kind::WAIT, "How long a caller may stop reading")
             .flag("send-timeout")
             .group(LIMITS)
             .default("60s")

@@ -43,7 +43,7 @@ pub enum ClusterError {
 pub enum NodeError {
     /// No name for a node.
     #[error(
-        "{0:?} is no name for a node: 1 to 128 characters, none of them white space, control, '/' or '*'"
+        "{0:?} is not a valid node name: 1 to 128 characters, none of them white space, control, '/' or '*'"
     )]
     Name(String),
     /// Its own name.
@@ -53,7 +53,7 @@ pub enum NodeError {
     #[error("{0} is there twice")]
     Twice(Arc<str>),
     /// No address.
-    #[error("{address:?} is no address of node {name}: it has to be tcp://HOST:PORT or ipc://PATH")]
+    #[error("{address:?} is not an address of node {name}: it has to be tcp://HOST:PORT or ipc://PATH")]
     Address {
         /// The node.
         name: Arc<str>,

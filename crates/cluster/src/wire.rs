@@ -161,7 +161,7 @@ pub(crate) enum Frame {
 pub(crate) enum WireError {
     #[error("it speaks version {0} of the protocol, and this node version 1")]
     Version(u8),
-    #[error("it sent what is no frame of the protocol")]
+    #[error("it sent what is not a frame of the protocol")]
     Malformed,
     #[error("it acknowledged what was never sent")]
     Acknowledged,

@@ -297,7 +297,7 @@ impl<'a> EndpointRotation<'a> {
             Some((what, _)) => self.failed(what),
             // 3.4 turns it off by itself where a configuration file is used.
             None if status == StatusCode::NOT_FOUND => self.failed(
-                "404: it is no etcd, or its HTTP gateway is off; check the address, \
+                "404: it is not etcd, or its HTTP gateway is off; check the address, \
                  or set enable-grpc-gateway: true in etcd's configuration file"
                     .to_owned(),
             ),

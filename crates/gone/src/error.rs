@@ -46,7 +46,7 @@ pub enum LockError {
 pub enum UrlError {
     /// No `kind:` at its start.
     #[error(
-        "{0:?} is no lock: write redis://HOST:PORT, rediss://HOST:PORT, consul://HOST:PORT, etcd://HOST:PORT or file:DIR"
+        "{0:?} is not a lock: write redis://HOST:PORT, rediss://HOST:PORT, consul://HOST:PORT, etcd://HOST:PORT or file:DIR"
     )]
     NoKind(String),
     /// An unknown kind.

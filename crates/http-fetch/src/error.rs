@@ -25,7 +25,7 @@ pub enum FetchError {
         /// How long it was waited for.
         within: Duration,
     },
-    /// The connection ended before the response did, or it is no HTTP.
+    /// The connection ended before the response did, or it is not HTTP.
     #[error("the connection broke: {what}")]
     Broken {
         /// What went wrong.

@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::tls::Tls;
 
-/// Why the text is no address, as `URL: WHAT`.
+/// Why the text is not an address, as `URL: WHAT`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{url}: {what}")]
 pub struct UrlError {
@@ -142,10 +142,10 @@ impl<'a> Parts<'a> {
 /// A part of an address without its percent-encoding.
 ///
 /// # Errors
-/// When it is no UTF-8.
+/// When it is not UTF-8.
 pub fn decoded(url: &str, text: &str) -> Result<String, UrlError> {
     let decoded = percent_decode_str(text).decode_utf8();
-    Ok(decoded.map_err(|_| UrlError::new(url, "a part of it is no UTF-8 after decoding"))?.into_owned())
+    Ok(decoded.map_err(|_| UrlError::new(url, "a part of it is not UTF-8 after decoding"))?.into_owned())
 }
 
 /// A PEM file that an address names, as [`crate::pem::read`] gives it.
@@ -162,7 +162,7 @@ pub fn read(url: &str, path: &str) -> Result<Vec<u8>, UrlError> {
 /// When it is none.
 pub fn host_and_port(url: &str, text: &str, default: u16) -> Result<(String, u16), UrlError> {
     let found = split_host(text, default);
-    found.ok_or_else(|| UrlError::new(url, format!("{text:?} is no HOST:PORT")))
+    found.ok_or_else(|| UrlError::new(url, format!("{text:?} is not HOST:PORT")))
 }
 
 fn split_host(text: &str, default: u16) -> Option<(String, u16)> {

@@ -32,7 +32,7 @@ pub enum ClientError {
     /// The connection broke.
     #[error(transparent)]
     Broken(#[from] io::Error),
-    /// What came is no answer.
+    /// What came is not an answer.
     #[error(transparent)]
     BadHead(#[from] BadHead),
     /// It is not known where the answer ends.

@@ -244,7 +244,7 @@ impl Fields {
         self.set(name, joined);
     }
 
-    /// The same fields as HTTP/2 and the update log have them. What is no field there is left out.
+    /// The same fields as HTTP/2 and the update log have them. What is not a field there is left out.
     pub fn to_map(&self) -> HeaderMap {
         let mut map = HeaderMap::with_capacity(self.len());
         for (name, value) in self.iter() {

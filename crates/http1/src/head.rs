@@ -65,7 +65,7 @@ pub enum BadHead {
     /// More fields than the limit.
     #[error("the head has more than {0} fields")]
     TooManyFields(usize),
-    /// It is no head of HTTP/1.
+    /// It is not a head of HTTP/1.
     #[error("the head is not HTTP/1: {0}")]
     Malformed(httparse::Error),
 }

@@ -55,7 +55,7 @@ pub enum BadRequest {
     #[error("the request names no single host: HTTP/1.1 asks for one Host header")]
     Host,
     /// The target is invalid, or too long.
-    #[error("the target is no URI, or one of more than 65534 bytes: send long arguments in a body")]
+    #[error("the target is not a URI, or has more than 65534 bytes: send long arguments in a body")]
     Target,
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn decode(name: &Name, id: &str, value: &[u8]) -> Option<Service> {
 }
 
 /// As [`decode`], and also what other tools register: `HOST:PORT` as text (registrator), or JSON with an `address` and a
-/// `port` or `sslPort` (Curator), whose other fields are attributes. None for a value that is no instance.
+/// `port` or `sslPort` (Curator), whose other fields are attributes. None for a value that is not an instance.
 pub(crate) fn decode_any(name: &Name, id: &str, value: &[u8]) -> Option<Service> {
     let text = std::str::from_utf8(value).ok()?.trim();
     let Ok(Json::Object(mut fields)) = serde_json::from_str(text) else {

@@ -99,7 +99,7 @@ fn redis(
             .parse()
             .ok()
             .filter(|db| *db >= 0)
-            .ok_or_else(|| wrong(url, format!("{db:?} is no database's number")))?,
+            .ok_or_else(|| wrong(url, format!("{db:?} is not a database number")))?,
     };
     let mut parsed = RedisUrl {
         tls,

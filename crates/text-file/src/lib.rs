@@ -40,7 +40,7 @@ pub enum Error {
 /// The text of a file of `largest` bytes at most, without its byte-order mark.
 ///
 /// # Errors
-/// [`Error::Read`], also for what is no UTF-8, and [`Error::TooBig`].
+/// [`Error::Read`], also for what is not UTF-8, and [`Error::TooBig`].
 pub fn read(path: &Path, largest: u64) -> Result<String, Error> {
     text_of(File::open(path), path, largest).map(|mut text| std::mem::take(&mut *text))
 }

@@ -45,7 +45,7 @@ pub enum KeyError {
         known: u32,
     },
     /// A name that cannot travel with a connection.
-    #[error("{0:?} is no name for a key: 1 to 200 characters, none of them a control character")]
+    #[error("{0:?} is not a valid key name: 1 to 200 characters, none of them a control character")]
     Name(String),
     /// libzmq refused.
     #[error("libzmq could not make the key: {0}")]

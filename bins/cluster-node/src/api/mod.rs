@@ -44,7 +44,7 @@ use answer::Content;
 use refusal::{not_changed, not_sent};
 use route::{Route, is_read};
 
-/// The longest body of a call that is no message.
+/// The longest body of a call that is not a message.
 const LONGEST_CALL: u64 = 64 * 1024;
 /// Longest user name of a login.
 const LONGEST_NAME: usize = 128;

@@ -88,7 +88,7 @@ fn text(frame: &Bytes) -> Result<&str, String> {
 
 fn number(frame: &Bytes) -> Result<u64, String> {
     let text = text(frame)?;
-    text.parse().map_err(|_| format!("'{text}' is no number: credit is written in decimal digits"))
+    text.parse().map_err(|_| format!("'{text}' is not a number: credit is written in decimal digits"))
 }
 
 fn to(frame: &Bytes) -> Result<Target, String> {

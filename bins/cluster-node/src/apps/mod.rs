@@ -118,7 +118,7 @@ fn refuse_taken(path: &Path) -> anyhow::Result<()> {
     if let Ok(meta) = std::fs::symlink_metadata(path) {
         use std::os::unix::fs::FileTypeExt;
         if !meta.file_type().is_socket() {
-            bail!("{} is there and is no socket: give --app another path", path.display());
+            bail!("{} is there and is not a socket: give --app another path", path.display());
         }
     }
     Ok(())

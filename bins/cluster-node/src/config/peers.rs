@@ -56,7 +56,7 @@ pub(super) fn read(
 /// `NAME=ADDR[,key=KEY]`.
 fn of_text(text: &str) -> Result<Node, String> {
     let Some((name, rest)) = text.split_once('=') else {
-        return Err(format!("'{text}' is no peer; write NAME=tcp://HOST:PORT[,key=PUBLIC KEY]"));
+        return Err(format!("'{text}' is not a peer; write NAME=tcp://HOST:PORT[,key=PUBLIC KEY]"));
     };
     // A key may hold commas as little as an address does, but `=`.
     match rest.split_once(",key=") {

@@ -280,7 +280,7 @@ async fn slow_programs_are_not_left_behind() {
     assert!(metrics.contains("cluster_node_app_events_left_out_total 0\n"), "{metrics}");
 }
 
-/// 16 MiB may have no answer, which is no multiple of this.
+/// 16 MiB may have no answer, which is not a multiple of this.
 const ODD: usize = 70_001;
 
 #[tokio::test(flavor = "multi_thread")]

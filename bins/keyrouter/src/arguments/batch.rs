@@ -93,7 +93,7 @@ impl<'de> Visitor<'de> for Keys<'_> {
                 self.0.too_many = true;
                 return Err(serde::de::Error::custom("too many keys"));
             }
-            let missing = || serde::de::Error::custom("null is no key: keys are texts");
+            let missing = || serde::de::Error::custom("null is not a key: keys are strings");
             keys.push(key.ok_or_else(missing)?);
         }
         Ok(Some(keys))

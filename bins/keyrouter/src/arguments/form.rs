@@ -16,7 +16,7 @@ pub(super) struct Fields<'a> {
 
 impl<'a> Fields<'a> {
     /// Takes the pairs of an urlencoded text. As in keyrouter 0.2, a pair that holds a semicolon or a
-    /// `%` without two hexadecimal digits behind it is no pair.
+    /// `%` without two hexadecimal digits behind it is not a pair.
     pub(super) fn take(&mut self, text: &'a [u8]) {
         for pair in text.split(|&byte| byte == b'&') {
             let split = memchr::memchr(b'=', pair);
@@ -88,7 +88,7 @@ fn integer(field: &str, text: Option<&[u8]>) -> Result<i64, ArgumentError> {
     };
     let digits = text.strip_prefix(b"+").or(text.strip_prefix(b"-")).unwrap_or(text);
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
-        return Err(ArgumentError::new(format!("{field} is no whole number: {:?}", shown())));
+        return Err(ArgumentError::new(format!("{field} is not a whole number: {:?}", shown())));
     }
     // Only digits and a sign: what does not fit is too large.
     str::from_utf8(text)

@@ -116,7 +116,7 @@ impl<'de> Visitor<'de> for Text {
     type Value = Option<Vec<u8>>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a text for {}", self.0)
+        write!(f, "a string for {}", self.0)
     }
 
     fn visit_none<E>(self) -> Result<Self::Value, E> {
@@ -124,7 +124,7 @@ impl<'de> Visitor<'de> for Text {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, reader: D) -> Result<Self::Value, D::Error> {
-        // As bytes, because a text with half of a pair is no text of Rust's.
+        // As bytes, because a Rust string cannot hold half of a surrogate pair.
         reader.deserialize_bytes(self)
     }
 

@@ -24,7 +24,7 @@ pub(super) fn take(boundary: Option<&str>, body: &[u8], fields: &mut Fields<'_>)
     let read = async {
         for _ in 0..MAX_PARTS {
             let Some(part) = parts.next_field().await? else { return Ok(()) };
-            // A file is no value, whatever it is called.
+            // A file is not a value, whatever it is called.
             let Some(name) = part.name().filter(|_| part.file_name().is_none()).map(str::to_owned) else {
                 continue;
             };

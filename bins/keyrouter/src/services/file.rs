@@ -36,7 +36,7 @@ impl Stamp {
     /// The stamp of the file at `path`.
     ///
     /// # Errors
-    /// It is not there, or is no regular file.
+    /// It is not there, or is not a regular file.
     pub fn of(path: &Path) -> Result<Self, Error> {
         Ok(Self::from(&regular(std::fs::metadata(path)?)?))
     }
@@ -137,7 +137,7 @@ impl SharedLastRead {
 /// Reads the file at `path`, at most `max` bytes, following links.
 ///
 /// # Errors
-/// It is not there, may not be read, is no regular file, or has more than `max` bytes.
+/// It is not there, may not be read, is not a regular file, or has more than `max` bytes.
 pub fn read(path: &Path, max: u64) -> Result<Content, Error> {
     // Looked at before it is opened: to open some devices has effects.
     regular(std::fs::metadata(path)?)?;

@@ -53,7 +53,7 @@ fn word(text: &str) -> String {
     text.chars().map(plain).collect()
 }
 
-/// A weight as a whole number from 1 to `most`, 1 for what is no number. 0 stays 0: that instance is drained.
+/// A weight as a whole number from 1 to `most`, 1 for what is not a number. 0 stays 0: that instance is drained.
 fn weight(text: &str, most: u32) -> u32 {
     match text.trim().parse::<f64>() {
         Ok(0.0) => 0,

@@ -74,7 +74,7 @@ fn send_one(line: &str, shown: &str, name: &str) -> Result<(), String> {
     };
     // From here on the id cannot become another process's.
     let process = pidfd_open(pid, PidfdFlags::empty()).map_err(failed)?;
-    let signal = number_of(name).ok_or_else(|| format!("{name} is no signal"))?;
+    let signal = number_of(name).ok_or_else(|| format!("{name} is not a signal"))?;
     if matches!(signal, Signal::HUP | Signal::USR1 | Signal::USR2) && !handles(pid, signal) {
         return Err(format!(
             "process {pid} of {shown} does not handle SIG{name}, which would end it: not sent"

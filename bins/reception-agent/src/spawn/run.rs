@@ -361,7 +361,7 @@ fn nodes(instances: &[Service]) -> (DesiredNodes, BTreeSet<String>) {
                     let number = text.trim().parse();
                     if number.is_err() {
                         odd.insert(format!(
-                            "the priority {text:?} of instance {} is no whole number",
+                            "the priority {text:?} of instance {} is not a whole number",
                             service.id
                         ));
                     }

@@ -91,7 +91,7 @@ fn api(row: &Values, problems: &mut Problems) -> Option<String> {
             problems.report(
                 row,
                 key!("api"),
-                format!("'{text}' is no address of an API: write http://HOST:PORT or https://HOST:PORT"),
+                format!("'{text}' is not an address of an API: write http://HOST:PORT or https://HOST:PORT"),
             );
             None
         }

@@ -28,7 +28,7 @@ pub(super) struct Patch {
 /// Parses the change of one node from the body of a request; `null` changes nothing.
 ///
 /// # Errors
-/// If the body is no JSON object, a key is misspelt, or a value has the wrong type.
+/// If the body is not a JSON object, a key is misspelt, or a value has the wrong type.
 pub(super) fn one(body: &[u8]) -> Result<Patch, Fault> {
     match json(body)? {
         Value::Null => Ok(Patch::default()),
@@ -72,7 +72,7 @@ pub(super) fn json(body: &[u8]) -> Result<Value, Fault> {
     if body.trim_ascii().is_empty() {
         return Err(Fault::body("The body is empty: send JSON"));
     }
-    serde_json::from_slice(body).map_err(|error| Fault::body(format!("The body is no JSON: {error}")))
+    serde_json::from_slice(body).map_err(|error| Fault::body(format!("The body is not JSON: {error}")))
 }
 
 fn patch(map: &Map<String, Value>, place: &str) -> Result<Patch, Fault> {
@@ -85,7 +85,7 @@ fn patch(map: &Map<String, Value>, place: &str) -> Result<Patch, Fault> {
         match (key.as_str(), value) {
             (_, Value::Null) => {}
             ("host", Value::String(host)) => patch.host = Some(host.clone()),
-            ("host", _) => return Err(wrong("host", value, "a text")),
+            ("host", _) => return Err(wrong("host", value, "a string")),
             ("port", _) => {
                 let port = value.as_u64().and_then(|port| u16::try_from(port).ok());
                 patch.port = Some(port.ok_or_else(|| wrong("port", value, "a number from 1 to 65535"))?);
@@ -115,7 +115,7 @@ pub(super) fn kind(value: &Value) -> &'static str {
         Value::Null => "null",
         Value::Bool(_) => "true or false",
         Value::Number(_) => "a number",
-        Value::String(_) => "a text",
+        Value::String(_) => "a string",
         Value::Array(_) => "an array",
         Value::Object(_) => "an object",
     }

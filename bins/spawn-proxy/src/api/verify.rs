@@ -60,7 +60,7 @@ fn question(body: &[u8]) -> Result<(Uri, HeaderMap), Fault> {
     let path = match map.get("path") {
         Some(Value::String(path)) if !path.is_empty() => path,
         Some(Value::String(_)) | None => return Err(Fault::empty("path")),
-        Some(other) => return Err(Fault::body(format!("'path' is {}: use a text", kind(other)))),
+        Some(other) => return Err(Fault::body(format!("'path' is {}: use a string", kind(other)))),
     };
     let target =
         path.parse::<Uri>().ok().filter(|target| path.starts_with('/') && target.authority().is_none());

@@ -136,7 +136,7 @@ pub fn hash(password: &str, params: &Params) -> Result<PasswordHash, String> {
 
 /// Parses a hash. It has to be a complete argon2id hash that does not cost too much to check.
 fn usable(text: &str) -> Result<PasswordHash, String> {
-    let foreign = "is no argon2id hash as `spawn-proxy passwd NAME` prints one";
+    let foreign = "is not an argon2id hash as `spawn-proxy passwd NAME` prints one";
     let hash = PasswordHash::new(text).map_err(|error| format!("password-hash {foreign}: {error}"))?;
     let params = Params::try_from(&hash).map_err(|error| format!("password-hash {foreign}: {error}"))?;
     if hash.algorithm != Algorithm::Argon2id.ident() || hash.salt.is_none() || hash.hash.is_none() {

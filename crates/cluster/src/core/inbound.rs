@@ -20,7 +20,7 @@ pub(crate) fn open() -> Frame {
 /// Why a data frame is not taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Violation {
-    #[error("it sent what is no record")]
+    #[error("it sent what is not a record")]
     Malformed,
     #[error("it sent more than it was allowed to")]
     TooMuch,

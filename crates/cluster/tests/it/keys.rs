@@ -320,7 +320,7 @@ async fn secrets_and_peers_change_together_or_not_at_all() {
     n2.add_node(Node::new("n1", one.clone())).unwrap();
     let other = || Keyring::new([OTHER]).unwrap();
     let itself = vec![Node::new("n2", two.clone()), Node::new("n1", one.clone())];
-    assert!(n1.reconfigure(other(), &[], itself).await.is_err(), "a node is no peer of its own");
+    assert!(n1.reconfigure(other(), &[], itself).await.is_err(), "a node is not a peer of its own");
     assert!(n1.nodes().is_empty());
     let (n3, three) = listening(builder("n3")).await;
     n3.add_node(Node::new("n1", one)).unwrap();

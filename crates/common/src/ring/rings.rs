@@ -65,7 +65,7 @@ pub struct UnknownAlgorithm(Box<str>);
 
 impl fmt::Display for UnknownAlgorithm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} is no algorithm: choose ring, keyrouter-0.2 or rendezvous", self.0)
+        write!(f, "{:?} is not an algorithm: choose ring, keyrouter-0.2 or rendezvous", self.0)
     }
 }
 

@@ -31,7 +31,7 @@ pub enum RosterError {
         /// Where it stands again.
         second: usize,
     },
-    /// A weight is no number, or lies outside [`MIN_WEIGHT`]..=[`MAX_WEIGHT`].
+    /// A weight is not a number, or lies outside [`MIN_WEIGHT`]..=[`MAX_WEIGHT`].
     Weight {
         /// The node that has it.
         name: Box<str>,

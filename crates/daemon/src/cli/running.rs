@@ -13,7 +13,7 @@ const MOST: u64 = 1 << 20;
 /// What the daemon answered.
 #[derive(Debug)]
 pub struct Answer {
-    /// The status, `200` and so on; what stands in its place where the answer is no HTTP.
+    /// The status, `200` and so on; what stands in its place where the answer is not HTTP.
     pub status: String,
     /// The body.
     pub body: String,

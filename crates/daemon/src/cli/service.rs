@@ -240,7 +240,7 @@ impl Service {
         let absolute = |path: &str| {
             std::path::absolute(path)
                 .map(|path| path.display().to_string())
-                .map_err(|error| Failure::usage(format!("'{path}' is no path: {error}")))
+                .map_err(|error| Failure::usage(format!("'{path}' is not a path: {error}")))
         };
         let values = written::values(program, &request.root, flags);
         let written = written::folders(program, &values);

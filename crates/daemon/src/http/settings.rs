@@ -32,7 +32,7 @@ pub static LISTENER_SETTINGS: &[Setting] = &[
         .group("Limits")
         .default("75s")
         .at_start(),
-    Setting::new("send-timeout", Kind::WAIT, "How long a client may take nothing of what is sent to it")
+    Setting::new("send-timeout", Kind::WAIT, "How long a client may stop reading")
         .flag("send-timeout")
         .group("Limits")
         .default("60s")

@@ -2,7 +2,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// Why a text is no address.
+/// Why a text is not an address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// No colon, or nothing behind it.

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::setting::BareUnit;
 
-/// Why a text is no time span.
+/// Why a text is not a time span.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     /// Nothing there.

@@ -33,7 +33,7 @@ impl Content {
             Self::Switch(_) => "true or false",
             Self::Integer(_) => "a whole number",
             Self::Number(_) => "a number with decimals",
-            Self::Text(_) => "a text",
+            Self::Text(_) => "a string",
             Self::List(_) => "a list",
             Self::Table(_) => "a table",
             Self::Date => "a date",

@@ -200,7 +200,7 @@ fn check_names(
         });
         let near = nearest(&name[prefix.len()..], own.chain([("config", program.config_env())]));
         let hint = near.map(|near| format!(": did you mean {near}?")).unwrap_or_default();
-        problems.warn_at(&Place::named(name), format!("is no setting of {}{hint}", program.name));
+        problems.warn_at(&Place::named(name), format!("is not a setting of {}{hint}", program.name));
     }
 }
 

@@ -136,7 +136,7 @@ pub struct Subcommand {
     pub arguments: &'static [Argument],
 }
 
-/// A word after a subcommand that is no flag.
+/// A word after a subcommand that is not a flag.
 #[derive(Debug, Clone, Copy)]
 pub struct Argument {
     /// Its name in the help and for the daemon to ask by.

@@ -1,6 +1,6 @@
 //! Numbers of bytes as text: `64MiB`, `64KB`, `1024`.
 
-/// Why a text is no number of bytes.
+/// Why a text is not a number of bytes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SizeError {
     /// Nothing there.

@@ -78,7 +78,7 @@ pub(crate) fn wrong_kind(setting: &Setting, content: &Content) -> String {
         Kind::Size { .. } => "a size such as \"64MiB\"",
         Kind::Texts => "a list of texts",
         Kind::Tables(_) => "an array of tables",
-        _ => "a text in quotes",
+        _ => "a string in quotes",
     };
     format!("'{}' has to be {expected}, not {}", setting.key, content.noun())
 }

@@ -78,7 +78,7 @@ impl UnitOptions {
         if let Some(user) = user
             && (user.starts_with('-') || user.ends_with('\\') || !user.chars().all(plain))
         {
-            return Some(format!("--user {user:?} is no name of a user"));
+            return Some(format!("--user {user:?} is not a valid user name"));
         }
         // systemd looks for a bare name itself.
         let program = self.executable.as_str();

@@ -155,7 +155,7 @@ port = "x"
     assert_eq!(
         Given::new(&[]).file(file).bad(),
         [
-            "F:1: 'host' has to be a text in quotes, not a whole number",
+            "F:1: 'host' has to be a string in quotes, not a whole number",
             "F:2: unknown key 'helth-check': did you mean 'health-check'?",
             "F:3: port: 70000 is not a whole number between 0 and 65535",
             "F:4: ack: 'most' is none of first, all",
@@ -163,7 +163,7 @@ port = "x"
             "F:8: health-check.seconds: 0s is too short, the least is 1ms",
             "F:9: unknown key 'health-check.secnds': did you mean 'health-check.seconds'?",
             "F:14: a node needs a host",
-            "F:15: 'port' has to be a whole number, not a text",
+            "F:15: 'port' has to be a whole number, not a string",
         ]
     );
 }
@@ -200,7 +200,7 @@ fn a_json_file_has_lines_and_warns_of_unknown_keys() {
     assert!(loaded.warnings()[0].ends_with("conf:4: unknown key 'testMode'"), "{:?}", loaded.warnings());
 
     let bad = Given::new(&[]).file("{\n\"port\": \"x\",\n\"nodes\": [\n{\"port\": 1}]\n}").bad();
-    assert_eq!(bad, ["F:2: 'port' has to be a whole number, not a text", "F:4: a node needs a host"]);
+    assert_eq!(bad, ["F:2: 'port' has to be a whole number, not a string", "F:4: a node needs a host"]);
     let broken = Given::new(&[]).file("{\n\"port\": 1,\n}").bad();
     assert!(broken.len() == 1 && broken[0].starts_with("F:"), "{broken:?}");
 }
@@ -215,7 +215,7 @@ fn problems_of_flags_environment_and_file_come_together() {
         bad,
         [
             "--port: 'x' is not a whole number between 0 and 65535",
-            "F:1: 'ack' has to be a text in quotes, not a whole number",
+            "F:1: 'ack' has to be a string in quotes, not a whole number",
             "SPAWN_PROXY_MAX_BODY: 'lots' is not a size; write one such as 64KiB, 8GiB or 1048576",
         ]
     );
@@ -352,7 +352,7 @@ fn a_variable_that_is_no_setting_is_named_with_its_neighbour() {
         .env("SPAWN_PROXYING", "1");
     assert_eq!(
         given.load().unwrap().warnings(),
-        ["SPAWN_PROXY_NODES: is no setting of spawn-proxy: did you mean SPAWN_PROXY_NODE?"]
+        ["SPAWN_PROXY_NODES: is not a setting of spawn-proxy: did you mean SPAWN_PROXY_NODE?"]
     );
 }
 

@@ -123,7 +123,7 @@ impl EtcdStore {
     }
 
     fn lease(&self, ttl_session: &str) -> Result<LeaseId, LockError> {
-        let what = || format!("{ttl_session:?} is no lease");
+        let what = || format!("{ttl_session:?} is not a lease");
         let read = ttl_session.parse().map(LeaseId);
         read.map_err(|_| LockError::Answer { lock: self.lock.clone(), what: what() })
     }

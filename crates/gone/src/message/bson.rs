@@ -88,7 +88,7 @@ impl<'a> Cursor<'a> {
     fn string(&mut self) -> Result<String, BsonError> {
         let length = self.length()?;
         let text = self.take(length)?.strip_suffix(b"\0").ok_or(BsonError("a string without an end"))?;
-        let text = std::str::from_utf8(text).map_err(|_| BsonError("an id that is no text"))?;
+        let text = std::str::from_utf8(text).map_err(|_| BsonError("an id that is not a string"))?;
         if text.len() > MAX_ID {
             return Err(BsonError("an id of more than 200 bytes"));
         }

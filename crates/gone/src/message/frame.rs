@@ -288,7 +288,9 @@ impl Fields<'_> {
         let id = if length <= MAX_ID { self.0.split_at_checked(length) } else { None };
         let (id, rest) = id.ok_or(FrameError::Malformed("an id that is too long"))?;
         self.0 = rest;
-        std::str::from_utf8(id).map(Arc::from).map_err(|_| FrameError::Malformed("an id that is no text"))
+        std::str::from_utf8(id)
+            .map(Arc::from)
+            .map_err(|_| FrameError::Malformed("an id that is not a string"))
     }
 }
 

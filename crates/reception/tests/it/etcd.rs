@@ -214,7 +214,7 @@ async fn a_watch_does_not_read_again_after_an_event() {
         let list = timeout(EVENT_TIMEOUT, watch.next()).await.expect("it is reported").unwrap();
         assert_eq!(list.instances[0].service.port, number);
     }
-    // What is no record, and what changes nothing, is no change.
+    // What is not a record, and what changes nothing, is no change.
     write(&etcd, "/p/web/x", "nonsense").await;
     let value = r#"{"address":"h","port":19,"attributes":{}}"#;
     write(&etcd, "/p/web/a", value).await;

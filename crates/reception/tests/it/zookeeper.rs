@@ -36,7 +36,7 @@ async fn records_have_the_legacy_format() {
     assert_eq!((acl[0].scheme(), acl[0].id()), ("world", "anyone"));
     assert_eq!(raw.check_stat("/apps/prod/web").await.unwrap().unwrap().ephemeral_owner, 0);
 
-    // A record of the legacy library, and what is no record.
+    // A record of the legacy library, and what is not a record.
     put_raw(&raw, "/apps/prod/web", "old", r#"{"address":"h","port":1000,"attributes":null}"#).await;
     put_raw(&raw, "/apps/prod/web", "odd", "no JSON").await;
     let other = CreateMode::Ephemeral.with_acls(Acls::anyone_all());

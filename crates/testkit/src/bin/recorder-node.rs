@@ -11,7 +11,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let Ok(address) = address.parse() else {
-        eprintln!("recorder-node: {address:?} is no address such as 127.0.0.1:8080");
+        eprintln!("recorder-node: {address:?} is not an address such as 127.0.0.1:8080");
         return ExitCode::from(2);
     };
     match testkit::recorder::serve_forever(name, address, Path::new(file)) {

@@ -212,7 +212,7 @@ fn evaluate(pipe: &Pipe, dot: &Value, variables: &Variables, source: &dyn Source
         piped = Some(match first {
             Term::Function(name) => self::call(name, &arguments, source)?,
             term if arguments.is_empty() => value(term)?,
-            term => return Err(format!("{term:?} is no function")),
+            term => return Err(format!("{term:?} is not a function")),
         });
     }
     piped.ok_or_else(|| "an empty tag".to_owned())
@@ -227,7 +227,8 @@ fn field(path: &str, dot: &Value, variables: &Variables) -> Result<Value, String
 }
 
 fn call(name: &str, arguments: &[Value], source: &dyn Source) -> Result<Value, String> {
-    let text = |value: &Value| value.as_str().map(str::to_owned).ok_or(format!("{name}: {value} is no text"));
+    let text =
+        |value: &Value| value.as_str().map(str::to_owned).ok_or(format!("{name}: {value} is not a string"));
     let pattern = |value| Regex::new(&text(value)?).map_err(|error| error.to_string());
     Ok(match (name, arguments) {
         ("services", []) => source.services()?,

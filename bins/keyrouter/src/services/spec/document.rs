@@ -28,7 +28,7 @@ impl Reader<'_, '_> {
         let known = Algorithm::ALL.into_iter().find(|algorithm| algorithm.name().eq_ignore_ascii_case(text));
         if known.is_none() {
             let message =
-                format!("{} is no algorithm: choose ring, keyrouter-0.2 or rendezvous", quoted(text));
+                format!("{} is not an algorithm: choose ring, keyrouter-0.2 or rendezvous", quoted(text));
             self.findings.error(field.line, message);
         }
         known

@@ -20,7 +20,7 @@ pub(super) struct Reader<'a, 'f> {
 }
 
 impl<'a, 'f> Reader<'a, 'f> {
-    /// A reader of `content`, unless it is no text.
+    /// A reader of `content`, unless it is not a text.
     pub(super) fn new(content: &'a [u8], findings: &'f mut Findings) -> Option<Self> {
         let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
         let line_of = |offset: usize| memchr::memchr_iter(b'\n', &content[..offset]).count() + 1;

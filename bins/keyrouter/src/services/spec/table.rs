@@ -53,7 +53,7 @@ impl Reader<'_, '_> {
         if let DeValue::String(text) = field.value.get_ref() {
             return Some(text);
         }
-        let message = format!("'{key}' has to be a text, not {}", noun(field.value.get_ref()));
+        let message = format!("'{key}' has to be a string, not {}", noun(field.value.get_ref()));
         self.findings.error(field.line, message);
         None
     }
@@ -76,7 +76,7 @@ fn unknown(name: &str, known: &[&str]) -> String {
 /// What a message calls this kind of value.
 pub(super) fn noun(value: &DeValue<'_>) -> &'static str {
     match value {
-        DeValue::String(_) => "a text",
+        DeValue::String(_) => "a string",
         DeValue::Integer(_) => "a whole number",
         DeValue::Float(_) => "a number with decimals",
         DeValue::Boolean(_) => "true or false",

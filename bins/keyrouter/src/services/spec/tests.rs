@@ -120,7 +120,7 @@ fn equivalent_toml_forms_give_the_same_spec() {
 #[test]
 fn problems_name_their_line() {
     let table: &[(&str, &[&str])] = &[
-        ("[[Services]]\nName = 7", &["f:2: 'Name' has to be a text, not a whole number"]),
+        ("[[Services]]\nName = 7", &["f:2: 'Name' has to be a string, not a whole number"]),
         (
             "\n[[Services]]\nNodes = []",
             &["f:2: a service without a name: write Name = \"...\" (Name = \"\" is allowed)"],
@@ -131,10 +131,10 @@ fn problems_name_their_line() {
         ),
         (
             "Services = 'a'",
-            &["f:1: 'Services' has to be a list of tables, each begun by [[Services]], not a text"],
+            &["f:1: 'Services' has to be a list of tables, each begun by [[Services]], not a string"],
         ),
         ("Services = [\n1, {Name = 'a'}]", &["f:2: 'Services' holds tables, not a whole number"]),
-        ("[[Services]]\nName = 'a'\nNodes = 'b'", &["f:3: 'Nodes' has to be a list, not a text"]),
+        ("[[Services]]\nName = 'a'\nNodes = 'b'", &["f:3: 'Nodes' has to be a list, not a string"]),
         (
             "[[Services]]\nName = 'a'\nNodes = ['b',\n1.5, true]",
             &[
@@ -148,16 +148,16 @@ fn problems_name_their_line() {
         ),
         (
             "[[Services]]\nName = 'a'\nNodes = [{Address = 2}]",
-            &["f:3: 'Address' has to be a text, not a whole number"],
+            &["f:3: 'Address' has to be a string, not a whole number"],
         ),
         (
             "[[Services]]\nName = 'a'\nNodes = [{Address = 'a', Weight = '2'}]",
-            &["f:3: 'Weight' has to be a number, not a text"],
+            &["f:3: 'Weight' has to be a number, not a string"],
         ),
-        ("Algorithm = 1", &["f:1: 'Algorithm' has to be a text, not a whole number"]),
+        ("Algorithm = 1", &["f:1: 'Algorithm' has to be a string, not a whole number"]),
         (
             "\nAlgorithm = 'rung'",
-            &["f:2: \"rung\" is no algorithm: choose ring, keyrouter-0.2 or rendezvous"],
+            &["f:2: \"rung\" is not an algorithm: choose ring, keyrouter-0.2 or rendezvous"],
         ),
         ("[[Services]]\nName = 'a'\nNode = []", &["f:3: unknown key 'Node': did you mean 'Nodes'?"]),
         ("[[Servces]]\nName = 'a'", &["f:1: unknown key 'Servces': did you mean 'Services'?"]),
@@ -197,7 +197,10 @@ fn problems_name_their_line() {
             "[[Services]]\nName='a'\nNodes = [{Name='n1', Address='a:1'},\n'n1']",
             &["f:4: name or address of node \"n1\" of service \"a\" is on line 3 already"],
         ),
-        ("a = = 1\n[[Services]]\nName = 3\n", &["f:1: ", "f:3: 'Name' has to be a text, not a whole number"]),
+        (
+            "a = = 1\n[[Services]]\nName = 3\n",
+            &["f:1: ", "f:3: 'Name' has to be a string, not a whole number"],
+        ),
         ("a = 1\na = 2\nb = [", &["f:1: unknown key 'a'", "f:2: duplicate key", "f:3: "]),
     ];
     for (content, expected) in table {

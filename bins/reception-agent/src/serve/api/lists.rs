@@ -46,8 +46,9 @@ impl Query {
         for pair in text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
             match pair.split_once('=').unwrap_or((pair, "")) {
                 ("index", value) => {
-                    let index =
-                        value.parse().map_err(|_| Refusal::bad(format!("index: '{value}' is no number")))?;
+                    let index = value
+                        .parse()
+                        .map_err(|_| Refusal::bad(format!("index: '{value}' is not a number")))?;
                     query.index = Some(index);
                 }
                 ("wait", value) => query.wait = time("wait", value)?.min(longest),

@@ -87,5 +87,5 @@ async fn a_preflight_of_an_allowed_origin_lists_what_it_may_do() {
         (201, Some("*"), false)
     );
     let mut useless = Flags::new().and(&["--cors-origin", "panel.example"]).start().await;
-    useless.process.logs("is no origin: write").await;
+    useless.process.logs("is not an origin: write").await;
 }

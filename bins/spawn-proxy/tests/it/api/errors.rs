@@ -99,7 +99,7 @@ const ROWS: &[Row] = &[
         "{",
         400,
         NOT_RECOGNIZED,
-        "The body is no JSON: EOF while parsing an object at line 1 column 1",
+        "The body is not JSON: EOF while parsing an object at line 1 column 1",
     ),
     ("PUT", "/nodes/h/1", "[]", 400, NOT_RECOGNIZED, "The body is an array: send a JSON object"),
     (

@@ -55,7 +55,7 @@ async fn a_bad_file_leaves_everybody_where_they_are() {
         .unwrap();
     reload(&proxy).await;
     let line = good.lines().count() + 4;
-    proxy.process.logs(&format!("users.toml:{line}: password-hash is no argon2id hash")).await;
+    proxy.process.logs(&format!("users.toml:{line}: password-hash is not an argon2id hash")).await;
     std::fs::write(&users, &good).unwrap();
     std::fs::set_permissions(&users, Permissions::from_mode(0o666)).unwrap();
     reload(&proxy).await;

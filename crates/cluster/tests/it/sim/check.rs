@@ -64,7 +64,7 @@ impl Check {
         }
     }
 
-    /// A node that hangs or is dead for longer than the read timeout is no member anywhere.
+    /// A node that hangs or is dead for longer than the read timeout is not a member anywhere.
     fn no_dead_members(&self, world: &World) {
         let gone = |at: &usize| world.frozen_for(*at) > READ_TIMEOUT;
         for peer in (0..world.nodes.len()).filter(gone) {

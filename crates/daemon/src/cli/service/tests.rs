@@ -122,7 +122,7 @@ fn unusable_values_are_refused_before_anything_is_written() {
     for (install, flags, said) in [
         (no_user, Flags::default(), "would run as root"),
         (no_root, Flags::default(), "--root is empty"),
-        (good(), no_file, "is no path"),
+        (good(), no_file, "is not a path"),
         (good(), bad, "--on: 'maybe' is neither true nor false; --store: has a password in it"),
     ] {
         let refused = perform(&PROGRAM, &install, &flags).unwrap_err();

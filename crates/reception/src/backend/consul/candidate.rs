@@ -40,7 +40,7 @@ impl Store {
             Some(service) if !id.is_empty() => Ok(Some(Leader { service, token: entry.modify_index })),
             _ => Err(Error::BadResponse {
                 backend: self.address(),
-                what: format!("{} is locked, and its value is no candidate", entry.key),
+                what: format!("{} is locked, and its value is not a candidate", entry.key),
             }),
         }
     }

@@ -175,7 +175,7 @@ impl EtcdBackend {
     }
 }
 
-/// None for a key that is no instance: one further below the name, or with a value that cannot be read.
+/// None for a key that is not an instance: one further below the name, or with a value that cannot be read.
 fn instance(name: &Name, folder: &str, entry: Entry) -> Option<Instance> {
     let id = id(folder, &entry.key)?;
     // Where leaders are elected, only candidates count.

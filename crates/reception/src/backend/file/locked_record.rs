@@ -122,7 +122,7 @@ impl Tree {
             number => number.parse().map_err(|_| Error::Refused {
                 backend: self.address(),
                 what: format!(
-                    "{} is no number but {number:?}: write one there that is larger than all tokens so far",
+                    "{} is not a number but {number:?}: write one there that is larger than all tokens so far",
                     path.display()
                 ),
             }),

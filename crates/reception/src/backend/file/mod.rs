@@ -31,7 +31,7 @@ const RESCAN_INTERVAL: Duration = Duration::from_millis(500);
 /// [`Error::Url`] when it names none, [`Error::Illegal`] for a prefix that cannot be used.
 pub fn dial(url: &str, options: &Options) -> Result<Arc<dyn Backend>, Error> {
     let wrong = |what: &str| Error::Url { url: url.to_owned(), what: what.to_owned() };
-    let rest = url.strip_prefix("file:").ok_or_else(|| wrong("it is no directory; write file:DIR"))?;
+    let rest = url.strip_prefix("file:").ok_or_else(|| wrong("it is not a directory; write file:DIR"))?;
     let folder = match rest.strip_prefix("//") {
         Some(absolute) if absolute.starts_with('/') => absolute,
         Some(_) => return Err(wrong("a directory has no host; write file:DIR or file:///DIR")),

@@ -257,7 +257,7 @@ pub(super) fn record_of_file(file: &str) -> Option<(u64, &str)> {
     (Name::new(id).is_ok() || Name::new(without_suffix(id)).is_ok()).then_some((created, id))
 }
 
-/// Opens a record; none if it is no regular file.
+/// Opens a record; none if it is not a regular file.
 pub(super) fn open_record(path: &Path) -> io::Result<Option<File>> {
     // Neither a pipe nor a link may lead elsewhere.
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits();
@@ -269,7 +269,7 @@ pub(super) fn open_record(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// Where the values of a record are since they were changed: hidden, so that it is no record itself.
+/// Where the values of a record are since they were changed: hidden, so that it is not a record itself.
 pub(super) fn newer_values(record: &Path) -> PathBuf {
     let mut name = std::ffi::OsString::from(".");
     name.push(record.file_name().unwrap_or_default());

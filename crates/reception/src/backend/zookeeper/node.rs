@@ -21,7 +21,7 @@ const SEQUENCE: (usize, usize) = (10, 19);
 const LARGEST: i64 = i32::MAX as i64;
 
 impl<'a> NodeName<'a> {
-    /// None for a node that is no record: `^_c_[A-Za-z0-9]{32}-.+-SEQUENCE$`.
+    /// None for a node that is not a record: `^_c_[A-Za-z0-9]{32}-.+-SEQUENCE$`.
     pub(super) fn parse(name: &'a str) -> Option<Self> {
         let rest = name.strip_prefix(MARK)?;
         let (guid, rest) = rest.split_at_checked(GUID)?;

@@ -23,7 +23,7 @@ struct NodeValue {
     created: u64,
     /// None for a value that is no record's.
     service: Option<Service>,
-    /// The value is no instance, or may not be read.
+    /// The value is not an instance, or may not be read.
     unreadable: bool,
 }
 

@@ -54,7 +54,7 @@ async fn a_leader_that_goes_is_followed_at_once_and_tokens_grow() {
         String::from_utf8(entry.value).unwrap(),
         r#"{"id":"a","address":"10.0.0.7","port":80,"attributes":{"k":"v"}}"#
     );
-    assert!(ids(&*backend, Scope::All).await.is_empty(), "a candidate is no instance");
+    assert!(ids(&*backend, Scope::All).await.is_empty(), "a candidate is not an instance");
     a.leave().await.unwrap();
     // Far earlier than the lock delay: it was given back.
     let second = leads(&mut *b, EVENT_TIMEOUT).await;
