@@ -150,7 +150,7 @@ impl ZooKeeperServer {
     }
 
     async fn answers(&self) {
-        eventually("ZooKeeper to serve", Duration::from_secs(40), async || {
+        eventually("ZooKeeper to serve", Duration::from_secs(120), async || {
             // A server that is queried before it has loaded its data may never answer any client.
             if self.alone && !self.process.log().iter().any(|line| line.contains(READY)) {
                 return None;
