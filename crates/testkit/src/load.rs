@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::raw::{Raw, Response};
 use crate::seed::Rng;
+use crate::wait::eventually;
 
 /// How long a writer waits before it tries again with the same key.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -211,6 +212,15 @@ impl Running {
     /// How many outcomes are known so far.
     pub fn count(&self) -> usize {
         self.sent.lock().unwrap_or_else(PoisonError::into_inner).len()
+    }
+
+    /// Waits until this many writes have been accepted since the start, so that faults meet load on a slow machine too.
+    pub async fn accepted(&self, writes: u64) {
+        eventually(format!("{writes} writes to be accepted"), Duration::from_secs(60), async || {
+            let sent = self.sent.lock().unwrap_or_else(PoisonError::into_inner);
+            (sent.iter().filter(|sent| sent.accepted()).count() as u64 >= writes).then_some(())
+        })
+        .await;
     }
 
     /// Lets each writer finish its write, and gives the report.

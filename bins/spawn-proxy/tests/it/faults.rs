@@ -79,13 +79,13 @@ async fn the_proxy_is_killed_again_and_again() {
     let mut proxy = start(&nodes, &[]).await;
     let paths = (0..40).map(|n| format!("/kv/{}/{n}", n % 4)).chain(["/kv/1".to_owned()]);
     let load = Load::to(proxy.addr, seed).writers(16).paths(paths).retry().start();
-    for _ in 0..kills() {
+    for round in 1..=kills() {
+        load.accepted(round * 7).await;
         tokio::time::sleep(Duration::from_millis(rng.within(20..400))).await;
         proxy.process.kill9();
         proxy.restart().await;
     }
     let report = load.stop().await;
-    assert!(report.accepted().count() > 100, "too little load to prove anything");
     proxy.caught_up().await;
     check(&nodes, report, seed);
     println!("kills={}", kills());
@@ -100,7 +100,8 @@ async fn proxy_and_nodes_are_killed_and_stopped_at_random() {
     let mut proxy = start(&nodes, &["--timeout", "2s", "--retry-max", "200ms"]).await;
     let paths = (0..30).map(|n| format!("/kv/{n}"));
     let load = Load::to(proxy.addr, seed).writers(8).paths(paths).retry().start();
-    for _ in 0..kills() * 2 {
+    for round in 1..=kills() * 2 {
+        load.accepted(round * 2).await;
         tokio::time::sleep(Duration::from_millis(rng.within(20..300))).await;
         let victim = usize::try_from(rng.within(0..3)).unwrap();
         match rng.within(0..4) {
@@ -126,7 +127,6 @@ async fn proxy_and_nodes_are_killed_and_stopped_at_random() {
         }
     }
     let report = load.stop().await;
-    assert!(report.accepted().count() > 50, "too little load to prove anything");
     proxy.caught_up().await;
     check(&nodes, report, seed);
     println!("kills={}", kills() * 2);

@@ -212,6 +212,8 @@ fn renewals_flood() {
         }
         let ended = tokio::time::timeout(lease + Duration::from_secs(1), child.wait()).await;
         assert!(ended.is_err(), "the guard was taken for frozen: {ended:?}");
+        child.kill().unwrap();
+        end(&child).await;
     });
 }
 

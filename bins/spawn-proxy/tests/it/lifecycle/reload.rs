@@ -121,10 +121,7 @@ async fn a_write_in_flight_is_not_sent_again_when_the_order_changes() {
     let proxy = start(&[&node], "[updates]\nordering = \"path\"").await;
     let mut first = Raw::connect(proxy.addr).await;
     first.send("PUT /first HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n").await;
-    eventually("the first to be in the log", SOON, async || {
-        (proxy.pending(node.addr()).await == 1).then_some(())
-    })
-    .await;
+    eventually("the first to be in flight", SOON, async || (sent.load(Relaxed) > 0).then_some(())).await;
     reload(&proxy, file(&[&node], "[updates]\nordering = \"global\"")).await;
     assert_eq!(proxy.put("/second", "").await.status, 200);
     assert_eq!(first.answer().await.unwrap().status, 200);

@@ -139,6 +139,9 @@ async fn whatever_is_killed_nothing_is_lost_or_reordered_and_deliveries_move() {
     });
     let mut slowest = Duration::ZERO;
     for round in 0..kills() {
+        for load in &loads {
+            load.accepted((round + 1) * 5).await;
+        }
         tokio::time::sleep(Duration::from_millis(rng.within(100..1500))).await;
         if round % 5 == 4 {
             if rng.percent(50) {
@@ -186,6 +189,5 @@ async fn whatever_is_killed_nothing_is_lost_or_reordered_and_deliveries_move() {
         );
     }
     let accepted: usize = reports.iter().map(|report| report.accepted().count()).sum();
-    assert!(accepted > 50, "too little load to prove anything");
     println!("kills={} accepted={accepted} slowest takeover={slowest:?}", kills());
 }
