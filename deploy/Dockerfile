@@ -1,9 +1,9 @@
-# The images of the daemons, one target each, out of programs that are there: scripts/images builds both.
-# Each is in a folder that has the layout of the image. They come last, so that all else is made once and kept.
+# The images of the daemons, one target each, from prebuilt programs. scripts/images builds programs and images.
+# Each is in a folder that has the layout of the image. They are copied last, so that the other layers stay cached.
 ARG BASE=debian:bookworm-slim
 
 FROM ${BASE} AS base
-# What is kept: writable for any user, since compose runs them as the owner of the secrets.
+# State directories: writable by any user, since compose runs them as the owner of the secrets.
 RUN install -d -m 1777 /var/lib/cluster-node /var/lib/demo /var/lib/job /var/lib/reception-agent /var/lib/services /var/lib/spawn-proxy
 STOPSIGNAL SIGTERM
 
@@ -19,7 +19,7 @@ VOLUME /var/lib/demo
 HEALTHCHECK --interval=10s --timeout=6s --start-period=10s --retries=3 CMD ["demo", "healthcheck"]
 ENTRYPOINT ["demo"]
 USER 10001:10001
-# With the agent that registers it, for who wants that: it runs the demo as its command.
+# Includes reception-agent, which can register the demo and run it as its command.
 COPY demo reception-agent /
 
 FROM base AS keyrouter

@@ -1,10 +1,10 @@
-# consul-template in reception-agent's place: it writes keyrouter's services.toml out of Consul's catalog.
+# consul-template in reception-agent's place: it writes keyrouter's services.toml from Consul's catalog.
 #
 #   docker-compose -f deploy/docker-compose.consul-template.yml up -d
 #
-# Consul itself asks the demos whether they live (consul/demo.json), and spawn-proxy has its nodes by configuration: out
-# of order they get no reads, and their writes wait. The other daemons have no part in this; docker-compose.yml has them.
-# Consul has no access lists here, and nobody but these containers reaches it.
+# Consul runs the health checks of the demos (consul/demo.json). spawn-proxy has a fixed list of nodes: one that is down
+# gets no reads, and its writes are queued. The other daemons are in docker-compose.yml.
+# Consul has no ACLs here, and only these containers can reach it.
 
 x-container: &container
   restart: unless-stopped
@@ -72,7 +72,7 @@ services:
     image: ${CONSUL_TEMPLATE_IMAGE:-hashicorp/consul-template:0.41}
     user: ${MUSTER_USER:?run scripts/secrets first}
     entrypoint: [consul-template]
-    # SIGTERM is for the command that it runs, and here it runs none.
+    # consul-template forwards SIGTERM to its child, and here it has none.
     stop_signal: SIGINT
     command:
       - -consul-addr=consul:8500
@@ -80,7 +80,7 @@ services:
       - -template=/etc/muster/services.toml.tmpl:/var/lib/services/services.toml
     depends_on:
       consul: { condition: service_healthy }
-      # Its image is where the folder's mode comes from, which lets this one write.
+      # The volume takes its mode from keyrouter's image, which lets consul-template write.
       keyrouter: { condition: service_started }
     volumes:
       - ./services.toml.tmpl:/etc/muster/services.toml.tmpl:ro

@@ -2,7 +2,7 @@
 #
 #   FILES=deploy/docker-compose.yml:deploy/docker-compose.proxies.yml scripts/compose up -d
 #
-# Clients come to HAProxy, on port 7100. reception-agent tells the first proxy which nodes there are, and Redis the others.
+# Clients connect to HAProxy on port 7100. reception-agent updates the first proxy's nodes; the others read them from Redis.
 
 x-log: &log
   SPAWN_PROXY_LOG: redis://redis:6379?password-file=/run/secrets/redis-password&stream=demo
@@ -27,7 +27,7 @@ x-proxy: &proxy
   healthcheck:
     interval: ${MUSTER_HEALTH_INTERVAL:-5s}
   depends_on:
-    # It shares its nodes with those that come later.
+    # It shares its nodes with the proxies that start later.
     spawn-proxy: { condition: service_healthy }
   environment:
     <<: *log

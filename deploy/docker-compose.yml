@@ -1,4 +1,4 @@
-# Muster in containers: three demo services made a cluster, by all five daemons. docs/guide/compose.md says how.
+# Muster in containers: all five daemons turn three demo services into a cluster. See docs/guide/compose.md.
 #
 #   scripts/images && scripts/secrets
 #   docker-compose -f deploy/docker-compose.yml up -d        (or: docker compose ...)
@@ -14,7 +14,7 @@ x-container: &container
   mem_limit: 256m
   pids_limit: 256
   cpus: 1.0
-  # More than any drain takes.
+  # Longer than any drain.
   stop_grace_period: 30s
   networks: [muster]
   logging: &logging
@@ -25,16 +25,16 @@ x-daemon: &daemon
   <<: *container
   # The owner of the secrets.
   user: ${MUSTER_USER:?run scripts/secrets first}
-  # What is asked is in the image: each daemon's own healthcheck.
+  # The image defines the check: each daemon's `healthcheck` command.
   healthcheck: &often
     interval: ${MUSTER_HEALTH_INTERVAL:-5s}
 
 x-demo: &demo
   <<: *daemon
   image: muster/demo:${MUSTER_TAG:-latest}
-  # Reaps what a command leaves behind.
+  # Reaps orphaned processes.
   init: true
-  # The agent registers it in Consul as long as it runs, and runs it.
+  # The agent runs the demo and keeps it registered in Consul.
   entrypoint: [reception-agent, register, demo, --port, "8080"]
   command: ["--", demo]
   depends_on:
@@ -87,7 +87,7 @@ services:
     secrets: [consul-acl.json]
     healthcheck:
       <<: *often
-      # Who has no token sees no services; it fails while there is no leader.
+      # Without a token this lists no services, but it fails while there is no leader.
       test: [CMD, consul, catalog, services]
       timeout: 5s
       retries: 3
@@ -98,7 +98,7 @@ services:
     image: redis:7.0-bookworm
     user: "999:999"
     entrypoint: [redis-server]
-    # What gone-runner asks of a lock's store: everything it acknowledged is on disk, and nothing is thrown out.
+    # gone-runner requires this of a lock store: acknowledged writes are on disk, and no key is evicted.
     command:
       [--dir, /data, --appendonly, "yes", --appendfsync, always, --save, "", --maxmemory, 128mb,
        --maxmemory-policy, noeviction, --aclfile, /run/secrets/redis-users.acl]
@@ -106,7 +106,7 @@ services:
     secrets: [redis-users.acl]
     healthcheck:
       <<: *often
-      # Nobody logs in for this: that it asks for a password says that it serves.
+      # No login needed: a request for a password shows that Redis is up.
       test: [CMD-SHELL, "redis-cli ping | grep -q NOAUTH"]
       timeout: 5s
       retries: 3
@@ -245,13 +245,13 @@ volumes:
   reception-agent-data: {}
   # services.toml: written by reception-agent, read by keyrouter.
   services: {}
-  # The update log and what the API changed.
+  # The update log, and changes made through the API.
   spawn-proxy-data: {}
-  # What the API changed of the peers.
+  # Changes to the peers made through the API.
   cluster-node-1-data: {}
   cluster-node-2-data: {}
   cluster-node-3-data: {}
-  # What the job of the gone-runners writes.
+  # The output of the gone-runners' job.
   job: {}
 
 secrets:

@@ -1,8 +1,8 @@
 #!/bin/sh
-# A job of which there may be one: it writes a line `TOKEN HOST` five times a second into a file that all hosts share,
-# and the messages that it is sent into another. What it writes is fenced: who has a smaller token than was there
-# before has been replaced while it stood still, and writes nothing. Where it stands still in the middle of a write, the
-# others wait for the lock that it holds: a store that compares the tokens itself has no such moment.
+# A job that must never run twice at once: it writes a line `TOKEN HOST` five times a second into a file that all hosts share,
+# and the messages that it is sent into another. Its writes are fenced: a job whose token is lower than the last one
+# was replaced while it was paused, and writes nothing. If it is paused in the middle of a write, the others wait for its
+# file lock; a store that compares the tokens itself has no such window.
 set -u
 folder=${JOB_FOLDER:-/var/lib/job}
 host=${JOB_HOST:-$(hostname)}
@@ -17,7 +17,7 @@ fenced() {
         return 1
     fi
     if [ "$GONE_FENCING_TOKEN" != "$newest" ]; then
-        # Renamed into place: a kill in the middle must not make it forget.
+        # Renamed into place: a kill during the write must not lose the token.
         echo "$GONE_FENCING_TOKEN" >"$folder/token.new" && mv "$folder/token.new" "$folder/token" || return 1
     fi
     echo "$2" >>"$folder/$1"

@@ -15,7 +15,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }} at {{ $labels.instance }} runs with an older configuration: /readyz has the line that is wrong"
+          summary: "{{ $labels.job }} at {{ $labels.instance }} failed to reload and keeps its previous configuration: /readyz names the invalid line"
       - alert: MusterFilesRunOut
         expr: process_open_fds / process_max_fds > 0.9
         for: 5m
@@ -30,7 +30,7 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.node }} takes no reads, and its writes wait"
+          summary: "{{ $labels.node }} is unhealthy: it gets no reads, and its writes are queued"
       - alert: SpawnProxyNoNodes
         # Nodes that have died may be in maintenance, or deleted.
         expr: >-
@@ -39,9 +39,9 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} has no node that takes reads"
+          summary: "{{ $labels.instance }} has no healthy node for reads"
       - alert: SpawnProxyNodeDownInMaintenance
-        # reception-agent puts nodes there that have died.
+        # reception-agent puts dead nodes into maintenance.
         expr: spawn_proxy_node_up == 0 and spawn_proxy_node_maintenance == 1
         for: 30m
         labels: {severity: ticket}
@@ -58,7 +58,7 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "the queue of {{ $labels.node }} waits for the node to be well: last_error in /queues says why"
+          summary: "the queue of {{ $labels.node }} is stalled until the node recovers: see last_error in /queues"
       - alert: SpawnProxyNodeParked
         expr: spawn_proxy_queue_parked == 1
         labels: {severity: page}
@@ -68,7 +68,7 @@ groups:
         expr: spawn_proxy_log_dead_letters > 0
         labels: {severity: page}
         annotations:
-          summary: "a node lacks {{ $value }} writes for good: /dead-letters"
+          summary: "{{ $value }} writes were never delivered to a node: see /dead-letters"
       - alert: SpawnProxyDivergence
         expr: increase(spawn_proxy_divergences_total[10m]) > 0
         labels: {severity: ticket}
@@ -92,7 +92,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} answers by an older file of services: its log has the lines that are wrong"
+          summary: "{{ $labels.instance }} failed to reload its services file and keeps the previous one: its log names the invalid lines"
       - alert: KeyrouterNoNodes
         expr: keyrouter_service_nodes == 0
         for: 1m
@@ -108,7 +108,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "nobody runs the command of {{ $labels.job }}"
+          summary: "no host runs the command of {{ $labels.job }}"
       - alert: GoneRunnerLosesLease
         expr: increase(gone_runner_losses_total[15m]) > 1
         labels: {severity: ticket}
@@ -118,7 +118,7 @@ groups:
         expr: increase(gone_runner_child_starts_total[15m]) > 5
         labels: {severity: ticket}
         annotations:
-          summary: "the command under {{ $labels.instance }} keeps ending"
+          summary: "the command under {{ $labels.instance }} keeps exiting"
 
   - name: reception-agent
     rules:
@@ -127,7 +127,7 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} cannot ask its store: lists stay as they were"
+          summary: "{{ $labels.instance }} cannot reach its store: its lists are stale"
       - alert: ReceptionUnanswered
         expr: increase(reception_agent_unanswered_total[5m]) > 0
         labels: {severity: ticket}
@@ -137,7 +137,7 @@ groups:
         expr: increase(reception_agent_refused_total[5m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "a bound of {{ $labels.instance }} is reached; the answers name it"
+          summary: "{{ $labels.instance }} has reached a limit; its error responses name it"
 
   - name: cluster-node
     rules:
@@ -152,7 +152,7 @@ groups:
         for: 2m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} does not reach {{ $labels.peer }}"
+          summary: "{{ $labels.instance }} cannot reach {{ $labels.peer }}"
       - alert: ClusterMessagesLost
         expr: increase(cluster_node_peer_undelivered_total[5m]) > 0
         labels: {severity: page}
@@ -162,4 +162,4 @@ groups:
         expr: increase(cluster_node_denied_total[5m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "somebody with another secret knocks at {{ $labels.instance }}: its log says from where"
+          summary: "{{ $labels.instance }} rejects connections with a wrong secret: its log has the source address"
