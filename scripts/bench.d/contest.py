@@ -59,7 +59,7 @@ def interleaved(bench, contenders, rounds, seconds):
 
 
 def row(name, runs, idle):
-    """Medians, but for what is only told by all runs together."""
+    """Medians, except for figures that cover all runs together."""
     seen = {key: statistics.median(run[key] for run in runs) for key in runs[0]}
     seen.update(name=name, idle=idle, errors=sum(run["errors"] for run in runs))
     for key in ("rss", "most"):
@@ -74,5 +74,5 @@ def best(rows, prefix):
 
 
 def ratio(ours, theirs):
-    """How many times as fast."""
+    """The ratio of the two speeds."""
     return f"{ours['rate'] / theirs['rate']:.2f} x {theirs['name']}"

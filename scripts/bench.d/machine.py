@@ -50,7 +50,7 @@ def fsync_p50(folder, times=300):
 
 
 def family(pid):
-    """A process and all below it."""
+    """A process and its descendants."""
     pids, found = [pid], []
     while pids:
         at = pids.pop()
@@ -65,7 +65,7 @@ def family(pid):
 
 
 def cpu_seconds(pid):
-    """User and system time that a process and all below it have used, in all threads."""
+    """User and system time that a process and its descendants have used, in all threads."""
     total = 0
     for at in family(pid):
         try:
@@ -78,7 +78,7 @@ def cpu_seconds(pid):
 
 
 def rss_mib(pid):
-    """Resident memory of a process and all below it, in MiB."""
+    """Resident memory of a process and its descendants, in MiB."""
     total = 0
     for at in family(pid):
         try:

@@ -29,7 +29,7 @@ def names():
 
 
 def arguments():
-    """What was asked for, with the cases by daemon."""
+    """The parsed arguments, with the cases by daemon."""
     parser = argparse.ArgumentParser(prog="scripts/bench")
     parser.add_argument("--rounds", type=int, default=5, help="rounds over all contenders (5)")
     parser.add_argument("--seconds", type=int, default=5, help="seconds per contender and round (5)")
@@ -79,9 +79,9 @@ def measure(asked, folder):
 
 
 def main():
-    """Measures, prints, and keeps it where that was asked."""
+    """Measures, prints the results, and saves them with --save."""
     asked = arguments()
-    # So that an end by SIGTERM also ends what was started.
+    # SIGTERM must also stop the servers that were started.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     folder = os.path.join(os.path.abspath(asked.work), str(os.getpid()))
     os.makedirs(folder)

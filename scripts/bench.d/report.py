@@ -1,4 +1,4 @@
-"""The report: a section for each daemon, of which the others' stay when some are measured again."""
+"""The report: one section per daemon. Measuring one daemon leaves the other sections unchanged."""
 
 import os
 import re
@@ -28,7 +28,7 @@ def save(path, sections, order):
     """Puts these sections into the report, in this order, and leaves its others as they are."""
     all_sections = {**kept(path), **sections}
     text = "\n".join([HEAD, *[all_sections[name] for name in order if name in all_sections]])
-    # At once: who is interrupted here keeps the old report.
+    # Atomically: an interrupted run keeps the old report.
     with open(path + ".new", "w", encoding="utf-8") as file:
         file.write(text)
     os.replace(path + ".new", path)

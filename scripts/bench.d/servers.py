@@ -51,7 +51,7 @@ def free_ports(count):
     return found
 
 
-# The certificates of a sitting are made for it: there is nobody to be trusted.
+# The certificates are self-signed for this run, so they are not verified.
 UNCHECKED = ssl.create_default_context()
 UNCHECKED.check_hostname = False
 UNCHECKED.verify_mode = ssl.CERT_NONE
@@ -73,7 +73,7 @@ def ask(port, method, target, body=None, timeout=10, tls=False):
 
 
 def wait_until(what, check, limit):
-    """Waits until the check holds; says what did not come about within so many seconds."""
+    """Waits until the check holds; after this many seconds, fails and names what it waited for."""
     end = time.monotonic() + limit
     while True:
         try:
@@ -173,7 +173,7 @@ class Bench:
         self.started.remove(server)
 
     def file(self, name, text):
-        """Writes a file of this sitting, at once; its path."""
+        """Writes a file of this run atomically; returns its path."""
         path = os.path.join(self.folder, name)
         with open(path + ".new", "w", encoding="utf-8") as file:
             file.write(text)

@@ -15,7 +15,7 @@ function done(summary, latency, requests)
 end
 """
 
-# Requests are made once: making one takes longer than sending it. Each thread begins at another.
+# Requests are made once: making one takes longer than sending it. Each thread begins at a different one.
 READY = """
 local ready, at = {}, 0
 function setup(thread)

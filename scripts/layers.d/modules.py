@@ -17,7 +17,7 @@ REEXPORT = re.compile(r"\buse\s+(?:(?:crate|self)::)?(\w+)::([^;]+);")
 
 
 def item_end(code, at):
-    """Behind the item, or the group in braces, that begins at `at`."""
+    """The position after the item, or the group in braces, that begins at `at`."""
     depth = 0
     for at in range(at, len(code)):
         depth += (code[at] in "([{") - (code[at] in ")]}")
@@ -27,7 +27,7 @@ def item_end(code, at):
 
 
 def without_tests(source):
-    """The code without comments, texts and tests, each line where it was."""
+    """The code without comments, strings and tests, each line where it was."""
 
     def lines(text):
         return "\n" * text.count("\n")
@@ -77,7 +77,7 @@ def module_imports(files):
 
 
 def shortest_circle(found, start):
-    """The modules of the shortest way from `start` back to it; empty where there is none."""
+    """The modules on the shortest path from `start` back to it; empty where there is none."""
     ways, seen = deque([[start]]), set()
     while ways:
         way = ways.popleft()

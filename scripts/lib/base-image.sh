@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2154  # $target, $base and $context are the caller's, and so is failed
-# Sourced after common.sh and consul.sh: images that are not ours, pulled, or made where no registry answers.
+# Sourced after common.sh and consul.sh: images that are not ours, pulled, or made when no registry is reachable.
 
 # have_image NAME: whether it is here, or can be pulled.
 have_image() {
@@ -16,10 +16,10 @@ as_root() {
 make_base() {
     local suite mirror root
     suite=$(sed -n 's/^debian:\([a-z]*\)-slim$/\1/p' <<<"$1")
-    [ -n "$suite" ] || die "$1 is not here, cannot be pulled, and is not of the form debian:SUITE-slim, which could be made"
-    say "$1 cannot be pulled: making it with debootstrap (some minutes, once)"
-    need debootstrap=debootstrap || die "making $1 takes debootstrap"
-    as_root true || die "making $1 takes root: run  sudo scripts/images --base"
+    [ -n "$suite" ] || die "image $1 is missing and cannot be pulled; only debian:SUITE-slim can be built here"
+    say "$1 cannot be pulled: building it with debootstrap (some minutes, once)"
+    need debootstrap=debootstrap || die "building $1 needs debootstrap"
+    as_root true || die "building $1 needs root: run  sudo scripts/images --base"
     mirror=$(debian_mirror)
     [ -n "$mirror" ] || die "apt knows no Debian mirror here"
     root=$(mktemp -d "$target/base.XXXXXX")
@@ -48,7 +48,7 @@ suite_sources() {
 make_stand_in() {
     local folder=$1 name=$2 work
     shift 2
-    say "$name cannot be pulled: making it of Debian's packages"
+    say "$name cannot be pulled: building it from Debian's packages"
     work=$(mktemp -d "$context/stand-in.XXXXXX")
     [ $# -eq 0 ] || cp "$@" "$work"
     docker build --quiet --build-arg "BASE=$base" --tag "$name" --file "deploy/$folder/Dockerfile" "$work" >"$context.$folder.log" 2>&1 ||
@@ -57,6 +57,6 @@ make_stand_in() {
 }
 
 make_consul() {
-    need_consul || die "$1 takes the program consul"
+    need_consul || die "$1 needs the program consul"
     PATH=$PATH:$target/tools make_stand_in consul "$1" "$(PATH=$PATH:$target/tools command -v consul)"
 }

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by the scripts beside this folder: where the tree is, how to speak, how to get what is missing.
+# Sourced by the scripts beside this folder: paths, messages, and installation of missing tools.
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # Builds go where cargo puts them, which a user may have moved.
@@ -7,7 +7,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 target=${CARGO_TARGET_DIR:-target}
 [[ $target == /* ]] || target=$root/$target
 cd "$root" || exit 1
-# Daemons lie in sbin, which is not in every user's PATH.
+# Daemons are installed in sbin, which is not in every user's PATH.
 PATH=$PATH:/usr/sbin:/sbin
 # No caches of the measuring programs inside the tree.
 export PYTHONDONTWRITEBYTECODE=1
@@ -22,7 +22,7 @@ die() {
 # usage: the comment that the script begins with.
 usage() { sed -n '2,/^[^#]/s/^# \{0,1\}//p' "$root/scripts/$(basename "$0")"; }
 
-# explain ARGUMENT: ends with the usage, which -h asks for, and any argument that the script does not know.
+# explain ARGUMENT: prints the usage and exits, for -h and for unknown arguments.
 explain() {
     case $1 in
     -h | --help)
@@ -59,7 +59,7 @@ apt_install() {
     say "installing $*"
     # The lists may be old or absent on a fresh machine, and an update that partly fails may still do.
     "${as_root[@]}" apt-get update -q >&2 || say "apt-get update failed; trying with the lists that are there"
-    # Run level 1: the packages bring services of their own, which nobody asked to have started.
+    # Run level 1: keeps the packages from starting their services.
     "${as_root[@]}" env RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$@" >&2
 }
 
@@ -116,7 +116,7 @@ check_programs() {
 sbom() {
     PATH=$PATH:${CARGO_HOME:-$HOME/.cargo}/bin
     if ! has cargo; then
-        say "going on without the list of crates in $1: there is no cargo"
+        say "continuing without the list of crates in $1: there is no cargo"
         return
     fi
     cargo tree --locked --package "$1" --edges normal --prefix none --format '{p}|{l}' |

@@ -2,7 +2,7 @@
 # shellcheck disable=SC2154  # $target is common.sh's
 # Sourced after common.sh: programs of other suites of Debian than the one that runs here, without installing them.
 
-# unpack_from SUITE FOLDER PACKAGE...: fetches these packages and unpacks them below the folder. No others with them.
+# unpack_from SUITE FOLDER PACKAGE...: fetches these packages and unpacks them below the folder. Without dependencies.
 unpack_from() {
     local suite=$1 folder=$2 work mirror package
     shift 2

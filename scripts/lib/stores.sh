@@ -29,9 +29,9 @@ need_store() {
         return
     fi
     mkdir -p "$folder/bin" "$folder/program"
-    # It is told by its name what to be.
+    # The program chooses its role by the name that it is called by.
     ln -s "../$file" "$folder/program/$program"
-    # By its own C library: this system's may be another.
+    # Run it with its own C library: this system's may differ.
     cat >"$folder/bin/$program" <<EOF
 #!/bin/sh
 at=\$(dirname "\$(dirname "\$(readlink -f "\$0")")")

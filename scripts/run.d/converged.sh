@@ -3,7 +3,7 @@
 # Sourced by scripts/run after processes.sh: whether the processes that run know which others do. One that was killed is
 # not asked, and what only it could tell the others is not waited for.
 
-# What runs of a kind, as numbers: numbers demo 3.
+# The numbers of the running processes of a kind: numbers demo 3.
 numbers() {
     local number
     for ((number = 1; number <= $2; number++)); do
@@ -22,7 +22,7 @@ has_count() {
 
 has_converged() { services_are_known && lease_has_converged && members_are_known; }
 
-# reception-agent sees which services live, and tells keyrouter and spawn-proxy, but never that there is none: keyrouter
+# reception-agent passes the live services to keyrouter and spawn-proxy, but never an empty list: keyrouter
 # keeps the last one.
 services_are_known() {
     local count
@@ -50,7 +50,7 @@ proxy_knows() {
         return
     }
     [ "${usable:-0}" = "$1" ] || return 1
-    # Nothing waits for one that is there.
+    # No writes are pending for a running node.
     for number in $(numbers demo 3); do
         has_count 0 "\"${demos[number - 1]#http://}\",\"state\":\"[a-z-]*\",\"pending\":[1-9]" "$proxy_api/queues" || return 1
     done

@@ -1,11 +1,11 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2154  # $state and say are of those who source this
-# Sourced by scripts/run: processes that are found again by the next call, and ended by nobody's name but their own.
+# Sourced by scripts/run: starts processes, finds them again in later calls, and ends them by pid, never by name.
 
 # One line per process: name, pid, start time. The start time tells a process from a later one with its pid.
 pids=$state/pids
 
-# Of a process that has ended and that nobody has asked about yet (Z): none.
+# A zombie (Z) has none.
 start_time() { awk '{ sub(/.*\) /, ""); if ($1 != "Z") print $20 }' "/proc/$1/stat" 2>/dev/null; }
 lives() { [ "$(start_time "$1")" = "$2" ]; }
 
@@ -36,7 +36,7 @@ start() {
     printf '%s\0' "$@" >"$state/$name.argv"
     setsid "$@" </dev/null >>"$state/$name.log" 2>&1 &
     echo "$name $! $(start_time $!)" >>"$pids"
-    # So that bash has nothing to say when it is killed.
+    # Keeps bash from reporting it when it is killed.
     disown $!
 }
 
@@ -51,7 +51,7 @@ start_again() {
     start "$1" "${argv[@]}"
 }
 
-# kill_one NAME: at once, as a crash would. Nobody misses it: its line goes first.
+# kill_one NAME: at once, as a crash would. Its line is removed first, so that it is not reported as crashed.
 kill_one() {
     local time
     runs "$1" || return 0
@@ -82,7 +82,7 @@ stop_all() {
     rm -f "$pids" "$state/endpoints.json" "$state/env" "$state/stopping"
 }
 
-# until_true LIMIT COMMAND...: whether it became true within so many seconds.
+# until_true LIMIT COMMAND...: whether it became true within LIMIT seconds.
 until_true() {
     local end=$((SECONDS + $1))
     shift
@@ -92,7 +92,7 @@ until_true() {
     done
 }
 
-# Ports for a test to give; without them the first free one from the usual one on.
+# A test can pass ports; otherwise the first free port from the usual one upwards is used.
 read -r -a given_ports <<<"${MUSTER_RUN_PORTS:-}"
 taken=" "
 

@@ -55,7 +55,7 @@ def fault_tests():
 
 
 def arguments():
-    """What was asked for."""
+    """The parsed arguments."""
     parser = argparse.ArgumentParser(prog="scripts/soak")
     parser.add_argument("--minutes", type=float, default=30, help="no new round begins after so long (30)")
     parser.add_argument("--seed", type=int, help="the first round's seed, then counted up (a fresh one)")
@@ -69,7 +69,7 @@ def arguments():
 
 
 def one_round(asked, seed):
-    """All fault tests with this seed: rows, and whether nextest was content."""
+    """All fault tests with this seed: rows, and whether nextest succeeded."""
     command = ["cargo", "nextest", "run", "--workspace", "--config-file", asked.config, "-E", asked.filter]
     env = {**os.environ, "SEED": str(seed), "MUSTER_KILLS": str(asked.kills), "CARGO_TERM_COLOR": "never"}
     rows, over = [], False

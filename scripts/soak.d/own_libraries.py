@@ -9,7 +9,7 @@ MANIFEST = "META-INF/MANIFEST.MF"
 
 
 def main(path):
-    """Writes the archive anew."""
+    """Rewrites the archive."""
     with zipfile.ZipFile(path) as old, zipfile.ZipFile(path + ".new", "w", zipfile.ZIP_DEFLATED) as new:
         # Lines are folded after 72 bytes.
         manifest = re.sub(r"\r?\n ", "", old.read(MANIFEST).decode()).replace("/usr/share/java/", "")

@@ -46,7 +46,7 @@ REFUSED = {("Redis 6.0", "log"): "refused"}
 
 
 def environment(folder):
-    """Ours, with the programs of this folder in front."""
+    """Our environment, with this folder first in PATH."""
     env = {**os.environ, "CARGO_TERM_COLOR": "never"}
     if folder:
         env["PATH"] = f"{folder / 'bin'}:{env['PATH']}"
@@ -56,7 +56,7 @@ def environment(folder):
 
 
 def named(kind, env):
-    """The store with its version, as it says itself."""
+    """The store and the version that it reports."""
     if kind == "zookeeper":
         with zipfile.ZipFile(pathlib.Path(env.get("ZOOKEEPER_JARS", "/usr/share/java"), "zookeeper.jar")) as jar:
             told = jar.read("META-INF/maven/org.apache.zookeeper/zookeeper/pom.properties").decode()

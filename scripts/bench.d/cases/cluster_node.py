@@ -16,11 +16,11 @@ from tables import table
 
 PEERS = [("serf", "version")] if shutil.which("serf") else []
 NODES = 3
-# Bytes of a message, and how many a second of measuring stands for.
+# The size of a message, and the number of messages per second of measuring time.
 SIZES = {64: 200_000, 1024: 60_000}
-# How applications are told messages: each by itself, or those in a row together.
+# How applications receive messages: one by one, or in batches.
 OURS = ("nodes", "batches")
-# Messages a second, for the time on the way.
+# Messages per second when measuring latency.
 PACE = 1000
 
 
@@ -54,7 +54,7 @@ def online(api, name):
 
 
 def sent(bench, way, size, count, pace, apps=()):
-    """One run of `app-rate`: messages a second, missing ones, and the 50th and 99th percentile of the way in us."""
+    """One run of `app-rate`: messages a second, missing ones, and the 50th and 99th percentile of the latency in us."""
     example = bench.example("cluster-node", "app-rate")
     command = [example, way, str(size), str(count), str(pace), *apps]
     done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=300)
@@ -62,7 +62,7 @@ def sent(bench, way, size, count, pace, apps=()):
 
 
 def in_turns(bench, ways, rounds, size, count, pace, apps):
-    """The runs of each way, after one that warms up."""
+    """The runs of each variant, after a warm-up."""
     runs = {way: [] for way in ways}
     for number in range(rounds + 1):
         for way in ways:
@@ -96,7 +96,7 @@ def broadcasts(bench, rounds, seconds):
 
 
 def latency(bench, rounds, seconds):
-    """How long a message is on its way, at a rate that nobody notices."""
+    """The latency of a message at a low rate."""
     _, _, apps = cluster(bench, "latency")
     runs = in_turns(bench, ("nodes", "relay", "dealer-router"), rounds, 64, PACE * seconds, PACE, apps)
     names = {"nodes": "cluster-node", "relay": "bare relay, the same hops", "dealer-router": "DEALER/ROUTER, one hop in the open"}
@@ -120,7 +120,7 @@ def ours_gone(bench, name, how):
 
 
 def serf_gone(bench, name, how):
-    """The same of three agents of serf, with its settings for a local network."""
+    """The same for three serf agents, with its settings for a local network."""
     ports = free_ports(2 * NODES)
     agents = []
     for at in range(NODES):
@@ -132,7 +132,7 @@ def serf_gone(bench, name, how):
             return re.search(f"{what}: n2", log.read()) is not None
 
     wait_until("serf's agents to join", lambda: told("EventMemberJoin"), 30)
-    # Its news travel in rounds: all of them know each other after a few.
+    # Gossip spreads in rounds: the agents know each other after a few.
     time.sleep(3)
     begin = time.monotonic()
     agents[2].process.send_signal(how)
@@ -150,7 +150,7 @@ def end(bench, processes):
 
 
 def deaths(bench, rounds, _seconds):
-    """A node is killed, or stands still; when do the others say so?"""
+    """How long the others take to report a killed or frozen node."""
     contenders = {"cluster-node": ours_gone}
     if shutil.which("serf"):
         contenders["serf"] = serf_gone

@@ -12,7 +12,7 @@ from servers import free_ports, spawn, wait_until
 from tables import table
 
 PEERS = [("redis-server", "--version"), ("etcd", "--version")]
-# Of leases, in seconds: the least that etcd takes.
+# The lease expiry in seconds: etcd's minimum.
 EXPIRY = 2
 # Appends when it began, in nanoseconds of the system's clock, then waits to be killed.
 CHILD = 'echo "$$ $(date +%s%N)" >>"$BEGUN"\nexec sleep 1000\n'
@@ -58,7 +58,7 @@ def fail_over(bench, name, contender, how, rounds):
         holder, before = running.pop(0), len(begun(path))
         at = time.time()
         if how == signal.SIGTERM and name.startswith("etcdctl"):
-            # It waits for its child, which nobody else tells.
+            # It waits for its child, and does not forward the signal.
             os.killpg(holder.process.pid, how)
         else:
             holder.process.send_signal(how)
@@ -73,7 +73,7 @@ def fail_over(bench, name, contender, how, rounds):
 
 
 def failover(bench, rounds, _seconds):
-    """A holder is killed, or told to end; when does the other one's child begin?"""
+    """The time from killing or stopping a holder to the start of the standby's child."""
     redis_port, client, peer = free_ports(3)
     spawn(bench, "redis", ["redis-server", "--port", str(redis_port), "--save", "", "--dir", bench.folder])
     etcd = f"http://127.0.0.1:{client}"

@@ -20,12 +20,12 @@ PEERS = [("nginx", "-v")]
 SIZES = (3, 100, 1000)
 BATCH = 1000
 LARGE = 100
-# Between two reloads under load: more often than anybody's file changes.
+# The interval of reloads under load: shorter than in any real deployment.
 PAUSE = 0.2
 
 
 def service(name, count, mark="node"):
-    """A service of so many nodes, all with names of one length, so that all answers have one, too."""
+    """A service with this many nodes. Their names have equal length, so all answers do too."""
     nodes = "".join(f'    "{mark}-{number:04}.example:8080",\n' for number in range(count))
     return f'[[Services]]\nName = "{name}"\nNodes = [\n{nodes}]\n'
 

@@ -23,7 +23,7 @@ BATCH = 100
 
 
 def etcd(bench):
-    """A server of its own; the port."""
+    """Starts a private server; returns its port."""
     client, peer = free_ports(2)
     urls = ["--listen-client-urls", f"http://127.0.0.1:{client}", "--advertise-client-urls", f"http://127.0.0.1:{client}"]
     urls += ["--listen-peer-urls", f"http://127.0.0.1:{peer}"]
@@ -33,7 +33,7 @@ def etcd(bench):
 
 
 def consul(bench):
-    """A development server; the port."""
+    """Starts a development server; returns its port."""
     port, dns, serf, wan, server = free_ports(5)
     ports = {"http": port, "dns": dns, "serf_lan": serf, "serf_wan": wan, "server": server, "grpc": -1}
     config = bench.file("consul.json", json.dumps({"ports": ports}))
@@ -45,7 +45,7 @@ def consul(bench):
 
 
 def zookeeper(bench):
-    """A server of its own; the port."""
+    """Starts a private server; returns its port."""
     (port,) = free_ports(1)
     lines = ["tickTime=2000", f"dataDir={bench.folder}/zookeeper", f"clientPort={port}", "admin.enableServer=false"]
     lines += ["clientPortAddress=127.0.0.1", "4lw.commands.whitelist=*", "maxClientCnxns=0"]
@@ -57,7 +57,7 @@ def zookeeper(bench):
 
 
 def listens(port):
-    """Whether a server answers the four letters that ask for its state."""
+    """Whether a server answers ZooKeeper's four-letter status command."""
     done = subprocess.run(
         ["bash", "-c", f"exec 3<>/dev/tcp/127.0.0.1/{port} && printf ruok >&3 && timeout 2 cat <&3"],
         capture_output=True, text=True, check=False,
@@ -66,7 +66,7 @@ def listens(port):
 
 
 def percentile(values, share):
-    """The value below which so many of 100 lie."""
+    """The given percentile of the values."""
     ordered = sorted(values)
     return ordered[min(len(ordered) - 1, len(ordered) * share // 100)]
 
@@ -117,7 +117,7 @@ def fill(port):
 
 
 def b64(text):
-    """As the gateway wants keys and values."""
+    """Encodes a key or value for the gateway."""
     return base64.b64encode(text.encode()).decode()
 
 
@@ -171,7 +171,7 @@ def watched(bench, rounds, seconds):
 
 
 def cpu_share(pid, seconds):
-    """Of one processor, over so many seconds."""
+    """Processor use over this many seconds, relative to one core."""
     before = machine.cpu_seconds(pid)
     time.sleep(seconds)
     return (machine.cpu_seconds(pid) - before) / seconds

@@ -47,7 +47,7 @@ def post(bench, rounds, seconds):
     proxy, mirror = nodes.spawn_proxy("spawn-proxy-post", "--ordering", "path"), nodes.nginx_mirror()
 
     def drained():
-        # What it still owes is delivered before the next one starts, and the time for it is told.
+        # Its pending writes are delivered before the next contender starts, and that time is reported.
         start = time.monotonic()
         wait_drained(proxy, pending(proxy))
         return {"drain": time.monotonic() - start}
@@ -72,7 +72,7 @@ def post(bench, rounds, seconds):
 
 
 def get_tls(bench, rounds, seconds):
-    """Reads within TLS, over connections that are kept."""
+    """Reads over TLS, on keep-alive connections."""
     nodes = Nodes(bench)
     servers = {
         "spawn-proxy": nodes.spawn_proxy("spawn-proxy-get-tls", "--round-robin", tls=True),
@@ -91,7 +91,7 @@ def get_tls(bench, rounds, seconds):
 
 
 def post_tls(bench, rounds, seconds):
-    """Writes within TLS; haproxy sends each to one node."""
+    """Writes over TLS; haproxy sends each to one node."""
     nodes = Nodes(bench)
     proxy = nodes.spawn_proxy("spawn-proxy-post-tls", tls=True)
     one, two = nodes.haproxy(1, tls=True), nodes.haproxy(2, tls=True)
@@ -188,7 +188,7 @@ def catch_up(bench, rounds, seconds):
 
 
 def xadd(port, seconds):
-    """Bare XADDs of the same bytes, one at a time on each of 50 connections: redis-benchmark's most. How many a second."""
+    """Bare XADDs of the same bytes, one at a time on each of 50 connections: redis-benchmark's maximum rate per second."""
     command = ["redis-benchmark", "-p", str(port), "-c", "50", "-n", str(XADDS), "-d", "1024", "--csv"]
     command += ["XADD", "bare", "*", "r", "x" * 1024]
     limit = max(seconds * 20, 120)

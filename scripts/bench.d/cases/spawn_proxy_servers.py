@@ -74,7 +74,7 @@ class Nodes:
         return server
 
     def redis(self):
-        """A Redis that keeps what it acknowledges."""
+        """A Redis that syncs each write before it acknowledges it."""
         (port,) = free_ports(1)
         data = os.path.join(self.bench.folder, f"redis-{time.monotonic_ns()}")
         os.makedirs(data)
@@ -93,7 +93,7 @@ class Nodes:
         return self.bench.start(f"haproxy nbthread {threads}{' TLS' if tls else ''}", command, port, tls=tls)
 
     def nginx(self, workers):
-        """Round robin over the three with kept connections."""
+        """Round robin over the three with keep-alive connections."""
         (port,) = free_ports(1)
         servers = " ".join(f"server 127.0.0.1:{node};" for node in self.ports)
         body = f"""upstream nodes {{ {servers} keepalive 64; }}
@@ -102,7 +102,7 @@ class Nodes:
         return self.bench.nginx(f"nginx-proxy-{workers}", body, port, workers)
 
     def nginx_mirror(self):
-        """To the first, and copies to the others whose answers nobody waits for."""
+        """Proxies to the first node and mirrors to the others, without waiting for them."""
         (port,) = free_ports(1)
         upstreams = "".join(
             f"upstream node{number} {{ server 127.0.0.1:{to}; keepalive 256; }}"
@@ -128,7 +128,7 @@ class SlowNodes(Nodes):
 
 
 def pending(proxy):
-    """Writes that each node has not got yet, by node."""
+    """The pending writes of each node."""
     status, body = ask(proxy.api, "GET", "/queues", tls=proxy.tls)
     if status != 200:
         raise SystemExit(f"bench: GET /queues says {status}: {body[:300]!r}")
