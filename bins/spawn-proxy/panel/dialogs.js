@@ -54,7 +54,7 @@ export function complain(error) {
 
 /** An error in a sentence or two. */
 export function explain(error) {
-  if (error instanceof TypeError) return "The proxy cannot be reached. Nothing is known to have been changed.";
+  if (error instanceof TypeError) return "The proxy cannot be reached. It is not known whether anything changed.";
   return error.info ? `${error.message}. ${error.info}` : error.message;
 }
 

@@ -89,7 +89,7 @@ async function retry(letter) {
     const sure = await ask({
       title: `Send write ${letter.sequence} out of order?`,
       paragraphs: [`${error.message}. ${error.info}`, "Sent now, the older write may undo the newer one on that node."],
-      yes: "Send it all the same",
+      yes: "Send it anyway",
       danger: true,
     });
     if (!sure) return;
@@ -102,7 +102,7 @@ async function retry(letter) {
 async function drop(letter) {
   const sure = await ask({
     title: `Delete write ${letter.sequence} of ${letter.node}?`,
-    paragraphs: ["It is not retried: the node lacks it for good."],
+    paragraphs: ["It will not be retried: the node will never get it."],
     yes: "Delete",
     danger: true,
   });
@@ -128,7 +128,7 @@ async function retryAll() {
       title: `${many(back, "write")} put back, ${count(refused.length)} refused`,
       paragraphs: again ? ["Sent out of order, an older write may undo a newer one on its node."] : [],
       list: refused.slice(0, 20).map(({ node, sequence, message }) => `#${sequence} of ${node}: ${message}`),
-      yes: again ? "Send the refused ones all the same" : "",
+      yes: again ? "Send the refused ones anyway" : "",
       no: again ? "Leave them" : "Close",
       danger: true,
     });
@@ -141,7 +141,7 @@ async function dropAll() {
   const letters = lettersShown();
   const sure = await ask({
     title: `Delete ${many(letters.length, "dead letter")}${filter.value ? ` of ${filter.value}` : ""}?`,
-    paragraphs: ["They are not retried: the nodes lack them for good."],
+    paragraphs: ["They will not be retried: the nodes will never get them."],
     yes: `Delete ${count(letters.length)}`,
     danger: true,
   });
@@ -181,7 +181,7 @@ async function compare(path) {
   const { equal, results } = await call("POST", "verify", { path });
   const verdicts = new Map([[true, "The answers are equal"], [false, "The answers differ"]]);
   await ask({
-    title: verdicts.get(equal) ?? "There are no two answers to compare",
+    title: verdicts.get(equal) ?? "Fewer than two answers to compare",
     paragraphs: [`GET ${path}`],
     list: results.map((row) => `${row.node}: ${row.error ? plainly(row.error, row.node) : brief(row)}${row.behind ? " (behind, not compared)" : ""}`),
     yes: "",

@@ -58,7 +58,7 @@ async function askWho(refusal) {
   show(refs["by-name"], byName());
   show(refs["by-token"], !byName());
   text(one("h2", dialog), byName() ? "Log in" : "A token is needed");
-  const why = byName() ? "This proxy is open to those it knows." : "Changes ask for the token that the proxy was started with.";
+  const why = byName() ? "This proxy requires a login." : "Changes require the proxy's API token.";
   text(refs.why, refusal && hasToken() ? "The token was refused." : why);
   // What is refused is of no use.
   if (refusal) useToken(null);

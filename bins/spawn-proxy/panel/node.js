@@ -63,7 +63,7 @@ export function renderNode() {
   for (const key of ["reads", "updates", "errors"]) text(refs[key], count(one.rates[key]));
   // The cursor of a parked node counts what was dropped.
   const cursor = one.queue?.state === "parked" ? 0 : one.queue?.cursor;
-  text(refs.cursor, cursor ? `Finished there up to ${cursor}.` : "");
+  text(refs.cursor, cursor ? `Processed up to ${cursor}.` : "");
   const now = Date.now();
   const waiting = draw(curves.pending, one.samples, ["pending"], { now, grain: 1, area: true });
   const most = draw(curves.rates, one.samples, ["reads", "updates", "errors"], { now, grain: 1 });
@@ -86,7 +86,7 @@ async function discard() {
     title: `Discard the queue of ${id}?`,
     paragraphs: [
       `${many(queue.pending, "write")} would be dropped for good. The node then lacks them: give it another node's data.`,
-      "A parked node gets writes again from that moment on.",
+      "A parked node then receives new writes again.",
     ],
     yes: "Discard",
     danger: true,
@@ -107,8 +107,8 @@ async function filled() {
   const { id } = node();
   const sure = await ask({
     title: `Has all data been copied to ${id}?`,
-    paragraphs: ["It becomes active and gets what came since the copy began. Where a clone-command copies, it says so by itself."],
-    yes: "Yes, it is there",
+    paragraphs: ["It becomes active and gets the writes since the copy began. With a clone-command, this happens automatically."],
+    yes: "Yes, finish the clone",
   });
   if (!sure) return;
   const { results } = await call("POST", nodePath(node(), "/clone/done"));
@@ -121,7 +121,7 @@ async function giveUp() {
   const { id } = node();
   await call("DELETE", nodePath(node(), "/clone"));
   await refetch();
-  say(`${id} stays inactive, and the node that was copied goes on.`);
+  say(`${id} stays inactive, and the source gets writes again.`);
 }
 
 async function setPriority() {
@@ -129,7 +129,7 @@ async function setPriority() {
   results.forEach(putNode);
   // With reads by priority the order is another one now.
   await refetch();
-  say(`Priority ${node().priority} it is.`);
+  say(`Priority set to ${node().priority}.`);
 }
 
 async function sync() {
@@ -137,7 +137,7 @@ async function sync() {
   show(refs["sync-error"], false);
   try {
     const { results } = await call("POST", nodePath(node(), `/sync?from=${encodeURIComponent(from)}`));
-    say(`${many(results[0]?.pending ?? 0, "write")} will be sent to ${node().id}, before what comes from now on.`);
+    say(`${many(results[0]?.pending ?? 0, "write")} will be sent to ${node().id}, ahead of new writes.`);
   } catch (error) {
     const fill = error.status === 410 ? ": deactivate this one, then fill it from another node" : "";
     text(refs["sync-error"], `${explain(error)}${fill}`);

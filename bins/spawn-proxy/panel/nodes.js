@@ -32,7 +32,7 @@ export function renderNodes() {
   keyed(one("#node-rows"), views, nodes, (node) => node.id, build, update);
   const none = one("#no-nodes");
   show(none, nodes.length === 0 && state.listed);
-  text(none, state.nodes.size ? "No node's name or state contains that." : "No node yet. Add the first one, or name nodes in the configuration.");
+  text(none, state.nodes.size ? "No node's name or state contains that." : "No nodes yet. Add one here or in the configuration.");
 }
 
 function byProblem(a, b) {
@@ -98,7 +98,7 @@ export function reason(node) {
 /** How far a clone is, or why it failed. */
 export function copying({ state, from, seconds, message }) {
   if (state === "failed") return message;
-  const how = state === "waiting" ? `waits until ${from} has what came before` : `gets the data of ${from}`;
+  const how = state === "waiting" ? `waiting for ${from} to finish earlier writes` : `copying from ${from}`;
   return `${how}, ${age(seconds)}${message ? `: ${message}` : ""}`;
 }
 
@@ -118,7 +118,7 @@ export async function toggle(node, key) {
   const words = {
     active: ["is inactive", "is active"],
     maintenance: ["is out of maintenance and catches up", "is in maintenance: its writes wait"],
-    tls: ["is spoken to without TLS", "is spoken to by TLS"],
+    tls: ["is now reached without TLS", "is now reached over TLS"],
   };
   say(`${node.id} ${words[key][Number(now?.[key] ?? change[key])]}${dropped(done)}.`);
 }
@@ -132,7 +132,7 @@ export async function remove(node) {
     danger: true,
   });
   if (!sure) return;
-  const done = await orDiscard(node, `Remove ${node.id} all the same?`, "remove it", (query) => call("DELETE", nodePath(node, query)));
+  const done = await orDiscard(node, `Remove ${node.id} anyway?`, "remove it", (query) => call("DELETE", nodePath(node, query)));
   if (!done) return;
   state.nodes.delete(node.id);
   one("#node").close();
@@ -190,7 +190,7 @@ async function add({ address, priority, active, maintenance, tls }) {
   const found = /^\s*(?:\[([0-9a-fA-F:.]+)\]|([^\s:/]+)):(\d+)\s*$/.exec(address.value);
   if (!found) throw new Error("Write the address as HOST:PORT, an IPv6 address in brackets: [::1]:8080");
   const node = { host: found[1] ?? found[2], port: Number(found[3]) };
-  if (state.nodes.has(idOf(node))) throw new Error(`${idOf(node)} is there already`);
+  if (state.nodes.has(idOf(node))) throw new Error(`${idOf(node)} already exists`);
   const record = { priority: Number(priority.value), active: active.checked, tls: tls.checked };
   // An inactive one is to get its writes as soon as it is filled.
   record.maintenance = record.active && maintenance.checked;

@@ -51,7 +51,7 @@ function renderFrame() {
 function renderNotices() {
   const notices = [];
   if (state.linkError?.status === 401) notices.push("You are not logged in.");
-  else if (state.link === "lost") notices.push(`Connection lost. What you see is of ${clock(new Date(state.updatedAt))}. Retrying. ${why()}`);
+  else if (state.link === "lost") notices.push(`Connection lost. Showing data from ${clock(new Date(state.updatedAt))}. Retrying. ${why()}`);
   else if (state.linkError) notices.push(`The event stream failed. Retrying. ${why()}`);
   for (const { name, detail } of state.link === "live" ? state.conditions : []) notices.push(`${name}: ${detail}`);
   const box = one("#notices");

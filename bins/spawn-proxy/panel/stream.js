@@ -26,7 +26,7 @@ export const tryNow = () => wake();
  */
 export async function follow({ received, lost, unauthorized, isBusy }) {
   for (let wait = FIRST_PAUSE; ; wait = Math.min(wait * 2, LAST_PAUSE)) {
-    let error = new Error("The stream of events ended");
+    let error = new Error("The event stream ended");
     try {
       await listen((events) => {
         wait = FIRST_PAUSE;
@@ -59,7 +59,7 @@ async function listen(received, isBusy) {
       if (done) return;
       const blocks = (rest + value).split("\n\n");
       rest = blocks.pop();
-      if (rest.length > LONGEST_EVENT) throw new Error("An event has no end");
+      if (rest.length > LONGEST_EVENT) throw new Error("An event is too large");
       received(blocks.map(parse).filter(Boolean));
       reset();
     }

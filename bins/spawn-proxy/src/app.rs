@@ -90,7 +90,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     });
     let workers = Workers::start(&spawner, jobs, &shared)?;
     control.block_on(async {
-        nodes.load(&config.nodes).await.context("cannot bring in the nodes")?;
+        nodes.load(&config.nodes).await.context("cannot load the nodes")?;
         place_nodes(&shared).await;
         let explicit = start.loaded.values().is_set(key!("max-connections"));
         let limits = limits(config.limits.clone(), files, explicit);
@@ -205,7 +205,7 @@ fn limits(configured: Limits, files: Option<usize>, explicit: bool) -> Limits {
     if explicit && possible < configured.connections() {
         tracing::warn!(
             max_connections = possible,
-            "max-connections is less than configured: the limit of open files allows no more"
+            "max-connections was lowered to fit the limit of open files"
         );
     }
     configured.at_most(possible)
@@ -229,7 +229,7 @@ fn apply(
         Ok::<_, ChangeError<std::convert::Infallible>>(())
     };
     tokio::task::block_in_place(|| Handle::current().block_on(load))
-        .map_err(|error| format!("the nodes cannot be brought in: {error}"))?;
+        .map_err(|error| format!("cannot load the nodes: {error}"))?;
     listening.switch_to(tls);
     nodes.shared.config.store(Arc::new(reloadable));
     guard.store(Arc::new(rules));
@@ -241,11 +241,11 @@ fn apply(
 /// is not closed then, so that the next start gives that write another attempt with a higher number.
 async fn finish(nodes: &Nodes) {
     if tokio::time::timeout(DELIVERY_DRAIN_TIMEOUT, nodes.stop()).await.is_err() {
-        tracing::warn!("deliveries were still under way: they will be repeated");
+        tracing::warn!("deliveries were still in flight: they will be repeated");
         return;
     }
     if let Err(error) = nodes.shared.log.close().await {
-        tracing::error!(%error, "the update log was not closed in order; nothing is lost");
+        tracing::error!(%error, "the update log was not closed cleanly; nothing is lost");
     }
 }
 

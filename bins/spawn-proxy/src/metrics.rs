@@ -53,7 +53,7 @@ impl Metrics {
         );
         registry.register(
             "reads_unverified",
-            "Reads that could not be compared: writes were on their way, or an answer was missing",
+            "Reads that could not be compared: writes were in flight, or an answer was missing",
             self.reads_unverified.clone(),
         );
         registry.register(

@@ -46,12 +46,12 @@ impl DaemonConfig for Config {
             problems.report(
                 values,
                 key!("api.port"),
-                format!("port {port} is the proxy's already: give the API another"),
+                format!("port {port} is already the proxy's port: choose another for the API"),
             );
         }
         let host = values.opt_text(key!("host"))?;
         for node in nodes.iter().flatten().filter(|node| is_listener(&node.id, &host, port)) {
-            let message = format!("node {} is this proxy itself: name your service's address", node.id);
+            let message = format!("node {} is this proxy itself: use your service's address", node.id);
             problems.report(values, key!("nodes"), message);
         }
         let cors_origin = values.opt_text(key!("api.cors-origin"));
@@ -180,13 +180,13 @@ fn ordering_rules(values: &Values, problems: &mut Problems) -> Option<OrderingRu
             return None;
         };
         if !values.is_set(key!("path")) {
-            problems.at(&row.place(), "say which path has an order of its own: path = \"/logs\"");
+            problems.at(&row.place(), "a path is required, such as path = \"/logs\"");
             return None;
         }
         let prefix = path_prefix(values, problems)?;
         let path = ConflictPath::of(&prefix);
         if apart.iter().any(|(known, _)| *known == path) {
-            problems.at(&row.place(), format!("{prefix} has an order already: name each path once"));
+            problems.at(&row.place(), format!("{prefix} is listed twice: list each path once"));
             return None;
         }
         apart.push((path, ordering(values, key!("ordering"))?));
@@ -261,7 +261,7 @@ fn log_location(values: &Values, problems: &mut Problems) -> Option<LogLocation>
         return Some(LogLocation::Files(path.into()));
     }
     if !url.starts_with("redis:") && !url.starts_with("rediss:") {
-        let what = "is not a log: write file:DIR, or redis://HOST:PORT/DB?stream=NAME";
+        let what = "is not a log location: write file:DIR, or redis://HOST:PORT/DB?stream=NAME";
         problems.report(values, key!("log"), what);
         return None;
     }
@@ -305,10 +305,13 @@ fn nodes(values: &Values, problems: &mut Problems) -> Option<Vec<Node>> {
             Some(node) if ids.insert(node.id.clone()) => nodes.push(node),
             // A service that was killed and restarted may be in a store twice for a while.
             Some(node) if nodes.contains(&node) => {
-                problems.warn_at(&row.place(), format!("node {} is there twice: it counts once", node.id));
+                problems.warn_at(
+                    &row.place(),
+                    format!("node {} is listed twice: ignoring the duplicate", node.id),
+                );
             }
             Some(node) => {
-                let message = format!("node {} is there twice, with different settings: keep one", node.id);
+                let message = format!("node {} is listed twice, with different settings: keep one", node.id);
                 problems.at(&row.place(), message);
                 good = false;
             }
@@ -362,7 +365,11 @@ fn node_of_text(text: &str) -> Result<Node, String> {
             }
             None if part == "maintenance" => node.maintenance = true,
             None if part == "inactive" => node.active = false,
-            _ => return Err(format!("'{part}' is not understood: use priority=N, maintenance or inactive")),
+            _ => {
+                return Err(format!(
+                    "'{part}' is not a node option: use priority=N, maintenance or inactive"
+                ));
+            }
         }
     }
     Ok(node)

@@ -49,12 +49,12 @@ const SECONDS: Kind = Kind::Duration { min: Duration::from_secs(1), max: Duratio
 const PORTS: Kind = Kind::PORT;
 
 static SETTINGS: &[Setting] = &[
-    Setting::new("host", Kind::Host, "Address on which clients come in")
+    Setting::new("host", Kind::Host, "Address to listen on for clients")
         .flag("host")
         .group(LISTENING)
         .default("0.0.0.0")
         .at_start(),
-    Setting::new("port", PORTS, "Port on which clients come in")
+    Setting::new("port", PORTS, "Port to listen on for clients")
         .flag("port")
         .group(LISTENING)
         .default("7117")
@@ -72,14 +72,14 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "api.token-file",
         Kind::Path,
-        "File with the bearer token that changing routes of the API ask for",
+        "File with the bearer token required for changes through the API",
     )
     .flag("api-token-file")
     .group(LISTENING),
     Setting::new(
         "api.insecure",
         Kind::Switch,
-        "Let everybody who reaches the API change things, without a token",
+        "Let anyone who can reach the API make changes, without a token",
     )
     .flag("insecure-api")
     .group(LISTENING),
@@ -98,10 +98,10 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "traceparent",
         Kind::Choice(&["sampled", "unsampled", "none"]),
-        "What nodes get of a request without a traceparent: one that asks to be recorded, one that does not, or none",
+        "The traceparent to add to a request that has none: sampled, unsampled, or none",
     )
     .default("none"),
-    Setting::new("data-dir", Kind::Path, "Directory for the update log and what the API changed")
+    Setting::new("data-dir", Kind::Path, "Directory for the update log and the node list")
         .flag("data-dir")
         .default("spawn-data")
         .at_start(),
@@ -115,7 +115,7 @@ static SETTINGS: &[Setting] = &[
         .flag("tls-cert")
         .group(TLS),
     Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM").flag("tls-key").group(TLS),
-    Setting::new("tls.api-cert", Kind::Path, "Certificate chain of the API, PEM, where it has one of its own")
+    Setting::new("tls.api-cert", Kind::Path, "Separate certificate chain for the API, PEM")
         .flag("api-tls-cert")
         .group(TLS)
         .default_note("tls.cert"),
@@ -126,28 +126,28 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "tls.client-ca",
         Kind::Path,
-        "Only callers with a certificate of these authorities change things by the API, PEM",
+        "Changes through the API require a client certificate from these CAs, PEM",
     )
     .flag("tls-client-ca")
     .group(TLS),
     Setting::new(
         "tls.proxy-client-ca",
         Kind::Path,
-        "Only clients with a certificate of these authorities are served by the proxy, PEM",
+        "The proxy requires a client certificate from these CAs, PEM",
     )
     .flag("proxy-client-ca")
     .group(TLS),
-    Setting::new("nodes-tls.ca", Kind::Path, "Authorities of https nodes' certificates, PEM")
+    Setting::new("nodes-tls.ca", Kind::Path, "CAs trusted for https nodes, PEM")
         .flag("nodes-tls-ca")
         .group(TLS)
         .default_note("the system's"),
-    Setting::new("nodes-tls.cert", Kind::Path, "Certificate chain that is shown to https nodes, PEM").group(TLS),
+    Setting::new("nodes-tls.cert", Kind::Path, "Client certificate chain for https nodes, PEM").group(TLS),
     Setting::new("nodes-tls.key", Kind::Path, "Private key of that certificate, PEM").group(TLS),
-    Setting::new("nodes-tls.server-name", Kind::Host, "Name that https nodes' certificates are for")
+    Setting::new("nodes-tls.server-name", Kind::Host, "Name expected in https nodes' certificates")
         .group(TLS)
         .default_note("each node's own host"),
     // Reads.
-    Setting::new("query-mode.round-robin", Kind::Switch, "Nodes take turns at reads")
+    Setting::new("query-mode.round-robin", Kind::Switch, "Spread reads over the nodes in turn")
         .flag("round-robin")
         .group(READS),
     Setting::new(
@@ -160,7 +160,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "timeout",
         Kind::WAIT,
-        "How long a node's answer is waited for; then 504 for a read, 202 for a write",
+        "How long to wait for a node's answer; then 504 for a read, 202 for a write",
     )
     .flag("timeout")
     .group(READS)
@@ -173,24 +173,24 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "reads.max-lag",
         Kind::DURATION,
-        "A node with an older undelivered write gets no reads while another has none",
+        "A node further behind than this gets no reads, unless all nodes are",
     )
     .flag("max-lag")
     .group(READS)
     .default("1s"),
-    Setting::new("reads.host", Kind::Choice(&["client", "node"]), "Whose name the Host header carries")
+    Setting::new("reads.host", Kind::Choice(&["client", "node"]), "Host header sent to nodes: the client's, or the node's address")
         .group(READS)
         .default("client"),
     Setting::new(
         "reads.verify",
         Kind::Number,
-        "Share of reads that also go to a second node, to compare the answers: 0.01 is one in a hundred",
+        "Fraction of reads that also go to a second node, to compare the answers: 0.01 is one in a hundred",
     )
     .group(READS)
     .default("0"),
-    Setting::new("reads.verify-headers", Kind::Texts, "Response headers that are compared beside status and body")
+    Setting::new("reads.verify-headers", Kind::Texts, "Response headers to compare besides status and body")
         .group(READS),
-    Setting::new("reads.verify-except", Kind::Texts, "Beginnings of paths whose answers are not compared")
+    Setting::new("reads.verify-except", Kind::Texts, "Path prefixes whose answers are not compared")
         .group(READS),
     // Health.
     Setting::new("health-check.seconds", SECONDS, "Time between two health checks of a node")
@@ -201,7 +201,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "health-check.url",
         Kind::Text,
-        "Path that a health check asks for, or a URL that names its host too; when given, only 2xx and 3xx pass",
+        "Path or full URL that health checks request; if set, only 2xx and 3xx pass",
     )
     .flag("check-url")
     .value_name("PATH")
@@ -212,7 +212,7 @@ static SETTINGS: &[Setting] = &[
         .value_name("HOST")
         .group(HEALTH)
         .default_note("the URL's host, else the node's address"),
-    Setting::new("health-check.regexp", Kind::Regex, "What the body of a health check's answer must match")
+    Setting::new("health-check.regexp", Kind::Regex, "Pattern that a health check's response body must match")
         .flag("check-regexp")
         .group(HEALTH),
     Setting::new("health-check.timeout", Kind::WAIT, "How long one health check may take")
@@ -235,7 +235,7 @@ static SETTINGS: &[Setting] = &[
     .flag("ordering")
     .group(WRITES)
     .default("global"),
-    Setting::new("updates.order", Kind::Tables(ORDER), "Paths whose writes have an order of their own")
+    Setting::new("updates.order", Kind::Tables(ORDER), "Paths whose writes are ordered separately")
         .group(WRITES),
     Setting::new("updates.methods", Kind::Texts, "Methods that go to all nodes")
         .group(WRITES)
@@ -245,7 +245,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "updates.max-attempts",
         Kind::Integer { min: 1, max: 1_000_000 },
-        "Failures at a healthy node after which a write is a dead letter there",
+        "Failures on a healthy node before a write becomes a dead letter",
     )
     .flag("max-attempts")
     .group(WRITES)
@@ -260,7 +260,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "updates.concurrency",
         Kind::Integer { min: 1, max: 4096 },
-        "Deliveries to one node at once",
+        "Maximum concurrent deliveries per node",
     )
     .group(WRITES)
     .default("64"),
@@ -279,7 +279,7 @@ static SETTINGS: &[Setting] = &[
     .flag("when-full")
     .group(WRITES)
     .default("park"),
-    Setting::new("updates.status-url", Kind::Url, "Base of the Location that a 202 carries")
+    Setting::new("updates.status-url", Kind::Url, "Base URL for the Location header of a 202")
         .group(WRITES)
         .default_note("the API's address"),
     Setting::new("updates.remember", Kind::DURATION, "How long a client's Idempotency-Key is remembered")
@@ -290,14 +290,14 @@ static SETTINGS: &[Setting] = &[
         .group(WRITES)
         .default("10m")
         .at_start(),
-    Setting::new("updates.retain-bytes", Kind::SIZE, "How much is kept of writes that every node has")
+    Setting::new("updates.retain-bytes", Kind::SIZE, "Maximum size of retained writes that every node has")
         .group(WRITES)
         .default("256MiB")
         .at_start(),
     Setting::new(
         "updates.durability",
         Kind::Choice(&["strict", "relaxed"]),
-        "A log in Redis: refused unless Redis keeps all that it acknowledges, or taken with what it may lose",
+        "With a log in Redis: whether to refuse a Redis that may lose acknowledged writes, or accept it",
     )
     .group(WRITES)
     .default("strict")
@@ -305,7 +305,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "updates.takeover",
         Kind::Duration { min: Duration::from_secs(2), max: Duration::from_secs(3600) },
-        "A log in Redis: how long it takes at most until another proxy delivers in the place of a dead one; the same on all",
+        "With a log in Redis: maximum time until another proxy takes over from a dead one; must be the same on all proxies",
     )
     .group(WRITES)
     .default("5s")
@@ -313,7 +313,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "clone-command",
         Kind::Text,
-        "Copies a node's data to another one, by sh -c: see POST /nodes/HOST/PORT/clone. Without it an operator does",
+        "Shell command that copies a node's data to another: see POST /nodes/HOST/PORT/clone. Without it, copy by hand",
     )
     .flag("clone-command")
     .value_name("LINE")
@@ -321,17 +321,17 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "clone-timeout",
         Kind::DURATION,
-        "How long a clone may take until the copied node gets writes again and the clone is cancelled",
+        "How long a clone may take before it is cancelled and the source gets writes again",
     )
     .flag("clone-timeout")
     .group(WRITES)
     .default("1h"),
     // Limits.
-    Setting::new("max-body", Kind::SIZE, "Largest body of a request")
+    Setting::new("max-body", Kind::SIZE, "Maximum size of a request body")
         .flag("max-body")
         .group(LIMITS)
         .default("64MiB"),
-    Setting::new("max-buffer", Kind::SIZE, "Memory for the bodies of all requests that are being received")
+    Setting::new("max-buffer", Kind::SIZE, "Total memory for request bodies being received")
         .flag("max-buffer")
         .group(LIMITS)
         .default("256MiB"),
@@ -344,14 +344,14 @@ static SETTINGS: &[Setting] = &[
     .group(LIMITS)
     .default_note("8GiB; 1GiB in Redis")
     .at_start(),
-    Setting::new("max-keys", Kind::COUNT, "Idempotency-Keys of clients that are remembered at once")
+    Setting::new("max-keys", Kind::COUNT, "Maximum number of client Idempotency-Keys remembered")
         .group(LIMITS)
         .default("5000000")
         .at_start(),
     Setting::new(
         "body-timeout",
         Kind::WAIT,
-        "How long a request's body may pause; on the whole it has to make 500 bytes a second",
+        "How long a request body may stall; it must also average 500 bytes a second",
     )
     .flag("body-timeout")
     .group(LIMITS)
@@ -367,7 +367,7 @@ static NODE: &[Setting] = &[
         "Rank: 1 is best, then 2, 3, .., then 0, then -1, -2, ..",
     )
     .default("0"),
-    Setting::new("active", Kind::Switch, "Takes part; in JSON a node is inactive unless it says so"),
+    Setting::new("active", Kind::Switch, "Gets reads and writes; in JSON the default is false"),
     Setting::new("maintenance", Kind::Switch, "No reads, and its writes wait"),
     Setting::new("tls", Kind::Switch, "Requests to it use https"),
 ];
@@ -375,7 +375,7 @@ static NODE: &[Setting] = &[
 const ORDERINGS: Kind = Kind::Choice(&["global", "causal", "path"]);
 
 static ORDER: &[Setting] = &[
-    Setting::new("path", Kind::Text, "All writes of this path and below it"),
+    Setting::new("path", Kind::Text, "Applies to this path and those below it"),
     Setting::new("ordering", ORDERINGS, "Which of them keep their order").default("global"),
 ];
 

@@ -45,7 +45,7 @@ impl SharedLog {
         name: String,
         takeover: Duration,
     ) -> anyhow::Result<Self> {
-        let lock = Arc::new(RedisLock::new(url).context("cannot use the lock of the update log")?);
+        let lock = Arc::new(RedisLock::new(url).context("cannot set up the leases of the update log")?);
         let control = runtime::Handle::current();
         Ok(Self { log, leases, lock, timing: timing(takeover), name, control })
     }

@@ -106,7 +106,7 @@ pub(crate) fn stored_nodes(state: &StateDir) -> anyhow::Result<Option<StoredNode
     let Some(content) = state.read(store::FILE)? else { return Ok(None) };
     StoredNodes::from_json(&content).map(Some).map_err(|error| {
         let what = format!(
-            "{} in the data directory cannot be understood: {error}; remove it to go by the configuration",
+            "{} in the data directory cannot be parsed: {error}; remove it to use the configured nodes",
             store::FILE
         );
         Failure::running(what).into()

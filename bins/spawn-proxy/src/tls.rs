@@ -62,7 +62,7 @@ impl ActiveTls {
         if self.api_asks == new.api_asks() {
             return Ok(());
         }
-        Err("tls.client-ca was added or removed: that takes a restart".to_owned())
+        Err("tls.client-ca was added or removed: that needs a restart".to_owned())
     }
 
     /// Uses this configuration for all further handshakes.

@@ -82,7 +82,7 @@ async fn watch_log(shared: &Shared, condition: &ConditionHandle) {
         // The connection to Redis is checked all the time, even if there are no writes.
         match &*shared_log.log.outage().borrow() {
             Some(what) => condition.set(false, format!("writes cannot be stored: {what}{lost}")),
-            None => condition.set(true, format!("Redis takes writes{lost}")),
+            None => condition.set(true, format!("Redis accepts writes{lost}")),
         }
         return;
     }
@@ -94,7 +94,7 @@ async fn watch_log(shared: &Shared, condition: &ConditionHandle) {
         Err(AppendError::Log(error)) => condition.set(false, format!("writes cannot be stored: {error}")),
         Ok(()) | Err(_) => {
             shared.log_health.note(true);
-            condition.set(true, "the disk takes writes again");
+            condition.set(true, "the disk accepts writes again");
         }
     }
 }

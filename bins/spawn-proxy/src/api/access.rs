@@ -111,7 +111,7 @@ pub(super) fn ask_for_login(
     Err(Fault::Unauthorized(if shown {
         "Token is not valid"
     } else {
-        "Log in by POST /login, then send Authorization: Bearer TOKEN"
+        "Log in with POST /login, then send Authorization: Bearer TOKEN"
     }))
 }
 
@@ -134,7 +134,7 @@ pub(super) fn own_page(headers: &HeaderMap, peer: &Peer, local: std::net::Socket
         return Ok(());
     }
     let info =
-        "A change by cookie has to come from a page of this API; programs send Authorization: Bearer TOKEN";
+        "With a cookie, changes must come from a page of this API; programs send Authorization: Bearer TOKEN";
     Err(Fault::new(StatusCode::FORBIDDEN, "Changes are not allowed from pages of another origin", info))
 }
 

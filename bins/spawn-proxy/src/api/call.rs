@@ -257,7 +257,7 @@ fn from(query: &Query) -> Result<Option<Sequence>, Fault> {
 
 /// The node whose data is copied.
 fn source(query: &Query) -> Result<NodeId, Fault> {
-    let info = "Use the HOST:PORT of the node whose data is to be copied";
+    let info = "Use the HOST:PORT of the source node";
     query.get("from").ok_or_else(|| Fault::unrecognized("from", info)).and_then(|text| address("from", text))
 }
 

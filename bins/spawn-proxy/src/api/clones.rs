@@ -23,7 +23,7 @@ pub(super) async fn begin(nodes: &Arc<Nodes>, from: NodeId, to: NodeId) -> Resul
 pub(super) async fn finish(nodes: &Arc<Nodes>, to: NodeId) -> Result<Reply, Fault> {
     known(nodes, &to)?;
     if nodes.shared.config.load().clone.command.is_some() && nodes.clone_to(&to).is_some() {
-        let info = "It ends the clone when all is there; DELETE the clone to give it up";
+        let info = "The clone finishes when the command succeeds; DELETE the clone to cancel it";
         return Err(Fault::new(StatusCode::CONFLICT, "The clone-command copies the data", info));
     }
     let (own, target) = (nodes.clone(), to.clone());
@@ -35,7 +35,7 @@ pub(super) async fn finish(nodes: &Arc<Nodes>, to: NodeId) -> Result<Reply, Faul
 pub(super) async fn give_up(nodes: &Arc<Nodes>, to: NodeId) -> Result<Reply, Fault> {
     known(nodes, &to)?;
     let (own, target) = (nodes.clone(), to.clone());
-    let why = "it was given up by a call of the API";
+    let why = "it was cancelled through the API";
     let ended = finish_detached(async move { own.give_up_clone(&target, why).await }).await?;
     let discarded = ended.map_err(|error| Fault::log(&error))?;
     let discarded = discarded.ok_or_else(|| Fault::not_cloned(&CloneError::None(to)))?;

@@ -47,7 +47,7 @@ impl Collector for Observer {
             per_node(&mut encoder, ("queue_held", "Whether this proxy delivers to the node"), &rows, held)?;
         }
         log(&mut encoder, &shared.log.usage())?;
-        single(&mut encoder, "buffer_bytes", "Memory that bodies of requests take", shared.buffer.used())
+        single(&mut encoder, "buffer_bytes", "Memory used by request bodies", shared.buffer.used())
     }
 }
 
@@ -78,7 +78,7 @@ fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
     // Inactive nodes are not checked, so it is not known whether they are up.
     let up = |row: &NodeRow| row.entry.node.active.then(|| f64::from(u8::from(row.entry.live.is_healthy())));
     per_node(encoder, ("node_up", "Whether an active node passed its last check and answers"), rows, up)?;
-    per_node(encoder, ("node_active", "Whether the node takes part"), rows, |row| {
+    per_node(encoder, ("node_active", "Whether the node is active"), rows, |row| {
         flag(row.entry.node.active)
     })?;
     per_node(encoder, ("node_maintenance", "Whether the node is in maintenance"), rows, |row| {
@@ -91,7 +91,7 @@ fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
         let known = row.entry.node.active && row.entry.live.has_position();
         known.then(|| row.entry.live.lag()).filter(|lag| *lag != Duration::MAX).map(|lag| lag.as_secs_f64())
     };
-    per_node(encoder, ("node_lag_seconds", "How far the node is behind, as reads are routed by"), rows, lag)?;
+    per_node(encoder, ("node_lag_seconds", "Lag of the node, as used for routing reads"), rows, lag)?;
     let help =
         "Answers (success) and failed requests by node and kind: get is reads, set is POST, PUT and PATCH";
     let mut metric = encoder.encode_descriptor("node_requests", help, None, MetricType::Counter)?;
@@ -118,16 +118,11 @@ fn by_kind(kinds: &RequestCounts) -> [(&'static str, u64); 3] {
 #[expect(clippy::cast_precision_loss, reason = "what Prometheus stores is a float anyway")]
 fn queues(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow], now_ms: u64) -> fmt::Result {
     let pending = |row: &NodeRow| row.queue.as_ref().map(|queue| queue.pending as f64);
-    per_node(encoder, ("queue_pending_updates", "Writes that wait for the node"), rows, pending)?;
+    per_node(encoder, ("queue_pending_updates", "Pending writes of the node"), rows, pending)?;
     let bytes = |row: &NodeRow| row.queue.as_ref().map(|queue| queue.bytes as f64);
-    per_node(encoder, ("queue_pending_bytes", "Size of the writes that wait for the node"), rows, bytes)?;
+    per_node(encoder, ("queue_pending_bytes", "Size of the node's pending writes"), rows, bytes)?;
     let oldest = |row: &NodeRow| row.queue.as_ref().map(|queue| oldest_seconds(queue, now_ms));
-    per_node(
-        encoder,
-        ("queue_oldest_seconds", "Age of the oldest write that waits for the node"),
-        rows,
-        oldest,
-    )?;
+    per_node(encoder, ("queue_oldest_seconds", "Age of the node's oldest pending write"), rows, oldest)?;
     let waiting =
         |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.live.is_waiting())));
     let suspended =
@@ -140,7 +135,7 @@ fn queues(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow], now_ms: u64) ->
     )?;
     let limited =
         |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.live.is_limited_by_order())));
-    let help = "Whether writes wait for each other's order and not for the node";
+    let help = "Whether write ordering, not the node, limits delivery";
     per_node(encoder, ("queue_limited_by_order", help), rows, limited)?;
     per_node(encoder, ("queue_waiting", "Whether the queue waits for the node to be healthy"), rows, waiting)
 }
@@ -155,12 +150,7 @@ fn log(encoder: &mut DescriptorEncoder<'_>, usage: &LogUsage) -> fmt::Result {
     single(encoder, "log_disk_bytes", "Bytes of the log on disk", usage.disk_bytes)?;
     single(encoder, "log_segments", "Files that hold writes", usage.segments)?;
     single(encoder, "log_keys", "Idempotency keys remembered", usage.keys)?;
-    single(
-        encoder,
-        "log_dead_letters",
-        "Writes that were given up on a node and are kept",
-        usage.dead_letters,
-    )?;
+    single(encoder, "log_dead_letters", "Dead letters in the log", usage.dead_letters)?;
     let counters = [
         ("log_appends", "Writes appended", usage.appends),
         ("log_commits", "Commits made durable, one for many appends", usage.commits),

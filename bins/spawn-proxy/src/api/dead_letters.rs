@@ -82,7 +82,7 @@ pub(super) async fn retry(
 ) -> Result<Reply, Fault> {
     let known =
         find_dead_letters(&nodes.shared, Some(&node)).await?.iter().any(|letter| letter.sequence == sequence);
-    let missing = || Fault::no_such(format!("Write {sequence} was not given up on {node}, or no longer"));
+    let missing = || Fault::no_such(format!("Write {sequence} is not a dead letter of {node}"));
     if !known {
         return Err(missing());
     }
@@ -149,7 +149,7 @@ fn refusal(letter: &DeadLetter, fault: &Fault) -> Value {
 pub(super) async fn remove(shared: &Arc<Shared>, node: NodeId, sequence: Sequence) -> Result<Reply, Fault> {
     let gone = drop_one(shared, &node, sequence).await?;
     if !gone {
-        return Err(Fault::no_such(format!("Write {sequence} was not given up on {node}, or no longer")));
+        return Err(Fault::no_such(format!("Write {sequence} is not a dead letter of {node}")));
     }
     Ok(Reply::new(StatusCode::OK, Content::Wrapped(dropped(1))))
 }

@@ -109,20 +109,20 @@ impl Fault {
     /// 409: the node already has a later write that must not come before this one.
     pub(super) fn overtaken(sequence: Sequence, by: Sequence) -> Self {
         let info = format!(
-            "Write {by} has to come after {sequence}, as every later one with --ordering global: repeat the request with ?reorder=true to send {sequence} nevertheless"
+            "Write {by} must come after {sequence} (with --ordering global, every later write must): repeat the request with ?reorder=true to send {sequence} anyway"
         );
         Self::new(StatusCode::CONFLICT, "A later write was already delivered there", info)
     }
 
     /// 503: the maximum number of event streams is open.
     pub(super) fn too_many_streams(most: usize) -> Self {
-        let info = format!("At most {most} clients follow the events at once: end one, or ask for the lists");
+        let info = format!("At most {most} event streams can be open at once: close one, or poll the lists");
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "Too many follow the events", info)
     }
 
     /// 409: the node is inactive, so nothing is sent to it.
     pub(super) fn inactive(id: &NodeId) -> Self {
-        Self::new(StatusCode::CONFLICT, "The node is not active", format!("Set {id} active first"))
+        Self::new(StatusCode::CONFLICT, "The node is not active", format!("Activate {id} first"))
     }
 
     /// 409 if the node is inactive, 503 if another proxy took over the deliveries to it meanwhile.
@@ -133,7 +133,7 @@ impl Fault {
             IdleError::Interrupted => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 moved,
-                "It may be done or not: look, and repeat the request",
+                "The request may or may not have taken effect: check, and repeat it if needed",
             ),
         }
     }
@@ -146,7 +146,7 @@ impl Fault {
             CloneError::Log(error) => return Self::log(error),
             CloneError::Active(id) => (
                 "The node is active, and its data would be overwritten",
-                format!("Set {id} inactive first, with ?discard=true if writes wait for it"),
+                format!("Deactivate {id} first, with ?discard=true if it has pending writes"),
             ),
             CloneError::Busy(from, to) => (
                 "One of the nodes is parked, or takes part in another clone",
@@ -154,7 +154,7 @@ impl Fault {
             ),
             CloneError::None(id) => (
                 "No clone to the node is under way",
-                format!("It was never begun, or has ended: {id} says in its record why it failed"),
+                format!("It never started, or has ended; if it failed, the record of {id} says why"),
             ),
             CloneError::NotReady(from) => (
                 "The data cannot be copied yet",
@@ -162,11 +162,11 @@ impl Fault {
             ),
             CloneError::Filling(id) => (
                 "The node is being filled with another one's data",
-                format!("Call /nodes/{}/{}/clone/done when the data is there", id.host(), id.port()),
+                format!("Call /nodes/{}/{}/clone/done once the data is copied", id.host(), id.port()),
             ),
             CloneError::Changed(_) => (
                 "The node that was copied got writes since",
-                "What was copied is of no use, and the clone has ended: begin again".to_owned(),
+                "The copy is inconsistent and the clone was cancelled: start it again".to_owned(),
             ),
         };
         Self::new(StatusCode::CONFLICT, message, info)
@@ -181,11 +181,13 @@ impl Fault {
             LogError::Copied(id) => Self::new(
                 StatusCode::CONFLICT,
                 "The data of the node is being copied",
-                format!("Wait for the clone that is made of {id}, or give it up"),
+                format!("Wait for the clone from {id} to finish, or cancel it"),
             ),
-            LogError::Closed => {
-                Self::new(StatusCode::SERVICE_UNAVAILABLE, "The update log is closed", "The proxy is ending")
-            }
+            LogError::Closed => Self::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "The update log is closed",
+                "The proxy is shutting down",
+            ),
             LogError::Unavailable { .. } | LogError::Unanswered { .. } | LogError::Stale(_) => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "The update log cannot be written now",
@@ -241,7 +243,7 @@ fn trimmed(first: Sequence) -> Value {
     json!({
         "error": StatusCode::GONE.as_u16(),
         "first": first.0,
-        "info": format!("The log holds writes from {first} on. If the node lacks earlier ones, clone another node to it"),
+        "info": format!("The oldest write in the log is {first}. If the node lacks earlier ones, clone another node to it"),
         "message": "The update log does not go back that far",
         "success": false,
     })
@@ -269,7 +271,7 @@ impl From<ChangeError<Fault>> for Fault {
             ChangeError::Raced => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "The change was not made",
-                "Other proxies change the nodes all the time: try again",
+                "Other proxies keep changing the node list: try again",
             ),
             ChangeError::Store(error) => {
                 let message = "The change could not be kept, so it was not made";

@@ -46,19 +46,19 @@ fn refused(refusal: Forbidden) -> Fault {
     match refusal {
         Forbidden::OpenAddress(local) => {
             let info = format!(
-                "The API listens on {local}: set auth.type, --api-token-file or --tls-client-ca to ask for a login, a token or a certificate, listen on 127.0.0.1 (--api-host), or let everybody change nodes with --insecure-api"
+                "The API listens on {local}: set auth.type, --api-token-file or --tls-client-ca to require a login, a token or a certificate, listen on 127.0.0.1 (--api-host), or let everybody change nodes with --insecure-api"
             );
             Fault::new(StatusCode::FORBIDDEN, "Changes are not allowed on this address", info)
         }
         Forbidden::NoCertificate => {
-            let info = "Connect with a certificate of an authority in tls.client-ca";
+            let info = "Connect with a certificate issued by a CA in tls.client-ca";
             Fault::new(StatusCode::FORBIDDEN, "A client certificate is required", info)
         }
         Forbidden::NoToken => Fault::Unauthorized("A token is required: send Authorization: Bearer TOKEN"),
         Forbidden::ForeignOrigin(origin) => Fault::new(
             StatusCode::FORBIDDEN,
             "Changes are not allowed from pages of another origin",
-            format!("The page is of {origin}: --cors-origin names the one origin that is allowed"),
+            format!("The request comes from {origin}: set --cors-origin to allow that origin"),
         ),
     }
 }

@@ -161,7 +161,7 @@ async fn sync(nodes: &Arc<Nodes>, id: NodeId, from: Option<Sequence>) -> Result<
     }
     let next = *shared.log.tail().borrow();
     if from.is_some_and(|from| from > next) {
-        let info = format!("The next write is {next}: nothing can be sent from further on");
+        let info = format!("The next write is {next}: a sync cannot start after that");
         return Err(Fault::unrecognized("from", info));
     }
     let (own, log, node) = (nodes.clone(), shared.log.clone(), id.clone());
@@ -201,6 +201,6 @@ async fn updates(shared: &Shared, filter: UpdateFilter) -> Result<Reply, Fault> 
 async fn update(shared: &Shared, sequence: Sequence) -> Result<Reply, Fault> {
     let found = shared.log.status(sequence).await.map_err(|error| Fault::log(&error))?;
     let status = found
-        .ok_or_else(|| Fault::no_such(format!("The log does not hold write {sequence}, or no longer")))?;
+        .ok_or_else(|| Fault::no_such(format!("Write {sequence} is not in the log; it may have expired")))?;
     Ok(Reply::list(vec![UpdateView::from(status)]))
 }

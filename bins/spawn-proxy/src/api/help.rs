@@ -48,7 +48,7 @@ node, host and port may be left out too; in an array each item has them.
 
 const NOTES: &str = "
 The admin panel: open / in a browser.
-?pretty=true indents any JSON. An IPv6 address stands in brackets: /nodes/[::1]/8080
+?pretty=true indents any JSON. Put an IPv6 address in brackets: /nodes/[::1]/8080
 ";
 
 #[cfg(test)]

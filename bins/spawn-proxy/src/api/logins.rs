@@ -55,7 +55,7 @@ fn log_refusal(denied: &Denied, peer: &Peer, username: &str) {
     match denied {
         // The name may be a password typed into the wrong field: it stays out of the log.
         Denied::Wrong => {
-            tracing::warn!(peer = %peer.addr, length = username.len(), "login refused: name or password are wrong")
+            tracing::warn!(peer = %peer.addr, length = username.len(), "login refused: wrong user name or password")
         }
         Denied::Unavailable(reason) => {
             tracing::error!(peer = %peer.addr, reason, "cannot check the password: the LDAP directory is unavailable")
@@ -87,7 +87,7 @@ fn fault(denied: Denied) -> Fault {
         Denied::TooOften(wait) => later(
             StatusCode::TOO_MANY_REQUESTS,
             "Too many failed logins",
-            "Wait as long as Retry-After says",
+            "Wait for the time given in Retry-After",
             wait.as_secs() + u64::from(wait.subsec_nanos() > 0),
         ),
         Denied::Busy => {

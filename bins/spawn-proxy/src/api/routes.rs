@@ -96,12 +96,12 @@ const fn get(does: &'static str) -> Verb {
 }
 
 const DISCARD: (&str, &str) =
-    ("discard=true", "drop writes that wait for a node that goes away; else the answer is 409");
+    ("discard=true", "drop the pending writes of a removed or deactivated node; otherwise 409");
 
 const OF_NODE: (&str, &str) = ("node=HOST:PORT", "only those for this node");
 
 const REORDER: (&str, &str) =
-    ("reorder=true", "also where a write that has to follow was delivered already; else the answer is 409");
+    ("reorder=true", "even if a write that must follow was already delivered; otherwise 409");
 
 /// All routes.
 pub(super) const ROUTES: &[Route] = &[
@@ -121,7 +121,7 @@ pub(super) const ROUTES: &[Route] = &[
         path: "/list/nodes",
         options: false,
         resource: Resource::List(Section::Nodes),
-        verbs: &[get("The part of this list that is about nodes")],
+        verbs: &[get("The routes for nodes")],
     },
     Route {
         path: "/list/nodes/get",
@@ -172,7 +172,7 @@ pub(super) const ROUTES: &[Route] = &[
             get("One node"),
             Verb {
                 method: "PUT",
-                does: "Add this node, or change what the JSON object names; another host or port there renames it",
+                does: "Add this node, or change the keys in the JSON object; a different host or port renames it",
                 query: &[DISCARD],
             },
             Verb { method: "DELETE", does: "Remove this node", query: &[DISCARD] },
@@ -184,7 +184,7 @@ pub(super) const ROUTES: &[Route] = &[
         resource: Resource::Sync,
         verbs: &[Verb {
             method: "POST",
-            does: "Resend the log to this node, before what comes from now on",
+            does: "Resend the log to this node, ahead of new writes",
             query: &[("from=SEQ|start", "the first write to send, or the first that the log holds")],
         }],
     },
@@ -194,7 +194,7 @@ pub(super) const ROUTES: &[Route] = &[
         resource: Resource::Drain,
         verbs: &[Verb {
             method: "POST",
-            does: "No more reads for this node, and maintenance once it has what waits for it now",
+            does: "Stop reads on this node, then put it in maintenance once it has its pending writes",
             query: &[],
         }],
     },
@@ -206,11 +206,11 @@ pub(super) const ROUTES: &[Route] = &[
             Verb {
                 method: "POST",
                 does: "Clone another node to this one; that node gets no writes meanwhile",
-                query: &[("from=HOST:PORT", "whose data")],
+                query: &[("from=HOST:PORT", "the source node")],
             },
             Verb {
                 method: "DELETE",
-                does: "Cancel the clone: the node that was copied goes on, this one stays inactive",
+                does: "Cancel the clone: the source gets writes again, this node stays inactive",
                 query: &[],
             },
         ],
@@ -221,7 +221,7 @@ pub(super) const ROUTES: &[Route] = &[
         resource: Resource::CloneDone,
         verbs: &[Verb {
             method: "POST",
-            does: "Finish the clone once the data is copied: this node becomes active, and both get what came meanwhile",
+            does: "Finish the clone once the data is copied: this node becomes active, and both nodes catch up",
             query: &[],
         }],
     },
@@ -237,7 +237,7 @@ pub(super) const ROUTES: &[Route] = &[
         resource: Resource::Queue,
         verbs: &[Verb {
             method: "DELETE",
-            does: "Drop what waits for HOST:PORT, and say how much",
+            does: "Drop the pending writes of HOST:PORT, and return their number",
             query: &[],
         }],
     },
@@ -266,8 +266,8 @@ pub(super) const ROUTES: &[Route] = &[
         options: true,
         resource: Resource::DeadLetters,
         verbs: &[
-            Verb { method: "GET", does: "Dead letters: writes that were given up", query: &[OF_NODE] },
-            Verb { method: "DELETE", does: "Remove them for good", query: &[OF_NODE] },
+            Verb { method: "GET", does: "Dead letters: writes that a node kept refusing", query: &[OF_NODE] },
+            Verb { method: "DELETE", does: "Delete them permanently", query: &[OF_NODE] },
         ],
     },
     Route {
@@ -284,7 +284,7 @@ pub(super) const ROUTES: &[Route] = &[
         path: "/dead-letters/:node/:sequence",
         options: true,
         resource: Resource::DeadLetter,
-        verbs: &[Verb { method: "DELETE", does: "Remove one for good", query: &[] }],
+        verbs: &[Verb { method: "DELETE", does: "Delete one permanently", query: &[] }],
     },
     Route {
         path: "/dead-letters/:node/:sequence/retry",
@@ -310,7 +310,7 @@ pub(super) const ROUTES: &[Route] = &[
         resource: Resource::Verify,
         verbs: &[Verb {
             method: "POST",
-            does: "Ask all active nodes for the path of a JSON object, and compare their answers",
+            does: "GET the path in the JSON body from all active nodes, and compare their answers",
             query: &[],
         }],
     },
@@ -319,7 +319,7 @@ pub(super) const ROUTES: &[Route] = &[
         options: true,
         resource: Resource::Events,
         verbs: &[get(
-            "What changes, as server-sent events: begin, node, health, queue, update, dead-letter, divergence, read-divergence, rates",
+            "Changes, as server-sent events: begin, node, health, queue, update, dead-letter, divergence, read-divergence, rates",
         )],
     },
     Route {
@@ -328,7 +328,7 @@ pub(super) const ROUTES: &[Route] = &[
         resource: Resource::Login,
         verbs: &[Verb {
             method: "POST",
-            does: "Log in with username and password, in JSON or a form: gives a token, also as a cookie",
+            does: "Log in with username and password, in JSON or a form: returns a token, also as a cookie",
             query: &[],
         }],
     },
@@ -336,7 +336,7 @@ pub(super) const ROUTES: &[Route] = &[
         path: "/login/:token",
         options: true,
         resource: Resource::Session,
-        verbs: &[get("Who has logged in with this token; the word cookie means the one in the cookie")],
+        verbs: &[get("The user of this token; the word cookie stands for the token in the cookie")],
     },
     Route {
         path: "/logout/:token",
@@ -344,7 +344,7 @@ pub(super) const ROUTES: &[Route] = &[
         resource: Resource::Logout,
         verbs: &[Verb {
             method: "DELETE",
-            does: "End a login; the word cookie means the one in the cookie",
+            does: "End a login; the word cookie stands for the token in the cookie",
             query: &[],
         }],
     },
@@ -354,7 +354,7 @@ pub(super) const ROUTES: &[Route] = &[
         resource: Resource::Metrics,
         verbs: &[Verb {
             method: "GET",
-            does: "Counters, in Prometheus' format where no other is named",
+            does: "Counters, in Prometheus format by default",
             query: &[("format=table", "as a table"), ("format=json", "as a map by node")],
         }],
     },

@@ -53,9 +53,7 @@ fn question(body: &[u8]) -> Result<(Uri, HeaderMap), Fault> {
         return Err(Fault::body(r#"Send a JSON object, such as {"path":"/users/7"}"#));
     };
     if let Some(odd) = map.keys().find(|key| !["path", "headers"].contains(&key.as_str())) {
-        return Err(Fault::body(format!(
-            "'{odd}' is not known: use path, and headers where they are needed"
-        )));
+        return Err(Fault::body(format!("unknown key '{odd}': use path and, optionally, headers")));
     }
     let path = match map.get("path") {
         Some(Value::String(path)) if !path.is_empty() => path,
@@ -65,7 +63,7 @@ fn question(body: &[u8]) -> Result<(Uri, HeaderMap), Fault> {
     let target =
         path.parse::<Uri>().ok().filter(|target| path.starts_with('/') && target.authority().is_none());
     let target = target.ok_or_else(|| {
-        Fault::body(format!("'{path}' is not a path: it begins with a slash and is encoded as in a URL"))
+        Fault::body(format!("'{path}' is not a path: it must begin with a slash and be URL-encoded"))
     })?;
     let headers = match map.get("headers") {
         None | Some(Value::Null) => HeaderMap::new(),

@@ -74,7 +74,7 @@ impl AuthConfig {
             "ldap" => directory(values, problems),
             _ => {
                 if values.is_set(key!("auth.file")) {
-                    problems.warn(values, key!("auth.file"), "is not looked at while auth.type is guest");
+                    problems.warn(values, key!("auth.file"), "is ignored while auth.type is guest");
                 }
                 Some(LoginMethod::Guest)
             }
@@ -154,7 +154,7 @@ fn directory(values: &Values, problems: &mut Problems) -> Option<LoginMethod> {
         problems.warn(
             values,
             key!("auth.ldap.starttls"),
-            format!("passwords go to {url} as they are: use ldaps:// or leave starttls on"),
+            format!("passwords go to {url} unencrypted: use ldaps:// or leave starttls on"),
         );
     }
     let groups = values.opt_text(key!("auth.ldap.group-filter")).filter(|filter| !filter.is_empty());
@@ -198,18 +198,19 @@ fn find(values: &Values, problems: &mut Problems) -> Option<DnLookup> {
         (values.opt_text(key!("auth.ldap.bind-dn")), values.opt_text(key!("auth.ldap.base")));
     match (template, base) {
         (Some(_), Some(_)) => {
-            let message = "the DN is either made (auth.ldap.bind-dn) or searched (auth.ldap.base): set one";
+            let message =
+                "the DN comes from a template (auth.ldap.bind-dn) or a search (auth.ldap.base): set only one";
             problems.report_combination(values, key!("auth.ldap.bind-dn"), message);
             None
         }
         (None, None) => {
-            let message = "ldap needs auth.ldap.bind-dn, such as uid={user},ou=people,dc=example,dc=org, or auth.ldap.base to search below";
+            let message = "ldap needs auth.ldap.bind-dn, such as uid={user},ou=people,dc=example,dc=org, or a search base in auth.ldap.base";
             problems.report_combination(values, key!("auth.type"), message);
             None
         }
         (Some(template), None) => {
             if !template.contains(USER) {
-                let message = format!("has no {USER}, so that everybody would be the same person");
+                let message = format!("has no {USER}, so every login would be the same user");
                 problems.report(values, key!("auth.ldap.bind-dn"), message);
                 return None;
             }
@@ -225,7 +226,7 @@ fn find(values: &Values, problems: &mut Problems) -> Option<DnLookup> {
 
 fn check_filter(values: &Values, key: Key, filter: &str, problems: &mut Problems) -> Option<()> {
     if !filter.contains(USER) {
-        problems.report(values, key, format!("has no {USER}, so that everybody would be the same person"));
+        problems.report(values, key, format!("has no {USER}, so every login would be the same user"));
         return None;
     }
     if ldap3::parse_filter(filter.replace(USER, "x")).is_err() {
@@ -250,7 +251,7 @@ fn reader(values: &Values, problems: &mut Problems) -> Option<Option<(String, Ze
         (Some(dn), Some(path)) => {
             let text = guarded(values, key!("auth.ldap.search-password-file"), &path, problems)?;
             let password = match text_file::secret::only(&text) {
-                Ok("") => Err("is empty, and a bind without a password proves nothing"),
+                Ok("") => Err("is empty, and a bind without a password is anonymous"),
                 found => found,
             };
             match password {
@@ -268,7 +269,7 @@ fn reader(values: &Values, problems: &mut Problems) -> Option<Option<(String, Ze
             None
         }
         (None, Some(_)) => {
-            let message = "needs auth.ldap.search-dn, whose password it is";
+            let message = "needs auth.ldap.search-dn";
             problems.report_combination(values, key!("auth.ldap.search-password-file"), message);
             None
         }

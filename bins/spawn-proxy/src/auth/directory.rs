@@ -91,7 +91,7 @@ impl Directory {
         if let Some((dn, secret)) = reader
             && !self.binds(ldap, dn, secret).await?
         {
-            return Err(format!("{}: the user of auth.ldap.search-dn was refused", self.config.url));
+            return Err(format!("{}: the bind as auth.ldap.search-dn was refused", self.config.url));
         }
         let filter = filter.replace(USER, &ldap_escape(name));
         // A second one is enough to know that the name is ambiguous.
@@ -155,7 +155,7 @@ impl Directory {
     }
 
     fn refused(&self, what: &str, result: &ldap3::LdapResult) -> String {
-        format!("{}: {what} was answered with {} {}", self.config.url, result.rc, result.text)
+        format!("{}: {what} failed with result code {} {}", self.config.url, result.rc, result.text)
     }
 }
 

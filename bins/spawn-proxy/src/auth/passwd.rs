@@ -26,10 +26,12 @@ pub fn run(name: &str, params: &Params, to: &mut impl Write) -> anyhow::Result<(
 
 fn entry(name: &str, password: &str, params: &Params) -> anyhow::Result<String> {
     if password.chars().count() < SHORTEST {
-        return Err(Failure::running(format!("a password has at least {SHORTEST} characters")).into());
+        return Err(Failure::running(format!("the password must have at least {SHORTEST} characters")).into());
     }
     if password.len() > LONGEST_PASSWORD {
-        return Err(Failure::running(format!("a password has at most {LONGEST_PASSWORD} bytes")).into());
+        return Err(
+            Failure::running(format!("the password must have at most {LONGEST_PASSWORD} bytes")).into()
+        );
     }
     let hash = hash(password, params).map_err(Failure::running)?;
     let name = toml::Value::String(name.to_owned());
@@ -42,8 +44,8 @@ fn typed(name: &str) -> anyhow::Result<Zeroizing<String>> {
             .map(Zeroizing::new)
             .context("asking for the password on the terminal")
     };
-    let password = ask(format!("Password of {name}: "))?;
-    if password != ask("The same again: ".to_owned())? {
+    let password = ask(format!("Password for {name}: "))?;
+    if password != ask("Retype password: ".to_owned())? {
         return Err(Failure::running("the two passwords differ; nothing was printed").into());
     }
     Ok(password)

@@ -71,7 +71,7 @@ impl Users {
             match usable(password_hash.get_ref()) {
                 Err(reason) => wrong.push((line(password_hash.span()), reason)),
                 Ok(_) if hashes.contains_key(name.get_ref()) => {
-                    wrong.push((place, format!("user '{}' is there twice", name.get_ref())));
+                    wrong.push((place, format!("user '{}' is listed twice", name.get_ref())));
                 }
                 Ok(hash) => {
                     hashes.insert(name.into_inner(), Arc::new(hash));
@@ -115,9 +115,9 @@ pub fn check_name(name: &str) -> Result<(), &'static str> {
     if name.is_empty() {
         Err("a user needs a name")
     } else if name.len() > LONGEST_NAME {
-        Err("a name has at most 256 bytes")
+        Err("a name must have at most 256 bytes")
     } else if name.chars().any(char::is_control) {
-        Err("a name has no control characters")
+        Err("a name must not contain control characters")
     } else {
         Ok(())
     }
@@ -136,7 +136,7 @@ pub fn hash(password: &str, params: &Params) -> Result<PasswordHash, String> {
 
 /// Parses a hash. It has to be a complete argon2id hash that does not cost too much to check.
 fn usable(text: &str) -> Result<PasswordHash, String> {
-    let foreign = "is not an argon2id hash as `spawn-proxy passwd NAME` prints one";
+    let foreign = "is not an argon2id hash as printed by `spawn-proxy passwd NAME`";
     let hash = PasswordHash::new(text).map_err(|error| format!("password-hash {foreign}: {error}"))?;
     let params = Params::try_from(&hash).map_err(|error| format!("password-hash {foreign}: {error}"))?;
     if hash.algorithm != Algorithm::Argon2id.ident() || hash.salt.is_none() || hash.hash.is_none() {

@@ -110,7 +110,7 @@ async fn make(attempt: Attempt) -> AttemptResult {
         }
         // The stored body cannot be read. That does not count as a failure of the node.
         Err(error @ ExchangeError::Body(_)) => {
-            tracing::error!(node = %attempt.live.id, %error, "cannot make a request of the stored write, retrying");
+            tracing::error!(node = %attempt.live.id, %error, "cannot read the body of the stored write, retrying");
             attempt.live.set_queue_error(Some(error.to_string()));
             log.end_attempt(&attempt.live.id, sequence);
             tokio::time::sleep(RECORD_RETRY_DELAY).await;

@@ -453,7 +453,7 @@ impl Deliverer {
         self.live.add_missing(sequence.0);
         key.into_iter().for_each(|key| self.dead_letters.insert(key, sequence));
         tracing::error!(node = %self.live.id, %sequence, attempts, error = %one.last_error,
-            "write given up and kept as a dead letter");
+            "giving up on a write: it is now a dead letter");
     }
 
     fn publish(&self, mode: DeliveryMode) {

@@ -77,14 +77,14 @@ impl LeasedDeliverer {
                     }
                 }
                 Err(error) => {
-                    tracing::error!(node = %this.live.id, %error, "cannot contend for the deliveries to the node, retrying");
+                    tracing::error!(node = %this.live.id, %error, "cannot contend for the node's delivery lease, retrying");
                 }
             }
             if *mode_updates.borrow() == DeliveryMode::Stop {
                 return;
             }
             tracing::error!(node = %this.live.id,
-                "contending for the deliveries to the node has ended: is updates.takeover the same on all proxies? Retrying");
+                "stopped contending for the node's delivery lease, retrying; check that updates.takeover is the same on all proxies");
             let stop = mode_updates.wait_for(|mode| *mode == DeliveryMode::Stop);
             if tokio::time::timeout(CONTEND_RETRY_DELAY, stop).await.is_ok() {
                 return;

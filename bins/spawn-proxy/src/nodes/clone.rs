@@ -17,22 +17,22 @@ pub enum CloneError {
     #[error("{0} is unknown")]
     Unknown(NodeId),
     /// The target is active, and its data would be overwritten.
-    #[error("{0} is active: what it has would be overwritten")]
+    #[error("{0} is active: its data would be overwritten")]
     Active(NodeId),
     /// One of the two takes part in another clone, or is suspended.
-    #[error("{0} or {1} takes part in another clone, or is parked")]
+    #[error("{0} or {1} is part of another clone, or is parked")]
     Busy(NodeId, NodeId),
     /// Nothing is copied to this node.
     #[error("no clone to {0} is under way")]
     None(NodeId),
     /// The copied node has not yet got all writes from before the clone, and the new node will not be sent them.
-    #[error("{0} is not done yet with what came before the clone")]
+    #[error("{0} still has pending writes from before the clone")]
     NotReady(NodeId),
     /// The node cannot become active before all data has been copied to it.
     #[error("{0} is being filled with another node's data")]
     Filling(NodeId),
     /// The copied node got writes since the clone began, so the copy is not consistent.
-    #[error("the node that was copied to {0} got writes since")]
+    #[error("the source of the clone to {0} received writes during the copy")]
     Changed(NodeId),
     /// The deliveries to the node could not be paused.
     #[error("{1}")]

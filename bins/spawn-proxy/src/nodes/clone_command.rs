@@ -66,7 +66,7 @@ fn advance(
     commands: &mut HashMap<NodeId, Command>,
 ) -> Option<Result<(), String>> {
     let Some(from) = &clone.from else {
-        return Some(Err("the node that was copied is gone or parked".to_owned()));
+        return Some(Err("the source node was removed or parked".to_owned()));
     };
     let shared = &nodes.shared;
     if shared.table.load().get(&clone.to).is_none() {

@@ -161,7 +161,7 @@ impl Nodes {
 /// Logs what happens to a node that left the configuration while writes wait for it.
 pub(super) fn log_left(id: &NodeId, drains: bool) {
     if drains {
-        tracing::info!(node = %id, "the node left the configuration: it gets what waits for it, and then goes");
+        tracing::info!(node = %id, "the node left the configuration: removing it once its pending writes are delivered");
     } else {
         tracing::error!(node = %id, "node left the configuration while writes wait for it, and cannot be drained: kept in maintenance; DELETE it with discard=true to drop them");
     }

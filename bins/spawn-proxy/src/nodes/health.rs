@@ -78,7 +78,7 @@ async fn check(live: &NodeState, config: &HealthConfig) -> Result<(), String> {
     };
     tokio::time::timeout(config.timeout, verdict)
         .await
-        .unwrap_or_else(|_| Err(format!("no whole answer within {:?}", config.timeout)))
+        .unwrap_or_else(|_| Err(format!("no complete answer within {:?}", config.timeout)))
 }
 
 /// With a configured URL (`strict`), only 2xx and 3xx pass; otherwise anything below 500 does.

@@ -108,7 +108,7 @@ pub enum ChangeError<E> {
     #[error("{0}")]
     Refused(E),
     /// Writes wait for nodes that the change would remove or deactivate. Nothing was changed.
-    #[error("writes wait for nodes that would go away")]
+    #[error("nodes that would be removed or deactivated have pending writes")]
     WouldDiscard(Vec<(NodeId, u64)>),
     /// A clone to one of the nodes prevents the change.
     #[error(transparent)]
@@ -117,7 +117,7 @@ pub enum ChangeError<E> {
     #[error(transparent)]
     Log(#[from] LogError),
     /// Other proxies changed the nodes at the same time, again and again.
-    #[error("other proxies change the nodes all the time")]
+    #[error("other proxies keep changing the node list")]
     Raced,
     /// The change could not be stored, so it was not made.
     #[error("cannot write the nodes to the data directory: {0}")]
@@ -197,7 +197,7 @@ impl Nodes {
                 done => {
                     if first && done.is_ok() {
                         editor.stored.removed().for_each(|node| {
-                            tracing::warn!(%node, "configured, but removed or renamed through the API: PUT it there to use it again");
+                            tracing::warn!(%node, "node is configured, but was removed or renamed through the API: PUT it to use it again");
                         });
                     }
                     return done;
@@ -358,7 +358,7 @@ impl Nodes {
         let kept: Result<(), ChangeError<std::convert::Infallible>> =
             editor.publish(self.shared.shared_log.as_deref(), stored).await;
         if let Err(error) = kept {
-            tracing::error!(%error, "cannot write the list of nodes from before a failed change");
+            tracing::error!(%error, "cannot restore the node list after a failed change");
         }
         self.install(editor, nodes, &[]);
     }

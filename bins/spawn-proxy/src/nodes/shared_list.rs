@@ -71,7 +71,7 @@ impl Nodes {
                 self.install(editor, stored.nodes, &stored.renamed);
             }
             Err(error) => {
-                tracing::error!(%error, "the nodes that the proxies share cannot be understood: they stay as they are here");
+                tracing::error!(%error, "cannot parse the shared node list; keeping this proxy's current nodes");
             }
         }
         editor.version = shared.version;
@@ -114,7 +114,7 @@ impl Nodes {
         let version = differs.then_some(editor.version);
         if differs && before == version {
             tracing::warn!(
-                "the log has queues for other nodes than the active ones: finishing an interrupted change of nodes"
+                "the log's queues do not match the active nodes: finishing an interrupted change of nodes"
             );
             let configured = editor.stored.configured.clone();
             match self.merge(&mut editor, &configured, true).await {

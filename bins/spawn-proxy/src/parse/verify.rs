@@ -9,7 +9,7 @@ use crate::config::VerifyConfig;
 pub(super) fn verify(values: &Values, problems: &mut Problems) -> Option<VerifyConfig> {
     let share = values.opt_number(key!("reads.verify"))?;
     if !(0.0..=1.0).contains(&share) {
-        let message = format!("{share} is not a share of all reads: write one from 0 to 1, such as 0.01");
+        let message = format!("{share} is out of range: use a fraction from 0 to 1, such as 0.01");
         problems.report(values, key!("reads.verify"), message);
         return None;
     }

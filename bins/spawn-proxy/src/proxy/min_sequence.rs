@@ -30,7 +30,7 @@ pub(super) fn requested(fields: &Fields) -> Result<Option<Sequence>, Refusal> {
     match number.filter(|_| values.next().is_none()) {
         Some(number) => Ok(Some(Sequence(number))),
         None => {
-            let info = "Use the number that Spawn-Sequence had in the answer to a write, once";
+            let info = "Send it once, with the Spawn-Sequence from the answer to a write";
             Err(Refusal::new(StatusCode::BAD_REQUEST, "The Spawn-Min-Sequence cannot be used", info)
                 .closing())
         }
@@ -74,7 +74,7 @@ pub(super) async fn wait(
     }
     Err(Refusal::unavailable(
         format!("No usable node has applied update {min_sequence}"),
-        "Try again, or read without Spawn-Min-Sequence; /queues of the API says how far each node is",
+        "Try again, or read without Spawn-Min-Sequence; /queues in the API shows each node's progress",
     ))
 }
 

@@ -16,7 +16,7 @@ pub(super) fn path(target: &str) -> &str {
 /// path. If the target is a whole URL, its host replaces the header (RFC 9112, 3.2).
 pub(super) fn normalize(head: &mut RequestHead) -> Result<(), Refusal> {
     if head.method == Method::CONNECT {
-        let info = "This proxy stands before services; it opens no tunnels to elsewhere";
+        let info = "This is a reverse proxy; it does not open tunnels";
         return Err(Refusal::new(StatusCode::NOT_IMPLEMENTED, "CONNECT is not served", info).closing());
     }
     let bad = |what: &str| {
@@ -28,10 +28,10 @@ pub(super) fn normalize(head: &mut RequestHead) -> Result<(), Refusal> {
         return Err(bad("Host was sent more than once"));
     }
     if host.is_some_and(|host| !headers::is_host(host)) {
-        return Err(bad("Host is not a name or an address with or without a port"));
+        return Err(bad("Host must be a name or an address, with an optional port"));
     }
     if host.is_none() && head.version != Version::Http10 {
-        return Err(bad("HTTP/1.1 asks for a Host header"));
+        return Err(bad("HTTP/1.1 requires a Host header"));
     }
     let own = head.target.clone();
     drop(hosts);
@@ -42,7 +42,7 @@ pub(super) fn normalize(head: &mut RequestHead) -> Result<(), Refusal> {
         let host = rest[..end].rsplit('@').next().unwrap_or_default();
         let known = ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known));
         if !known || host.is_empty() || !headers::is_host(host.as_bytes()) {
-            return Err(bad("The target is a URL whose host cannot be used"));
+            return Err(bad("The target URL has an invalid scheme or host"));
         }
         head.fields.set("host", host);
         head.target = match &rest[end..] {
@@ -54,7 +54,7 @@ pub(super) fn normalize(head: &mut RequestHead) -> Result<(), Refusal> {
     } else if &*own == "*" && head.method != Method::OPTIONS {
         return Err(bad("The target * is only allowed with OPTIONS"));
     } else if !own.starts_with('/') && &*own != "*" {
-        return Err(bad("A target begins with a slash or is a whole URL"));
+        return Err(bad("The target must begin with a slash or be an absolute URL"));
     }
     Ok(())
 }

@@ -106,7 +106,7 @@ pub async fn store(nodes: &Nodes, request: Request) -> Result<StoredUpdate, Refu
                 return Err(Refusal::new(
                     StatusCode::UNPROCESSABLE_ENTITY,
                     "This Idempotency-Key was used with another body",
-                    format!("Write {sequence} has it: send the same body again, or use a new key"),
+                    format!("Write {sequence} used this key: send the same body again, or use a new key"),
                 ));
             }
         };
@@ -181,7 +181,7 @@ fn identify(fields: &Fields) -> Result<(Arc<str>, bool), Refusal> {
     }
     let text =
         std::str::from_utf8(value).ok().filter(|text| text.bytes().all(|byte| (b' '..0x7f).contains(&byte)));
-    let text = text.ok_or_else(|| bad("It holds characters other than visible ASCII"))?;
+    let text = text.ok_or_else(|| bad("It contains characters other than visible ASCII"))?;
     if text.is_empty() || text.len() > MAX_KEY {
         return Err(bad("Use 1 to 256 characters"));
     }
@@ -325,7 +325,7 @@ fn not_appended(error: AppendError, keyed: bool, size: u64) -> Refusal {
         AppendError::Full { limit, .. } if size > limit => Refusal::new(
             StatusCode::PAYLOAD_TOO_LARGE,
             "The update is larger than the log, and no node got it",
-            format!("It has {size} bytes, and all that wait for a node may have {limit} (max-pending-bytes)"),
+            format!("It has {size} bytes; pending writes are limited to {limit} (max-pending-bytes)"),
         )
         .closing(),
         AppendError::Full { .. } | AppendError::TooManyKeys { .. } => {
@@ -335,9 +335,9 @@ fn not_appended(error: AppendError, keyed: bool, size: u64) -> Refusal {
             StatusCode::GATEWAY_TIMEOUT,
             "It is not known whether the update was taken",
             if keyed {
-                format!("Send it again with the same Idempotency-Key: it is made once. {error}")
+                format!("Send it again with the same Idempotency-Key: it is applied only once. {error}")
             } else {
-                format!("It had no Idempotency-Key: sent again, it may be made twice. {error}")
+                format!("It had no Idempotency-Key: a retry may apply it twice. {error}")
             },
         ),
         AppendError::NoNodes | AppendError::Log(_) => refusal,

@@ -11,7 +11,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting::new(
         "auth.type",
         Kind::Choice(&["guest", "users", "ldap"]),
-        "Who the API is open to: everybody, the users of a file, or those of an LDAP directory",
+        "Who may use the API: everybody, the users in auth.file, or those in an LDAP directory",
     )
     .flag("auth")
     .group(LOGINS)
@@ -34,25 +34,25 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting::new(
         "auth.attempts",
         Kind::Integer { min: 1, max: 10_000 },
-        "Failed logins a minute from one address (IPv6: one /64); more are 429",
+        "Failed logins a minute from one address (IPv6: one /64); further ones get 429",
     )
     .group(LOGINS)
     .default("10"),
     Setting::new(
         "auth.attempts-total",
         Kind::Integer { min: 1, max: 10_000 },
-        "Failed logins a minute from everywhere; more are 429",
+        "Failed logins a minute from everywhere; further ones get 429",
     )
     .group(LOGINS)
     .default("300"),
-    Setting::new("auth.concurrency", Kind::Integer { min: 1, max: 64 }, "Passwords that are checked at once")
+    Setting::new("auth.concurrency", Kind::Integer { min: 1, max: 64 }, "Maximum concurrent password checks")
         .group(LOGINS)
         .default("2")
         .at_start(),
     Setting::new(
         "auth.max-sessions",
         Kind::Integer { min: 1, max: 1_000_000 },
-        "Logins at once; one more ends another",
+        "Maximum open logins; one more evicts another",
     )
     .group(LOGINS)
     .default("10000"),
@@ -68,7 +68,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting::new("auth.ldap.starttls", Kind::Switch, "Switch to TLS on ldap:// before anything is sent")
         .group(LOGINS)
         .default("true"),
-    Setting::new("auth.ldap.ca", Kind::Path, "Authorities that the directory's certificate may be of, PEM")
+    Setting::new("auth.ldap.ca", Kind::Path, "CAs trusted for the directory's certificate, PEM")
         .group(LOGINS)
         .default_note("the system's"),
     Setting::new(
@@ -77,14 +77,10 @@ pub(super) static SETTINGS: &[Setting] = &[
         "The DN of the user who logs in, such as uid={user},ou=people,dc=example",
     )
     .group(LOGINS),
-    Setting::new(
-        "auth.ldap.base",
-        Kind::Text,
-        "The DN below which the user is searched for, instead of bind-dn",
-    )
-    .aliases(&["auth.settings.base"])
-    .group(LOGINS),
-    Setting::new("auth.ldap.filter", Kind::Text, "The filter of that search")
+    Setting::new("auth.ldap.base", Kind::Text, "Base DN for the user search, instead of bind-dn")
+        .aliases(&["auth.settings.base"])
+        .group(LOGINS),
+    Setting::new("auth.ldap.filter", Kind::Text, "Filter for the user search")
         .aliases(&["auth.settings.filters.user"])
         .compat(percent_s)
         .group(LOGINS)
@@ -94,14 +90,13 @@ pub(super) static SETTINGS: &[Setting] = &[
         .default_note("nobody"),
     Setting::new("auth.ldap.search-password-file", Kind::Path, "File with the password of search-dn")
         .group(LOGINS),
-    Setting::new("auth.ldap.group-filter", Kind::Text, "The filter of the groups that /login/:token shows")
+    Setting::new("auth.ldap.group-filter", Kind::Text, "Filter for the groups that /login/:token shows")
         .aliases(&["auth.settings.filters.group"])
         .compat(percent_s)
         .group(LOGINS),
-    Setting::new("auth.host", Kind::Host, "The directory's host, where auth.ldap.url is not set")
-        .group(LOGINS),
+    Setting::new("auth.host", Kind::Host, "The directory's host, if auth.ldap.url is not set").group(LOGINS),
     Setting::new("auth.port", Kind::PORT, "Its port").group(LOGINS).default_note("389, with ssl 636"),
-    Setting::new("auth.settings.ssl", Kind::Switch, "Whether that is ldaps://; else ldap:// with starttls")
+    Setting::new("auth.settings.ssl", Kind::Switch, "Use ldaps:// for auth.host, not ldap:// with starttls")
         .group(LOGINS),
 ];
 
@@ -115,7 +110,7 @@ pub(super) static PASSWD: &[Setting] = &[
     Setting::new(
         "passwd.memory",
         Kind::Size { min: 8 * 1024, max: 1024 * 1024 * 1024 },
-        "Memory that checking the password takes",
+        "Memory cost of the password hash",
     )
     .flag("memory")
     .default("19MiB")

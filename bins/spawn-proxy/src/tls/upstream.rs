@@ -27,7 +27,7 @@ impl UpstreamTls {
             Some(text) => match ServerName::try_from(text.clone()) {
                 Ok(name) => Some(name),
                 Err(_) => {
-                    let message = format!("'{text}' is not a name that a certificate can be for");
+                    let message = format!("'{text}' is not a valid TLS server name");
                     problems.report(values, key!("nodes-tls.server-name"), message);
                     return None;
                 }

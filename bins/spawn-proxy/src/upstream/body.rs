@@ -86,7 +86,7 @@ impl Body for OutBody {
                 ready!(Pin::new(file).poll_read(cx, &mut space))?;
                 let got = space.filled().len();
                 if got == 0 {
-                    return Poll::Ready(Some(Err("the spooled body is shorter than it was".into())));
+                    return Poll::Ready(Some(Err("the spooled body is truncated".into())));
                 }
                 *left -= got as u64;
                 buffer.truncate(got);

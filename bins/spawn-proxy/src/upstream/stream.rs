@@ -54,7 +54,7 @@ async fn connect_tcp(node: &NodeId) -> io::Result<TcpStream> {
 
 async fn handshake(stream: TcpStream, tls: &NodeTls) -> io::Result<TlsStream<TcpStream>> {
     let Some(name) = tls.name.clone() else {
-        let what = "no certificate can be for its name: set nodes-tls.server-name";
+        let what = "its host is not a valid TLS server name: set nodes-tls.server-name";
         return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
     };
     TlsConnector::from(tls.config.clone()).connect(name.clone(), stream).await.map_err(|error| {
@@ -72,21 +72,20 @@ fn sentence(error: &TlsError, name: &ServerName<'_>) -> String {
         TlsError::InvalidCertificate(error) => match error {
             // `BadSignature` is the error for an authority that has the right name but another key.
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-                "its certificate is of an authority that is not trusted here: name that in nodes-tls.ca"
-                    .into()
+                "its certificate was issued by a CA that is not trusted: add the CA to nodes-tls.ca".into()
             }
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => format!(
-                "its certificate is not for '{name}': set nodes-tls.server-name to a name that it is for"
+                "its certificate is not valid for '{name}': set nodes-tls.server-name to one of its names"
             ),
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
                 "its certificate has expired: renew it".into()
             }
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-                "its certificate is not valid yet: compare the clocks".into()
+                "its certificate is not valid yet: check the clocks".into()
             }
             // rustls has no variant for it.
             other if other.to_string().contains("CaUsedAsEndEntity") => {
-                "its certificate is that of an authority (CA:TRUE): make one that is not, \
+                "its certificate is a CA certificate (CA:TRUE): create a server certificate \
                  with openssl req -addext basicConstraints=CA:FALSE"
                     .into()
             }

@@ -126,9 +126,9 @@ async fn ask_one(
         let answer = worker.pool.exchange(live, request, config.timeout).await;
         let answer = answer.map_err(|error| error.to_string())?;
         let read = summarize(answer, &config.verify.headers).await;
-        read.map_err(|error| format!("{} broke off its answer: {error}", live.id))
+        read.map_err(|error| format!("{} sent an incomplete answer: {error}", live.id))
     };
-    let late = |_| Err(format!("{} gave no whole answer within {LONGEST:?}", live.id));
+    let late = |_| Err(format!("{} gave no complete answer within {LONGEST:?}", live.id));
     tokio::time::timeout(LONGEST, answer).await.unwrap_or_else(late)
 }
 

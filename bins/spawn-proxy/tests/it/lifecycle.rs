@@ -126,7 +126,7 @@ fn every_mistake_of_a_file_is_reported_at_once_with_its_line() {
             "bad.toml:14: ",
             "bad.toml:15: unknown key 'weight'",
             "bad.toml:18: ",
-            "/a/ has an order already",
+            "/a/ is listed twice",
         ] {
             assert!(message.contains(expected), "{expected} in {message}");
         }
@@ -150,7 +150,10 @@ fn a_repeated_node_counts_once_unless_its_settings_differ() {
         (code(&output), stderr(&output))
     };
     let (status, message) = checked("'h:1', 'h:1'");
-    assert!(status == Some(0) && message.contains("node h:1 is there twice: it counts once"), "{message}");
+    assert!(
+        status == Some(0) && message.contains("node h:1 is listed twice: ignoring the duplicate"),
+        "{message}"
+    );
     let (status, message) = checked("'h:1', 'h:1,priority=2'");
     assert!(status == Some(78) && message.contains("with different settings: keep one"), "{message}");
 }

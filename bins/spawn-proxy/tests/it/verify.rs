@@ -238,8 +238,8 @@ async fn a_path_is_read_from_all_nodes() {
 fn a_share_is_from_0_to_1() {
     let dir = TempDir::new();
     for (line, expected) in [
-        ("verify = 1.5", "1.5 is not a share"),
-        ("verify = -1", "-1 is not a share"),
+        ("verify = 1.5", "1.5 is out of range"),
+        ("verify = -1", "-1 is out of range"),
         ("verify-headers = [\"a b\"]", "'a b' is not a header"),
         ("verify-except = [\"a\"]", "'a' does not begin with a slash"),
     ] {

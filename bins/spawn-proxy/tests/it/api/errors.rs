@@ -121,7 +121,7 @@ const ROWS: &[Row] = &[
     ("PUT", "/nodes/h/1", r#"{"active":1}"#, 400, NOT_RECOGNIZED, "'active' is 1: use true or false"),
     ("PUT", "/nodes", "{}", 400, NOT_RECOGNIZED, "The body is an object: send a JSON array of objects"),
     ("PUT", "/nodes", "[7]", 400, NOT_RECOGNIZED, "Item 0 is a number: use a JSON object"),
-    ("GET", "/updates/7", "", 404, "Record(s) not found", "The log does not hold write 7, or no longer"),
+    ("GET", "/updates/7", "", 404, "Record(s) not found", "Write 7 is not in the log; it may have expired"),
     (
         "GET",
         "/updates/x",

@@ -184,7 +184,7 @@ async fn a_referral_is_not_followed() {
     let lines = searched(&dir, "dc=elsewhere") + PLAIN;
     let mut proxy = proxy(&directory.url(), dir, &lines).await;
     assert_eq!(try_login(&proxy, ("alice", "wonderland")).await.status, 503);
-    proxy.process.logs("the search was answered with 10").await;
+    proxy.process.logs("the search failed with result code 10").await;
     assert!(elsewhere.accept().is_err(), "the password went elsewhere");
 }
 

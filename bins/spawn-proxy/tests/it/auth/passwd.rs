@@ -80,7 +80,7 @@ fn mistakes_in_the_settings_are_reported() {
         ("auth.type = \"password\"".to_owned(), "guest"),
         (
             format!("auth.type = \"users\"\nauth.file = {users:?}"),
-            "users.toml:5: user 'alice' is there twice",
+            "users.toml:5: user 'alice' is listed twice",
         ),
         (format!("auth.type = \"users\"\nauth.file = {open:?}"), "others may write it"),
         (
@@ -116,7 +116,7 @@ fn mistakes_in_the_settings_are_reported() {
         assert!(code == Some(78) && message.contains(reason), "{content}: {code:?} {message}");
     }
     let (code, message) = check(&format!("auth.file = {users:?}"));
-    assert!(code == Some(0) && message.contains("is not looked at while auth.type is guest"), "{message}");
+    assert!(code == Some(0) && message.contains("is ignored while auth.type is guest"), "{message}");
 }
 
 #[test]

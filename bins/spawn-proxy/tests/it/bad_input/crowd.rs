@@ -290,6 +290,6 @@ async fn clients_cannot_take_the_files_that_requests_need() {
         assert_eq!((raw.answer().await.unwrap().status, raw.answer().await.unwrap().status), (200, 200));
     }
     let log = proxy.process.log();
-    assert!(log.iter().any(|line| line.contains("max-connections is less than configured")), "{log:?}");
+    assert!(log.iter().any(|line| line.contains("max-connections was lowered")), "{log:?}");
     assert!(!log.iter().any(|line| line.contains("cannot accept")), "{log:?}");
 }

@@ -101,7 +101,7 @@ async fn panel_asks_before_syncing_from_a_trimmed_sequence() {
     // Empty stands for 1.
     panel.browser.click("#node [data-ref=sync-form] button").await;
     let error = panel.browser.sees("#node [data-ref=sync-error]", "fill it from another node").await;
-    assert!(error.contains("The log holds writes from 6 on"), "{error}");
+    assert!(error.contains("The oldest write in the log is 6."), "{error}");
     assert_eq!(panel.browser.run("return document.querySelector('#sync-from').value").await, "");
     panel.browser.type_into("#sync-from", "6").await;
     panel.browser.press("Enter").await;
@@ -223,7 +223,7 @@ async fn a_node_is_filled_from_another_one() {
         panel.browser.run(&choose).await;
         panel.browser.click("#node [data-ref=clone-form] button").await;
         panel.browser.sees("#node .said", "is being filled").await;
-        panel.browser.sees("#node [data-ref=clone-how]", &format!("gets the data of {source}")).await;
+        panel.browser.sees("#node [data-ref=clone-how]", &format!("copying from {source}")).await;
     };
     panel.open_node(new).await;
     begin().await;

@@ -14,7 +14,7 @@ async fn stale_page_says_so_and_catches_up_after_reconnect() {
     let panel = Panel::at(link.addr()).await;
     panel.node_shows(nodes[2].addr(), "badge", "up").await;
     link.cut();
-    let notice = panel.browser.sees("#notices", "Connection lost. What you see is of").await;
+    let notice = panel.browser.sees("#notices", "Connection lost. Showing data from").await;
     assert!(notice.split(':').count() >= 3, "it says of when: {notice}");
     assert_eq!(panel.browser.text("#link").await.as_deref(), Some("connection lost"));
     assert_eq!(panel.browser.run("return document.body.classList.contains('stale')").await, true);

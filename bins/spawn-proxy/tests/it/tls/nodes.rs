@@ -64,10 +64,10 @@ async fn a_node_whose_certificate_is_wrong_is_out_until_it_is_right() {
     let dir = TempDir::new();
     let (pki, (others, _dir)) = (Pki::new(&dir), foreign());
     let wrong = [
-        (Some(pki.server(&["elsewhere.example"])), "its certificate is not for '127.0.0.1'"),
-        (Some(others.server(HOST)), "of an authority that is not trusted here"),
+        (Some(pki.server(&["elsewhere.example"])), "its certificate is not valid for '127.0.0.1'"),
+        (Some(others.server(HOST)), "issued by a CA that is not trusted"),
         (Some(pki.expired_server(HOST)), "its certificate has expired"),
-        (Some(pki.authority_server(HOST)), "is that of an authority (CA:TRUE)"),
+        (Some(pki.authority_server(HOST)), "is a CA certificate (CA:TRUE)"),
         (Some(pki.asking_server(HOST)), "CertificateRequired"),
         (None, "it does not speak TLS"),
     ];
