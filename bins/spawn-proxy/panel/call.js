@@ -1,4 +1,4 @@
-// Calls of the API. Credentials are the browser's cookie, or a token that lives in this module and nowhere else.
+// API client. Credentials are the browser's cookie, or a token that is held only in this module.
 
 // The page may be served under a prefix.
 const base = new URL("../", import.meta.url);
@@ -6,7 +6,7 @@ const base = new URL("../", import.meta.url);
 let token = null;
 let login = null;
 
-/** An error that the API answered. */
+/** An error response from the API. */
 export class Refusal extends Error {
   constructor(status, data, retryAfter = null) {
     super(data.message || `The proxy answered ${status}`);
@@ -24,12 +24,12 @@ export function useToken(value) {
 
 export const hasToken = () => token !== null;
 
-/** Sets what happens when a call needs a login: an async function that gives true when it is worth trying again. */
+/** Sets the handler for 401: an async function that resolves to true if the call should be retried. */
 export function onUnauthorized(handler) {
   login = handler;
 }
 
-/** A request as it is; the answer's body is not read. */
+/** Sends a request without reading the response body. */
 export function request(method, path, { body, signal } = {}) {
   const headers = { Accept: "application/json" };
   if (token !== null) headers.Authorization = `Bearer ${token}`;
@@ -38,7 +38,7 @@ export function request(method, path, { body, signal } = {}) {
   return fetch(new URL(path, base), { method, headers, body: sent, signal, cache: "no-store", redirect: "error" });
 }
 
-/** What an answer holds, out of its envelope; a `Refusal` when it is none that was wished for. */
+/** Unwraps the data of a response. Throws a `Refusal` unless the status is 2xx. */
 export async function read(answer) {
   const json = await answer.json().catch(() => ({}));
   const data = json.data ?? json;
@@ -46,7 +46,7 @@ export async function read(answer) {
   return data;
 }
 
-/** Asks, logs in where that is needed, and gives what the answer holds. */
+/** Calls the API, logging in if needed, and returns the response data. */
 export async function call(method, path, body) {
   for (;;) {
     const answer = await request(method, path, { body });
@@ -56,13 +56,13 @@ export async function call(method, path, body) {
   }
 }
 
-/** The path of a node, with more after it. */
+/** The path of a node, with `more` appended. */
 export function nodePath(node, more = "") {
   const host = node.host.includes(":") ? `[${node.host}]` : node.host;
   return `nodes/${encodeURIComponent(host)}/${node.port}${more}`;
 }
 
-/** The path of a dead letter, with more after it. */
+/** The path of a dead letter, with `more` appended. */
 export function letterPath(letter, more = "") {
   return `dead-letters/${encodeURIComponent(letter.node)}/${letter.sequence}${more}`;
 }

@@ -1,26 +1,26 @@
-// Curves of the last minutes as SVG paths.
+// Charts of the last few minutes, as SVG paths.
 
 import { WINDOW_SECONDS } from "./state.js";
 
 const SVG = "http://www.w3.org/2000/svg";
 const HEIGHT = 40;
-// Without samples for so long the curve is broken.
+// A gap this long between samples breaks the line.
 const GAP_SECONDS = 4;
 const SHORTEST_SECONDS = 15;
 
-/** How far back the curves of these samples reach: as far as something is known, so that they fill their place soon. */
+/** The time span to chart, in seconds: back to the first sample, so that a new chart soon fills its width. */
 export function reach(samples, now = Date.now()) {
   const known = samples.length ? (now - samples[0].at) / 1000 : 0;
   return Math.min(WINDOW_SECONDS, Math.max(SHORTEST_SECONDS, known));
 }
 
 /**
- * Draws `series` (names in the samples) into `svg` on one scale and gives its upper end. Points of the same `grain`
- * seconds become one, the highest: a peak is never lost.
+ * Draws `series` (keys of the samples) into `svg` on one scale, and returns its maximum. Points within
+ * `grain` seconds are merged into the highest, so that no peak is lost.
  */
 export function draw(svg, samples, series, { now = Date.now(), grain = 3, area = false } = {}) {
   if (!svg.hasAttribute("viewBox")) prepare(svg, series, area);
-  // A calm scale: one more or less is no peak.
+  // The scale goes to at least 10, so that noise does not look like a peak.
   const most = Math.max(0, ...samples.flatMap((sample) => series.map((name) => sample[name])));
   const top = Math.max(10, most);
   const scale = WINDOW_SECONDS / reach(samples, now) / 1000;
@@ -46,7 +46,7 @@ function prepare(svg, series, area) {
   }
 }
 
-/** Pieces of [x, y], broken where samples are missing. */
+/** Runs of [x, y] points, split where samples are missing. */
 function thin(samples, name, now, { grain, top, scale }) {
   const pieces = [];
   let [piece, bucket, before] = [null, null, null];
@@ -60,7 +60,7 @@ function thin(samples, name, now, { grain, top, scale }) {
     else piece.push([x, y]);
     [bucket, before] = [own, sample.at];
   }
-  // Up to where it is known, so that the newest point moves with the time and not in steps.
+  // End at the newest sample, so that the last point moves smoothly and not in steps.
   const newest = pieces.at(-1)?.at(-1);
   if (newest && before !== null) newest[0] = WINDOW_SECONDS - (now - before) * scale;
   return pieces;

@@ -1,4 +1,4 @@
-// Questions, messages, and buttons that show that something is under way.
+// Confirmation dialogs, toasts, and buttons with a busy state.
 
 import { make, one, show, text } from "./dom.js";
 
@@ -13,7 +13,7 @@ export function open(dialog) {
   if (!dialog.open) dialog.showModal();
 }
 
-/** Asks; true when the answer is yes. Escape is no, and so is Enter at first where `danger` is at stake. */
+/** Asks for confirmation; true for yes. Escape means no, and with `danger` the no button has the focus. */
 export function ask({ title, paragraphs, list = [], yes, no = "Cancel", danger = false }) {
   const dialog = one("#ask");
   text(one("#ask-title"), title);
@@ -29,7 +29,7 @@ export function ask({ title, paragraphs, list = [], yes, no = "Cancel", danger =
   (danger || !yes ? noButton : yesButton).focus();
   return new Promise((resolve) => {
     const said = () => finish(true);
-    // That of a question before may come only now.
+    // Ignore a late close event from the previous question.
     const closed = () => dialog.open || finish(false);
     function finish(answer) {
       yesButton.removeEventListener("click", said);
@@ -42,12 +42,12 @@ export function ask({ title, paragraphs, list = [], yes, no = "Cancel", danger =
   });
 }
 
-/** Says what was done, where the reader is: in the dialog that is open, or at the edge of the page. */
+/** Shows a success message in the open dialog, or else as a toast. */
 export function say(message) {
   tell(message, "");
 }
 
-/** Says what went wrong, and what the proxy says to do about it. */
+/** Shows an error, with the proxy's advice. */
 export function complain(error) {
   tell(explain(error), "bad");
 }
@@ -75,11 +75,11 @@ function tell(message, mood) {
   const toasts = one("#toasts");
   toasts.append(toast);
   while (toasts.childElementCount > 4) toasts.firstElementChild.remove();
-  // What went wrong stays until it is read.
+  // Errors stay until they are dismissed.
   if (!mood) setTimeout(() => toast.remove(), TOAST_MS);
 }
 
-/** Has a button do something, once at a time; errors are shown. The button keeps the focus meanwhile. */
+/** Runs `work` on a click, one run at a time, and shows errors. The button keeps the focus meanwhile. */
 export function onPress(button, work) {
   button.addEventListener("click", () => busy(button, work));
 }

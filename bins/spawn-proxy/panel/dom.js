@@ -1,8 +1,8 @@
-// What little this page needs to build itself. Data becomes text and never markup.
+// Minimal DOM helpers. Data is always inserted as text, never as markup.
 
 export const one = (selector, root = document) => root.querySelector(selector);
 
-/** A copy of a template's element and its parts by name: `data-ref`, and `data-curve` as curves. */
+/** Clones a template. Returns the element, its `refs` (`data-ref`) and its `curves` (`data-curve`). */
 export function copy(template) {
   const element = one(`#${template}`).content.firstElementChild.cloneNode(true);
   return { element, ...parts(element) };
@@ -24,7 +24,7 @@ export function make(tag, className = "", content = "") {
   return element;
 }
 
-// The page is looked over every second: what did not change is not touched.
+// The page is rendered every second, so these helpers touch the DOM only if a value has changed.
 export function text(element, value) {
   if (element.textContent !== String(value)) element.textContent = value;
 }
@@ -38,8 +38,8 @@ export function show(element, shown) {
 }
 
 /**
- * Makes the children of `parent` those of `items`, in their order. `views` keeps what `build(item)` gave, by key;
- * `update(view, item)` is called for each.
+ * Reconciles the children of `parent` with `items`, in order. `views` caches the result of `build(item)`
+ * by key; `update(view, item)` is called for each.
  */
 export function keyed(parent, views, items, key, build, update) {
   const keys = new Set(items.map(key));

@@ -1,4 +1,4 @@
-// Numbers, sizes and times for people. Pure.
+// Formats numbers, sizes and times for display. Pure.
 
 /** 0 to 9,999 in full; 12.3k, 4.5M beyond. */
 export function count(number) {
@@ -25,7 +25,7 @@ export function age(seconds) {
   return hours < 48 ? `${hours} h ${minutes % 60} min` : `${Math.floor(hours / 24)} d`;
 }
 
-/** An error without what stands beside it anyway, the node's name, and without the system's numbers. */
+/** Shortens an error: drops the node's name, which is shown next to it, and OS error numbers. */
 export function plainly(error, node) {
   const words = error.replaceAll(/ \(os error \d+\)/g, "").replace(`cannot connect to ${node}: `, "cannot connect: ");
   return words.startsWith(`${node} `) ? words.slice(node.length + 1) : words;
@@ -33,7 +33,7 @@ export function plainly(error, node) {
 
 const two = (number) => String(number).padStart(2, "0");
 
-/** The time of day here: 12:03:11. */
+/** The local time of day: 12:03:11. */
 export function clock(date) {
   return [date.getHours(), date.getMinutes(), date.getSeconds()].map(two).join(":");
 }

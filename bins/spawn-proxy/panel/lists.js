@@ -6,7 +6,7 @@ import { attribute, copy, keyed, make, one, parts, show, text } from "./dom.js";
 import { bytes, count, many, plainly, when } from "./format.js";
 import { letterKey, readKey, state } from "./state.js";
 
-/** Rows of a list at most: nobody reads more, and the page stays quick. */
+/** Maximum rows per list: nobody reads more, and the page stays fast. */
 const ROWS = 200;
 const letterViews = new Map();
 const divergenceViews = new Map();
@@ -173,10 +173,10 @@ function renderReads() {
   show(one("#no-reads"), all.length === 0 && state.listed);
 }
 
-/** An answer in a few words: equal words, equal answers, but for chosen headers. */
+/** Summarizes an answer. Equal summaries mean equal answers, except for `reads.verify-headers`. */
 const brief = ({ status, bytes: size, sha256 }) => `${status}, ${bytes(size)}, ${sha256.slice(0, 8)}`;
 
-/** Asks all nodes for the same, and shows how each answered. */
+/** Sends the same read to all nodes, and shows how each answered. */
 async function compare(path) {
   const { equal, results } = await call("POST", "verify", { path });
   const verdicts = new Map([[true, "The answers are equal"], [false, "The answers differ"]]);
@@ -222,7 +222,7 @@ function chips(list, items) {
   }));
 }
 
-/** What became of a write on each node. */
+/** Shows the state of a write on each node. */
 async function showUpdate(sequence) {
   const { results } = await call("GET", `updates/${sequence}`);
   const [update] = results;

@@ -1,4 +1,4 @@
-// Who is at the page: a login that the proxy keeps in a cookie, or a bearer token that this page keeps in memory.
+// Authentication: a session cookie set by the proxy, or a bearer token that this page keeps in memory.
 
 import { call, hasToken, read, request, useToken } from "./call.js";
 import { explain, onPress, onSubmit, open } from "./dialogs.js";
@@ -14,14 +14,14 @@ let asking = null;
 let loggedIn = () => {};
 let changed = () => {};
 
-/** Sets login and logout up; `onChange` is called when somebody came or went, with what `/info` says. */
+/** Sets up login and logout. `onChange` is called after a login. */
 export function prepareLogin(onChange) {
   changed = onChange;
   onSubmit(form, submit);
   onPress(button, () => (hasToken() || auth.user ? logOut() : logIn(null)));
 }
 
-/** Asks `/info` about this proxy, and who we are. */
+/** Fetches the proxy's details and the current user from `/info`. */
 export async function lookAround() {
   const info = await read(await request("GET", "info"));
   const service = info["Spawn Sync Service"] ?? info;
@@ -60,11 +60,11 @@ async function askWho(refusal) {
   text(one("h2", dialog), byName() ? "Log in" : "A token is needed");
   const why = byName() ? "This proxy requires a login." : "Changes require the proxy's API token.";
   text(refs.why, refusal && hasToken() ? "The token was refused." : why);
-  // What is refused is of no use.
+  // Forget a token that was refused.
   if (refusal) useToken(null);
   form.reset();
   show(one(".error", form), false);
-  // That of an earlier login.
+  // Clear the result of an earlier login.
   dialog.returnValue = "";
   open(dialog);
   (byName() ? form.elements.username : form.elements.token).focus();
@@ -84,7 +84,7 @@ async function submit() {
     form.elements.password.focus();
     return;
   }
-  // Nothing of it stays in the fields.
+  // Do not leave credentials in the form.
   form.reset();
   await lookAround().catch(() => {});
   renderSession();
@@ -105,6 +105,6 @@ async function logOut() {
     return;
   }
   await call("DELETE", "logout/cookie");
-  // Nothing of what was shown is kept.
+  // Reload to clear all data from the page.
   location.reload();
 }

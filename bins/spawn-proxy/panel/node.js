@@ -1,4 +1,4 @@
-// One node in a dialog: its curves, and everything that can be done to it.
+// The node dialog: charts and all actions for one node.
 
 import { call, nodePath } from "./call.js";
 import { draw, reach } from "./curve.js";
@@ -61,7 +61,7 @@ export function renderNode() {
   text(refs.pending, one.queue ? count(one.queue.pending) : "–");
   text(refs.backlog, backlog(one));
   for (const key of ["reads", "updates", "errors"]) text(refs[key], count(one.rates[key]));
-  // The cursor of a parked node counts what was dropped.
+  // The cursor of a parked node includes dropped writes.
   const cursor = one.queue?.state === "parked" ? 0 : one.queue?.cursor;
   text(refs.cursor, cursor ? `Processed up to ${cursor}.` : "");
   const now = Date.now();
@@ -127,7 +127,7 @@ async function giveUp() {
 async function setPriority() {
   const { results } = await call("PUT", nodePath(node()), { priority: Number(refs.priority.value) });
   results.forEach(putNode);
-  // With reads by priority the order is another one now.
+  // With reads by priority, the order of the list may have changed.
   await refetch();
   say(`Priority set to ${node().priority}.`);
 }

@@ -1,4 +1,4 @@
-// The view of all nodes, and what can be done to one from anywhere.
+// The node list, and the node actions that it shares with the node dialog.
 
 import { call, nodePath } from "./call.js";
 import { draw } from "./curve.js";
@@ -13,7 +13,7 @@ const tiles = {};
 let totals;
 let openNode;
 
-/** Sets the view up; `onOpen(id)` shows one node. */
+/** Sets up the view; `onOpen(id)` shows one node. */
 export function prepareNodes(onOpen, render) {
   openNode = onOpen;
   for (const tile of document.querySelectorAll("[data-tile]")) tiles[tile.dataset.tile] = tile;
@@ -80,14 +80,14 @@ function update({ refs, curves }, node) {
   for (const key of ["pending", "reads", "updates"]) draw(curves[key], node.samples, [key], { area: key === "pending" });
 }
 
-/** How a node is, as a badge. */
+/** Shows a node's status in a badge. */
 export function badge(element, node) {
   const { word, mood } = condition(node);
   text(element, word);
   attribute(element, "data-mood", mood);
 }
 
-/** Why a node is as it is. */
+/** The reason for a node's status; empty if there is nothing to explain. */
 export function reason(node) {
   if (node.clone) return copying(node.clone);
   const error = node.up === false ? (node.upError ?? node.queue?.last_error) : node.queue?.pending > 0 && node.queue.last_error;
@@ -95,20 +95,20 @@ export function reason(node) {
   return node.queue?.limited_by === "order" ? "writes wait for earlier ones: see --ordering" : "";
 }
 
-/** How far a clone is, or why it failed. */
+/** The progress of a clone, or why it failed. */
 export function copying({ state, from, seconds, message }) {
   if (state === "failed") return message;
   const how = state === "waiting" ? `waiting for ${from} to finish earlier writes` : `copying from ${from}`;
   return `${how}, ${age(seconds)}${message ? `: ${message}` : ""}`;
 }
 
-/** Size and age of what waits; what is only on its way is no backlog. */
+/** Size and age of the pending writes; empty if they are less than a second old. */
 export function backlog({ queue }) {
   if (!queue || queue.pending === 0 || queue.oldest_seconds < 1) return "";
   return `${bytes(queue.bytes)}, oldest ${age(queue.oldest_seconds)}`;
 }
 
-/** Turns a switch of a node; asks first where that would drop writes. */
+/** Toggles a setting of a node; asks first if that would drop writes. */
 export async function toggle(node, key) {
   const change = { [key]: !node[key] };
   const done = await orDiscard(node, `Deactivate ${node.id}?`, "deactivate it", (query) => call("PUT", nodePath(node, query), change));
@@ -123,7 +123,7 @@ export async function toggle(node, key) {
   say(`${node.id} ${words[key][Number(now?.[key] ?? change[key])]}${dropped(done)}.`);
 }
 
-/** Removes a node; asks first, and again where that would drop writes. */
+/** Removes a node; asks first, and again if that would drop writes. */
 export async function remove(node) {
   const sure = await ask({
     title: `Remove ${node.id}?`,
@@ -141,7 +141,7 @@ export async function remove(node) {
 
 const dropped = ({ discarded }) => (discarded ? `, and ${many(discarded, "write")} dropped` : "");
 
-/** Does `change("")`; where writes would be dropped says how many, and does `change("?discard=true")` when that is confirmed. */
+/** Runs `change("")`. If that would drop writes, asks for confirmation and runs `change("?discard=true")`. */
 async function orDiscard(node, title, verb, change) {
   try {
     return await change("");
@@ -192,7 +192,7 @@ async function add({ address, priority, active, maintenance, tls }) {
   const node = { host: found[1] ?? found[2], port: Number(found[3]) };
   if (state.nodes.has(idOf(node))) throw new Error(`${idOf(node)} already exists`);
   const record = { priority: Number(priority.value), active: active.checked, tls: tls.checked };
-  // An inactive one is to get its writes as soon as it is filled.
+  // No maintenance for an inactive node: it should get its writes as soon as it has been cloned.
   record.maintenance = record.active && maintenance.checked;
   const done = await call("PUT", nodePath(node), record);
   done.results.forEach(putNode);

@@ -1,4 +1,4 @@
-// The panel of spawn-proxy: what is put together here is in the other files.
+// Entry point of the admin panel: wires the other modules together.
 
 import { onUnauthorized } from "./call.js";
 import { complain } from "./dialogs.js";
@@ -16,7 +16,7 @@ const VIEWS = { nodes: renderNodes, "dead-letters": renderLetters, divergences: 
 
 const view = () => (location.hash.slice(1) in VIEWS ? location.hash.slice(1) : "nodes");
 
-// Once for all that came together, and not at all while nobody can see it.
+// Render at most once per frame, and not at all while the page is hidden.
 let due = false;
 function render() {
   if (due) return;
@@ -34,7 +34,7 @@ function renderFrame() {
   link.dataset.state = state.link;
   text(link, { live: "live", connecting: "connecting", lost: "connection lost" }[state.link]);
   document.body.classList.toggle("stale", state.link === "lost");
-  // Zeros would be a claim.
+  // Show nothing before the first data arrives: zeros would be misleading.
   document.body.classList.toggle("blank", state.updatedAt === null);
   const bad = [...state.nodes.values()].filter((node) => condition(node).mood === "bad").length;
   const counts = { nodes: state.nodes.size, "dead-letters": state.letters.size, divergences: state.divergences.size + state.reads.size };
@@ -59,7 +59,7 @@ function renderNotices() {
   if (shown.join("\n") !== notices.join("\n")) box.replaceChildren(...notices.map((notice) => make("p", "", notice)));
 }
 
-/** What the proxy itself says; of the network there is nothing more to say. */
+/** The proxy's own error message; empty for network errors. */
 const why = () => (state.linkError?.status ? `${state.linkError.message}. ${state.linkError.info}` : "");
 
 function route() {

@@ -1,8 +1,8 @@
-// What is known of the proxy: lists, and the events that change them. No page in here.
+// The panel's model of the proxy: lists, and the events that update them. No DOM access.
 
 import { call } from "./call.js";
 
-/** Curves reach back so far. */
+/** How far back the charts go. */
 export const WINDOW_SECONDS = 300;
 const NEWEST_UPDATES = 100;
 // As many as the proxy keeps.
@@ -18,9 +18,9 @@ export const state = {
   reads: new Map(),
   /** By sequence. */
   updates: new Map(),
-  /** Sums over all nodes, as those of a node. */
+  /** Totals over all nodes, in the same shape as for one node. */
   total: { rates: empty(), samples: [] },
-  /** Conditions of the proxy that do not hold. */
+  /** Readiness conditions that are failing. */
   conditions: [],
   host: "",
   /** live, connecting, lost. */
@@ -28,11 +28,11 @@ export const state = {
   linkError: null,
   /** When the last event came. */
   updatedAt: null,
-  /** The lists were fetched: an empty one is empty. */
+  /** Whether the lists were fetched, so that an empty list really is empty. */
   listed: false,
 };
 
-// While lists are fetched, events wait: a list may be older than an event that came before it.
+// Events are held back while lists are fetched, because a list may be older than an event that arrived first.
 let held = null;
 
 function empty() {
@@ -48,7 +48,7 @@ export const letterKey = (letter) => `${letter.node} ${letter.sequence}`;
 /** Whether a node is being filled with another one's data. */
 export const isFilled = (node) => ["waiting", "copying"].includes(node.clone?.state);
 
-/** How a node is, in one word, and how bad that is: good, calm, busy, bad. */
+/** A node's status label, and its severity (`mood`): good, calm, set, busy or bad. */
 export function condition(node) {
   if (isFilled(node)) return { word: "being filled", mood: "busy" };
   if (node.clone) return { word: "clone failed", mood: "bad" };
@@ -64,7 +64,7 @@ export function condition(node) {
   return { word: "up", mood: "good" };
 }
 
-/** Takes in events that came together. */
+/** Applies a batch of events. */
 export function apply(events) {
   state.updatedAt = Date.now();
   let rates = false;
@@ -125,7 +125,7 @@ const EVENTS = {
   },
 };
 
-/** Takes in the record of a node, as an event or an answer has it. */
+/** Stores a node record from an event or a response. */
 export function putNode(record) {
   const id = idOf(record);
   const known = state.nodes.get(id) ?? { id, queue: null, up: null, upError: null, rates: empty(), samples: [] };
@@ -152,7 +152,7 @@ function addUp() {
   sample(state.total.samples, sum);
 }
 
-/** Fetches everything that events tell only the changes of. */
+/** Fetches the full lists, for which events only carry changes. */
 export async function refetch() {
   if (held) return;
   held = [];
@@ -180,14 +180,14 @@ export async function refetch() {
   }
 }
 
-/** What keeps the proxy from being wholly well, by its own word. */
+/** Fetches the failing conditions from `/readyz`. */
 export async function lookAtReadiness() {
   const answer = await fetch(new URL("../readyz", import.meta.url), { cache: "no-store" });
   const { conditions } = await answer.json();
   state.conditions = conditions.filter((condition) => !condition.ok);
 }
 
-/** The stream ended: what is known grows old from here on. */
+/** The stream ended: the data is stale from now on. */
 export function lose(error) {
   state.link = state.updatedAt ? "lost" : "connecting";
   state.linkError = error;

@@ -1,9 +1,9 @@
-// The events of the API, followed for as long as the page is open. By `fetch` and not by EventSource: it says why a
-// stream was refused, takes a token, and lets silence be noticed.
+// Follows the API's event stream while the page is open. Uses `fetch`, not EventSource, because it
+// reports why a stream was refused, can send a token, and lets us detect a silent connection.
 
 import { Refusal, read, request } from "./call.js";
 
-// With nodes there is something every second; without any, a comment every 15 s.
+// With nodes, an event arrives every second; without any, a heartbeat every 15 s.
 const SILENCE = { busy: 8_000, idle: 25_000 };
 const FIRST_PAUSE = 500;
 const LAST_PAUSE = 5_000;
@@ -17,12 +17,12 @@ const pause = (ms) =>
   });
 addEventListener("online", () => wake());
 
-/** Tries at once rather than at the end of the pause. */
+/** Reconnects now, skipping the rest of the back-off. */
 export const tryNow = () => wake();
 
 /**
- * Follows the events for ever. `received(events)` gets what came together, `lost(error)` why it ended, `unauthorized(refusal)`
- * is waited for, `isBusy()` says whether something has to come every second.
+ * Follows the stream forever. `received(events)` gets each batch, and `lost(error)` why it ended.
+ * `unauthorized(refusal)` is awaited on a 401. `isBusy()` says whether to expect an event every second.
  */
 export async function follow({ received, lost, unauthorized, isBusy }) {
   for (let wait = FIRST_PAUSE; ; wait = Math.min(wait * 2, LAST_PAUSE)) {
@@ -69,7 +69,7 @@ async function listen(received, isBusy) {
   }
 }
 
-/** An event out of its lines; nothing for a comment. */
+/** Parses one event; `null` for a comment. */
 function parse(block) {
   const field = (name) => block.split("\n").find((line) => line.startsWith(`${name}: `))?.slice(name.length + 2);
   const [name, data] = [field("event"), field("data")];

@@ -35,9 +35,9 @@ use crate::upstream::table::NodeEntry;
 use crate::watchers::{finish_drains, follow_peers, keep_ready, watch_pressure};
 use crate::worker::{Spawner, Workers};
 
-/// Timeout for deliveries in flight at the shutdown.
+/// Timeout for deliveries in flight at shutdown.
 const DELIVERY_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for requests to the API after that.
+/// Timeout for API requests in flight, after deliveries have stopped.
 const API_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs the proxy until it is stopped.
@@ -123,7 +123,8 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the proxy knows how far each node is, so that no read goes to a node that is behind.
+/// Waits until the proxy knows each node's position in the log, so that no read goes to a node that is
+/// behind.
 async fn place_nodes(shared: &Shared) {
     let placed = async {
         let is_placed = |entry: &NodeEntry| !entry.node.active || entry.live.has_position();
@@ -131,7 +132,7 @@ async fn place_nodes(shared: &Shared) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    // If the log cannot be read, clients are served all the same, and the deliverers retry.
+    // If the log cannot be read, clients are served anyway, and the deliverers retry.
     let _ = tokio::time::timeout(Duration::from_secs(5), placed).await;
 }
 
@@ -198,8 +199,8 @@ fn listen_for_operators(
     });
 }
 
-/// Limits the connections of clients to three quarters of the open files, because requests need connections to nodes,
-/// too. `explicit`: the limit is configured, not the default.
+/// Caps client connections at three quarters of the open file limit, because requests also need connections
+/// to nodes. `explicit` says that the limit was configured, and is not the default.
 fn limits(configured: Limits, files: Option<usize>, explicit: bool) -> Limits {
     let possible = files.map_or(usize::MAX, |files| (files / 4 * 3).max(1));
     if explicit && possible < configured.connections() {
@@ -211,8 +212,8 @@ fn limits(configured: Limits, files: Option<usize>, explicit: bool) -> Limits {
     configured.at_most(possible)
 }
 
-/// Applies a reloaded configuration. The nodes come first, because the log or the disk may refuse them: then nothing
-/// changes. Returns when the new nodes are in use.
+/// Applies a reloaded configuration. The nodes go first, because the log or the disk may refuse them, in
+/// which case nothing changes. Returns when the new nodes are in use.
 fn apply(
     nodes: &Nodes,
     auth: &Auth,
@@ -237,8 +238,9 @@ fn apply(
     Ok(())
 }
 
-/// Stops the deliveries, then closes the log. If a delivery does not end in time, its write may have been sent. The log
-/// is not closed then, so that the next start gives that write another attempt with a higher number.
+/// Stops the deliveries, then closes the log. If a delivery does not end in time, its write may have been
+/// sent. The log is then left unclosed, so that the next start retries that write with a higher attempt
+/// number.
 async fn finish(nodes: &Nodes) {
     if tokio::time::timeout(DELIVERY_DRAIN_TIMEOUT, nodes.stop()).await.is_err() {
         tracing::warn!("deliveries were still in flight: they will be repeated");
@@ -249,7 +251,7 @@ async fn finish(nodes: &Nodes) {
     }
 }
 
-/// Shuts the API down. It ends after the proxy, so that operators can watch the shutdown.
+/// Shuts the API down. It outlives the proxy listener, so that operators can watch the shutdown.
 async fn dismiss(operators: &Drain) {
     operators.begin();
     operators.wait_idle(API_DRAIN_TIMEOUT).await;

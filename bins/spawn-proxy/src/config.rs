@@ -31,13 +31,13 @@ pub struct Config {
     pub log_location: LogLocation,
     /// Limits of the update log.
     pub log: LogConfig,
-    /// Limits for the connections of clients.
+    /// Limits for client connections.
     pub limits: Limits,
     /// Number of threads that serve clients.
     pub workers: usize,
     /// Whether every client that reaches the API may change nodes.
     pub insecure_api: bool,
-    /// The bearer token that changes through the API require.
+    /// The bearer token required for changes through the API.
     pub api_token: Option<Token>,
     /// How users log in.
     pub auth: AuthConfig,
@@ -47,11 +47,11 @@ pub struct Config {
     pub cors_origin: Option<String>,
     /// TLS of the listeners.
     pub tls: ListenersTls,
-    /// TLS towards nodes.
+    /// Upstream TLS, for connections to nodes.
     pub upstream_tls: Arc<UpstreamTls>,
-    /// The nodes in the file and the flags.
+    /// The nodes from the configuration file or the flags.
     pub nodes: Vec<Node>,
-    /// What a reload changes.
+    /// The settings that a reload can change.
     pub reloadable: ReloadableConfig,
 }
 
@@ -84,7 +84,7 @@ pub struct LogConfig {
     pub retain_bytes: u64,
 }
 
-/// What a reload changes.
+/// The settings that a reload can change.
 #[derive(Debug, Clone)]
 pub struct ReloadableConfig {
     /// How a node is chosen for a read.
@@ -93,19 +93,19 @@ pub struct ReloadableConfig {
     pub health: HealthConfig,
     /// Which methods and paths are reads, and which are writes.
     pub rules: Rules,
-    /// How long the proxy waits for a node's answer to a client.
+    /// How long a client's request waits for a node's answer.
     pub timeout: Duration,
-    /// Maximum pause within the body of a request.
+    /// Maximum stall within a request body.
     pub body_timeout: Duration,
-    /// Maximum size of the body of a request.
+    /// Maximum size of a request body, in bytes.
     pub max_body: u64,
-    /// Maximum memory for the bodies of all requests.
+    /// Total memory for request bodies, in bytes.
     pub max_buffer: u64,
-    /// Maximum age of an undelivered write with which a node still serves reads.
+    /// Maximum lag (age of the oldest undelivered write) at which a node still serves reads.
     pub max_lag: Duration,
     /// Whether requests carry the node's own address in `Host`.
     pub host_of_node: bool,
-    /// The trace for a request that has none.
+    /// The `traceparent` to add to a request that has none.
     pub traceparent: NewTrace,
     /// Which reads are compared between nodes.
     pub verify: VerifyConfig,
@@ -127,11 +127,11 @@ pub struct QueryMode {
 /// Which reads are compared between nodes, and which parts of the answers.
 #[derive(Debug, Clone)]
 pub struct VerifyConfig {
-    /// The share of reads that also go to a second node, from 0 to 1.
+    /// The fraction of reads that also go to a second node, from 0 to 1.
     pub share: f64,
     /// Response headers that are compared in addition to status and body.
     pub headers: Arc<[HeaderName]>,
-    /// Prefixes of paths that are not compared.
+    /// Path prefixes that are not compared.
     pub except: Vec<String>,
 }
 
@@ -151,13 +151,13 @@ pub struct HealthConfig {
     pub interval: Duration,
     /// Timeout of one check.
     pub timeout: Duration,
-    /// The requested path.
+    /// The path to request.
     pub target: Uri,
-    /// The requested host; `None` for the node's address.
+    /// The `Host` header; `None` for the node's address.
     pub host: Option<HeaderValue>,
-    /// Whether the path was configured: then only 2xx and 3xx pass, else anything below 500.
+    /// Whether the path was configured. If so, only 2xx and 3xx pass; otherwise anything below 500 does.
     pub strict: bool,
-    /// What the answer's body must match.
+    /// The pattern that the response body must match.
     pub regexp: Option<Regex>,
 }
 
@@ -166,13 +166,13 @@ pub struct HealthConfig {
 pub struct UpdatesConfig {
     /// Which answer the client gets.
     pub ack: Ack,
-    /// Which writes have to be delivered in order.
+    /// Which writes must be delivered in order.
     pub ordering_rules: Arc<OrderingRules>,
     /// Timeout of one delivery.
     pub timeout: Duration,
     /// Limits for the deliveries to one node.
     pub delivery: DeliveryPolicy,
-    /// Whether a write that every node refuses is answered with the refusal, and not retried.
+    /// Whether a write that every node refuses gets the refusal as its answer instead of being retried.
     pub unanimous_answer: bool,
     /// What happens when the log is full.
     pub when_full: WhenFull,
@@ -225,7 +225,7 @@ pub enum Class {
 /// Which requests are reads, and which are writes.
 #[derive(Debug, Clone)]
 pub struct Rules {
-    /// Rules by method and path prefix. The first match counts, before the lists of methods.
+    /// Rules by method and path prefix. The first match wins, and overrides the method lists.
     pub overrides: Vec<(Class, Option<Method>, String)>,
     /// Methods of reads.
     pub reads: Vec<Method>,
@@ -252,7 +252,7 @@ impl Rules {
 }
 
 impl ReloadableConfig {
-    /// Limits on the body of a request.
+    /// The limits for request bodies.
     pub fn body_limits(&self) -> BodyLimits {
         BodyLimits { max_bytes: self.max_body, timeout: self.body_timeout }
     }

@@ -1,8 +1,9 @@
-//! Reads go to one healthy node, writes reach every node in one order, and a node that was unavailable
-//! catches up.
+//! A replicating HTTP proxy: reads go to one healthy node, writes reach every node in one order, and a node
+//! that was unavailable catches up.
 //!
-//! From the top down: [`app`] starts everything; [`api`], [`proxy`] and [`watchers`] use [`nodes`], which runs
-//! [`delivery`]; all of them use [`shared`], [`upstream`] and [`config`]. No module imports one above it.
+//! From the top down: [`app`] starts everything; [`api`], [`proxy`] and [`watchers`] use [`nodes`], which
+//! runs [`delivery`]; all of them use [`shared`], [`upstream`] and [`config`]. No module imports one above
+//! it.
 
 pub mod api;
 pub mod app;

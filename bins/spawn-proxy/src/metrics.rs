@@ -1,4 +1,4 @@
-//! Counters of the data path that belong to no single node.
+//! Data path counters that are not per node.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
@@ -10,7 +10,7 @@ pub struct Metrics {
     pub answered: Counter,
     /// Writes answered with 202, for any reason.
     pub accepted: Counter,
-    /// Writes answered like an earlier one with the same key.
+    /// Writes whose `Idempotency-Key` was already known.
     pub replayed: Counter,
     /// Requests that the proxy refused.
     pub refused: Counter,

@@ -1,4 +1,4 @@
-//! Makes the typed configuration from the values of the settings, and reports all problems at once.
+//! Builds the typed configuration from the settings, and reports all problems at once.
 
 mod health;
 mod verify;
@@ -303,7 +303,8 @@ fn nodes(values: &Values, problems: &mut Problems) -> Option<Vec<Node>> {
         };
         match parsed {
             Some(node) if ids.insert(node.id.clone()) => nodes.push(node),
-            // A service that was killed and restarted may be in a store twice for a while.
+            // A service that was killed and restarted may be registered in service discovery twice for a
+            // while.
             Some(node) if nodes.contains(&node) => {
                 problems.warn_at(
                     &row.place(),

@@ -1,4 +1,4 @@
-//! An error that the proxy answers itself, on its data path and in its API.
+//! Error responses from the proxy itself, on its data path and in its API.
 
 use http::StatusCode;
 use http::header::{self, HeaderName};
@@ -13,24 +13,24 @@ pub struct Refusal {
     pub message: String,
     /// What to do about it.
     pub info: String,
-    /// Seconds after which it is worth trying again.
+    /// The value of `Retry-After`, in seconds.
     pub retry_after: Option<u64>,
-    /// Whether the connection ends after the answer, because the rest of the request is not read.
+    /// Whether to close the connection after the answer, because the rest of the request is not read.
     pub close: bool,
 }
 
 impl Refusal {
-    /// A refusal.
+    /// A refusal without `Retry-After` that keeps the connection open.
     pub fn new(status: StatusCode, message: impl Into<String>, info: impl Into<String>) -> Self {
         Self { status, message: message.into(), info: info.into(), retry_after: None, close: false }
     }
 
-    /// 503, worth trying again soon.
+    /// 503 with `Retry-After: 1`.
     pub fn unavailable(message: impl Into<String>, info: impl Into<String>) -> Self {
         Self { retry_after: Some(1), ..Self::new(StatusCode::SERVICE_UNAVAILABLE, message, info) }
     }
 
-    /// Ends the connection after the answer, because the rest of the request is not read.
+    /// Closes the connection after the answer, because the rest of the request is not read.
     #[must_use]
     pub fn closing(mut self) -> Self {
         self.close = true;
@@ -47,7 +47,7 @@ impl Refusal {
         })
     }
 
-    /// The header fields, beside those of the body.
+    /// The `Retry-After` and `Connection` headers, where needed.
     pub fn headers(&self) -> impl Iterator<Item = (HeaderName, String)> + use<> {
         let retry_after = self.retry_after.map(|seconds| (header::RETRY_AFTER, seconds.to_string()));
         let close = self.close.then(|| (header::CONNECTION, "close".to_owned()));

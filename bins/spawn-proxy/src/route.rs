@@ -1,4 +1,4 @@
-//! Chooses the node for a read. Pure, except for the position of the round robin.
+//! Load balancing: chooses the node for a read. Pure, except for the round-robin position.
 
 use std::time::Duration;
 
@@ -19,11 +19,11 @@ pub struct Choice<'a> {
 /// The nodes to try, best first; no allocation for eight or fewer.
 pub type Choices<'a> = SmallVec<[Choice<'a>; 8]>;
 
-/// The nodes to try for one read, best first: the usable ones that `fits` accepts. If all healthy ones are behind by
-/// more than `max_lag`, the one that is least behind comes first.
+/// The nodes to try for one read, best first: the usable ones that `fits` accepts. If all healthy ones are
+/// behind by more than `max_lag`, the one that is least behind comes first.
 ///
-/// With round robin, the nodes take turns. With priorities, the best priority comes first. With both, the nodes of the
-/// best priority take turns. With neither, the configured order counts.
+/// With round robin, the nodes take turns. With priorities, the best priority comes first. With both, the
+/// nodes of the best priority take turns. With neither, the configured order applies.
 pub fn candidates<'a>(
     table: &'a NodeTable,
     mode: QueryMode,

@@ -26,8 +26,8 @@ pub static PROGRAM: Program = Program {
     unit: Unit {
         state_flag: Some("data-dir"),
         low_ports: true,
-        // SIGTERM goes to the proxy alone. If it ended the clone-command, that would count as failed, and cancel the
-        // clone.
+        // SIGTERM goes to the proxy alone. If it also hit the clone-command, the command would fail and the
+        // clone would be cancelled.
         extra: &["KillMode=mixed"],
         ..Unit::DEFAULT
     },

@@ -1,7 +1,7 @@
-//! Decides which of several proxies with a shared log delivers to which node.
+//! Delivery leases: decides which of the proxies that share a log delivers to which node.
 //!
-//! Each active node has a lease, in the Redis that keeps the log. Every proxy contends for all leases. The holder of a
-//! lease delivers to that node; the other proxies read in the log how far the node is.
+//! Each active node has a lease, in the Redis that keeps the log. Every proxy contends for all leases. The
+//! holder of a lease delivers to that node; the other proxies read the node's position from the log.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,7 +34,7 @@ pub struct SharedLog {
 }
 
 impl SharedLog {
-    /// For a log in the Redis at `url`. Has to be called within the runtime that renews the leases.
+    /// For a log in the Redis at `url`. Must be called within the runtime that renews the leases.
     ///
     /// # Errors
     /// If a certificate that `url` names cannot be used.
@@ -55,12 +55,12 @@ impl SharedLog {
         self.leases.token(node).is_some()
     }
 
-    /// Begins to contend for the deliveries to a node.
+    /// Starts contending for a node's lease.
     ///
     /// # Errors
     /// If there is no file descriptor left for a timer.
     pub(crate) fn contend(&self, node: &NodeId) -> Result<Handle, KeeperError> {
-        // If there is no lease in Redis, there was none: leases are lost only together with the log.
+        // A lease that is missing in Redis had no holder: leases are lost only together with the log.
         let options = Options { timing: self.timing, fresh: true, ..Options::default() };
         let renewer = Keeper::new(self.lock.clone(), &lease_name(&self.name, node), options)?;
         let _inside = self.control.enter();

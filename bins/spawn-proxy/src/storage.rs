@@ -1,4 +1,4 @@
-//! What the proxy keeps on disk: the data directory and the update log.
+//! Opens the proxy's storage: the data directory and the update log.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,19 +11,19 @@ use crate::config::{Config, LogConfig, LogLocation};
 use crate::nodes::store::{self, StoredNodes};
 use crate::shared_log::{Leases, SharedLog};
 
-/// The format of the data directory, without that of the log.
+/// The format version of the data directory. The log has its own.
 const FORMAT: u32 = 1;
 
-/// Size of the newest writes that are also kept in memory, measured as on disk; in memory they take a few times as
-/// much. Nodes that keep up are served from there, and those with a backlog from disk.
+/// Size of the newest writes that are also kept in memory, measured as on disk; in memory they take a few
+/// times as much. Nodes that keep up are served from there, and those with a backlog from disk.
 const RECENT: u64 = 16 << 20;
 
-/// How long the start waits for Redis.
+/// How long startup waits for Redis.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before opening the log again.
 const OPEN_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The data directory, locked against a second instance.
+/// Opens the data directory, and locks it against a second instance.
 ///
 /// # Errors
 /// If it is in use, read-only, full, or written by a newer version.
@@ -37,7 +37,7 @@ pub(crate) fn open_data_dir(config: &Config) -> anyhow::Result<Arc<StateDir>> {
     Ok(Arc::new(open().map_err(failed)?))
 }
 
-/// The update log.
+/// Opens the update log, in files or in Redis.
 ///
 /// # Errors
 /// As [`open_data_dir`], and if the log is damaged.
@@ -98,7 +98,7 @@ pub(crate) struct OpenedLog {
     pub(crate) shared_log: Option<Arc<SharedLog>>,
 }
 
-/// The nodes as they were before this start; `None` at the first one.
+/// The nodes stored by the previous run; `None` at the first start.
 ///
 /// # Errors
 /// If their file cannot be read or parsed.

@@ -1,4 +1,4 @@
-//! TLS of the listeners, and [towards nodes](upstream).
+//! TLS of the listeners, and [upstream TLS](upstream) for connections to nodes.
 
 pub mod upstream;
 
@@ -8,14 +8,14 @@ use daemon::tls::{ClientAuth, ListenerTls, Tls, TlsKeys};
 /// TLS of the two listeners.
 #[derive(Debug, Clone, Default)]
 pub struct ListenersTls {
-    /// The proxy's.
+    /// For the proxy listener; `None` without TLS.
     pub proxy: Option<ListenerTls>,
-    /// The API's.
+    /// For the API listener; `None` without TLS.
     pub api: Option<ListenerTls>,
 }
 
 impl ListenersTls {
-    /// Reads the settings and the files that they name; `None` if there is a problem with one of them.
+    /// Reads the settings and the files they refer to; `None` if there is a problem with one of them.
     pub fn of(values: &Values, problems: &mut Problems) -> Option<Self> {
         let own = TlsKeys { certificate: key!("tls.api-cert"), key: key!("tls.api-key"), ..TlsKeys::ONE };
         let has_own = [own.certificate, own.key].into_iter().any(|key| values.opt_path(key).is_some());
@@ -35,15 +35,15 @@ impl ListenersTls {
 /// The TLS configuration in use. A reload replaces it.
 #[derive(Clone)]
 pub struct ActiveTls {
-    /// The proxy's.
+    /// For the proxy listener; `None` without TLS.
     pub proxy: Option<Tls>,
-    /// The API's.
+    /// For the API listener; `None` without TLS.
     pub api: Option<Tls>,
     api_asks: bool,
 }
 
 impl ActiveTls {
-    /// The configuration at the start.
+    /// The initial configuration.
     pub fn new(config: &ListenersTls) -> Self {
         Self {
             proxy: Tls::of(config.proxy.as_ref()),

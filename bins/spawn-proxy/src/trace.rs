@@ -5,19 +5,19 @@ use http1::head::RequestHead;
 use tracing::Span;
 use tracing::field::Empty;
 
-/// The header with the trace of a request, and the span that sent it.
+/// The header with a request's trace id and parent span id.
 pub const TRACEPARENT: &str = "traceparent";
-/// The header with data that other tools add. It has no meaning without a `traceparent`.
+/// The header with vendor-specific trace data. It has no meaning without a `traceparent`.
 const TRACESTATE: &str = "tracestate";
 
 /// The trace for a request that has none, or an invalid one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NewTrace {
-    /// A trace that asks to be recorded.
+    /// A new trace with the sampled flag set.
     Sampled,
-    /// A trace that asks not to be.
+    /// A new trace without that flag.
     Unsampled,
-    /// Nothing: the nodes begin traces of their own.
+    /// No header: the nodes start their own traces.
     None,
 }
 
@@ -149,7 +149,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever came and whatever the dice say, what goes on can be read.
+        /// For any input and any random bits, the forwarded header is valid.
         #[test]
         fn forwarded_traceparent_is_always_valid(value in "[0-9a-f-]{50,60}|[ -~]{0,80}", trace: u128, parent: u64) {
             let mut fields = Fields::default();

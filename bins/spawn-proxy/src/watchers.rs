@@ -15,8 +15,9 @@ const DRAIN_INTERVAL: Duration = Duration::from_millis(200);
 /// A change that stays incomplete for this long counts as interrupted.
 const INTERRUPTED_CHANGE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Keeps the conditions of `/readyz` current. Without a writable log the proxy is not ready, because another instance
-/// may serve clients better. Without a usable node it stays ready, because another instance has the same nodes.
+/// Keeps the conditions of `/readyz` current. Without a writable log the proxy is not ready, because another
+/// instance may serve clients better. Without a usable node it stays ready, because another instance has the
+/// same nodes.
 pub async fn keep_ready(shared: Arc<Shared>, readiness: Readiness) {
     let log = readiness.condition("update-log", true);
     let nodes = readiness.condition("nodes", false);
@@ -71,8 +72,8 @@ pub async fn finish_drains(nodes: Arc<Nodes>) {
     }
 }
 
-/// Watches whether the log can be written. After a failure it tries that by itself: a proxy that is not ready gets no
-/// writes, so nothing else would show that the disk works again.
+/// Watches whether the log can be written. After a failure it probes the disk itself: a proxy that is not
+/// ready gets no writes, so nothing else would show that the disk works again.
 async fn watch_log(shared: &Shared, condition: &ConditionHandle) {
     if let Some(shared_log) = &shared.shared_log {
         let lost = match shared.log.usage().lost {

@@ -1,4 +1,4 @@
-//! A thread that serves clients and delivers to nodes, with a runtime and a pool of its own.
+//! Worker threads, which serve clients and deliver to nodes. Each has its own runtime and connection pool.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -28,19 +28,19 @@ impl Worker {
         Self { shared, pool: Pool::default(), config, table }
     }
 
-    /// The configuration, to keep while a request waits.
+    /// A snapshot of the configuration that a request can hold across awaits.
     pub fn config(&self) -> Rc<Arc<ReloadableConfig>> {
         self.config.get(&self.shared.config)
     }
 
-    /// The nodes, to keep while a request waits.
+    /// A snapshot of the node table that a request can hold across awaits.
     pub fn table(&self) -> Rc<Arc<NodeTable>> {
         self.table.get(&self.shared.table)
     }
 }
 
-/// The latest version of something shared. Cloning it touches no memory of other threads. A guard of `ArcSwap` does so
-/// once a thread has eight of them.
+/// A per-thread cache of a shared value. Cloning it touches no memory shared with other threads, whereas an
+/// `ArcSwap` guard does once a thread holds eight of them.
 #[expect(
     clippy::redundant_allocation,
     reason = "all threads count in the inner one, and this thread alone in the outer one"
@@ -97,8 +97,7 @@ impl Workers {
         (Spawner(senders), receivers)
     }
 
-    /// Starts the threads. They end when [`join`](Self::join) is called and every [`Spawner`] is gone
-    /// or the tasks that they run have been stopped.
+    /// Starts the threads. They run until [`join`](Self::join) is called.
     ///
     /// # Errors
     /// If the system refuses a thread or an event queue.

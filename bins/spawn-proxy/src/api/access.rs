@@ -1,4 +1,4 @@
-//! Identifies the caller of the API by the token of the file, the token of a login, or a login's cookie.
+//! Authenticates API callers by the API token, a session token, or the session cookie.
 
 use daemon::http::{Guard, Peer, Token};
 use http::header::{self, HeaderMap};
@@ -9,8 +9,8 @@ use super::routes::Route;
 use crate::auth::Auth;
 use crate::auth::sessions::{COOKIE, Session};
 
-/// Maximum number of cookies of this name that are checked: other programs on this host may have set one for another
-/// path.
+/// Maximum number of session cookies to check. Other programs on this host may have set a cookie of the same
+/// name for another path.
 const MOST_COOKIES: usize = 4;
 /// The header in which a browser says which site a request comes from.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -24,17 +24,18 @@ pub(super) enum Caller {
     Program(Token),
     /// A user who has logged in.
     Person {
-        /// Their token.
+        /// The session token.
         token: String,
-        /// Their login.
+        /// The session.
         session: Session,
-        /// Whether the browser sent it by itself.
+        /// Whether the token came in the cookie, which browsers send automatically.
         by_cookie: bool,
     },
 }
 
 impl Caller {
-    /// Identifies the sender of these headers. A bearer token counts before a cookie, even if it is wrong.
+    /// Identifies the sender of these headers. A bearer token takes precedence over a cookie, even if it is
+    /// wrong.
     pub(super) fn of(auth: &Auth, guard: &Guard, headers: &HeaderMap) -> Self {
         if let Some(token) = guard.token.as_ref().filter(|token| token.is_in(headers)) {
             return Self::Program(token.clone());
@@ -50,7 +51,7 @@ impl Caller {
         found.unwrap_or(Self::Unknown)
     }
 
-    /// The login of the caller, if there is one.
+    /// The caller's session, if it has one.
     pub(super) fn session(&self) -> Option<&Session> {
         match self {
             Self::Person { session, .. } => Some(session),
@@ -58,7 +59,8 @@ impl Caller {
         }
     }
 
-    /// Whether the caller may go on reading: the login may have ended, or a reload may have replaced the token.
+    /// Whether the caller may still read: the session may have ended, or a reload may have replaced the
+    /// token.
     pub(super) fn may_still_read(&self, auth: &Auth, guard: &Guard) -> bool {
         !auth.is_on()
             || match self {
@@ -69,7 +71,7 @@ impl Caller {
     }
 }
 
-/// The token of `Authorization: Bearer TOKEN`, which may be there once.
+/// The token in `Authorization: Bearer TOKEN`. Only one such header is allowed.
 fn bearer(headers: &HeaderMap) -> Option<&str> {
     let given = |value: &'_ header::HeaderValue| {
         value
@@ -85,7 +87,7 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
     one.to_str().ok().map(|text| text[7..].trim())
 }
 
-/// The values of the cookies of our name.
+/// The values of all cookies with the session cookie's name.
 fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     let lines = headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok());
     let pairs = lines.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='));
@@ -95,7 +97,7 @@ fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 /// Whether this caller may use a route at all, checked before the request is parsed.
 ///
 /// # Errors
-/// 401 where a login is missing.
+/// 401 if the route requires a login and the caller has none.
 pub(super) fn ask_for_login(
     auth: &Auth,
     route: &Route,
@@ -115,20 +117,21 @@ pub(super) fn ask_for_login(
     }))
 }
 
-/// The rules for users who have logged in, or are about to: certificates where they are required, and no pages of other
-/// origins. With a login, `Host` may be a name and not only an address.
+/// The guard for users who are logged in or logging in: it still checks client certificates and rejects other
+/// origins. With a login, `Host` may be a name as well as an address.
 pub(super) fn guard_of_logins(guard: &Guard) -> Guard {
     Guard { token: None, insecure: true, ..guard.clone() }
 }
 
-/// Browsers send a cookie from any page: the page has to be our own, whatever `--cors-origin` says.
+/// CSRF check. Browsers send the cookie from any page, so the request must be same-origin, whatever
+/// `--cors-origin` says.
 ///
 /// # Errors
 /// 403 unless the browser says that the request comes from our own page.
 pub(super) fn own_page(headers: &HeaderMap, peer: &Peer, local: std::net::SocketAddr) -> Result<(), Fault> {
     let site = headers.get(FETCH_SITE).map(|site| site.as_bytes());
     let says_own = site == Some(b"same-origin") || (site.is_none() && headers.contains_key(header::ORIGIN));
-    // Without an origin in it, this guard lets only our own pass.
+    // A guard without a CORS origin accepts only our own.
     let strict = Guard { insecure: true, ..Guard::default() };
     if says_own && strict.check(headers, peer.tls.is_some(), local).is_ok() {
         return Ok(());

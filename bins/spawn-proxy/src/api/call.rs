@@ -9,7 +9,7 @@ use super::fault::Fault;
 use super::query::{Query, address};
 use super::routes::{Resource, Route, Section, find};
 
-/// Writes listed where no limit is given.
+/// Number of writes listed if the query has no `limit`.
 const DEFAULT_LIMIT: usize = 100;
 /// Maximum number of writes listed.
 const MAX_LIMIT: usize = 1000;
@@ -17,7 +17,7 @@ const MAX_LIMIT: usize = 1000;
 /// A call of the API.
 #[derive(Debug)]
 pub(super) enum Call {
-    /// The methods of a route.
+    /// Lists the allowed methods of a route.
     Options(&'static Route),
     /// Release and runtime.
     Info,
@@ -27,11 +27,11 @@ pub(super) enum Call {
     MetricsTable,
     /// Counters as JSON.
     MetricsJson,
-    /// Login with a name and a password.
+    /// Logs in with a user name and password.
     LogIn,
-    /// Shows the user of a login.
+    /// Shows the user of a session.
     Session(SessionRef),
-    /// Ends a login.
+    /// Ends a session.
     LogOut(SessionRef),
     /// Lists nodes.
     Nodes(NodeSelector),
@@ -43,7 +43,7 @@ pub(super) enum Call {
     DeleteNodes(NodeSelector),
     /// Lists all queues.
     Queues,
-    /// Drops the writes that wait for a node.
+    /// Drops a node's pending writes.
     DiscardQueue(NodeId),
     /// Lists the newest writes.
     Updates(UpdateFilter),
@@ -63,9 +63,9 @@ pub(super) enum Call {
     RetryDeadLetter { node: NodeId, sequence: Sequence, reorder: bool },
     /// Retries all dead letters, or those of one node.
     RetryDeadLetters { node: Option<NodeId>, reorder: bool },
-    /// Resends the log to a node, from this write on or from the first one.
+    /// Resends the log to a node, starting at this write, or at the oldest one if `None`.
     Sync(NodeId, Option<Sequence>),
-    /// Ends the reads of a node, and sets it to maintenance once it has the writes that wait for it now.
+    /// Stops reads on a node, and puts it in maintenance once it has the writes that are pending now.
     Drain(NodeId),
     /// Starts a clone: copies the data of one node to another.
     BeginClone { from: NodeId, to: NodeId },
@@ -79,28 +79,28 @@ pub(super) enum Call {
     DropDeadLetters(Option<NodeId>),
 }
 
-/// Which login is meant.
+/// The session that a request refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum SessionRef {
-    /// The login of this token.
+    /// The session with this token.
     Token(String),
-    /// The login of the cookie in the request.
+    /// The session in the request's cookie.
     Cookie,
 }
 
-/// Which nodes are meant.
+/// The nodes that a request refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum NodeSelector {
-    /// All.
+    /// All nodes.
     All,
-    /// The nodes of a host, which is written without brackets.
+    /// All nodes on this host (IPv6 without brackets).
     Host(String),
-    /// One.
+    /// A single node.
     One(NodeId),
 }
 
 impl NodeSelector {
-    /// Whether a node is meant.
+    /// Whether the selector matches this node.
     pub(super) fn takes(&self, id: &NodeId) -> bool {
         match self {
             Self::All => true,
@@ -121,7 +121,7 @@ impl Call {
             // It changes nothing here, but lets the caller send requests to the nodes.
             Self::Verify => true,
             Self::Options(_) | Self::Info | Self::List(_) | Self::MetricsTable | Self::MetricsJson => false,
-            // They have rules of their own: a caller who logs in is not authenticated yet.
+            // These have their own rules: a caller who logs in is not authenticated yet.
             Self::LogIn | Self::Session(_) | Self::LogOut(_) => false,
             Self::Divergences | Self::ReadDivergences | Self::Events => false,
             Self::Nodes(_) | Self::Queues | Self::Updates(_) | Self::Update(_) | Self::DeadLetters(_) => {
@@ -214,7 +214,7 @@ fn metrics(query: &Query) -> Result<Call, Fault> {
     }
 }
 
-/// A host as node ids have it: without brackets.
+/// Parses a host into the form that node ids use: without brackets.
 fn host(text: &str) -> Result<String, Fault> {
     // The port does not matter: only the host is used.
     NodeId::new(text, 1).map(|id| id.host().to_owned()).map_err(Fault::node)
@@ -223,7 +223,7 @@ fn host(text: &str) -> Result<String, Fault> {
 fn node(host: &str, port: &str) -> Result<NodeId, Fault> {
     let bad =
         || Fault::unrecognized(":port", format!("'{port}' is not a port: use a number from 1 to 65535"));
-    // Only digits: `parse` alone would take a sign.
+    // Only digits: `parse` alone would accept a sign.
     if !port.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(bad());
     }
@@ -255,7 +255,7 @@ fn from(query: &Query) -> Result<Option<Sequence>, Fault> {
     }
 }
 
-/// The node whose data is copied.
+/// The source node of a clone.
 fn source(query: &Query) -> Result<NodeId, Fault> {
     let info = "Use the HOST:PORT of the source node";
     query.get("from").ok_or_else(|| Fault::unrecognized("from", info)).and_then(|text| address("from", text))

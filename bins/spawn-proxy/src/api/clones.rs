@@ -12,7 +12,7 @@ use super::views::NodeView;
 use crate::nodes::Nodes;
 use crate::nodes::clone::CloneError;
 
-/// Starts a clone. Answers once the deliveries in flight to the copied node have ended.
+/// Starts a clone. Answers once the deliveries in flight to the source node have ended.
 pub(super) async fn begin(nodes: &Arc<Nodes>, from: NodeId, to: NodeId) -> Result<Reply, Fault> {
     let (own, target) = (nodes.clone(), to.clone());
     finish_detached(async move { own.begin_clone(&from, &target).await }).await?.map_err(Fault::from)?;
@@ -46,7 +46,7 @@ fn known(nodes: &Nodes, id: &NodeId) -> Result<(), Fault> {
     nodes.shared.table.load().get(id).map(drop).ok_or_else(|| Fault::unlisted(id))
 }
 
-/// 202 with the node as it is now.
+/// 202 with the node's current record.
 fn node(nodes: &Nodes, id: &NodeId) -> Reply {
     let view = nodes.shared.table.load().get(id).map(|entry| NodeView::new(nodes, entry));
     Reply::new(StatusCode::ACCEPTED, Content::Wrapped(listed(&view.into_iter().collect::<Vec<_>>())))

@@ -1,4 +1,4 @@
-//! Nodes, queues and the log for Prometheus, read at each scrape.
+//! Prometheus metrics for nodes, queues and the log, collected at each scrape.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::shared::Shared;
 use crate::upstream::state::RequestCounts;
 use crate::upstream::table::NodeEntry;
 
-/// Shows nodes, queues, the log and the memory for bodies.
+/// The collector for nodes, queues, the log and the body buffer.
 pub fn collector(shared: Arc<Shared>) -> impl Collector {
     Observer(shared)
 }
@@ -56,7 +56,7 @@ struct NodeRow {
     queue: Option<NodeQueue>,
 }
 
-/// A gauge with a value for each node that has one.
+/// Encodes a per-node gauge, skipping nodes that have no value.
 fn per_node(
     encoder: &mut DescriptorEncoder<'_>,
     (name, help): (&str, &str),
@@ -233,7 +233,7 @@ mod tests {
         assert!(
             !text.contains("node_up{node=\"h:2\"}") && !text.contains("queue_pending_updates{node=\"h:2\"}")
         );
-        // Not known yet where the node stands.
+        // The node's position is not known yet.
         assert!(!text.contains("node_lag_seconds{"));
     }
 }

@@ -1,4 +1,4 @@
-//! Lets changes finish although their client leaves.
+//! Runs API changes to completion even if the client disconnects.
 
 use std::future::Future;
 
@@ -6,7 +6,7 @@ use http::StatusCode;
 
 use super::fault::Fault;
 
-/// Finishes a change even if the client disconnects: a half-made change must not remain.
+/// Runs a change in its own task, so that a client that disconnects cannot leave it half done.
 pub(super) async fn finish_detached<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, Fault> {

@@ -25,14 +25,14 @@ async fn find_dead_letters(shared: &Shared, node: Option<&NodeId>) -> Result<Vec
     shared.log.dead_letters(node).await.map_err(|error| Fault::log(&error))
 }
 
-/// Result of a request to retry.
+/// Result of a request to retry dead letters.
 struct RetrySummary {
     back: Vec<DeadLetter>,
     refused: Vec<(DeadLetter, Fault)>,
 }
 
-/// Puts dead letters of a node back into its queue. To be run while no delivery to the node is in flight: otherwise a
-/// write in flight could overtake them.
+/// Puts dead letters of a node back into its queue. Must run while no delivery to the node is in flight,
+/// because such a write could overtake them.
 async fn requeue(
     log: Arc<dyn UpdateLog>,
     node: NodeId,
@@ -97,7 +97,7 @@ pub(super) async fn retry(
     Ok(Reply::new(StatusCode::ACCEPTED, Content::Wrapped(listed(&views))))
 }
 
-/// Puts all dead letters, or those of one node, back into the queues: node by node, in the order of the log.
+/// Puts all dead letters, or those of one node, back into the queues: node by node, in log order.
 pub(super) async fn retry_all(
     nodes: &Arc<Nodes>,
     node: Option<NodeId>,

@@ -1,4 +1,4 @@
-//! Writes answers: JSON in an envelope, indented or compact, gzipped or not.
+//! Renders API responses: the JSON envelope, pretty-printing and gzip.
 
 use std::io::Write;
 use std::time::Duration;
@@ -20,17 +20,17 @@ use crate::refusal::Refusal;
 /// The body of an answer: complete, or a stream of events.
 pub type ApiBody = Either<Full<Bytes>, EventBody>;
 
-/// An answer that is not written out yet.
+/// A response that has not been rendered yet.
 #[derive(Debug)]
 pub(super) struct Reply {
     pub(super) status: StatusCode,
     /// The body.
     pub(super) content: Content,
-    /// Headers other than those that follow from the content.
+    /// Extra headers, besides those derived from the content.
     pub(super) headers: Vec<(header::HeaderName, HeaderValue)>,
 }
 
-/// The body of an answer, and its form.
+/// A response body and its format.
 #[derive(Debug)]
 pub(super) enum Content {
     /// Nothing.
@@ -48,7 +48,7 @@ pub(super) enum Content {
 }
 
 impl Reply {
-    /// An answer without further headers.
+    /// A response without extra headers.
     pub(super) fn new(status: StatusCode, content: Content) -> Self {
         Self { status, content, headers: Vec::new() }
     }
@@ -67,12 +67,12 @@ impl Reply {
     }
 }
 
-/// The data of an answer that lists something.
+/// The `data` of a list response.
 pub(super) fn listed(results: &[impl Serialize]) -> Value {
     json!({ "results": results, "success": true, "total": results.len() })
 }
 
-/// The data of an answer to a call that dropped this many writes.
+/// The `data` of a response that reports how many writes were dropped.
 pub(super) fn dropped(discarded: u64) -> Value {
     json!({ "discarded": discarded, "success": true })
 }
@@ -97,7 +97,7 @@ fn with_headers(reply: Reply, refusal: &Refusal) -> Reply {
     refusal.headers().fold(reply, |reply, (name, value)| reply.with(name, &value))
 }
 
-/// How the client wants its answer.
+/// How the client wants the response rendered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Style {
     pretty: bool,
@@ -106,13 +106,13 @@ pub(super) struct Style {
 }
 
 impl Style {
-    /// The form that the request asks for.
+    /// The style that the request asks for.
     pub(super) fn of(method: &Method, uri: &Uri, headers: &HeaderMap) -> Self {
         Self { pretty: Query::of(uri).on("pretty"), gzip: takes_gzip(headers), head: method == Method::HEAD }
     }
 }
 
-/// Whether the client accepts gzip: by name or by `*`, and not with a weight of zero.
+/// Whether the client accepts gzip: by name or as `*`, with a non-zero q-value.
 pub(crate) fn takes_gzip(headers: &HeaderMap) -> bool {
     let mut star = false;
     let lines = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
@@ -136,7 +136,7 @@ struct Envelope<'a> {
     data: &'a Value,
 }
 
-/// Writes an answer; `took` is the time that the call took.
+/// Renders a response; `took` is the duration of the call.
 pub(super) fn render(reply: Reply, style: Style, took: Duration) -> Response<ApiBody> {
     let mut events = None;
     let (content_type, body) = match reply.content {
@@ -158,9 +158,9 @@ pub(super) fn render(reply: Reply, style: Style, took: Duration) -> Response<Api
     *response.status_mut() = reply.status;
     let headers = response.headers_mut();
     headers.extend(reply.headers);
-    // Caches have to know this even if this answer is not compressed.
+    // Caches need `Vary` even on an uncompressed response.
     headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
-    // Answers are outdated at once, and must not be shown to other users: no cache may keep them.
+    // Responses go stale at once and must not reach other users, so no cache may store them.
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     if let Some(content_type) = content_type {
@@ -190,19 +190,19 @@ pub(super) fn render(reply: Reply, style: Style, took: Duration) -> Response<Api
 }
 
 fn to_json(value: &impl Serialize, pretty: bool) -> Vec<u8> {
-    // Cannot fail: only maps with text keys, and plain numbers.
+    // Cannot fail: only maps with string keys, and plain numbers.
     let json = if pretty { serde_json::to_vec_pretty(value) } else { serde_json::to_vec(value) };
     json.unwrap_or_default()
 }
 
-/// A body, compressed.
+/// Compresses a body with gzip.
 pub(crate) fn gzip(body: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(body)?;
     encoder.finish()
 }
 
-/// A duration as clients of this API know it: `7.656µs`, `1.5s`, `2m0.25s`.
+/// Formats a duration as clients of this API expect: `7.656µs`, `1.5s`, `2m0.25s`.
 fn went(nanos: u64) -> String {
     match nanos {
         0 => "0s".to_owned(),

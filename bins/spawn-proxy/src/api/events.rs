@@ -1,8 +1,8 @@
 //! `GET /events`: changes as server-sent events.
 //!
-//! Each stream polls: once a second it reads what the lists of the API would show, and sends what has changed since the
-//! last poll. So events cost the data path nothing. While a client reads slowly, its stream does not poll; afterwards
-//! the client gets the state of that moment.
+//! Each stream polls: once a second it reads what the lists of the API would show, and sends what has changed
+//! since the last poll. So events cost the data path nothing. A stream stops polling while its client is
+//! slow; the client then gets the current state.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -39,9 +39,9 @@ pub(super) const MAX_STREAMS: usize = 16;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After this long without an event a comment is sent as a heartbeat.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// Polls whose events are queued for a slow client.
+/// Number of polls whose events are buffered for a slow client.
 const WAITING: usize = 2;
-/// Number of newest writes whose changes are sent.
+/// Changes are sent only for this many of the newest writes.
 const LISTED_UPDATES: usize = 100;
 
 /// Opens a stream.
@@ -96,14 +96,14 @@ async fn follow(nodes: Arc<Nodes>, sender: mpsc::Sender<Bytes>, _permit: OwnedSe
     }
 }
 
-/// What the client of one stream knows.
+/// The state that a stream's client has been sent so far.
 #[derive(Default)]
 struct StreamState {
     begun: bool,
     nodes: HashMap<NodeId, Value>,
     health: HashMap<NodeId, Value>,
     queues: HashMap<String, Value>,
-    // As the log returns them: only those that have changed are converted to JSON.
+    // Kept as the log returns them, so that only those that have changed are converted to JSON.
     updates: BTreeMap<u64, UpdateStatus>,
     letters: HashMap<(String, u64), DeadLetter>,
     divergences: HashMap<u64, Divergence>,
@@ -113,7 +113,7 @@ struct StreamState {
 }
 
 impl StreamState {
-    /// The events since the last poll. The first poll gives all nodes, with their health and queues.
+    /// The events since the last poll. The first poll reports all nodes, with their health and queues.
     async fn collect_changes(&mut self, nodes: &Nodes) -> String {
         let (shared, mut text) = (&nodes.shared, String::new());
         self.look_at_nodes(nodes, &mut text);
@@ -156,7 +156,7 @@ impl StreamState {
         self.queues = queues_now;
     }
 
-    /// Inactive nodes are not checked, so nothing is known of them.
+    /// Inactive nodes are not checked, so they get no health events.
     fn look_at_health(&mut self, table: &NodeTable, text: &mut String) {
         let active = table.entries().iter().filter(|entry| entry.node.active);
         let health = |entry: &NodeEntry| {
@@ -190,7 +190,7 @@ impl StreamState {
             let keyed = |letter: DeadLetter| ((letter.node.to_string(), letter.sequence.0), letter);
             let found: HashMap<(String, u64), DeadLetter> = found.into_iter().map(keyed).collect();
             for (key, letter) in &found {
-                // If it was retried and given up again between two polls, its attempts have changed.
+                // If it was retried and dead-lettered again between two polls, its attempts have changed.
                 if self.begun && self.letters.get(key) != Some(letter) {
                     event(text, "dead-letter", &value(&DeadLetterView::from(letter.clone())));
                 }
@@ -252,7 +252,8 @@ impl StreamState {
     }
 }
 
-/// Reads, writes other than DELETE, DELETEs, and failures of all three. They start at zero when a node becomes active.
+/// Counts of reads, non-DELETE writes, DELETEs, and failures of all three. They restart at zero when a node
+/// becomes active.
 fn counted(live: &NodeState) -> [u64; 4] {
     let sum = |of: fn(&RequestCounts) -> u64| of(&live.success) + of(&live.failure);
     let failed = |kinds: &RequestCounts| {
@@ -275,7 +276,7 @@ fn value(of: &impl Serialize) -> Value {
     serde_json::to_value(of).unwrap_or_default()
 }
 
-/// Compact JSON has no line ends, so it fits into one `data` field.
+/// Compact JSON has no newlines, so it fits into one `data` field.
 fn event(text: &mut String, name: &str, data: &Value) {
     use std::fmt::Write;
     // Writing to a String cannot fail.

@@ -1,4 +1,4 @@
-//! Errors of the API, in the JSON and the words that clients of the legacy program know.
+//! API errors, with the JSON shape and wording that clients of the legacy program expect.
 
 use std::fmt::Display;
 
@@ -25,9 +25,9 @@ pub(super) enum Fault {
     Unauthorized(&'static str),
     /// The answer to a failed login, without the envelope.
     Login(Refusal),
-    /// Writes wait for nodes that the change removes; how many for each.
+    /// The change would remove nodes that have pending writes. Holds the count per node.
     Waiting(Vec<(NodeId, u64)>),
-    /// The log no longer holds the requested writes; the first one that it holds.
+    /// The log no longer holds the requested writes. Holds the oldest available sequence.
     Trimmed(Sequence),
     /// Anything else.
     Refused(Refusal),
@@ -49,7 +49,7 @@ impl Fault {
         Self::no_such("Please add a record(s) before using")
     }
 
-    /// 404 for one node of several that a call names.
+    /// 404 that names the unknown node, for calls that involve several.
     pub(super) fn unlisted(id: &NodeId) -> Self {
         Self::no_such(format!("{id} is not in the list of nodes"))
     }
@@ -69,7 +69,7 @@ impl Fault {
         Self::bad("Could not recognize parameters", info)
     }
 
-    /// 400 for an empty text.
+    /// 400 for an empty string.
     pub(super) fn empty(what: &str) -> Self {
         Self::bad(
             format!("The parameter '{what}' could not be empty"),
@@ -125,7 +125,7 @@ impl Fault {
         Self::new(StatusCode::CONFLICT, "The node is not active", format!("Activate {id} first"))
     }
 
-    /// 409 if the node is inactive, 503 if another proxy took over the deliveries to it meanwhile.
+    /// 409 if the node is inactive, 503 if another proxy took over its deliveries in the meantime.
     pub(super) fn not_idle(error: IdleError, id: &NodeId) -> Self {
         let moved = "The deliveries to the node have moved";
         match error {
@@ -210,7 +210,7 @@ impl Fault {
         }
     }
 
-    /// The JSON of the body. Keys are in alphabetical order, as in all of this API.
+    /// The JSON of the body. Keys are in alphabetical order, as everywhere in this API.
     pub(super) fn data(&self) -> Value {
         match self {
             Self::UnknownPath(path) => json!({ "Message": {

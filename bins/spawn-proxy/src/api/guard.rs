@@ -1,4 +1,4 @@
-//! Checks who may make a call, by the rules of [`daemon::http::Guard`].
+//! Authorizes API calls with the rules of [`daemon::http::Guard`].
 
 use std::net::SocketAddr;
 
@@ -11,8 +11,8 @@ use super::call::Call;
 use super::fault::Fault;
 use crate::auth::Auth;
 
-/// Whether the caller may make this call. [`ask_for_login`](super::access::ask_for_login) has checked before that a
-/// required login is present.
+/// Whether the caller may make this call. [`ask_for_login`](super::access::ask_for_login) has already checked
+/// that a required login is present.
 ///
 /// # Errors
 /// 401 or 403, with the setting that would allow the call.
@@ -28,7 +28,7 @@ pub(super) fn check(
     let by_cookie = matches!(caller, Caller::Person { by_cookie: true, .. });
     let certificate = peer.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
     let judged = match call {
-        // Any client may try to log in, but no page of another origin.
+        // Any client may try to log in, but not from a page of another origin.
         Call::LogIn | Call::LogOut(_) => guard_of_logins(guard).check(headers, true, local),
         call if !call.changes() => return Ok(()),
         _ if auth.is_on() => {

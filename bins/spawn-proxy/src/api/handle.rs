@@ -1,4 +1,4 @@
-//! Carries out API calls.
+//! Dispatches API calls to their handlers.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use crate::nodes::Nodes;
 use crate::shared::Shared;
 use crate::upstream::table::NodeEntry;
 
-/// Carries out a call.
+/// Executes a call.
 ///
 /// # Errors
-/// If the call failed; nothing has changed then.
+/// If the call failed, in which case nothing has changed.
 pub(super) async fn handle(
     api: &Api,
     call: Call,
@@ -152,8 +152,8 @@ async fn discard_queue(nodes: &Arc<Nodes>, id: NodeId) -> Result<Reply, Fault> {
     Ok(Reply::new(StatusCode::OK, Content::Wrapped(dropped(discarded))))
 }
 
-/// Resends the log to a node. New writes are queued behind the resent ones, because this begins while no delivery to
-/// the node is in flight.
+/// Resends the log to a node. New writes are queued behind the resent ones, because this begins while no
+/// delivery to the node is in flight.
 async fn sync(nodes: &Arc<Nodes>, id: NodeId, from: Option<Sequence>) -> Result<Reply, Fault> {
     let shared = &nodes.shared;
     if shared.table.load().get(&id).is_none() {

@@ -1,4 +1,4 @@
-//! The help of `/list`, made from the table of routes.
+//! The help text at `/list`, generated from the route table.
 
 use std::fmt::Write;
 
@@ -8,7 +8,7 @@ use super::routes::{ROUTES, Route, Section, Verb};
 const METHOD: usize = 8;
 const PATH: usize = 36;
 
-/// The help for some of the routes.
+/// The help text for the routes in `section`.
 pub(super) fn text(section: Section) -> String {
     let mut text = String::from("\nSpawn Sync Service\n");
     for route in ROUTES.iter().filter(|route| section == Section::All || route.path.starts_with("/nodes")) {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::RequestContext;
 use crate::auth::Auth;
 
-/// The JSON that clients of the legacy program know, with `auth` added: how users log in here.
+/// The JSON that clients of the legacy program expect, plus `auth`, which says how users log in.
 pub(super) fn info(auth: &Auth, context: &RequestContext<'_>) -> Value {
     let mut info = program();
     info["auth"] = json!({
@@ -33,14 +33,14 @@ fn program() -> Value {
     }})
 }
 
-/// When the program's file was written. The program itself contains no date, so that builds are reproducible.
+/// The modification time of the executable. No date is compiled in, so that builds are reproducible.
 fn release_date() -> Option<String> {
     let written = std::env::current_exe().ok()?.metadata().ok()?.modified().ok()?;
     let seconds = written.duration_since(UNIX_EPOCH).ok()?.as_secs();
     Some(Timestamp::from_second(i64::try_from(seconds).ok()?).ok()?.to_string())
 }
 
-/// Resident memory, written as in the legacy program, and the number of threads.
+/// Resident memory, formatted as in the legacy program, and the number of threads.
 fn process() -> (String, u64) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let number = |key: &str| {

@@ -20,7 +20,7 @@ use crate::auth::Denied;
 use crate::auth::sessions::{COOKIE, Person};
 use crate::refusal::Refusal;
 
-/// The body of a login.
+/// The body of a login request.
 #[derive(Default, Deserialize)]
 struct Credentials {
     #[serde(default)]
@@ -29,7 +29,7 @@ struct Credentials {
     password: String,
 }
 
-/// `POST /login`: a token for a name and a password.
+/// `POST /login`: exchanges a user name and password for a session token.
 ///
 /// # Errors
 /// 401 if they are wrong, 429 after too many failures, 503 if they cannot be checked now.
@@ -65,7 +65,7 @@ fn log_refusal(denied: &Denied, peer: &Peer, username: &str) {
     }
 }
 
-/// Reads JSON if the media type says so, whatever its parameters are; anything else is a form.
+/// Parses the body as JSON if the media type says so, ignoring its parameters, and otherwise as a form.
 fn credentials(headers: &HeaderMap, body: &[u8]) -> Credentials {
     let media = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let media = media.split(';').next().unwrap_or_default().trim();
@@ -103,10 +103,10 @@ fn fault(denied: Denied) -> Fault {
     }
 }
 
-/// `GET /login/:token`: the user of this login.
+/// `GET /login/:token`: the user of this session.
 ///
 /// # Errors
-/// 401 if there is no such login.
+/// 401 if there is no such session.
 pub(super) fn session(api: &Api, session_ref: &SessionRef, caller: &Caller) -> Result<Reply, Fault> {
     let found = match (session_ref, caller) {
         (SessionRef::Token(token), _) => api.auth.session(token),
@@ -130,7 +130,7 @@ fn info(person: &Person) -> Value {
 /// `DELETE /logout/:token`.
 ///
 /// # Errors
-/// 401 if there is no such login.
+/// 401 if there is no such session.
 pub(super) fn log_out(
     api: &Api,
     session_ref: &SessionRef,
@@ -148,7 +148,8 @@ pub(super) fn log_out(
     Ok(reply.with(header::SET_COOKIE, &cookie("", Duration::ZERO, peer)))
 }
 
-/// The cookie that keeps a token from the scripts of pages; one without a token removes it.
+/// The `Set-Cookie` value for a token, `HttpOnly` so that scripts cannot read it. An empty token with a zero
+/// lifetime deletes the cookie.
 fn cookie(token: &str, lasts: Duration, peer: &Peer) -> String {
     let secure = if peer.tls.is_some() { "; Secure" } else { "" };
     format!("{COOKIE}={token}; Path=/; Max-Age={}; HttpOnly; SameSite=Strict{secure}", lasts.as_secs())

@@ -1,8 +1,8 @@
 //! The management API: reads and changes nodes, and shows queues and writes.
 //!
-//! A request goes through these steps, all but the last two pure: [`access`] says who is calling, [`call`] what is
-//! requested, [`guard`] whether it is allowed, [`patch`] reads what is to change, [`plan`] works the change out, the
-//! nodes apply it, and [`envelope`] writes the answer.
+//! A request goes through these steps, all but the last two pure: [`access`] identifies the caller, [`call`]
+//! parses the request, [`guard`] authorizes it, [`patch`] parses the body, [`plan`] computes the change, the
+//! nodes apply it, and [`envelope`] renders the response.
 
 mod access;
 mod call;
@@ -52,18 +52,18 @@ pub use collector::collector;
 pub use envelope::ApiBody;
 pub(crate) use envelope::{gzip, takes_gzip};
 
-/// Limits on the body of a request.
+/// Limits for request bodies.
 const BODY: BodyLimits = BodyLimits { max_bytes: 1024 * 1024, timeout: Duration::from_secs(10) };
-/// Limits on the body of a login.
+/// Limits for the body of a login request.
 const LOGIN: BodyLimits = BodyLimits { max_bytes: 16 * 1024, ..BODY };
-/// Memory for the bodies of all requests.
+/// Total memory for request bodies, in bytes.
 const MAX_BUFFER: u64 = 64 * 1024 * 1024;
 
-/// What the handlers of the API share.
+/// State shared by the API handlers.
 pub struct Api {
     shared: Arc<Shared>,
     nodes: Arc<Nodes>,
-    /// Runs the comparisons of the nodes' answers to a read.
+    /// Runs `POST /verify` on a worker thread.
     spawner: Spawner,
     /// Who may change nodes; a reload replaces these rules.
     guard: Arc<ArcSwap<Guard>>,
@@ -82,12 +82,12 @@ impl Api {
     }
 }
 
-/// Whether this module answers a request for `/metrics`: it knows the formats that a query names.
+/// Whether this is a `/metrics` request with a `format` parameter, which this module handles.
 pub fn is_own_metrics(uri: &Uri) -> bool {
     uri.path() == "/metrics" && Query::of(uri).get("format").is_some()
 }
 
-/// What handlers need of a request besides the call itself.
+/// What handlers need to know about a request besides the call itself.
 struct RequestContext<'a> {
     head: &'a http::request::Parts,
     guard: &'a Guard,
@@ -112,7 +112,7 @@ pub async fn answer(
         Ok(call) => (None, call.changes() && !matches!(call, Call::Verify)),
         Err(_) => (None, false),
     };
-    // A reload may replace the rules meanwhile: one request is judged by one set of them.
+    // A reload may replace the rules at any time: use one snapshot for the whole request.
     let rules = api.guard.load_full();
     let caller = Caller::of(&api.auth, &rules, &head.headers);
     let reply = async {

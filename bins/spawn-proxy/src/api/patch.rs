@@ -1,4 +1,5 @@
-//! Parses changes of nodes from JSON. Every key is optional. Unknown keys are ignored, but misspelt ones are refused.
+//! Parses node patches from JSON. Every key is optional. Unknown keys are ignored, but misspelt ones are
+//! rejected.
 
 use common::node::NodeId;
 use serde_json::{Map, Value};
@@ -11,21 +12,21 @@ const KEYS: [&str; 6] = ["host", "port", "priority", "active", "maintenance", "t
 /// The changes to one node; `None` leaves a value as it is.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Patch {
-    /// Another host.
+    /// The new host.
     pub(super) host: Option<String>,
-    /// Another port; 0 if the client sent that, which is refused later.
+    /// The new port. 0 is accepted here and rejected later.
     pub(super) port: Option<u16>,
-    /// Another priority.
+    /// The new priority.
     pub(super) priority: Option<i64>,
-    /// Takes part or does not.
+    /// Whether the node is active.
     pub(super) active: Option<bool>,
-    /// In maintenance or not.
+    /// Whether the node is in maintenance.
     pub(super) maintenance: Option<bool>,
-    /// Reached over TLS or not.
+    /// Whether the node is reached over TLS.
     pub(super) tls: Option<bool>,
 }
 
-/// Parses the change of one node from the body of a request; `null` changes nothing.
+/// Parses the patch for one node from a request body; `null` changes nothing.
 ///
 /// # Errors
 /// If the body is not a JSON object, a key is misspelt, or a value has the wrong type.
@@ -37,7 +38,7 @@ pub(super) fn one(body: &[u8]) -> Result<Patch, Fault> {
     }
 }
 
-/// Parses the changes of several nodes, each with the node that it is for.
+/// Parses an array of patches, and pairs each with its node.
 ///
 /// # Errors
 /// As [`one`], and when an item does not say which node it is for.
@@ -109,7 +110,7 @@ fn patch(map: &Map<String, Value>, place: &str) -> Result<Patch, Fault> {
     Ok(patch)
 }
 
-/// The name of this kind of value in messages.
+/// The name of a value's JSON type, for error messages.
 pub(super) fn kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",

@@ -1,4 +1,4 @@
-//! Computes the list of nodes after a call, and checks it before anything changes. Pure.
+//! Computes the node list that results from a call, and validates it before anything changes. Pure.
 
 use common::node::{Node, NodeId, Priority};
 use http::StatusCode;
@@ -8,7 +8,7 @@ use super::fault::Fault;
 use super::patch::Patch;
 use crate::nodes::NodeChange;
 
-/// A change, and the answer for the time when it has been made.
+/// A planned change, and the response to send once it is applied.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) change: NodeChange,
@@ -16,11 +16,12 @@ pub(super) struct Plan {
     pub(super) echo: Vec<Node>,
     /// The status of the answer.
     pub(super) status: StatusCode,
-    /// Whether the change can end a queue. The answer then says how many writes were dropped.
+    /// Whether the change can remove a queue. The answer then says how many writes were dropped.
     pub(super) ends_queue: bool,
 }
 
-/// Adds or changes one node. `host` and `port` in the patch rename a known node; for a new one they are ignored.
+/// Adds or changes one node. `host` and `port` in the patch rename a known node; for a new one they are
+/// ignored.
 ///
 /// # Errors
 /// If the new address is invalid.
@@ -221,7 +222,7 @@ mod tests {
     }
 
     proptest! {
-        /// Several at once are the same as one after the other: no record takes anything from another.
+        /// A batch equals its items applied one by one: no record inherits values from another.
         #[test]
         fn an_array_is_its_items_one_by_one(
             known in proptest::collection::vec((-3i64..4, any::<bool>(), any::<bool>()), 0..4),

@@ -1,4 +1,4 @@
-//! The query of a request.
+//! Parses query strings and URL-encoded forms.
 
 use common::node::NodeId;
 use http::Uri;
@@ -15,7 +15,7 @@ impl Query {
         Self::form(uri.query().unwrap_or_default())
     }
 
-    /// The parameters in the text of a form.
+    /// Parses a URL-encoded form.
     pub(super) fn form(text: &str) -> Self {
         let pairs = text.split('&').filter(|pair| !pair.is_empty());
         let split = |pair: &str| {
@@ -34,7 +34,7 @@ impl Query {
             .filter(|value| !value.is_empty())
     }
 
-    /// Whether a switch is on. Only `true` turns it on, so that no other spelling drops writes by surprise.
+    /// Whether a switch is on. Only `true` turns it on, so that no other spelling drops writes by accident.
     pub(super) fn on(&self, key: &str) -> bool {
         self.get(key) == Some("true")
     }

@@ -8,7 +8,8 @@ use super::views::{QueueView, unix_ms};
 use crate::shared::Shared;
 use crate::upstream::table::{NodeEntry, NodeTable};
 
-/// The nodes in the order in which they are listed: as configured, or by priority if reads are routed by priority.
+/// The nodes in the order in which they are listed: as configured, or by priority if reads are routed by
+/// priority.
 pub(super) fn in_order<'a>(shared: &Shared, table: &'a NodeTable) -> Vec<&'a NodeEntry> {
     if shared.config.load().mode.by_priority {
         table.by_priority().iter().map(|&place| &table.entries()[place]).collect()

@@ -1,4 +1,4 @@
-//! The table of all routes. Parsing, the `Allow` header and the help are made from it.
+//! The route table, which drives request parsing, the `Allow` header and the help text.
 
 use percent_encoding::percent_decode_str;
 
@@ -21,7 +21,7 @@ pub(super) struct Verb {
     pub(super) method: &'static str,
     /// What it does, for the help.
     pub(super) does: &'static str,
-    /// Parameters of the query, each with what it does.
+    /// Query parameters and their descriptions.
     pub(super) query: &'static [(&'static str, &'static str)],
 }
 
@@ -33,7 +33,7 @@ pub(super) enum Resource {
     List(Section),
     Metrics,
     Login,
-    /// The login of a token.
+    /// The session of a token.
     Session,
     Logout,
     Nodes,
@@ -80,7 +80,7 @@ impl Resource {
     }
 }
 
-/// A part of the help.
+/// A section of the help text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Section {
     /// Everything.
@@ -375,12 +375,12 @@ impl Route {
     }
 }
 
-/// A part of a path or query without its percent-encoding.
+/// Percent-decodes a part of a path or query.
 pub(super) fn decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
-/// The route of a path, and the values of its parameters. A slash at the end is ignored.
+/// The route of a path, and the values of its parameters. A trailing slash is ignored.
 pub(super) fn find(path: &str) -> Option<(&'static Route, Vec<String>)> {
     let path = path.strip_prefix('/')?;
     let segments: Vec<String> = path.strip_suffix('/').unwrap_or(path).split('/').map(decode).collect();

@@ -1,4 +1,5 @@
-//! `GET /divergences/reads` lists reads that nodes answered differently; `POST /verify` sends one read to all nodes.
+//! `GET /divergences/reads` lists reads that nodes answered differently; `POST /verify` sends one read to all
+//! nodes.
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use serde::Serialize;

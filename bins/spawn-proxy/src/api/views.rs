@@ -1,4 +1,4 @@
-//! The nodes JSON of `GET /nodes`, and that of queues, writes and dead letters.
+//! The JSON representations of nodes, queues, writes and dead letters in the API.
 
 use std::time::SystemTime;
 
@@ -46,7 +46,7 @@ impl From<&Node> for NodeView {
 }
 
 impl NodeView {
-    /// With the current state.
+    /// The configuration and the current state.
     pub(super) fn new(nodes: &Nodes, entry: &NodeEntry) -> Self {
         Self { draining: entry.draining, clone: CloneView::of(nodes, entry), ..Self::from(&entry.node) }
     }
@@ -227,18 +227,18 @@ impl From<DeadLetter> for DeadLetterView {
     }
 }
 
-/// The log stores 0 where there was no answer; the API shows `null`.
+/// The log stores 0 if there was no answer; the API shows `null`.
 fn answered(status: u16) -> Option<u16> {
     (status != 0).then_some(status)
 }
 
-/// The milliseconds since the Unix epoch at this time.
+/// Converts a time to milliseconds since the Unix epoch.
 pub(super) fn unix_ms(time: SystemTime) -> u64 {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A time as in RFC 3339, in UTC.
+/// Formats a time as RFC 3339, in UTC.
 pub(super) fn time(unix_ms: u64) -> Option<String> {
     let time = Timestamp::from_millisecond(i64::try_from(unix_ms).ok()?).ok()?;
     Some(format!("{time:.3}"))

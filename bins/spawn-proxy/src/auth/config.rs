@@ -1,4 +1,4 @@
-//! The settings `auth.*`: how users log in.
+//! Parses and validates the `auth.*` settings.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,15 +20,15 @@ use super::users::Users;
 pub struct AuthConfig {
     /// How names and passwords are checked.
     pub method: LoginMethod,
-    /// How long a login lasts.
+    /// Lifetime of a session.
     pub expiration: Duration,
-    /// Limits on guessing passwords.
+    /// Rate limits for failed logins.
     pub attempts: LoginLimits,
-    /// Maximum number of logins that are open.
+    /// Maximum number of open sessions.
     pub max_sessions: usize,
-    /// Timeout of a login. It includes waiting for other logins.
+    /// Timeout of a login attempt, including the wait for other password checks.
     pub timeout: Duration,
-    /// Maximum number of passwords that are checked at once.
+    /// Maximum number of concurrent password checks.
     pub concurrency: usize,
 }
 
@@ -37,9 +37,9 @@ pub struct AuthConfig {
 pub enum LoginMethod {
     /// Not at all: the API requires no login.
     Guest,
-    /// By a file of users.
+    /// Against the users file.
     Users(Arc<Users>),
-    /// By an LDAP directory.
+    /// Against an LDAP directory.
     Directory(Directory),
 }
 
@@ -53,7 +53,7 @@ impl LoginMethod {
         }
     }
 
-    /// Whether a login is still valid with this configuration.
+    /// Whether a session is still valid with this configuration.
     pub fn accepts(&self, session: &Session) -> bool {
         match (self, &session.source) {
             (Self::Guest, LoginSource::Guest) => true,
@@ -65,9 +65,9 @@ impl LoginMethod {
 }
 
 impl AuthConfig {
-    /// Reads the settings, and the files that they name.
+    /// Reads the settings, and the files they refer to.
     pub fn from_values(values: &Values, problems: &mut Problems) -> Option<Self> {
-        // The subcommand `passwd` writes the entries of the file of users, so it must not require the file.
+        // The `passwd` subcommand creates entries for the users file, so it must not require that file.
         let method = match values.opt_choice(key!("auth.type"))?.as_ref() {
             _ if values.knows(key!("passwd.memory")) => Some(LoginMethod::Guest),
             "users" => users(values, problems),
@@ -123,7 +123,7 @@ fn users(values: &Values, problems: &mut Problems) -> Option<LoginMethod> {
     }
 }
 
-/// The text of a file that others may not write.
+/// Reads a file that only its owner may write, and reports any problem.
 fn guarded(values: &Values, key: Key, path: &Path, problems: &mut Problems) -> Option<Zeroizing<String>> {
     match files::read(path) {
         Ok(read) => {
@@ -165,7 +165,7 @@ fn directory(values: &Values, problems: &mut Problems) -> Option<LoginMethod> {
     Some(LoginMethod::Directory(Directory { config: Arc::new(config), tls }))
 }
 
-/// The URL, or one made of the host and port that the files of older programs name.
+/// `auth.ldap.url`, or a URL built from the legacy settings `auth.host` and `auth.port`.
 fn url(values: &Values, problems: &mut Problems) -> Option<String> {
     let Some(url) = values.opt_text(key!("auth.ldap.url")) else {
         let Some(host) = values.opt_text(key!("auth.host")) else {

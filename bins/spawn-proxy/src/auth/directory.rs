@@ -1,4 +1,4 @@
-//! Checks a password by an LDAP bind with it.
+//! LDAP authentication: checks a password by binding with it.
 //!
 //! One connection per login. Referrals are not followed: passwords are sent to the configured server only.
 
@@ -14,12 +14,13 @@ use rustls::ClientConfig;
 use super::directory_config::{DirectoryConfig, DnLookup, USER};
 use super::sessions::Person;
 
-/// Result codes that mean that name or password are wrong (RFC 4511): noSuchObject, invalidDNSyntax,
-/// inappropriateAuthentication, invalidCredentials, insufficientAccessRights, unwillingToPerform (locked accounts).
+/// Result codes for a wrong user name or password (RFC 4511): noSuchObject, invalidDNSyntax,
+/// inappropriateAuthentication, invalidCredentials, insufficientAccessRights, unwillingToPerform (locked
+/// accounts).
 const WRONG: &[u32] = &[32, 34, 48, 49, 50, 53];
 const SUCCESS: u32 = 0;
 const SIZE_LIMIT_EXCEEDED: u32 = 4;
-/// Maximum number of groups of one user that are shown.
+/// Maximum number of groups shown per user.
 const MOST_GROUPS: i32 = 200;
 
 /// A directory that checks logins.
@@ -27,7 +28,7 @@ const MOST_GROUPS: i32 = 200;
 pub struct Directory {
     /// The configuration.
     pub config: Arc<DirectoryConfig>,
-    /// The trusted authorities.
+    /// The TLS configuration, with the trusted CAs.
     pub tls: Arc<ClientConfig>,
 }
 
@@ -37,7 +38,7 @@ impl fmt::Debug for Directory {
     }
 }
 
-/// Ends the task that drives a connection.
+/// Aborts the task that drives a connection when dropped.
 struct Driver(tokio::task::JoinHandle<()>);
 
 impl Drop for Driver {
@@ -47,7 +48,7 @@ impl Drop for Driver {
 }
 
 impl Directory {
-    /// The user, if the password is right. The caller has to set a timeout.
+    /// The user, if the password is right. The caller must set a timeout.
     ///
     /// # Errors
     /// Why the password could not be checked.
@@ -94,7 +95,7 @@ impl Directory {
             return Err(format!("{}: the bind as auth.ldap.search-dn was refused", self.config.url));
         }
         let filter = filter.replace(USER, &ldap_escape(name));
-        // A second one is enough to know that the name is ambiguous.
+        // Two entries are enough to know that the name is ambiguous.
         let options = SearchOptions::new().sizelimit(2);
         let attributes = ["givenName", "sn", "mail"];
         let found = ldap.with_search_options(options).search(base, Scope::Subtree, &filter, attributes).await;
@@ -109,7 +110,7 @@ impl Directory {
             tracing::warn!(user = ?name, "auth.ldap.filter matches several users: login refused");
         }
         let Some(entry) = first.filter(|_| !more) else {
-            // Binds once more, as for a wrong password, so that the time does not tell which users exist.
+            // Binds once more, as for a wrong password, so that timing does not reveal which users exist.
             let nobody = format!("cn={},{base}", super::sessions::fresh_token());
             self.binds(ldap, &nobody, password).await?;
             return Ok(None);
@@ -130,7 +131,7 @@ impl Directory {
         }))
     }
 
-    /// The groups of a user. They are only for display, so that an error does not prevent the login.
+    /// The groups of a user. They are only for display, so an error does not prevent the login.
     async fn groups(&self, ldap: &mut Ldap, base: &str, name: &str) -> Option<Vec<String>> {
         let filter = self.config.groups.as_ref()?.replace(USER, &ldap_escape(name));
         let options = SearchOptions::new().sizelimit(MOST_GROUPS);

@@ -4,7 +4,7 @@ use std::fmt;
 
 use zeroize::Zeroizing;
 
-/// Placeholder for the login name in the template of a DN and in filters.
+/// Placeholder for the login name in DN templates and filters.
 pub const USER: &str = "{user}";
 
 /// The address of the directory, and how users are found in it.
@@ -23,22 +23,22 @@ pub struct DirectoryConfig {
 /// How the DN of a user is found.
 #[derive(Clone, PartialEq, Eq)]
 pub enum DnLookup {
-    /// By putting the name into this template.
+    /// By substituting the name into this template.
     Template(String),
     /// By a search.
     Search {
-        /// Below this DN.
+        /// The base DN.
         base: String,
-        /// By this filter.
+        /// The search filter.
         filter: String,
-        /// As this user, with a password; else anonymously.
+        /// The DN and password to bind with; `None` for an anonymous search.
         reader: Option<(String, Zeroizing<String>)>,
     },
 }
 
 impl fmt::Debug for DirectoryConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Never the reader's password.
+        // Never print the password of the search account.
         f.debug_struct("DirectoryConfig").field("url", &self.url).finish_non_exhaustive()
     }
 }

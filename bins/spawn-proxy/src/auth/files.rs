@@ -1,4 +1,4 @@
-//! Reads files that grant access: only their owner may be able to write them.
+//! Reads credential files, and checks that only their owner can write them.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -6,7 +6,7 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-/// Largest file, in bytes.
+/// Maximum file size, in bytes.
 const LARGEST: u64 = 16 * 1024 * 1024;
 
 /// The text of a file, with a warning if every user of this host may read it.
@@ -20,7 +20,7 @@ pub(super) struct ProtectedFile {
 /// Reads a file that only its owner may write.
 ///
 /// # Errors
-/// Why it cannot be read, or is refused.
+/// If it cannot be read, is too large, or is writable by others.
 pub(super) fn read(path: &Path) -> Result<ProtectedFile, String> {
     let failed = |source| text_file::Error::Read { path: path.to_owned(), source }.to_string();
     // Check the mode of the open file, so that it cannot be swapped in between.

@@ -1,6 +1,6 @@
-//! Logins to the API, by a file of users or an LDAP directory, and their tokens.
+//! API authentication against a users file or an LDAP directory, and sessions.
 //!
-//! [`sessions`] and [`users`] decide without clocks and sockets of their own; [`Auth`] runs them.
+//! [`sessions`] and [`users`] use no clocks or sockets; [`Auth`] drives them.
 
 mod config;
 pub mod directory;
@@ -29,11 +29,11 @@ use users::{LONGEST_NAME, LONGEST_PASSWORD};
 /// Why a login was refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Denied {
-    /// Name or password are missing.
+    /// The user name or password is missing.
     Missing,
-    /// Name or password are wrong.
+    /// The user name or password is wrong.
     Wrong,
-    /// Too many failed logins before; how long to wait.
+    /// Rate-limited after too many failed logins. Holds the time to wait.
     TooOften(Duration),
     /// Too many passwords are being checked.
     Busy,
@@ -41,7 +41,7 @@ pub enum Denied {
     Unavailable(String),
 }
 
-/// All logins, and how users log in.
+/// The authentication state: configuration, sessions and rate limits.
 pub struct Auth {
     config: ArcSwap<AuthConfig>,
     state: Mutex<AuthState>,
@@ -56,7 +56,7 @@ struct AuthState {
 }
 
 impl Auth {
-    /// Starts without logins.
+    /// Starts without sessions.
     pub fn new(config: AuthConfig) -> Self {
         let permits = Arc::new(Semaphore::new(config.concurrency));
         Self {
@@ -76,7 +76,7 @@ impl Auth {
         );
     }
 
-    /// Applies a reloaded configuration, and ends the logins that it no longer allows.
+    /// Applies a reloaded configuration, and ends the sessions that it no longer allows.
     pub fn reload(&self, config: AuthConfig) {
         let config = Arc::new(config);
         // A login that is being checked now is compared with the new configuration before it is stored.
@@ -97,17 +97,17 @@ impl Auth {
         !matches!(self.config.load().method, LoginMethod::Guest)
     }
 
-    /// How long a login lasts.
+    /// The lifetime of a session.
     pub fn lasts(&self) -> Duration {
         self.config.load().expiration
     }
 
-    /// The login of a token.
+    /// The session of a token, unless it is unknown or has expired.
     pub fn session(&self, token: &str) -> Option<Session> {
         self.state().sessions.get(token, Instant::now()).cloned()
     }
 
-    /// Ends a login; `None` when there is none.
+    /// Ends a session and returns its user; `None` if there is no such session.
     pub fn log_out(&self, token: &str) -> Option<Arc<Person>> {
         self.state().sessions.close(token, Instant::now()).map(|session| session.person)
     }
@@ -180,8 +180,8 @@ impl Auth {
     fn open_session(&self, person: Person, source: LoginSource) -> Result<String, Denied> {
         let token = fresh_token();
         let mut state = self.state();
-        // Loaded under the lock, so that a reload cannot miss this login: either it finds the login in `state`, or this
-        // code finds the new configuration.
+        // Loaded under the lock, so that a reload cannot miss this login: either it finds the login in
+        // `state`, or this code finds the new configuration.
         let (config, now) = (self.config.load(), Instant::now());
         let session = Session::new(person, source, now, config.expiration);
         if !config.method.accepts(&session) {
@@ -207,7 +207,8 @@ fn too_late(config: &AuthConfig) -> Denied {
     }
 }
 
-/// Checks a password on a blocking thread. The permit is kept until the check ends, even if the client disconnects.
+/// Checks a password on a blocking thread. The permit is kept until the check ends, even if the client
+/// disconnects.
 async fn check(
     users: Arc<users::Users>,
     name: String,

@@ -1,4 +1,4 @@
-//! `passwd NAME`: prints an entry for the file of users.
+//! `passwd NAME`: prints an entry for the users file.
 
 use std::io::{BufRead, IsTerminal, Write};
 
@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 
 use super::users::{LONGEST_PASSWORD, check_name, hash};
 
-/// Shortest password, in characters.
+/// Minimum password length, in characters.
 const SHORTEST: usize = 8;
 
 /// Asks for a password, twice if stdin is a terminal, and prints the entry.
@@ -54,7 +54,8 @@ fn typed(name: &str) -> anyhow::Result<Zeroizing<String>> {
 /// Reads the password from the first line.
 fn piped(from: impl BufRead) -> anyhow::Result<Zeroizing<String>> {
     let mut line = Zeroizing::new(String::new());
-    // Reads one byte more than is allowed, and the line end, so that a longer password is refused and not cut.
+    // Reads one byte more than is allowed, plus the line ending, so that a longer password is rejected, not
+    // truncated.
     from.take(LONGEST_PASSWORD as u64 + 3).read_line(&mut line).context("reading the password from stdin")?;
     let password =
         line.strip_suffix('\n').map_or(line.as_str(), |line| line.strip_suffix('\r').unwrap_or(line));

@@ -1,6 +1,6 @@
-//! The logins that are open. Pure: the time and the tokens are arguments.
+//! The session store. Pure: the time and the tokens are arguments.
 //!
-//! Only digests of tokens are stored and compared, so that the time of a lookup says nothing about a token.
+//! Only digests of tokens are stored and compared, so that lookup timing reveals nothing about a token.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,45 +11,45 @@ use sha2::{Digest, Sha256};
 
 use super::directory_config::DirectoryConfig;
 
-/// The cookie that keeps a token.
+/// The name of the session cookie.
 pub const COOKIE: &str = "spawn";
-/// Digits of a token.
+/// Length of a token, in hex digits.
 const TOKEN_DIGITS: usize = 64;
 
 /// A user who has logged in.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Person {
-    /// The name of the login.
+    /// The login name.
     pub uid: String,
     /// The given name.
     pub first: String,
     /// The family name.
     pub last: String,
-    /// The mail address.
+    /// The email address.
     pub email: String,
     /// The groups, if `auth.ldap.group-filter` asks for them.
     pub groups: Option<Vec<String>>,
 }
 
-/// How the user was authenticated. A login ends when that password or directory is removed or changed.
+/// How the user was authenticated. A session ends when that password or directory is removed or changed.
 #[derive(Debug, Clone, PartialEq)]
 pub enum LoginSource {
     /// Not at all: no password is required.
     Guest,
-    /// By the file of users, which has this hash of the password.
+    /// By the users file, with this password hash.
     User(Arc<PasswordHash>),
     /// By this LDAP directory.
     Directory(Arc<DirectoryConfig>),
 }
 
-/// One login.
+/// The session of a logged-in user.
 #[derive(Debug, Clone)]
 pub struct Session {
     /// The user.
     pub person: Arc<Person>,
     /// How the user was authenticated.
     pub source: LoginSource,
-    /// When it ends, even if it is in use.
+    /// When it expires, even if it is in use.
     pub until: Instant,
 }
 
@@ -70,13 +70,13 @@ pub fn is_token(text: &[u8]) -> bool {
     text.len() == TOKEN_DIGITS && text.iter().all(u8::is_ascii_hexdigit)
 }
 
-/// All logins.
+/// All sessions, by token digest.
 #[derive(Debug, Default)]
 pub struct Sessions(HashMap<Key, Session>);
 
 impl Sessions {
-    /// Adds a login. If there are `most` already, another one ends: the oldest of the same user, or else the one that
-    /// would end first.
+    /// Adds a session. If there are `most` already, evicts the same user's oldest one, or else the one that
+    /// expires first.
     pub fn open(&mut self, token: &str, session: Session, now: Instant, most: usize) {
         if self.0.len() >= most {
             self.0.retain(|_, session| session.until > now);
@@ -89,17 +89,17 @@ impl Sessions {
         self.0.insert(key(token), session);
     }
 
-    /// The login of a token.
+    /// The session of a token, unless it has expired.
     pub fn get(&self, token: &str, now: Instant) -> Option<&Session> {
         self.0.get(&key(token)).filter(|session| session.until > now)
     }
 
-    /// Ends a login.
+    /// Removes a session, and returns it unless it had expired.
     pub fn close(&mut self, token: &str, now: Instant) -> Option<Session> {
         self.0.remove(&key(token)).filter(|session| session.until > now)
     }
 
-    /// Ends the logins that are no longer valid, and returns their number.
+    /// Removes the sessions that are no longer valid, and returns their number.
     pub fn retain(&mut self, is_valid: impl Fn(&Session) -> bool) -> usize {
         let before = self.0.len();
         self.0.retain(|_, session| is_valid(session));
@@ -108,7 +108,7 @@ impl Sessions {
 }
 
 impl Session {
-    /// A login that ends after `lasts`.
+    /// A session that expires after `lasts`.
     pub fn new(person: Person, source: LoginSource, now: Instant, lasts: Duration) -> Self {
         Self { person: Arc::new(person), source, until: now + lasts }
     }

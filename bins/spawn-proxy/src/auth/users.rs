@@ -1,4 +1,4 @@
-//! The file of users: names with hashes of their passwords.
+//! The users file: user names and their argon2id password hashes.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -10,12 +10,11 @@ use argon2::{Algorithm, Argon2, Params, Version};
 use serde::Deserialize;
 use toml::Spanned;
 
-/// Longest name, in bytes.
+/// Maximum length of a user name, in bytes.
 pub const LONGEST_NAME: usize = 256;
-/// Longest password, in bytes.
+/// Maximum length of a password, in bytes.
 pub const LONGEST_PASSWORD: usize = 1024;
-/// The highest cost of a hash. A higher one is probably a mistake, and would exhaust the memory of the host at each
-/// login.
+/// Maximum cost of a hash. More is probably a mistake, and would exhaust the host's memory at each login.
 const MOST_MEMORY_KIB: u32 = 1024 * 1024;
 const MOST_PASSES: u32 = 100;
 
@@ -23,7 +22,7 @@ const MOST_PASSES: u32 = 100;
 #[derive(Clone)]
 pub struct Users {
     hashes: HashMap<String, Arc<PasswordHash>>,
-    /// Checked for unknown names, so that they take as long as a wrong password.
+    /// A dummy hash, checked for unknown names, so that they take as long as a wrong password.
     nobody: PasswordHash,
 }
 
@@ -47,11 +46,11 @@ struct Entry {
     password_hash: Spanned<String>,
 }
 
-/// A line of a file of users, and what is wrong with it.
+/// A line number in the users file, and what is wrong there.
 pub type Wrong = (usize, String);
 
 impl Users {
-    /// Reads the text of a file.
+    /// Parses the content of a users file.
     ///
     /// # Errors
     /// Everything that is wrong with it.
@@ -97,8 +96,8 @@ impl Users {
         self.hashes.get(name)
     }
 
-    /// The hash of the user's password, if `password` is right. Takes the same time if there is no such user: tens of
-    /// milliseconds of a processor.
+    /// The hash of the user's password, if `password` is right. Takes the same time if there is no such user:
+    /// tens of milliseconds of CPU time.
     pub fn check(&self, name: &str, password: &str) -> Option<&Arc<PasswordHash>> {
         let known = self.hashes.get(name);
         let verified = Argon2::default()
@@ -107,10 +106,10 @@ impl Users {
     }
 }
 
-/// Whether a user can have this name.
+/// Validates a user name.
 ///
 /// # Errors
-/// Why not.
+/// Why the name is invalid.
 pub fn check_name(name: &str) -> Result<(), &'static str> {
     if name.is_empty() {
         Err("a user needs a name")
@@ -134,7 +133,7 @@ pub fn hash(password: &str, params: &Params) -> Result<PasswordHash, String> {
         .map_err(|error| format!("the password cannot be hashed: {error}"))
 }
 
-/// Parses a hash. It has to be a complete argon2id hash that does not cost too much to check.
+/// Parses a hash. It must be a complete argon2id hash within the cost limits.
 fn usable(text: &str) -> Result<PasswordHash, String> {
     let foreign = "is not an argon2id hash as printed by `spawn-proxy passwd NAME`";
     let hash = PasswordHash::new(text).map_err(|error| format!("password-hash {foreign}: {error}"))?;

@@ -1,4 +1,4 @@
-//! Whether a node's answer may go to the client, and whether it differs from another node's.
+//! Decides whether a node's answer may go to the client, and digests answers to detect divergence.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ pub fn may_answer_client(table: &NodeTable, node: &NodeId, max_lag: Duration) ->
         || table.entries().iter().filter(|entry| entry.serves_reads()).all(|entry| behind(&entry))
 }
 
-/// A digest to compare the answers of nodes to one write: of the class of the status and, if the write succeeded, of
-/// `Location`, `ETag` and the body. 0 for an answer that cannot be compared.
+/// A digest for comparing the nodes' answers to one write. It covers the status class and, on success,
+/// `Location`, `ETag` and the body. 0 if the answer cannot be compared.
 pub fn digest(answer: &UpdateResponse) -> u64 {
     let ResponseBody::Whole(body) = &answer.body else { return 0 };
     let mut head = crc32c::crc32c(&[u8::try_from(answer.status.as_u16() / 100).unwrap_or_default()]);

@@ -32,9 +32,9 @@ const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Pause after finding that another process delivers to the node.
 const CLAIM_LOST_DELAY: Duration = Duration::from_millis(100);
 
-/// An attempt to make.
+/// The inputs of one delivery attempt.
 pub(super) struct Attempt {
-    /// The thread that makes it.
+    /// The worker thread that runs it.
     pub worker: Rc<Worker>,
     /// The node.
     pub live: Arc<NodeState>,
@@ -57,7 +57,7 @@ pub(super) struct Attempt {
 pub(super) struct AttemptResult {
     /// The write.
     pub sequence: Sequence,
-    /// How the schedule goes on. If the write is finished, the log has recorded that already.
+    /// The outcome for the schedule. If the write is finished, the log has already recorded that.
     pub outcome: AttemptOutcome,
     /// The status of the answer; 0 if there was none.
     pub status: u16,
@@ -65,11 +65,11 @@ pub(super) struct AttemptResult {
     pub error: String,
     /// Dead letters that this write has overtaken.
     pub overtaken: SequenceList,
-    /// The overtaken ones that became dead letters by this attempt.
+    /// Those of them that this attempt turned into dead letters.
     pub dead_letters: SequenceList,
 }
 
-/// Makes the attempt, in a tracing span of its own.
+/// Makes the attempt, in its own tracing span.
 pub(super) async fn run(attempt: Attempt) -> AttemptResult {
     let span = tracing::debug_span!(
         "delivery",
@@ -92,7 +92,8 @@ async fn make(attempt: Attempt) -> AttemptResult {
         if log.is_claimed(&attempt.live.id) {
             return finished(AttemptOutcome::Answered, 0, String::new());
         }
-        // Another proxy delivers to this node now. This deliverer is about to be stopped, and the write stays pending.
+        // Another proxy delivers to this node now. This deliverer is about to be stopped, and the write stays
+        // pending.
         tokio::time::sleep(CLAIM_LOST_DELAY).await;
         return finished(AttemptOutcome::Unsent, 0, String::new());
     }
@@ -123,7 +124,7 @@ async fn make(attempt: Attempt) -> AttemptResult {
             log.end_attempt(&attempt.live.id, sequence);
             finished(AttemptOutcome::Unsent, 0, String::new())
         }
-        // The status counts even if nothing else of the answer can be read.
+        // The status decides the outcome even if the rest of the answer cannot be read.
         Err(ExchangeError::Broken { status: Some(status), reason, .. }) => {
             tracing::warn!(node = %attempt.live.id, %sequence, %status, reason, "the rest of an answer cannot be read");
             let answer = UpdateResponse {
@@ -170,8 +171,8 @@ impl Attempt {
         Ok((receiving.delivered(timeout, |answer| is_final && self.begin(answer)).await, retry_after))
     }
 
-    /// Starts to stream an unfinished answer to the client. Returns false if no client of this proxy waits for one, or
-    /// is about to.
+    /// Starts to stream an unfinished answer to the client. Returns false unless a client of this proxy is
+    /// waiting for one, or is about to.
     fn begin(&self, answer: UpdateResponse) -> bool {
         let tracker = self.update.tracker.as_ref();
         let Some(tracker) = tracker.filter(|tracker| tracker.is_awaited(tracker.own)) else { return false };
@@ -220,8 +221,8 @@ impl Attempt {
         Ok(NodeRequest { method, target, fields, body, again: false, early })
     }
 
-    /// Records which dead letters this write overtakes. That has to be durable before the log records that the node
-    /// accepted the write: otherwise a retry could send an older write after it.
+    /// Records which dead letters this write overtakes. That must be durable before the log records that the
+    /// node accepted the write: otherwise a retry could send an older write after it.
     async fn overtake(&self) {
         let log = &self.worker.shared.log;
         while !self.overtakes.is_empty() {
@@ -288,7 +289,7 @@ impl Attempt {
         AttemptResult { sequence, outcome, status, error, overtaken, dead_letters }
     }
 
-    /// Records a failure durably, so that the number of this attempt is not used again.
+    /// Records a failure durably, so that this attempt number is not reused.
     async fn failed(&self, status: u16, error: String, answer: Option<Arc<UpdateResponse>>) {
         self.live.set_queue_error(Some(error.clone()));
         let failure = FailedAttempt { attempt: self.number, failures: self.failures, status, error, answer };
@@ -303,9 +304,9 @@ impl Attempt {
         }
     }
 
-    /// Whether the client still waits for an answer, and has not received a 202. This is not known of a client of
-    /// another proxy, which therefore counts as waiting for half of `--timeout`: the other half allows for delays
-    /// between proxies.
+    /// Whether the client is still waiting for an answer, and has not received a 202. For another proxy's
+    /// client this is unknown, so it is assumed to wait for half of `--timeout`; the other half allows for
+    /// delays between proxies.
     fn client_still_waits(&self) -> bool {
         let config = self.worker.shared.config.load();
         let is_new = self.update.appended.is_some_and(|appended| appended.elapsed() < config.timeout / 2);
@@ -326,12 +327,13 @@ impl Attempt {
         };
         let client_waits = self.client_still_waits();
         if !client_waits && status.nodes.iter().any(|(_, progress, _)| progress.status == 503) {
-            // A node that answers 503 is not ready, whatever its health check says. Rejecting would lose a write that
-            // was accepted with a 202.
+            // A node that answers 503 is not ready, whatever its health check says. Rejecting would lose a
+            // write that was accepted with a 202.
             return false;
         }
-        // While the client waits, an unavailable node does not count: otherwise a write that every other node refuses
-        // would block all later ones until that node is back. A node that is removed before this write never gets it.
+        // While the client waits, an unavailable node is ignored: otherwise a write that every other node
+        // refuses would block all later ones until that node is back. A node that is removed before this
+        // write never gets it.
         let counts = |entry: &NodeEntry| {
             let gets_it = entry.node.active && self.update.sequence.0 <= entry.live.last();
             gets_it && (!client_waits || is_available(entry))

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use crate::ordering::OrderingKey;
 
-/// A list of sequences, mostly empty.
+/// A list of sequences, usually empty.
 pub type SequenceList = SmallVec<[Sequence; 2]>;
 
 /// The dead letters of one node that no later write has overtaken.

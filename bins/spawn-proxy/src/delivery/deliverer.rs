@@ -25,14 +25,14 @@ use crate::ordering::OrderingRules;
 use crate::upstream::state::{CheckResult, NodeState};
 use crate::worker::Worker;
 
-/// Maximum number of writes that are read from the log before their delivery, for each node.
+/// Maximum number of writes read ahead from the log, per node.
 const WINDOW: usize = 1024;
-/// Maximum number of those while the order of the writes allows only few deliveries at a time.
+/// The read-ahead limit while write ordering allows only a few deliveries at a time.
 const MAX_READ_WHEN_ORDERED: usize = 64;
 /// Pause after the log could not be read.
 const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What the deliverer of a node has to do.
+/// The desired mode of a node's deliverer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeliveryMode {
     /// Deliver writes.
@@ -72,13 +72,14 @@ pub struct Deliverer {
     read_from: Sequence,
     rng: SmallRng,
     epoch: Instant,
-    /// Since when writes may have been waiting without being sent.
+    /// Set while paused: the time since which writes may have been waiting unsent.
     paused_since: Option<Instant>,
-    /// The node's data is being copied, and all writes that it may get until the copy is finished have been read.
+    /// The node is the source of a clone, and every write that it may get before the clone ends has been
+    /// read.
     is_held: bool,
     ordering_rules: Arc<OrderingRules>,
     generation: u64,
-    /// The sender of modes is gone, so the mode no longer changes.
+    /// The mode channel is closed, so the mode no longer changes.
     orphaned: bool,
 }
 
@@ -88,7 +89,8 @@ fn bounds(worker: &Worker) -> (DeliveryPolicy, Arc<OrderingRules>) {
 }
 
 impl Deliverer {
-    /// A deliverer for a node that has a queue in the log. `lease_token` is set if several proxies share the log.
+    /// A deliverer for a node that has a queue in the log. `lease_token` is set if several proxies share the
+    /// log.
     pub fn new(
         worker: Rc<Worker>,
         live: Arc<NodeState>,
@@ -123,7 +125,8 @@ impl Deliverer {
         }
     }
 
-    /// Runs until the mode is [`DeliveryMode::Stop`] and no attempt is in flight, or [`DeliveryMode::Abandon`].
+    /// Runs until the mode is [`DeliveryMode::Stop`] and no attempt is in flight, or
+    /// [`DeliveryMode::Abandon`].
     pub async fn run(mut self) {
         loop {
             let mode = *self.mode.borrow_and_update();
@@ -145,8 +148,8 @@ impl Deliverer {
         }
     }
 
-    /// Handles all finished attempts together, so that the log is read only once after them. Returns whether there were
-    /// any.
+    /// Handles all finished attempts together, so that the log is read only once after them. Returns whether
+    /// there were any.
     fn take_finished(&mut self) -> bool {
         let before = self.attempts.len();
         while let Some(Some(finished)) = self.attempts.next().now_or_never() {
@@ -197,8 +200,8 @@ impl Deliverer {
         let tail = *self.tail.borrow();
         let low = self.worker.shared.log.queue(&self.live.id).map_or(tail, |queue| queue.cursor.low());
         if low < tail {
-            // The job may have made older writes pending again. The node counts as behind until the window has been
-            // read, which a node in maintenance has to wait for.
+            // The job may have made older writes pending again. The node counts as behind until the window is
+            // read again. A node in maintenance stays behind until its maintenance ends.
             self.read_from = low;
             self.paused_since = self.paused_since.min(Some(self.behind_since(Duration::ZERO)));
             self.publish(mode);
@@ -265,12 +268,13 @@ impl Deliverer {
         true
     }
 
-    /// The first write that the node must not get yet, because its data is being copied.
+    /// The first write that the node must not get yet, because it is the source of a clone.
     fn held_from(&self) -> Option<Sequence> {
         self.worker.shared.log.held_from(&self.live.id)
     }
 
-    /// Writes from this one on are not in the log yet, or not for this node because it is leaving.
+    /// The end of the range to deliver. Writes from here on are not in the log yet, or are not for this node
+    /// because it is leaving.
     fn end(&mut self) -> Sequence {
         (*self.tail.borrow_and_update()).min(Sequence(self.live.last().saturating_add(1)))
     }
@@ -308,8 +312,8 @@ impl Deliverer {
         self.read_from = sequence.next();
     }
 
-    /// When a write was received. For one from before the last start the wall clock tells; it is not trusted to say
-    /// that the node is caught up.
+    /// When a write was received. For a write from before the last start this uses the wall clock, which is
+    /// not trusted to show that the node is caught up.
     fn received(&self, update: &Update) -> Instant {
         update.appended.unwrap_or_else(|| {
             let wall = UNIX_EPOCH + Duration::from_millis(update.received_ms);
@@ -317,8 +321,8 @@ impl Deliverer {
         })
     }
 
-    /// The time `age` ago, but early enough that a node with a pending write of that time counts as behind: it
-    /// gets no reads while another node is caught up.
+    /// The instant `age` ago, or earlier if needed to make a node with a pending write from then count as
+    /// behind, so that it gets no reads while another node is caught up.
     fn behind_since(&self, age: Duration) -> Instant {
         let max_lag = self.worker.shared.config.load().max_lag;
         Instant::now().checked_sub(age.max(max_lag + Duration::from_secs(1))).unwrap_or(self.epoch)
@@ -365,7 +369,7 @@ impl Deliverer {
         true
     }
 
-    /// Sends the writes that are due. Returns the time until the next one is.
+    /// Sends the writes that are due. Returns the time until the next one is due.
     fn send_due(&mut self) -> Option<Duration> {
         while self.live.is_healthy() {
             let now = self.now();
@@ -440,12 +444,12 @@ impl Deliverer {
         }
     }
 
-    /// The dead letter to record for a write that is given up.
+    /// The dead letter to record when giving up on a write.
     fn as_dead_letter(&self, sequence: Sequence) -> Option<(Arc<Update>, DeliveryOutcome)> {
         self.window.as_dead_letter(sequence, self.schedule.attempts(sequence))
     }
 
-    /// Goes on without a write that the log has as a dead letter.
+    /// Moves past a write that the log has recorded as a dead letter.
     fn give_up(&mut self, sequence: Sequence) {
         let (attempts, key) = (self.schedule.attempts(sequence), self.schedule.key(sequence).cloned());
         self.schedule.finish(sequence, self.now());
@@ -459,7 +463,8 @@ impl Deliverer {
     fn publish(&self, mode: DeliveryMode) {
         let oldest = match self.paused_since {
             None => self.oldest(),
-            // A node that is being removed does not count as behind; one that another proxy takes over may be behind.
+            // A node that is being removed does not count as behind; one that another proxy takes over may be
+            // behind.
             Some(since) => ((mode != DeliveryMode::Stop || self.lease_token.is_some())
                 && *self.tail.borrow() > self.read_from)
                 .then_some(since),

@@ -16,7 +16,7 @@ use crate::shared_log::SharedLog;
 use crate::upstream::state::NodeState;
 use crate::worker::Worker;
 
-/// Interval for publishing the progress of a node to which another proxy delivers.
+/// Interval for publishing a node's progress while another proxy delivers to it.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 /// Pause before claiming a node again, if the log is unavailable.
 const CLAIM_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -92,8 +92,8 @@ impl LeasedDeliverer {
         }
     }
 
-    /// Forwards mode changes and jobs, and publishes the node's progress while another proxy delivers to it. Never
-    /// ends.
+    /// Forwards mode changes and jobs, and publishes the node's progress while another proxy delivers to it.
+    /// Never returns.
     async fn serve_requests(
         &self,
         mode_updates: &mut watch::Receiver<DeliveryMode>,
@@ -116,14 +116,15 @@ impl LeasedDeliverer {
             self.live.set_suspended(self.shared_log.log.is_suspended(self.node()));
             tokio::select! {
                 changed = mode_updates.changed(), if !orphaned => orphaned = changed.is_err(),
-                // Takes a job only if the deliverer has capacity for it: mode changes must not wait behind jobs.
+                // Takes a job only if the deliverer has capacity for it: mode changes must not wait behind
+                // jobs.
                 Some(job) = jobs.recv(), if self.has_capacity() => self.run_or_forward(job),
                 () = tokio::time::sleep(PROGRESS_INTERVAL) => {}
             }
         }
     }
 
-    /// Passes a mode to the deliverer. One that is stopping stays so.
+    /// Passes a mode to the deliverer. A deliverer that is stopping cannot be resumed.
     fn forward_mode(&self, mode: DeliveryMode) {
         if let Some(current) = &*self.current.borrow() {
             current
@@ -136,8 +137,9 @@ impl LeasedDeliverer {
         self.current.borrow().as_ref().is_none_or(|current| current.jobs.capacity() > 0)
     }
 
-    /// Passes a job to the deliverer, which runs it while no attempt is in flight. Without the lease no attempt can be
-    /// in flight, so the job runs at once. If the lease ends at this moment, the job is dropped and its caller retries.
+    /// Passes a job to the deliverer, which runs it while no attempt is in flight. Without the lease no
+    /// attempt can be in flight, so the job runs at once. If the lease ends at this moment, the job is
+    /// dropped and its caller retries.
     fn run_or_forward(&self, job: IdleJob) {
         match &*self.current.borrow() {
             Some(current) => drop(current.jobs.try_send(job)),
@@ -178,7 +180,8 @@ impl LeasedDeliverer {
         }
     }
 
-    /// Claims the node and runs the pending admin requests of other proxies; false if another proxy has the node.
+    /// Claims the node and runs the pending admin requests of other proxies; false if another proxy has the
+    /// node.
     async fn claim(&self) -> bool {
         let log = &self.shared_log.log;
         loop {
@@ -200,8 +203,8 @@ impl LeasedDeliverer {
         }
     }
 
-    /// Stops the deliverer when the lease or the claim ends, and has it run admin requests of other proxies. Never
-    /// ends.
+    /// Stops the deliverer when the lease or the claim ends, and has it run admin requests of other proxies.
+    /// Never returns.
     async fn watch_over(&self, session: &Turn, jobs: &mpsc::Sender<IdleJob>) {
         let log = &self.shared_log.log;
         let mut claims = log.claims();

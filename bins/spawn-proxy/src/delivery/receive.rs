@@ -19,9 +19,10 @@ use crate::upstream::headers::{self, SPAWN_NODE, SPAWN_TRAILER};
 use crate::upstream::pool::{NodeAnswer, NodeBody};
 use crate::upstream::trailers;
 
-/// Answers up to this size are kept in the log. After this much of a larger one, the delivery counts as finished.
+/// Answers up to this size are kept in the log. After this much of a larger one, the delivery counts as
+/// finished.
 const MAX_BUFFERED_ANSWER: usize = 64 * 1024;
-/// Bytes that each part counts in addition to its length, so that many small parts reach the limit, too.
+/// Overhead in bytes charged for each part, so that many small parts reach the limit, too.
 const PART: usize = 64;
 /// Parts that are read ahead of the client once the delivery has finished.
 const AHEAD: usize = 16;
@@ -34,7 +35,7 @@ pub(super) struct AnswerReceiver {
     headers: Fields,
     body: NodeBody,
     held: BytesMut,
-    /// To the client, once the answer is streamed.
+    /// The channel to the client, once the answer is being streamed.
     relay: Option<mpsc::Sender<Part>>,
 }
 
@@ -56,10 +57,11 @@ impl AnswerReceiver {
         Self { status, headers, body, held: BytesMut::new(), relay: None }
     }
 
-    /// Resolves when the delivery has finished: with the complete answer, after 64 KiB of it, or after `longest`.
+    /// Resolves when the delivery has finished: with the complete answer, after 64 KiB of it, or after
+    /// `longest`.
     ///
-    /// If the answer does not arrive at once, `begin` gets it as a stream for the client. It returns false if no client
-    /// is waiting. The returned answer is complete, or a stream that only its first reader gets.
+    /// If the answer does not arrive at once, `begin` gets it as a stream for the client. It returns false if
+    /// no client is waiting. The returned answer is complete, or a stream that only its first reader gets.
     pub(super) async fn delivered(
         mut self,
         longest: Duration,
@@ -86,7 +88,8 @@ impl AnswerReceiver {
                     size += part.len() + PART;
                     self.held.extend_from_slice(&part);
                     if let Some(relay) = &self.relay {
-                        // The channel has capacity for all parts of this size; an error means that the client has gone.
+                        // The channel has capacity for all parts of this size; an error means that the client
+                        // has gone.
                         let _ = relay.try_send(Ok(Piece::Data(part)));
                     }
                     if size > MAX_BUFFERED_ANSWER {
@@ -127,7 +130,8 @@ impl AnswerReceiver {
         self.answer(ResponseBody::Streamed(Mutex::new(Some(parts))))
     }
 
-    /// The answer for the log: without a body if the client is getting it, else with one that can still be read.
+    /// The answer for the log: without a body if the client is getting it, else with one that can still be
+    /// read.
     fn rest_for_log(&mut self) -> UpdateResponse {
         if self.relay.is_some() {
             self.answer(ResponseBody::Streamed(Mutex::new(None)))
@@ -156,7 +160,7 @@ impl AnswerReceiver {
                     Err(_) => Err(io::ErrorKind::TimedOut.into()),
                 };
                 let ended = part.is_err();
-                // The client has gone: close the connection. The node has accepted the write all the same.
+                // The client has gone: close the connection. The node has still accepted the write.
                 let Ok(mut permits) = relay.reserve_many(behind).await else { return };
                 if let Some(permit) = permits.next() {
                     permit.send(part);

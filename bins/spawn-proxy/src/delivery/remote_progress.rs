@@ -1,4 +1,4 @@
-//! The progress of a node to which another proxy delivers, as the log reports it.
+//! Tracks, through the shared log, the progress of a node that another proxy delivers to.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -9,7 +9,7 @@ use crate::worker::Worker;
 /// Interval between two reads of the last error of a queue.
 const FETCH_ERROR_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Publishes how far the node is and what its last error was, for the routing of reads and for the API.
+/// Publishes the node's position and last error, for read routing and the API.
 #[derive(Debug)]
 pub(super) struct RemoteProgress {
     last_fetch: Instant,
@@ -20,12 +20,12 @@ impl RemoteProgress {
         Self { last_fetch: Instant::now() }
     }
 
-    /// Publishes how far the node is. Reads nothing from Redis.
+    /// Publishes the node's position. Reads nothing from Redis.
     pub(super) fn publish(&self, shared_log: &SharedLog, worker: &Worker, live: &NodeState) {
         let Some(position) = shared_log.log.position(&live.id) else { return };
         let max_lag = worker.shared.config.load().max_lag;
-        // The wall clock tells the age of writes from before this process started; it is not trusted to say that the
-        // node is caught up.
+        // The age of writes from before this process started comes from the wall clock, which is not trusted
+        // to show that the node is caught up.
         let since = || {
             let wall = position.received_ms.map(|ms| UNIX_EPOCH + Duration::from_millis(ms));
             let age = wall.and_then(|wall| SystemTime::now().duration_since(wall).ok()).unwrap_or_default();

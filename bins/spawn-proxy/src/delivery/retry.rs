@@ -1,12 +1,14 @@
-//! Decides whether a write is sent to a node again, after which pause, and when it becomes a dead letter. Pure.
+//! Retry policy: whether a write is resent to a node, after what back-off, and when it becomes a dead letter.
+//! Pure.
 //!
-//! - An attempt has failed if the node refused the write (5xx, 408, 425, 429) or gave no answer. Any other answer ends
-//!   the delivery.
-//! - The pause doubles with each failure. A `Retry-After` replaces it, unless it is shorter than the first pause. After
-//!   many failures in a row the node gets one write at a time.
-//! - Failures count if the node passes a health check and has answered something else meanwhile. After `max_attempts`
-//!   of them the write becomes a dead letter.
-//! - If a refused write holds up all others, [`Schedule`](super::schedule::Schedule) tries the next one instead.
+//! - An attempt has failed if the node refused the write (5xx, 408, 425, 429) or gave no answer. Any other
+//!   answer ends the delivery.
+//! - The pause doubles with each failure. A `Retry-After` replaces it, unless it is shorter than the first
+//!   pause. After many failures in a row the node gets one write at a time.
+//! - Failures count against the write if the node passes a health check and has answered something else
+//!   meanwhile. After `max_attempts` of them the write becomes a dead letter.
+//! - If a refused write holds up all others, [`Schedule`](super::schedule::Schedule) tries the next one
+//!   instead.
 //! - A write that every node refuses at the first attempt is rejected and not sent again.
 
 use std::time::{Duration, SystemTime};
@@ -26,7 +28,7 @@ use crate::upstream::state::OutcomeCounts;
 pub const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// After this many consecutive failures the node gets one write at a time.
 const PROBE_AFTER: u32 = 8;
-/// The longest `Retry-After` that is honoured for a write that few others wait for.
+/// The longest `Retry-After` that is honoured with `path` ordering, where few other writes have to wait.
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
 /// Outcome of an attempt.
@@ -34,7 +36,8 @@ const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(3600);
 pub enum AttemptOutcome {
     /// The write is finished at this node: accepted, rejected or dropped.
     Answered,
-    /// The node refused the write or did not answer: it is sent again, not before `retry_after` if the node sent that.
+    /// The node refused the write or did not answer: it is sent again, not before `retry_after` if the node
+    /// sent one.
     Failed {
         /// The node's `Retry-After`.
         retry_after: Option<Duration>,
@@ -43,8 +46,8 @@ pub enum AttemptOutcome {
     Unsent,
 }
 
-/// Whether an answer with this status ends the delivery. With any other status the node refused the write, and it is
-/// sent again.
+/// Whether an answer with this status ends the delivery. With any other status the node refused the write,
+/// and it is sent again.
 pub fn is_final(status: StatusCode) -> bool {
     let again = [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_EARLY, StatusCode::TOO_MANY_REQUESTS];
     !status.is_server_error() && !again.contains(&status)
@@ -60,8 +63,8 @@ pub(super) fn was_sent(error: &ExchangeError) -> bool {
     )
 }
 
-/// The `Retry-After` of an answer (RFC 9110, 10.2.3): seconds, or an HTTP date. Where other writes wait for this one,
-/// it is no longer than the longest pause.
+/// The `Retry-After` of an answer (RFC 9110, 10.2.3): seconds, or an HTTP date. With `global` or `causal`
+/// ordering, other writes wait for this one, so it is capped at the maximum back-off.
 pub(super) fn retry_after(
     fields: &Fields,
     now: SystemTime,
@@ -100,13 +103,13 @@ impl Attempts {
         Self { sent, failures, in_a_row: 0, suspected: None, not_before: Duration::ZERO }
     }
 
-    /// An attempt begins. `outcome_counts` is how the node has answered so far.
+    /// An attempt begins. `outcome_counts` are the node's counts so far.
     pub(super) fn begin(&mut self, outcome_counts: OutcomeCounts) {
         self.sent += 1;
         self.suspected.get_or_insert(SuspectedFailures { before: outcome_counts, failures: 0 });
     }
 
-    /// An attempt has failed. Returns the time for the next one.
+    /// Records a failed attempt. Returns when the next one is due.
     pub(super) fn failed(
         &mut self,
         node: &mut NodeFailures,
@@ -129,7 +132,7 @@ impl Attempts {
         if honoured.is_some() { self.not_before } else { now + pause }
     }
 
-    /// An attempt has failed that was made ahead of earlier writes. This write still waits for those.
+    /// Records a failed attempt that was made ahead of earlier writes. This write still waits for those.
     pub(super) fn failed_instead(&mut self) {
         self.in_a_row = self.in_a_row.saturating_add(1);
     }
@@ -139,22 +142,23 @@ impl Attempts {
         self.in_a_row >= max_attempts
     }
 
-    /// Whether a passed health check ends the pause: not before the time that the node named in `Retry-After`.
+    /// Whether a passed health check may cut the back-off short: not before the node's `Retry-After` has
+    /// passed.
     pub(super) fn may_go(&self, now: Duration) -> bool {
         self.not_before <= now
     }
 
-    /// The node failed a health check: what failed meanwhile does not count.
+    /// The node failed a health check: failures in the meantime do not count against the write.
     pub(super) fn node_failed_check(&mut self, in_flight: bool, outcome_counts: OutcomeCounts) {
         self.suspected = in_flight.then_some(SuspectedFailures { before: outcome_counts, failures: 0 });
         self.in_a_row = 0;
     }
 
-    /// The node passed a health check: whether the write becomes a dead letter.
+    /// The node passed a health check. Returns whether the write becomes a dead letter.
     ///
-    /// Failures count or are forgotten, by how the node answered everything else meanwhile. Where there was nothing
-    /// else they wait for it; but the `only` write there is, if it failed too often, is judged by the health check
-    /// alone.
+    /// Suspected failures are counted or dropped, depending on how the node answered other requests in the
+    /// meantime. If there were none, they stay suspected, unless this is the `only` pending write and has
+    /// failed too often: then the health check alone decides.
     pub(super) fn node_passed_check(
         &mut self,
         outcome_counts: OutcomeCounts,
@@ -178,7 +182,7 @@ impl Attempts {
 /// Failures of one write that are not yet attributed to the write or the node.
 #[derive(Debug, Clone, Copy)]
 struct SuspectedFailures {
-    /// How the node had answered before the first of the attempts.
+    /// The node's outcome counts before the first of these attempts.
     before: OutcomeCounts,
     failures: u32,
 }
@@ -190,12 +194,12 @@ enum Verdict {
     NodeWasHealthy,
     /// The node failed everything else meanwhile, too.
     NodeWasFailing,
-    /// There was nothing else to answer: only the health check speaks for the node.
+    /// The node got no other requests, so the health check is the only evidence.
     Unknown,
 }
 
 impl SuspectedFailures {
-    /// Decides what the failures mean, once the node has passed a health check.
+    /// Attributes the failures, once the node has passed a health check.
     fn verdict(&self, now: OutcomeCounts) -> Verdict {
         let fine = now.fine - self.before.fine;
         let others = (now.failed - self.before.failed).saturating_sub(self.failures.into());
@@ -207,7 +211,7 @@ impl SuspectedFailures {
     }
 }
 
-/// The failures of a node in a row, whichever writes they were of.
+/// A node's consecutive failures, across all writes.
 #[derive(Debug, Default)]
 pub(super) struct NodeFailures {
     in_a_row: u32,
@@ -225,14 +229,14 @@ impl NodeFailures {
         self.probe_at = Duration::ZERO;
     }
 
-    /// When the next probe may go, if the node is failing so much that it is only probed.
+    /// When the next probe is due; `None` unless the node fails so often that it is only probed.
     pub(super) fn probe_at(&self) -> Option<Duration> {
         (self.in_a_row >= PROBE_AFTER).then_some(self.probe_at)
     }
 }
 
-/// Whether every node that the write was sent to refused it at once. With each node comes whether it counts although it
-/// never got the write.
+/// Whether every node that got the write refused it at the first attempt. Each node comes with a flag that
+/// says whether to wait for it if it has not been sent the write yet.
 pub(super) fn is_refused_by_all<'a>(nodes: impl Iterator<Item = (bool, &'a Progress)>) -> bool {
     let mut refused = false;
     for (counts, progress) in nodes {

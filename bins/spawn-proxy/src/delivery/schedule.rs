@@ -1,11 +1,13 @@
 //! Decides which write is sent to a node next, and when. Pure.
 //!
 //! Rules (docs/design/delivery.md):
-//! - A write waits until the node is finished with every earlier write that has to come before it.
-//! - Of the writes that are due, the one that has been due longest goes first. At most `concurrency` are in flight.
-//! - A failed write is due again when [`retry`](super::retry) says so. Writes that have to come after it keep waiting.
+//! - A write waits until the node is finished with every earlier write that must precede it.
+//! - Of the writes that are due, the one that has been due longest goes first. At most `concurrency` are in
+//!   flight.
+//! - A failed write is due again when [`retry`](super::retry) says so. Writes that must follow it keep
+//!   waiting.
 //!
-//! Times are durations since a moment that the caller chooses.
+//! Times are durations since an epoch that the caller chooses.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
@@ -20,13 +22,13 @@ use crate::ordering::groups::OrderingGroups;
 use crate::ordering::path::ConflictIndex;
 use crate::upstream::state::OutcomeCounts;
 
-/// What the deliverer has to do next.
+/// What the deliverer should do next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NextAction {
     /// Send this write, as the attempt with this number.
     Send(Sequence, u32),
-    /// Send this write although all writes before it are unfinished, because the node keeps refusing them. If the node
-    /// accepts this one, it is healthy, and the earlier ones become dead letters.
+    /// Send this write although all writes before it are unfinished, because the node keeps refusing them. If
+    /// the node accepts this one, it is healthy, and the earlier ones become dead letters.
     Instead(Sequence, u32),
     /// Do nothing until this time, or until an attempt or a health check ends.
     Wait(Option<Duration>),
@@ -60,7 +62,7 @@ pub struct Schedule {
     due: BTreeSet<(Duration, Sequence)>,
     under_way: usize,
     node_failures: NodeFailures,
-    /// The last failed write, until [`next`](Self::next) has decided how to go on.
+    /// The last failed write, until [`next`](Self::next) has decided what to do about it.
     failed: Option<Sequence>,
     /// The write that is in flight ahead of earlier ones, which the node keeps refusing.
     instead: Option<Sequence>,
@@ -82,7 +84,7 @@ impl Schedule {
         }
     }
 
-    /// Adds a write. It has to be newer than all that were added before.
+    /// Adds a write. It must be newer than all writes added before.
     pub fn insert(
         &mut self,
         sequence: Sequence,
@@ -159,7 +161,7 @@ impl Schedule {
         self.policy = policy;
     }
 
-    /// Whether the order of the writes, and not the node, limits how many are in flight.
+    /// Whether write ordering, not the node, limits how many are in flight.
     pub fn is_limited_by_order(&self) -> bool {
         self.due.is_empty()
             && (1..self.policy.concurrency).contains(&self.under_way)
@@ -171,13 +173,13 @@ impl Schedule {
         self.instead == Some(sequence)
     }
 
-    /// Whether the node is failing so much that it is only probed.
+    /// Whether the node fails so often that it only gets probes, one write at a time.
     pub fn is_probing(&self) -> bool {
         self.node_failures.probe_at().is_some()
     }
 
-    /// Decides what to do next. After [`NextAction::Send`] and [`NextAction::Instead`], [`done`](Self::done) must
-    /// follow.
+    /// Decides what to do next. After [`NextAction::Send`] and [`NextAction::Instead`], [`done`](Self::done)
+    /// must follow.
     pub fn next(&mut self, now: Duration, outcome_counts: OutcomeCounts) -> NextAction {
         if self.instead.is_some() {
             // The earlier writes must not be sent at the same time.
@@ -210,10 +212,10 @@ impl Schedule {
 
     /// The write to try instead of `failed`, if there is one.
     ///
-    /// If the node has refused the first write too often and has nothing else to answer, either the write or the node
-    /// may be to blame. Then the next write is sent right after another refusal. A failing node refuses that one, too,
-    /// and nothing has changed. Writes that were refused too often themselves are skipped, except for one in flight,
-    /// which the node may still accept.
+    /// If the node has refused the first write too often and has nothing else to answer, either the write or
+    /// the node may be to blame. Then the next write is sent right after another refusal. A failing node
+    /// refuses that one, too, and nothing has changed. Writes that were refused too often themselves are
+    /// skipped, except for one in flight, which the node may still accept.
     fn second_opinion(&self, failed: Sequence) -> Option<Sequence> {
         let refused = |entry: &ScheduledUpdate| entry.attempts.are_suspect(self.policy.max_attempts);
         let (first, entry) = self.entries.first_key_value()?;
@@ -260,8 +262,8 @@ impl Schedule {
         }
     }
 
-    /// The node passed a health check. Decides whether the failures before it count, and ends the pauses between
-    /// attempts. Returns the writes that have failed too often and become dead letters.
+    /// The node passed a health check. Decides whether the failures before it count, and ends the pauses
+    /// between attempts. Returns the writes that have failed too often and become dead letters.
     pub fn node_passed_check(&mut self, now: Duration, outcome_counts: OutcomeCounts) -> Vec<Sequence> {
         self.node_failures.node_passed_check();
         let mut hopeless = Vec::new();
@@ -299,7 +301,7 @@ impl Schedule {
         self.entries.get(&sequence).map_or(0, |entry| entry.attempts.sent)
     }
 
-    /// Removes a write that is finished in any way, and lets the writes go on that waited for it.
+    /// Removes a write that is finished in any way, and unblocks the writes that waited for it.
     pub fn finish(&mut self, sequence: Sequence, now: Duration) {
         let Some(entry) = self.entries.remove(&sequence) else { return };
         if let UpdatePhase::Due(due) = entry.state {

@@ -1,4 +1,4 @@
-//! The unfinished writes of one node that were read from the log, with their content.
+//! The read-ahead window: a node's unfinished writes that were read from the log, with their content.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -52,13 +52,13 @@ impl Window {
         self.updates.get(&sequence)
     }
 
-    /// Removes all other writes.
+    /// Removes all writes that are not in `kept`.
     pub(super) fn retain(&mut self, kept: &HashSet<Sequence>) {
         self.updates.retain(|sequence, _| kept.contains(sequence));
         self.bytes = self.updates.values().map(WindowEntry::bytes).sum();
     }
 
-    /// Whether the bodies leave memory for more writes.
+    /// Whether the window is below its memory limit.
     pub(super) fn has_capacity(&self) -> bool {
         self.bytes < MAX_BYTES
     }

@@ -1,5 +1,5 @@
-//! Clones: the data of one node is copied to another. Until that is finished, the new node is inactive, and the log
-//! keeps a queue for it.
+//! Clones: copying the data of a source node to a target node. Until the clone is finished, the target is
+//! inactive, and the log keeps a queue for it.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,25 +13,25 @@ use super::{ChangeError, Editor, IdleError, NodeChange, Nodes};
 /// Why a clone could not be started or finished.
 #[derive(Debug, thiserror::Error)]
 pub enum CloneError {
-    /// The node whose data should be copied is unknown.
+    /// The source is unknown.
     #[error("{0} is unknown")]
     Unknown(NodeId),
     /// The target is active, and its data would be overwritten.
     #[error("{0} is active: its data would be overwritten")]
     Active(NodeId),
-    /// One of the two takes part in another clone, or is suspended.
+    /// One of the two nodes is part of another clone, or is suspended.
     #[error("{0} or {1} is part of another clone, or is parked")]
     Busy(NodeId, NodeId),
-    /// Nothing is copied to this node.
+    /// No clone to this node is running.
     #[error("no clone to {0} is under way")]
     None(NodeId),
-    /// The copied node has not yet got all writes from before the clone, and the new node will not be sent them.
+    /// The source does not yet have all writes from before the clone, and the target will not be sent them.
     #[error("{0} still has pending writes from before the clone")]
     NotReady(NodeId),
     /// The node cannot become active before all data has been copied to it.
     #[error("{0} is being filled with another node's data")]
     Filling(NodeId),
-    /// The copied node got writes since the clone began, so the copy is not consistent.
+    /// The source received writes after the clone began, so the copy is not consistent.
     #[error("the source of the clone to {0} received writes during the copy")]
     Changed(NodeId),
     /// The deliveries to the node could not be paused.
@@ -67,7 +67,7 @@ impl Nodes {
         self.notes.0.lock().unwrap_or_else(PoisonError::into_inner).get(to).cloned()
     }
 
-    /// Forgets why clones failed whose nodes are active or removed now.
+    /// Drops the notes of nodes that are now active or removed.
     pub(super) fn forget_notes(&self) {
         let table = self.shared.table.load();
         let inactive = |id: &NodeId| table.get(id).is_some_and(|entry| !entry.node.active);
@@ -79,11 +79,11 @@ impl Nodes {
         self.notes.set(to, Some(note));
     }
 
-    /// Starts a clone of `from` to `to`. If `to` is unknown, it is added as an inactive node, with TLS if `from` has
-    /// that.
+    /// Starts a clone of `from` to `to`. If `to` is unknown, it is added as an inactive node, with TLS if
+    /// `from` uses TLS.
     ///
     /// # Errors
-    /// [`CloneError`]; no clone has started then.
+    /// [`CloneError`]; no clone was started.
     pub async fn begin_clone<E>(&self, from: &NodeId, to: &NodeId) -> Result<(), ChangeError<E>> {
         let known = |id: &NodeId| self.shared.table.load().get(id).map(|entry| entry.node.clone());
         let copied = known(from).ok_or_else(|| CloneError::Unknown(from.clone()))?;
@@ -114,7 +114,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Refuses what the log would refuse, so that a refused clone adds no node.
+    /// Makes the log's checks in advance, so that a refused clone does not add a node.
     fn check_source(&self, from: &Node, to: &NodeId) -> Result<(), CloneError> {
         if !from.active {
             return Err(CloneError::NotIdle(from.id.clone(), IdleError::Inactive));
@@ -127,11 +127,11 @@ impl Nodes {
         Ok(())
     }
 
-    /// Finishes a clone whose data has been copied: the node becomes active, and both nodes get the writes since its
-    /// start.
+    /// Finishes a clone whose data has been copied: the node becomes active, and both nodes get the writes
+    /// since its start.
     ///
     /// # Errors
-    /// [`CloneError`]. If the copied node got writes since the start, the clone is cancelled.
+    /// [`CloneError`]. If the source received writes since the start, the clone is cancelled.
     pub async fn finish_clone<E>(&self, to: &NodeId) -> Result<(), ChangeError<E>> {
         let clone = self.clone_to(to).ok_or_else(|| CloneError::None(to.clone()))?;
         if let Some(from) = clone.from.clone().filter(|_| !clone.ready) {
@@ -157,8 +157,8 @@ impl Nodes {
         }
     }
 
-    /// Cancels a clone: the copied node gets its writes again, and the other one stays inactive. Returns how many
-    /// writes were dropped for that one; `None` if there is no such clone.
+    /// Cancels a clone: the source gets its writes again, and the target stays inactive. Returns how many
+    /// writes were dropped for the target; `None` if there is no such clone.
     ///
     /// # Errors
     /// If the log refuses.
@@ -177,15 +177,15 @@ impl Nodes {
         Ok(Some(discarded))
     }
 
-    /// Resumes the deliveries to the copied node.
+    /// Resumes the deliveries to the source.
     async fn resume_source(&self, clone: &OngoingClone) {
         if let Some(from) = &clone.from {
             self.editor.lock().await.tasks.refresh(from);
         }
     }
 
-    /// Keeps the targets of running clones inactive, except for those that are stored as active because their clone was
-    /// being finished.
+    /// Keeps the targets of running clones inactive, except for those that are stored as active because their
+    /// clone was being finished.
     pub(super) fn keep_clones_inactive(&self, editor: &Editor, nodes: &mut [Node]) {
         for clone in self.shared.log.clones() {
             let filled = |node: &Node| node.id == clone.to && node.active;

@@ -1,4 +1,4 @@
-//! Runs the command that copies the data of one node to another, and cancels clones that cannot succeed.
+//! Runs the `clone-command`, which copies one node's data to another, and cancels clones that cannot succeed.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -18,13 +18,13 @@ use crate::shared::Shared;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time between SIGTERM and SIGKILL for a command that takes too long.
 const KILL_DELAY: Duration = Duration::from_secs(5);
-/// Maximum number of bytes of an output line that are kept.
+/// Output lines are truncated to this many bytes.
 const MAX_LINE: usize = 200;
 
 /// A running command. It is killed when this is dropped.
 type Command = JoinSet<Result<(), String>>;
 
-/// Runs the commands of all clones in the log, and cancels clones that cannot succeed. Never ends.
+/// Runs the commands of all clones in the log, and cancels clones that cannot succeed. Never returns.
 pub async fn run_clones(nodes: Arc<Nodes>) {
     let shared = &nodes.shared;
     let mut commands: HashMap<NodeId, Command> = HashMap::new();
@@ -53,13 +53,13 @@ pub async fn run_clones(nodes: Arc<Nodes>) {
     }
 }
 
-/// Whether this proxy has to run the command: it does if it delivers to the copied node.
+/// Whether this proxy runs the command, which it does if it delivers to the source node.
 fn is_ours(shared: &Shared, clone: &OngoingClone) -> bool {
     let from = clone.from.as_ref();
     shared.shared_log.as_ref().is_none_or(|shared_log| from.is_some_and(|from| shared_log.delivers(from)))
 }
 
-/// Starts the command as soon as the data can be copied. Returns the result once the clone has to end.
+/// Starts the command as soon as the data can be copied. Returns the result once the clone should end.
 fn advance(
     nodes: &Arc<Nodes>,
     clone: &OngoingClone,
@@ -92,7 +92,7 @@ fn advance(
 }
 
 async fn run(nodes: Arc<Nodes>, to: NodeId, spec: Spec, limit: Duration) -> Result<(), String> {
-    // The command must not send notifications to systemd in the name of the proxy.
+    // The command must not send notifications to systemd on behalf of the proxy.
     let spec = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"].into_iter().fold(spec, Spec::env_remove);
     let spec = spec.stdout(Io::Pipe).stderr(Io::Pipe);
     let mut child = spec.spawn(Boottime::now() + limit).await.map_err(|error| error.to_string())?;
@@ -104,7 +104,8 @@ async fn run(nodes: Arc<Nodes>, to: NodeId, spec: Spec, limit: Duration) -> Resu
         .map_err(|how| format!("the clone-command {how}{note}"))
 }
 
-/// Keeps the last output line, which shows the progress. Progress bars end their lines with a carriage return.
+/// Keeps the last output line, which shows the progress. Progress bars end their lines with a carriage
+/// return.
 async fn keep_last_line(nodes: &Nodes, to: &NodeId, stream: Option<impl AsyncRead + Unpin>) {
     let Some(stream) = stream else { return };
     let mut stream = BufReader::new(stream);

@@ -1,4 +1,5 @@
-//! Drains nodes: they get no more reads, and go into maintenance or are removed once they have their pending writes.
+//! Drains nodes: they get no more reads, and go into maintenance or are removed once they have their pending
+//! writes.
 
 use std::convert::Infallible;
 
@@ -11,10 +12,10 @@ use super::{ChangeError, Editor, MAX_CONFLICT_RETRIES, NodeChange, Nodes};
 pub struct DrainingNode {
     /// The node.
     pub id: NodeId,
-    /// The last write that has to be delivered before the drain ends.
+    /// The last write that must be delivered before the drain ends.
     pub last: u64,
-    /// Whether the node left the configuration. It then gets no write after `last`, and is removed in the end; any
-    /// other node goes into maintenance.
+    /// Whether the node left the configuration. If so, it gets no write after `last`, and is removed at the
+    /// end; any other node goes into maintenance.
     pub leaves: bool,
 }
 
@@ -29,7 +30,7 @@ enum DrainOutcome {
     Stranded,
 }
 
-/// The outcome of a drain; `None` while it goes on.
+/// The outcome of a drain; `None` while it is in progress.
 fn ended(draining: &DrainingNode, has_all: bool, is_healthy: bool) -> Option<DrainOutcome> {
     match (has_all, draining.leaves) {
         (true, true) => Some(DrainOutcome::Removed),
@@ -38,7 +39,8 @@ fn ended(draining: &DrainingNode, has_all: bool, is_healthy: bool) -> Option<Dra
     }
 }
 
-/// The nodes that are still being drained after a change: not those that it removed, resumed or set to maintenance.
+/// The nodes that are still being drained after a change: not those that it removed, resumed or set to
+/// maintenance.
 pub(super) fn after(before: &[DrainingNode], change: &NodeChange) -> Vec<DrainingNode> {
     let renamed =
         |id: &NodeId| change.renamed.iter().find(|(old, _)| old == id).map_or(id, |(_, new)| new).clone();
@@ -59,8 +61,9 @@ pub(super) fn some_remain(nodes: &[Node], draining: &[DrainingNode]) -> bool {
 }
 
 impl Nodes {
-    /// Starts to drain a node: it gets no more reads, and goes into maintenance once it has the writes that are pending
-    /// now. False if the node is inactive; `None` if it is unknown. The drain is stored when this returns.
+    /// Starts to drain a node: it gets no more reads, and goes into maintenance once it has the writes that
+    /// are pending now. False if the node is inactive; `None` if it is unknown. The drain is stored when this
+    /// returns.
     ///
     /// # Errors
     /// If the drain cannot be stored.
@@ -97,8 +100,8 @@ impl Nodes {
         self.shared.log.tail().borrow().0.saturating_sub(1)
     }
 
-    /// Handles a node that left the configuration while writes wait for it. It is drained if possible. Otherwise it
-    /// goes into maintenance, as does a node whose removal was interrupted and never reported.
+    /// Handles a node that left the configuration while it has pending writes. It is drained if possible.
+    /// Otherwise it goes into maintenance, as does a node whose removal was interrupted and never reported.
     pub(super) fn start_leaving(&self, editor: &Editor, id: &NodeId) -> (Node, Option<DrainingNode>) {
         let known = editor.stored.nodes.iter().find(|node| node.id == *id && node.active);
         if let Some(node) = known.filter(|node| !node.maintenance && self.is_healthy(id)) {
@@ -122,7 +125,7 @@ impl Nodes {
         self.apply_peer_changes(&mut editor).await;
         for draining in editor.stored.draining.clone() {
             let id = &draining.id;
-            // Not by the number of pending writes: if another proxy delivers, that is outdated by a moment.
+            // Use the cursor, not the pending count, which is slightly stale if another proxy delivers.
             let has_all = self.shared.log.queue(id).is_none_or(|queue| queue.cursor.low().0 > draining.last)
                 || self.shared.log.is_suspended(id);
             let Some(ended) = ended(&draining, has_all, self.is_healthy(id)) else { continue };
@@ -147,8 +150,8 @@ impl Nodes {
                     tracing::info!(node = %id, "the node is drained and in maintenance")
                 }
                 (Ok(_), DrainOutcome::Stranded) => log_left(id, false),
-                // Another proxy was faster, or there are new writes that no other node would get: the next call tries
-                // again.
+                // Another proxy won the race, or there are new writes that no other node would get: the next
+                // call tries again.
                 (Err(ChangeError::Raced | ChangeError::WouldDiscard(_)), _) => {}
                 (Err(error), _) => {
                     tracing::error!(node = %id, %error, "cannot record that the node is drained, retrying");
@@ -158,7 +161,7 @@ impl Nodes {
     }
 }
 
-/// Logs what happens to a node that left the configuration while writes wait for it.
+/// Logs what happens to a node that left the configuration while it has pending writes.
 pub(super) fn log_left(id: &NodeId, drains: bool) {
     if drains {
         tracing::info!(node = %id, "the node left the configuration: removing it once its pending writes are delivered");

@@ -55,7 +55,7 @@ fn report(live: &NodeState, error: Option<String>) {
     }
 }
 
-/// Makes one check. It always opens a new connection, to check that the node accepts those.
+/// Runs one check, always on a new connection, to verify that the node accepts connections.
 async fn check(live: &NodeState, config: &HealthConfig) -> Result<(), String> {
     let mut fields = Fields::default();
     fields.push("host", config.host.as_ref().unwrap_or(&live.header));
@@ -87,7 +87,8 @@ fn check_status(status: StatusCode, strict: bool) -> Result<(), String> {
     if fine { Ok(()) } else { Err(format!("answered {status}")) }
 }
 
-/// Resolves the name of a node again and again, so that pools close connections to addresses that it no longer has.
+/// Resolves the name of a node periodically, so that pools close connections to addresses that it no longer
+/// has.
 async fn resolve(live: &NodeState) {
     if live.id.host().parse::<IpAddr>().is_ok() {
         return std::future::pending().await;

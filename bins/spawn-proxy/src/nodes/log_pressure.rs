@@ -28,11 +28,11 @@ struct NodeBacklog {
     served: bool,
     /// Whether the node keeps up with the log.
     flows: bool,
-    /// The node to which the data of this one is being copied. Until that is finished, this one gets no writes.
+    /// The target, if this node is the source of a clone. A source gets no writes until the clone ends.
     copied_to: Option<NodeId>,
 }
 
-/// A node that accepts writes but blocks the log, as it was when that was noticed.
+/// A node that accepts writes but blocks the log, with its lag when it was last measured.
 #[derive(Debug)]
 struct Behind {
     id: NodeId,
@@ -41,8 +41,8 @@ struct Behind {
 }
 
 impl Behind {
-    /// Whether the node is catching up, after a clone or an outage: its lag is compared every `interval`, and has to
-    /// fall by at least half of the time that has passed. Pure.
+    /// Whether the node is catching up, after a clone or an outage: its lag is compared every `interval`, and
+    /// must fall by at least half of the time that has passed. Pure.
     fn catches_up(&mut self, now: Instant, lag: Duration, interval: Duration) -> bool {
         let passed = now.duration_since(self.at);
         if passed < interval {
@@ -54,8 +54,9 @@ impl Behind {
     }
 }
 
-/// The node that blocks the log: the one with the largest backlog of those that do not keep up, if another node keeps
-/// up and has at most half of that backlog. If no node keeps up, one that would if it were not being copied. Pure.
+/// Finds the node that blocks the log: the lagging node with the largest backlog, provided that another node
+/// keeps up and has at most half that backlog. If no node keeps up, a node that lags only because it is the
+/// source of a clone. Pure.
 fn find_blocking_node(backlogs: &[NodeBacklog]) -> Option<&NodeBacklog> {
     let mut behind = backlogs.iter().filter(|backlog| !backlog.flows && backlog.bytes > 0);
     match backlogs.iter().filter(|backlog| backlog.flows).map(|backlog| backlog.bytes).min() {
@@ -64,7 +65,7 @@ fn find_blocking_node(backlogs: &[NodeBacklog]) -> Option<&NodeBacklog> {
     }
 }
 
-/// Tells whether the log may be full soon, and lets one request at a time free space.
+/// Tracks whether the log may be full soon, and lets one request at a time free space.
 #[derive(Debug, Default)]
 pub struct LogPressure {
     high: AtomicBool,
@@ -90,9 +91,9 @@ impl LogPressure {
 }
 
 impl Nodes {
-    /// Frees `bytes` of the log, by suspending the node that blocks it, or by cancelling the clone because of which
-    /// that node gets no writes. Waits for a node that is catching up. False if no node blocks the log, or space is not
-    /// free in time.
+    /// Frees `bytes` of the log, by suspending the node that blocks it, or by cancelling the clone that holds
+    /// back its writes. Waits for a node that is catching up. False if no node blocks the log, or space is
+    /// not free in time.
     pub async fn free_log_space(&self, bytes: u64, limit: u64) -> bool {
         let shared = &self.shared;
         let config = shared.config.load_full();

@@ -1,4 +1,4 @@
-//! Changes the nodes, and runs the tasks that deliver to them and check them.
+//! Manages the node list, and runs each node's delivery and health check tasks.
 //!
 //! Changes are made one at a time, under a lock that no request ever takes: requests read a table
 //! that is swapped as a whole.
@@ -84,14 +84,14 @@ impl Editor {
     }
 }
 
-/// A change of nodes.
+/// A change to the node list.
 #[derive(Debug, Clone, Default)]
 pub struct NodeChange {
     /// All nodes afterwards, in order.
     pub nodes: Vec<Node>,
     /// Old and new address of nodes that keep their queue.
     pub renamed: Vec<(NodeId, NodeId)>,
-    /// Whether writes may be dropped that wait for removed or deactivated nodes.
+    /// Whether the pending writes of removed or deactivated nodes may be dropped.
     pub discard: bool,
     /// Nodes whose drain ends because they were resumed.
     pub undrained: Vec<NodeId>,
@@ -104,10 +104,10 @@ pub struct NodeChange {
 /// Why a change was not made.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError<E> {
-    /// The change itself is wrong.
+    /// The change itself is invalid.
     #[error("{0}")]
     Refused(E),
-    /// Writes wait for nodes that the change would remove or deactivate. Nothing was changed.
+    /// The change would remove or deactivate nodes that have pending writes. Nothing was changed.
     #[error("nodes that would be removed or deactivated have pending writes")]
     WouldDiscard(Vec<(NodeId, u64)>),
     /// A clone to one of the nodes prevents the change.
@@ -116,7 +116,7 @@ pub enum ChangeError<E> {
     /// The log refused a step of the change.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// Other proxies changed the nodes at the same time, again and again.
+    /// Every retry lost the race with another proxy's change.
     #[error("other proxies keep changing the node list")]
     Raced,
     /// The change could not be stored, so it was not made.
@@ -130,7 +130,7 @@ pub enum IdleError {
     /// Nothing is sent to this node.
     #[error("the node is not active")]
     Inactive,
-    /// The deliveries to the node ended or moved to another proxy while the job ran, or again and again before it
+    /// The deliveries to the node ended or moved to another proxy while the job ran, or repeatedly before it
     /// began.
     #[error("the deliveries to the node have moved")]
     Interrupted,
@@ -164,7 +164,7 @@ impl Nodes {
         }
     }
 
-    /// Changes TLS towards the nodes from the next connection on.
+    /// Replaces the upstream TLS settings for new connections.
     pub async fn set_upstream_tls(&self, upstream_tls: Arc<UpstreamTls>) {
         let _editor = self.editor.lock().await;
         self.upstream_tls.store(upstream_tls.clone());
@@ -172,9 +172,9 @@ impl Nodes {
         table.entries().iter().for_each(|entry| entry.live.set_tls(upstream_tls.of(&entry.node)));
     }
 
-    /// Merges the configured nodes into the present ones, at start and at each reload. Changes through the API win over
-    /// the configuration, and so does the shared list if several proxies share the log. A node that left the
-    /// configuration while writes wait for it is [drained](drain).
+    /// Merges the configured nodes into the current ones, at start and at each reload. Changes through the
+    /// API win over the configuration, and so does the shared list if several proxies share the log. A node
+    /// that left the configuration while it has pending writes is [drained](drain).
     ///
     /// # Errors
     /// If the log or the disk refuses; the nodes stay as they were.
@@ -213,7 +213,7 @@ impl Nodes {
         configured: &[Node],
         first: bool,
     ) -> Result<(), ChangeError<std::convert::Infallible>> {
-        // Removed nodes with pending writes. Clients go on writing, so each try may find another one.
+        // Removed nodes with pending writes. Clients keep writing, so each try may find another one.
         let mut waited_for: Vec<NodeId> = Vec::new();
         loop {
             let mut change = NodeChange {
@@ -250,10 +250,11 @@ impl Nodes {
         }
     }
 
-    /// Makes the change that `plan` derives from the present nodes. The change is stored and in use when this returns.
+    /// Makes the change that `plan` derives from the current nodes. The change is stored and in use when this
+    /// returns.
     ///
     /// # Errors
-    /// [`ChangeError`]; nothing was changed then, except for nodes whose queues had already ended.
+    /// [`ChangeError`]; nothing was changed, except for nodes whose queues had already been removed.
     pub async fn change<E>(
         &self,
         mut plan: impl FnMut(&[Node]) -> Result<NodeChange, E>,
@@ -272,8 +273,8 @@ impl Nodes {
         Err(ChangeError::Raced)
     }
 
-    /// Applies a change. The file is written before the log changes, so that a full disk prevents the whole change. If
-    /// the proxy crashes in between, the next [`load`](Self::load) finishes the change in the log.
+    /// Applies a change. The file is written before the log changes, so that a full disk prevents the whole
+    /// change. If the proxy crashes in between, the next [`load`](Self::load) finishes the change in the log.
     async fn apply<E>(
         &self,
         editor: &mut Editor,
@@ -300,7 +301,7 @@ impl Nodes {
             if let Step::Rename(_, new) = step
                 && self.shared.shared_log.is_none()
             {
-                // The log would take a late answer of the replaced node for one of the renamed node.
+                // The log would mistake a late answer from the replaced node for one from the renamed node.
                 editor.tasks.abandon(new).await;
             }
             match self.apply_step(step, change.discard).await {
@@ -335,8 +336,8 @@ impl Nodes {
         Ok(0)
     }
 
-    /// Undoes a change after the log refused one of its steps. A queue that has ended cannot be restored without a gap,
-    /// so its node stays as requested.
+    /// Undoes a change after the log refused one of its steps. A removed queue cannot be restored without a
+    /// gap, so its node stays as requested.
     async fn roll_back(&self, editor: &mut Editor, before: StoredNodes, requested: &[Node], done: &[Step]) {
         for step in done.iter().rev() {
             let undone = match step {
@@ -366,7 +367,7 @@ impl Nodes {
     /// Replaces the table of nodes, then starts and stops tasks, so that no request goes to a removed node.
     fn install(&self, editor: &mut Editor, nodes: Vec<Node>, renamed: &[(NodeId, NodeId)]) {
         let before = self.shared.table.load_full();
-        // A node that becomes active starts with fresh state, because the observations from before are outdated.
+        // A node that becomes active starts with fresh state, because earlier observations are stale.
         let live = |node: &Node| match before.get(&node.id) {
             Some(entry) if entry.node.active || !node.active => entry.live.clone(),
             _ => Arc::new(NodeState::new(node.id.clone(), self.epoch)),
@@ -393,8 +394,8 @@ impl Nodes {
         changed.for_each(|(entry, _)| editor.tasks.refresh(&entry.node.id));
     }
 
-    /// Suspends a node that blocks the log: drops its pending writes, and keeps no new ones. Returns the number of
-    /// dropped writes.
+    /// Suspends a node that blocks the log: drops its pending writes, and keeps no new ones. Returns the
+    /// number of dropped writes.
     ///
     /// # Errors
     /// When the node has no queue, or the log refuses.
@@ -425,8 +426,9 @@ impl Nodes {
         Ok(discarded)
     }
 
-    /// Runs `work` while no delivery to a node is in flight; its queue is read again afterwards. Waits for the
-    /// deliveries in flight, at most `updates.timeout`. Retries if deliveries move to another proxy meanwhile.
+    /// Runs `work` while no delivery to a node is in flight; its queue is read again afterwards. Waits for
+    /// the deliveries in flight, at most `updates.timeout`. Retries if deliveries move to another proxy
+    /// meanwhile.
     ///
     /// # Errors
     /// [`IdleError`].
@@ -435,7 +437,8 @@ impl Nodes {
         id: &NodeId,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, IdleError> {
-        // The job that runs takes the work out. If a job is dropped before it runs, the next one finds the work here.
+        // The job that runs takes the work out. If a job is dropped before it runs, the next one finds the
+        // work here.
         let work = Arc::new(std::sync::Mutex::new(Some(work)));
         let take = |work: &std::sync::Mutex<Option<_>>| work.lock().ok().and_then(|mut work| work.take());
         for _ in 0..MAX_JOB_ATTEMPTS {

@@ -1,4 +1,4 @@
-//! Computes the steps after which the log has queues for exactly the active nodes. Pure.
+//! Plans the steps that leave the log with a queue for each active node and no others. Pure.
 
 use std::collections::HashSet;
 
@@ -11,13 +11,13 @@ use super::NodeChange;
 pub enum Step {
     /// Hand a queue over to a new address.
     Rename(NodeId, NodeId),
-    /// End a queue.
+    /// Remove a queue.
     Unsubscribe(NodeId),
-    /// Begin a queue.
+    /// Create a queue.
     Subscribe(NodeId),
 }
 
-/// The steps from the present queues of the log to those that it needs after the change.
+/// The steps that turn the log's current queues into those needed after the change.
 pub fn steps(subscribed: &[NodeId], change: &NodeChange) -> Vec<Step> {
     let active: HashSet<&NodeId> =
         change.nodes.iter().filter(|node| node.active).map(|node| &node.id).collect();
@@ -43,7 +43,7 @@ pub fn steps(subscribed: &[NodeId], change: &NodeChange) -> Vec<Step> {
     steps
 }
 
-/// The nodes whose queues end.
+/// The nodes whose queues are removed.
 pub fn leaving(steps: &[Step]) -> impl Iterator<Item = &NodeId> {
     steps.iter().filter_map(|step| match step {
         Step::Unsubscribe(id) => Some(id),
@@ -60,8 +60,8 @@ pub fn renames(steps: &[Step]) -> Vec<(NodeId, NodeId)> {
     steps.iter().filter_map(pair).collect()
 }
 
-/// The nodes after a change failed half-way: as `before`, except for nodes whose queues have ended. These are as
-/// requested, because they may have missed writes since.
+/// The nodes after a change failed half-way: as `before`, except for nodes whose queues were removed. These
+/// stay as requested, because they may have missed writes since.
 pub fn after_failure(before: &[Node], requested: &[Node], ended: &[&NodeId]) -> Vec<Node> {
     let left = |node: &Node| {
         if !ended.contains(&&node.id) {
@@ -115,7 +115,8 @@ mod tests {
         let requested = change(&[(1, false)], &[]).nodes;
         let left = after_failure(&before, &requested, &[&id(1), &id(2)]);
         assert_eq!(left, change(&[(1, false), (3, true)], &[]).nodes);
-        // After a failed rename: the node that had the new address is removed, and the renamed one has its old address.
+        // After a failed rename: the node that had the new address is removed, and the renamed one has its
+        // old address.
         let requested = change(&[(2, true)], &[(1, 2)]).nodes;
         assert_eq!(after_failure(&before[..2], &requested, &[&id(2)]), before[..1]);
     }

@@ -1,4 +1,4 @@
-//! The list of nodes that several proxies share. It has a version, and is changed by compare-and-set.
+//! The node list that several proxies share. It is versioned, and changed by compare-and-set.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::shared_log::SharedLog;
 const PEER_CHANGE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Editor {
-    /// Stores the nodes durably: in the data directory and, if several proxies share the log, in the shared list.
+    /// Stores the nodes durably: in the data directory and, if several proxies share the log, in the shared
+    /// list.
     pub(super) async fn publish<E>(
         &mut self,
         shared_log: Option<&SharedLog>,
@@ -49,8 +50,9 @@ impl Editor {
 }
 
 impl Nodes {
-    /// The nodes for which the log has queues. A change by another proxy is in the shared list first, and a moment
-    /// later in what this proxy knows of the log. An interrupted change shows only in the log: `by_log` asks that.
+    /// The nodes that have queues in the log. Another proxy's change appears in the shared list first, and a
+    /// moment later in this proxy's view of the log. An interrupted change shows only in the log, so `by_log`
+    /// uses that instead.
     pub(super) fn subscribed(&self, editor: &Editor, by_log: bool) -> Vec<NodeId> {
         let Shared { log, shared_log, .. } = &*self.shared;
         if by_log || shared_log.is_none() { log.nodes() } else { active(&editor.stored.nodes) }
@@ -83,7 +85,7 @@ impl Nodes {
         self.apply_peer_changes(&mut *self.editor.lock().await).await;
     }
 
-    /// Waits for a newer version of the shared list, for a short time.
+    /// Waits briefly for a newer version of the shared list.
     pub(super) async fn wait_for_peer_change(&self, version: u64) {
         let Some(shared_log) = &self.shared.shared_log else { return };
         let mut shared = shared_log.log.shared();
@@ -91,11 +93,12 @@ impl Nodes {
         let _ = tokio::time::timeout(PEER_CHANGE_TIMEOUT, newer).await;
     }
 
-    /// Finishes a change of nodes that was interrupted because its proxy died: afterwards the log has queues for
-    /// exactly the active nodes.
+    /// Finishes a change of nodes that was interrupted because its proxy died: afterwards the log has queues
+    /// for exactly the active nodes.
     ///
-    /// A change that another proxy is making looks the same. So the first call only returns the version of the list
-    /// that the log does not match, and a later one with that version as `before` finishes the change.
+    /// A change that another proxy is making looks the same. So the first call only returns the version of
+    /// the list that the log does not match, and a later one with that version as `before` finishes the
+    /// change.
     ///
     /// # Errors
     /// As [`load`](Self::load).

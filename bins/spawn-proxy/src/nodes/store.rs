@@ -52,7 +52,7 @@ impl NodeRecord {
 /// The nodes in use, and the configured ones when they were last loaded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredNodes {
-    /// The nodes of the flags and the file when they were last loaded.
+    /// The nodes from the flags and the file when they were last loaded.
     pub configured: Vec<Node>,
     /// The nodes in use.
     pub nodes: Vec<Node>,
@@ -76,7 +76,7 @@ struct StoredDocument {
 }
 
 impl StoredNodes {
-    /// As the file's content.
+    /// Serializes to the content of the file.
     pub fn to_json(&self) -> Vec<u8> {
         let records = |nodes: &[Node]| nodes.iter().map(NodeRecord::from).collect();
         let renamed = self.renamed.iter().map(|(old, new)| (old.to_string(), new.to_string())).collect();
@@ -92,7 +92,7 @@ impl StoredNodes {
         Self { configured: Vec::new(), ..self.clone() }.to_json()
     }
 
-    /// From the file's content.
+    /// Parses the content of the file.
     ///
     /// # Errors
     /// What is wrong with the content.
@@ -118,8 +118,8 @@ impl StoredNodes {
         self.configured.iter().map(|node| &node.id).filter(move |id| !in_force(id))
     }
 
-    /// The nodes after `configured` is loaded. Changes through the API win over the configuration, except where the
-    /// configuration itself has changed since it was last loaded.
+    /// The nodes after `configured` is loaded. Changes through the API win over the configuration, except
+    /// where the configuration itself has changed since it was last loaded.
     pub fn merge(&self, configured: &[Node]) -> Vec<Node> {
         let before: HashMap<&NodeId, &Node> = self.configured.iter().map(|node| (&node.id, node)).collect();
         let after: HashMap<&NodeId, &Node> = configured.iter().map(|node| (&node.id, node)).collect();
@@ -174,7 +174,7 @@ mod tests {
             ..StoredNodes::default()
         };
         let merged = stored.merge(&[node(1, 0), Node { tls: true, ..node(2, 5) }, node(5, 0)]);
-        // 1 stays deleted, 2 changes in what the file changed, 3 stays, 4 left the file, 5 is new in it.
+        // 1 stays deleted, 2 gets the file's changes, 3 stays, 4 left the file, 5 is new in it.
         let changed = Node { maintenance: true, tls: true, ..node(2, 5) };
         assert_eq!(merged, vec![changed, node(3, 0), node(5, 0)]);
     }

@@ -37,8 +37,8 @@ impl TaskSet {
         Self { spawner, tasks: HashMap::new(), ending: HashMap::new(), next_thread: 0 }
     }
 
-    /// Starts and stops tasks so that each active node has its own, and sets their modes. Deliveries to a node that was
-    /// renamed or activated again begin when the earlier attempts have ended.
+    /// Starts and stops tasks so that each active node has its own, and sets their modes. Deliveries to a
+    /// node that was renamed or activated again begin when the earlier attempts have ended.
     pub(super) fn update(&mut self, table: &NodeTable, renamed: &[(NodeId, NodeId)]) {
         self.ending.retain(|_, mode| !mode.is_closed());
         let stays = |id: &NodeId| table.get(id).is_some_and(|entry| entry.node.active);
@@ -104,7 +104,7 @@ impl TaskSet {
         }
     }
 
-    /// Ends the deliveries to a node without waiting for answers. Only for a log in files.
+    /// Stops the deliveries to a node without waiting for answers. Only for a log in files.
     pub(super) async fn abandon(&mut self, id: &NodeId) {
         let current = self.tasks.remove(id).map(|tasks| {
             tasks.end();

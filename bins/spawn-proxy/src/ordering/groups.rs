@@ -1,7 +1,7 @@
-//! Writes that wait for others of their group regardless of the paths. Pure.
+//! Tracks `global` and `causal` dependencies between the writes of a group, regardless of their paths. Pure.
 //!
-//! If a write depends on an earlier one, so do all later writes of the group. So for each unfinished write it is enough
-//! to know the first one that depends on it. All writes before the earliest of these may be sent.
+//! If a write depends on an earlier one, so do all later writes of the group. So for each unfinished write it
+//! is enough to know the first one that depends on it. All writes before the earliest of these may be sent.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -20,7 +20,7 @@ struct Group {
     free: BTreeSet<Sequence>,
     /// For each other write, the first one that depends on it.
     first: HashMap<Sequence, Sequence>,
-    /// For each of these first ones, the number of unfinished writes on which it is the first to depend.
+    /// For each value in `first`, the number of unfinished writes that map to it.
     needed_by: BTreeMap<Sequence, usize>,
     /// Writes that depend on an unfinished one.
     held: BTreeSet<Sequence>,

@@ -1,4 +1,4 @@
-//! Decides which earlier writes a write has to wait for at a node, as configured. Pure.
+//! Write ordering: decides which earlier writes a write must wait for at a node. Pure.
 
 pub mod groups;
 pub mod path;
@@ -13,19 +13,19 @@ use path::ConflictPath;
 pub enum Ordering {
     /// All writes.
     Global,
-    /// A write comes after all writes that had been answered when it arrived, and after those whose paths conflict with
-    /// its own.
+    /// A write comes after all writes that had been answered when it arrived, and after those whose paths
+    /// conflict with its own.
     Causal,
     /// Only writes whose paths conflict.
     Path,
 }
 
-/// The configured orders: one for all writes, and one for each path that has an order of its own.
+/// The configured orderings: a general one, and one for each path that is ordered separately.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OrderingRules {
     /// The order of writes that match no path in `apart`.
     pub general: Ordering,
-    /// Paths whose writes are ordered only among themselves. The first match counts.
+    /// Paths whose writes are ordered only among themselves. The first match wins.
     pub apart: Vec<(ConflictPath, Ordering)>,
 }
 
@@ -47,7 +47,7 @@ impl OrderingRules {
     }
 }
 
-/// Decides which earlier writes a write has to wait for.
+/// Determines which earlier writes a write must wait for.
 #[derive(Debug, Clone)]
 pub struct OrderingKey {
     /// The path that it changes; `None` if all writes of the group are in one order.
@@ -60,7 +60,7 @@ pub struct OrderingKey {
 }
 
 impl OrderingKey {
-    /// Whether this write has to come after an earlier one of its group, regardless of their paths.
+    /// Whether this write must come after an earlier one of its group, regardless of their paths.
     pub fn depends_on(&self, earlier: Sequence) -> bool {
         match self.ordering {
             Ordering::Global => true,
@@ -69,7 +69,7 @@ impl OrderingKey {
         }
     }
 
-    /// The first sequence from which on no write has to come before this one, unless their paths conflict.
+    /// This write does not wait for writes from this sequence onwards, unless their paths conflict.
     pub fn depends_before(&self) -> Sequence {
         match self.ordering {
             Ordering::Global => Sequence(u64::MAX),
@@ -78,7 +78,7 @@ impl OrderingKey {
         }
     }
 
-    /// Whether this write has to come after an earlier one.
+    /// Whether this write must come after an earlier one.
     pub fn follows(&self, earlier: Sequence, key: &Self) -> bool {
         let same = self.path.as_ref().zip(key.path.as_ref());
         self.group == key.group && self.depends_on(earlier)

@@ -48,14 +48,14 @@ impl ConflictPath {
         other.0.strip_prefix(self.0.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
-    /// Whether writes to the two paths have to keep their order.
+    /// Whether writes to the two paths must keep their order.
     pub fn conflicts_with(&self, other: &Self) -> bool {
         self.contains(other) || other.contains(self)
     }
 }
 
-/// Maximum number of segments that are compared. Paths that differ only below that conflict without need, but no client
-/// can slow the proxy down by very deep paths.
+/// Maximum number of segments that are compared. Paths that differ only deeper down conflict needlessly, but
+/// no client can slow the proxy down with very deep paths.
 const DEEPEST: usize = 64;
 
 fn first_segments(path: &str) -> &str {
@@ -68,15 +68,15 @@ fn is_plain(path: &str) -> bool {
     path.starts_with('/') && !path.contains(['%', '\0']) && !path.contains("//") && !path.contains("/.")
 }
 
-/// The newest unfinished write of each path. A new write has to wait for those that conflict with it.
+/// The newest unfinished write of each path. A new write must wait for those that conflict with it.
 ///
-/// Adding a write removes all entries below its path: a later write that conflicts with one of those also conflicts
-/// with the added one, which itself waits for them. So each entry is removed once.
+/// Adding a write removes all entries below its path: a later write that conflicts with one of those also
+/// conflicts with the added one, which itself waits for them. So each entry is removed once.
 #[derive(Debug, Default)]
 pub struct ConflictIndex(BTreeMap<String, Sequence>);
 
 impl ConflictIndex {
-    /// Adds a write, newer than all before it, and calls `wait_for` for each write that it has to wait for.
+    /// Adds a write, newer than all before it, and calls `wait_for` for each write that it must wait for.
     pub fn insert(&mut self, path: &ConflictPath, sequence: Sequence, mut wait_for: impl FnMut(Sequence)) {
         for above in path.self_and_above() {
             if let Some(&newest) = self.0.get(above) {
@@ -160,8 +160,8 @@ mod tests {
     }
 
     proptest! {
-        /// Waiting for what the index names, and for what those wait for, is waiting for every
-        /// unfinished earlier write that conflicts, whatever finishes in between.
+        /// Waiting for the writes that the index names, and transitively for theirs, covers every unfinished
+        /// earlier write that conflicts, whatever finishes in between.
         #[test]
         fn the_index_leaves_no_conflict_out(steps in proptest::collection::vec((any_path(), any::<prop::sample::Index>(), any::<bool>()), 1..40)) {
             let mut index = ConflictIndex::default();

@@ -1,4 +1,4 @@
-//! The files of the panel. They are in `panel/`, and built into the program.
+//! The files of the panel. They are in `panel/`, and embedded in the binary.
 
 pub(super) struct File {
     /// The name under `/panel/`.

@@ -1,4 +1,4 @@
-//! The admin panel: a page and its files, built into the program. It uses nothing but the API.
+//! The admin panel: a page and its files, embedded in the binary. It uses nothing but the API.
 
 mod files;
 
@@ -12,7 +12,8 @@ use sha2::{Digest, Sha256};
 use crate::api::{gzip, takes_gzip};
 use files::{FILES, File, PAGE};
 
-/// The page loads and calls only this proxy, cannot be framed, and never turns text into markup or script.
+/// The Content Security Policy: the page loads from and calls only this proxy, cannot be framed, and never
+/// turns text into markup or script.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; \
                       frame-ancestors 'none'; base-uri 'none'; form-action 'self'; \
                       require-trusted-types-for 'script'; trusted-types 'none'";
@@ -75,7 +76,7 @@ fn answer(method: &Method, request_headers: &HeaderMap, ready: &Ready) -> Option
     let headers = response.headers_mut();
     headers.extend(SAFETY.map(|(name, value)| (name, HeaderValue::from_static(value))));
     headers.insert(header::VARY, HeaderValue::from_static("Accept-Encoding"));
-    // Browsers ask for the files each time, so that they never mix the files of two releases.
+    // Browsers revalidate the files each time, so that they never mix the files of two releases.
     let keep = if page { "no-store" } else { "no-cache" };
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static(keep));
     if !page {
@@ -98,7 +99,7 @@ fn answer(method: &Method, request_headers: &HeaderMap, ready: &Ready) -> Option
     Some(response)
 }
 
-/// Whether the client has this version of the file.
+/// Whether `If-None-Match` says that the client has this version of the file.
 fn has_it(request_headers: &HeaderMap, etag: &str) -> bool {
     let lines = request_headers.get_all(header::IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
     lines.flat_map(|line| line.split(',')).any(|one| one.trim() == etag || one.trim() == "*")

@@ -41,7 +41,7 @@ fn a_file_that_the_client_has_is_not_sent_again() {
     assert_eq!(again.headers()[header::ETAG], etag.as_str());
     let other = ask(&Method::GET, "/panel/panel.css", &[(header::IF_NONE_MATCH, "W/\"x\"")]).unwrap();
     assert_eq!(other.status(), StatusCode::OK);
-    // The page is not kept anywhere, so there is nothing to compare it with.
+    // The page is never cached, so it needs no ETag.
     assert!(!ask(&Method::GET, "/", &[]).unwrap().headers().contains_key(header::ETAG));
 }
 
@@ -76,7 +76,7 @@ fn every_file_of_the_folder_is_served_and_names_no_other_host() {
     for File { name, body, .. } in FILES {
         let text = body.replace("http://www.w3.org/", "");
         assert!(!text.contains("http://") && !text.contains("https://"), "{name}");
-        // What nodes and clients write must never become markup.
+        // Text from nodes and clients must never become markup.
         for sink in ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval("] {
             assert!(!body.contains(sink), "{name} has {sink}");
         }

@@ -5,7 +5,7 @@ use update_log::Report;
 
 use crate::config::Ack;
 
-/// The number of these nodes that have to answer first, before the client gets an answer.
+/// How many of these nodes must answer before the client gets an answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RequiredAcks {
     nodes: Vec<NodeId>,
@@ -24,14 +24,15 @@ impl RequiredAcks {
     }
 }
 
-/// What to do about the client now.
+/// What to do with the waiting client.
 #[derive(Debug)]
 pub(super) enum AckDecision<'a> {
     /// Give it this answer.
     Answer(&'a Report),
     /// Wait for more answers.
     Wait,
-    /// The required number of answers cannot be reached: the write was given up or dropped at too many nodes.
+    /// The required number of answers cannot be reached: the write was dead-lettered or dropped at too many
+    /// nodes.
     Impossible,
 }
 
@@ -60,7 +61,8 @@ pub(super) fn decide<'a>(
     let is_given =
         |report: &&Report| report.begun && report.answer.as_ref().is_none_or(|answer| answer.is_taken());
     if let Some(given) = reports.iter().find(|report| report.caught_up && is_given(report)) {
-        // One client is getting this answer as a stream. A repeated request waits until the answer is complete.
+        // One client is getting this answer as a stream. A repeated request waits until the answer is
+        // complete.
         let whole = |report: &&Report| report.finished && !report.begun && report.node == given.node;
         return match reports.iter().find(whole) {
             None => AckDecision::Wait,
@@ -119,7 +121,8 @@ mod tests {
         let mut reports = vec![report(1, false, true, Some(503)), report(2, true, true, Some(200))];
         assert_eq!(speaker(&reports, Ack::First, &counted), Ok(2));
         assert_eq!(speaker(&reports, Ack::Quorum, &counted), Err("wait"));
-        // One that rests does not count, and one that is behind does; the answer is that of the caught-up one.
+        // A node in maintenance does not count, but one that is behind does; the caught-up node's answer is
+        // used.
         reports.push(report(4, true, true, Some(200)));
         assert_eq!(speaker(&reports, Ack::Quorum, &counted), Err("wait"));
         reports.insert(0, report(3, true, false, Some(404)));
@@ -141,7 +144,7 @@ mod tests {
         for ack in [Ack::First, Ack::Quorum] {
             assert_eq!(speaker(&reports, ack, &[1, 2, 3]), Err("wait"));
         }
-        // Its client has left, and the answer with it.
+        // The first client has disconnected, so the streamed answer is gone.
         reports[1].answer = None;
         assert_eq!(speaker(&reports, Ack::First, &[1, 2, 3]), Err("wait"));
         reports.push(report(2, true, true, Some(201)));
@@ -158,7 +161,7 @@ mod tests {
         assert_eq!(speaker(&behind, Ack::Quorum, &[1, 2, 3]), Ok(1));
         let refused = [Report { rejected: true, ..report(3, true, false, Some(500)) }];
         assert_eq!(speaker(&refused, Ack::All, &[1, 2, 3]), Ok(3));
-        // Nobody to ask: the answer of one that rests would do, if it came.
+        // No node is required: an answer from a node in maintenance would do, if one came.
         assert_eq!(speaker(&[], Ack::All, &[]), Err("wait"));
     }
 }

@@ -16,7 +16,7 @@ use crate::verify::answer::SummarizedBody;
 
 /// The body of an answer to a client.
 pub enum ClientBody {
-    /// None, or all of it.
+    /// A complete body, or none.
     Whole(Option<Bytes>),
     /// Streamed from a node.
     Node(NodeBody),

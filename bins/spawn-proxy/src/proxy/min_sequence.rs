@@ -1,4 +1,5 @@
-//! `Spawn-Min-Sequence`: lets a client read its own write, by choosing a node that has applied it.
+//! `Spawn-Min-Sequence`: read-your-writes consistency, by choosing a node that has applied the client's
+//! write.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::upstream::table::NodeEntry;
 /// Interval for checking the nodes even without a notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The write that has to be applied before this read.
+/// The write that must be applied before this read.
 ///
 /// # Errors
 /// 400 if the header is not a single number.

@@ -1,4 +1,4 @@
-//! Serves reads from one node, or from another one if the first cannot be reached.
+//! Serves reads from one node, and fails over to another if it cannot be reached.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ use crate::worker::Worker;
 /// Bodies up to this size are kept in memory, so that they can be sent to a second node.
 const REPLAYABLE: u64 = 64 * 1024;
 
-/// Serves a read. With `min_sequence`, from a node that has applied that write. With `upgrade`, it asks the node to
-/// switch to one of these protocols.
+/// Serves a read. With `min_sequence`, from a node that has applied that write. With `upgrade`, it asks the
+/// node to switch to one of these protocols.
 ///
 /// # Errors
 /// If no node answered; the status says why.
@@ -116,8 +116,8 @@ pub async fn serve(
     }))
 }
 
-/// Handles a failed exchange with a node. Returns the answer in case no other node answers, and whether to try another
-/// one.
+/// Handles a failed exchange with a node. Returns the error to send if no other node answers, and whether to
+/// try another node.
 fn classify_failure(live: &NodeState, error: ExchangeError, outgoing: &OutgoingRead) -> (Refusal, bool) {
     let info = error.to_string();
     let replayable = outgoing.can_go_again();
@@ -179,7 +179,7 @@ struct OutgoingRead {
 }
 
 impl OutgoingRead {
-    /// The request for one node. `more` says that another node may have to get it later.
+    /// The request for one node. `more` says that another node may need it later.
     fn request_to(&mut self, live: &NodeState, host_of_node: bool, more: bool) -> NodeRequest {
         let more = more && self.can_go_again();
         let again = self.may_be_repeated();
@@ -251,7 +251,7 @@ impl ReadBody {
     }
 }
 
-/// Sends a read with a streamed body. The timeout for the node starts again with each part, because the node is not to
+/// Sends a read with a streamed body. The node's timeout restarts with each part, because the node is not to
 /// blame for a slow client.
 async fn pass_on(
     worker: &Worker,

@@ -1,4 +1,4 @@
-//! Makes the answers that do not come from a node.
+//! Builds the answers that come from the proxy itself.
 
 use bytes::Bytes;
 use daemon::http::BodyFault;

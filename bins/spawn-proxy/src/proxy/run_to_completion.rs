@@ -4,8 +4,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// A future that continues as a task of its own when it is dropped: a write has to be stored even if its client has
-/// disconnected. It has to be polled within a local task set.
+/// A future that continues in its own task when it is dropped, because a write must be stored even if its
+/// client has disconnected. It must be polled within a local task set.
 pub struct RunToCompletion<F: Future + 'static>(Option<Pin<Box<F>>>);
 
 impl<F: Future + 'static> RunToCompletion<F> {

@@ -1,4 +1,4 @@
-//! Checks the host and the target of a request.
+//! Validates and normalizes the `Host` and the target of a request.
 
 use http::{Method, StatusCode};
 use http1::Version;
@@ -12,8 +12,8 @@ pub(super) fn path(target: &str) -> &str {
     target.split(['?', '#']).next().unwrap_or_default()
 }
 
-/// Checks that a request is for exactly one host, and brings it into origin form without changing the bytes of the
-/// path. If the target is a whole URL, its host replaces the header (RFC 9112, 3.2).
+/// Checks that a request is for exactly one host, and converts it to origin form without changing the bytes
+/// of the path. If the target is an absolute URL, its host replaces the header (RFC 9112, 3.2).
 pub(super) fn normalize(head: &mut RequestHead) -> Result<(), Refusal> {
     if head.method == Method::CONNECT {
         let info = "This is a reverse proxy; it does not open tunnels";
@@ -35,7 +35,7 @@ pub(super) fn normalize(head: &mut RequestHead) -> Result<(), Refusal> {
     }
     let own = head.target.clone();
     drop(hosts);
-    // Nearly all targets begin with a slash: they are not searched.
+    // Nearly all targets begin with a slash: skip the search for those.
     let url = if own.starts_with('/') { None } else { own.split_once("://") };
     if let Some((scheme, rest)) = url.filter(|(scheme, _)| !scheme.contains(['/', '?'])) {
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());

@@ -1,4 +1,4 @@
-//! Upgrades, such as to WebSocket: joins the connections of client and node.
+//! Protocol upgrades such as WebSocket: tunnels between the client's and the node's connection.
 
 use http::StatusCode;
 use http1::Fields;
@@ -18,7 +18,8 @@ pub fn name(fields: &mut Fields, protocols: &[u8]) {
     fields.set("upgrade", protocols);
 }
 
-/// If the node has switched protocols, returns what joins the two connections until one of them is closed.
+/// If the node has switched protocols, returns a callback that relays between the two connections until one
+/// of them is closed.
 pub fn join(answer: NodeAnswer, live: &NodeState) -> Result<(http1::AnswerHead, Upgrade), NodeAnswer> {
     if answer.head.status != StatusCode::SWITCHING_PROTOCOLS {
         return Err(answer);

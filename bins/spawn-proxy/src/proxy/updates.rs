@@ -1,4 +1,5 @@
-//! Stores writes in the log, from where they go to every node, and answers their clients with the answer of one node.
+//! The write path: appends writes to the log, from which they go to every node, and gives the client one
+//! node's answer.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -29,17 +30,17 @@ use crate::shared::Shared;
 use crate::upstream::headers::{IDEMPOTENCY_KEY, SPAWN_NODE, SPAWN_SEQUENCE, prepare_trailers};
 use crate::upstream::trailers::{self, WithTrailers};
 
-/// Bodies up to this stay in memory; larger ones are spooled to the data directory.
+/// Bodies up to this size stay in memory; larger ones are spooled to the data directory.
 const MAX_BUFFERED_BODY: u64 = 64 * 1024;
-/// Maximum number of nodes that are suspended for one write.
+/// Maximum number of nodes suspended to make space for one write.
 const MAX_SUSPENDED: usize = 8;
 /// Maximum length of an `Idempotency-Key`.
 const MAX_KEY: usize = 256;
-/// The header of an answer to a repeated request.
+/// The header that marks the answer to a repeated request.
 const REPLAYED: &str = "idempotency-replayed";
 
-/// The tracker of a write whose client waits for an answer. When it is dropped, the client has its answer or has
-/// disconnected.
+/// The tracker of a write whose client waits for an answer. When it is dropped, the client has its answer or
+/// has disconnected.
 struct AwaitedTracker(Arc<Tracker>);
 
 impl std::ops::Deref for AwaitedTracker {
@@ -64,13 +65,13 @@ pub struct StoredUpdate {
     answer: Option<Arc<UpdateResponse>>,
     /// Follows the nodes' answers.
     tracker: Option<AwaitedTracker>,
-    /// The nodes that have to answer first, if one answer is not enough.
+    /// The nodes that must answer first, if one answer is not enough.
     required: Option<RequiredAcks>,
     repeated: bool,
     early: Early,
 }
 
-/// Stores a write. Its headers have to be prepared for the nodes.
+/// Stores a write. Its headers must already be prepared for the nodes.
 ///
 /// # Errors
 /// If the write was not stored, so that no node gets it, or if that is not known.
@@ -146,8 +147,8 @@ pub async fn answer(shared: &Shared, stored: StoredUpdate, span: &tracing::Span)
     given
 }
 
-/// The nodes that the client does not wait for: those in maintenance, being copied or leaving. Empty if one answer is
-/// enough.
+/// The nodes that the client does not wait for: those in maintenance, being copied or leaving. Empty if one
+/// answer is enough.
 fn excluded_nodes(shared: &Shared, ack: Ack) -> Vec<NodeId> {
     if matches!(ack, Ack::First | Ack::Queued) {
         return Vec::new();
@@ -204,7 +205,7 @@ fn short(hash: Sha256) -> Digest {
     half
 }
 
-/// The header fields to store, with the trailers. Those that concern one connection are set at each delivery.
+/// The header fields to store, with the trailers. Hop-by-hop fields are set at each delivery.
 fn to_store(mut fields: Fields, trailers: Option<HeaderMap>) -> Fields {
     const LEFT_OUT: [&str; 3] = ["connection", "te", IDEMPOTENCY_KEY];
     fields.retain(|name, _| !LEFT_OUT.iter().any(|left_out| is(name, left_out)));
@@ -268,7 +269,8 @@ async fn receive(
     Ok(Received { body, digest: hash.map(short), trailers })
 }
 
-/// Appends a write to the log. While the log is full, suspends nodes that block it, one by one, and tries again.
+/// Appends a write to the log. While the log is full, suspends the nodes that block it one by one, and tries
+/// again.
 async fn append(nodes: &Nodes, update: NewUpdate) -> Result<Appended, AppendError> {
     let log = &nodes.shared.log;
     // Copied only if the log may be full, to save memory.
@@ -318,7 +320,7 @@ async fn write(nodes: &Nodes, spool: &mut dyn Spool, chunk: Bytes, length: u64) 
     written.map_err(|error| not_appended(error, true, length))
 }
 
-/// The answer for a write of about this size that was not stored, or for which that is not known.
+/// The error for a write of about `size` bytes that was not stored, or may not have been.
 fn not_appended(error: AppendError, keyed: bool, size: u64) -> Refusal {
     let refusal = Refusal::unavailable("The update was not taken, and no node got it", error.to_string());
     match error {

@@ -1,4 +1,4 @@
-//! The settings of logins.
+//! The `auth.*` settings, and those of the `passwd` subcommand.
 
 use std::time::Duration;
 
@@ -100,7 +100,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         .group(LOGINS),
 ];
 
-/// Files of the legacy program have `%s` for the name.
+/// Converts the legacy placeholder `%s` to `{user}`.
 fn percent_s(filter: &str) -> Option<String> {
     filter.contains("%s").then(|| filter.replace("%s", "{user}"))
 }

@@ -1,4 +1,4 @@
-//! Limits how many reads are compared between nodes at once, and keeps those that were answered differently.
+//! Limits how many reads are compared between nodes at once, and stores the read divergences found.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum number of comparisons at once. Further ones are skipped.
 const MAX_RUNNING: usize = 16;
-/// Maximum number of differences that are kept.
+/// Maximum number of divergences kept.
 const MAX_KEPT: usize = 100;
 
 /// The parts of an answer that are compared.
@@ -59,7 +59,7 @@ impl Comparisons {
         self.running.clone().try_acquire_owned().ok()
     }
 
-    /// The differences that are kept, oldest first.
+    /// The stored divergences, oldest first.
     pub fn found(&self) -> Vec<Arc<ReadDivergence>> {
         self.lock().iter().cloned().collect()
     }
@@ -68,7 +68,7 @@ impl Comparisons {
         self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stores a difference, in place of an earlier one of the same request. Logs it the first time.
+    /// Stores a divergence, replacing an earlier one for the same request. Logs it the first time.
     pub fn add(&self, method: &str, path: &str, answers: Vec<(NodeId, Summary)>) {
         let mut found = self.lock();
         let same = found.iter().position(|known| known.method == method && known.path == path);
@@ -95,7 +95,7 @@ impl Comparisons {
         }));
     }
 
-    /// Removes the difference for a request that all nodes now answer alike.
+    /// Removes the divergence for a request that all nodes now answer alike.
     pub fn remove(&self, method: &str, path: &str) {
         self.lock().retain(|known| known.method != method || known.path != path);
     }

@@ -31,7 +31,7 @@ pub struct Shared {
     pub shared_log: Option<Arc<SharedLog>>,
     /// Whether the log can be written.
     pub log_health: LogHealth,
-    /// Memory for bodies.
+    /// The memory budget for request bodies.
     pub buffer: Buffer,
     /// Wakes reads that wait until a node has applied a write.
     pub applied_notifier: AppliedNotifier,
@@ -84,7 +84,7 @@ impl AppliedNotifier {
         }
     }
 
-    /// Begins to wait.
+    /// Registers a waiting read.
     pub fn wait(&self) -> AppliedWaiter<'_> {
         self.waiting.fetch_add(1, Relaxed);
         AppliedWaiter(self)

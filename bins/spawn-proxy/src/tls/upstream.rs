@@ -1,4 +1,4 @@
-//! TLS towards nodes: trusted authorities, our client certificate, and the expected server name.
+//! Upstream TLS, for connections to nodes: trusted CAs, our client certificate, and the expected server name.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -18,8 +18,8 @@ pub struct UpstreamTls {
 }
 
 impl UpstreamTls {
-    /// Reads the settings and the files that they name; `None` if there is a problem with one of them. Without files,
-    /// the authorities of the system are read when the first node needs them.
+    /// Reads the settings and the files they refer to; `None` if there is a problem with one of them. Without
+    /// files, the system's CAs are loaded when the first node needs them.
     pub fn from_values(values: &Values, problems: &mut Problems) -> Option<Self> {
         let identity = key_pair(values, problems, [key!("nodes-tls.cert"), key!("nodes-tls.key")])?;
         let name = match values.opt_text(key!("nodes-tls.server-name")) {
@@ -43,7 +43,7 @@ impl UpstreamTls {
         Some(Self { files, name, config })
     }
 
-    /// TLS towards this node; `None` for plain HTTP.
+    /// The TLS settings for this node; `None` for plain HTTP.
     pub fn of(&self, node: &Node) -> Option<NodeTls> {
         if !node.tls {
             return None;
@@ -63,12 +63,12 @@ fn own_name(id: &NodeId) -> Option<ServerName<'static>> {
     ServerName::try_from(id.host().to_owned()).ok()
 }
 
-/// TLS towards one node.
+/// The TLS settings for one node.
 #[derive(Clone)]
 pub struct NodeTls {
-    /// Trusted authorities and our client certificate.
+    /// Trusted CAs and our client certificate.
     pub config: Arc<ClientConfig>,
-    /// The name that the node's certificate has to be for; `None` if there is no valid one.
+    /// The name that the node's certificate must be valid for; `None` if there is no valid one.
     pub name: Option<ServerName<'static>>,
 }
 

@@ -30,7 +30,7 @@ pub enum OutBody {
         /// Reused between chunks.
         buffer: BytesMut,
     },
-    /// A stored one that had trailers.
+    /// A stored body that had trailers.
     WithTrailers(Box<WithTrailers<Self>>),
 }
 

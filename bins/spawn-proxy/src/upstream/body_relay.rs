@@ -88,7 +88,7 @@ impl Body for RelayedBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        // Only chunks can have trailers.
+        // Only a chunked body can have trailers.
         match self.rest.left().filter(|_| !self.rest.has_trailers()) {
             Some(left) => SizeHint::with_exact(left + self.first.len() as u64),
             None => SizeHint::default(),

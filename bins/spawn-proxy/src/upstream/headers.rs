@@ -1,4 +1,4 @@
-//! Which header fields travel through a proxy (RFC 9110, 7.6) and which it adds.
+//! Header rewriting: which fields the proxy forwards (RFC 9110, 7.6), and which it adds.
 
 use std::net::IpAddr;
 
@@ -29,7 +29,7 @@ const X_FORWARDED_FOR: &str = "x-forwarded-for";
 const X_FORWARDED_PROTO: &str = "x-forwarded-proto";
 const X_FORWARDED_HOST: &str = "x-forwarded-host";
 
-/// Header fields for one hop only.
+/// Hop-by-hop header fields.
 static OF_ONE_HOP: Names<9> = Names::new([
     "connection",
     "http2-settings",
@@ -53,7 +53,8 @@ static OF_THE_PROXY: Names<9> = Names::new([
     SPAWN_MIN_SEQUENCE,
     SPAWN_TRAILER,
 ]);
-/// Header fields that the proxy checks or completes in the head of a request. As trailers they would bypass that.
+/// Header fields that the proxy checks or completes in the head of a request. As trailers they would bypass
+/// that.
 static OF_THE_HEAD: Names<7> = Names::new([
     "cookie",
     "host",
@@ -65,7 +66,8 @@ static OF_THE_HEAD: Names<7> = Names::new([
 ]);
 static NOTHING: Names<0> = Names::new([]);
 
-/// Removes hop-by-hop fields and those in `also`. `TE: trailers` stays if the sender names `TE` in `Connection`.
+/// Removes hop-by-hop fields and those in `also`. `TE: trailers` stays if the sender names `TE` in
+/// `Connection`.
 fn remove_hop_by_hop<const N: usize>(fields: &mut Fields, also: &Names<N>) {
     // `Connection` must not make the proxy remove fields that the request needs.
     let named: Vec<String> =
@@ -81,8 +83,8 @@ fn remove_hop_by_hop<const N: usize>(fields: &mut Fields, also: &Names<N>) {
     }
 }
 
-/// The protocols that a request asks to switch to, as `Upgrade` lists them. Protocols that carry further HTTP requests
-/// are left out, because writes among those requests would go to one node only.
+/// The protocols that a request asks to switch to, as `Upgrade` lists them. Protocols that carry further HTTP
+/// requests are left out, because writes among those requests would go to one node only.
 pub fn requested_upgrade(fields: &Fields, version: Version) -> Option<String> {
     let has_upgrade = version == Version::Http11
         && fields.list("connection").any(|token| token.eq_ignore_ascii_case("upgrade"));
@@ -94,7 +96,7 @@ pub fn requested_upgrade(fields: &Fields, version: Version) -> Option<String> {
     Some(protocols.collect::<Vec<_>>().join(", ")).filter(|protocols| !protocols.is_empty())
 }
 
-/// Whether this is a valid `Host`, which all programs read as the same host.
+/// Whether this is a valid `Host`, which every parser reads as the same host.
 pub fn is_host(host: &[u8]) -> bool {
     let in_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+;=".contains(byte);
     let (fine, rest) = if let Some(inner) = host.strip_prefix(b"[") {
@@ -134,8 +136,8 @@ impl Origin {
     }
 }
 
-/// Prepares the header fields of a client's request for a node, except `Host`. Removes hop-by-hop fields and `Expect`,
-/// adds `X-Forwarded-*` and `Via`, and removes forged `Spawn-*` fields.
+/// Prepares the header fields of a client's request for a node, except `Host`. Removes hop-by-hop fields and
+/// `Expect`, adds `X-Forwarded-*` and `Via`, and removes forged `Spawn-*` fields.
 pub fn prepare_request(fields: &mut Fields, origin: &Origin, version: Version) {
     remove_login(fields, version == Version::Http2);
     remove_hop_by_hop(fields, &OF_THE_PROXY);
@@ -156,9 +158,9 @@ pub fn prepare_request(fields: &mut Fields, origin: &Origin, version: Version) {
     fields.append("via", via);
 }
 
-/// Removes the cookie of a login to our API. Browsers send cookies to all ports of a host, and neither nodes nor the
-/// log must get this one. With `join_cookies`, several fields become one, as HTTP/1.1 requires; HTTP/2 may send each
-/// cookie in a field of its own (RFC 9113, 8.2.3).
+/// Removes the API's session cookie. Browsers send cookies to all ports of a host, and this one must not
+/// reach the nodes or the log. With `join_cookies`, several fields become one, as HTTP/1.1 requires; HTTP/2
+/// may send each cookie in a separate field (RFC 9113, 8.2.3).
 fn remove_login(fields: &mut Fields, join_cookies: bool) {
     let is_login = |pair: &&[u8]| {
         let value =
@@ -189,8 +191,8 @@ pub fn prepare_answer(fields: &mut Fields) {
     remove_hop_by_hop(fields, &NOTHING);
 }
 
-/// Prepares trailers for a node or a client. Removes fields that are only allowed in a head, because some programs add
-/// trailers to it.
+/// Prepares trailers for a node or a client. Removes fields that are only allowed in a head, because some
+/// programs merge trailers into the head.
 pub fn prepare_trailers(trailers: &HeaderMap) -> HeaderMap {
     let mut fields = Fields::from(trailers);
     fields.retain(|name, _| !OF_ONE_HOP.has(name) && !OF_THE_PROXY.has(name) && !OF_THE_HEAD.has(name));

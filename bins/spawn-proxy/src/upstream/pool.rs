@@ -1,7 +1,7 @@
-//! Connections to nodes. Each thread has its own pool, so that there is no lock.
+//! The pool of connections to nodes. Each thread has its own, so no lock is needed.
 //!
 //! The task that uses a connection also drives it, so that an exchange needs no wake-ups between tasks. Idle
-//! connections are not watched: whether the node has closed one shows at the next use.
+//! connections are not watched: one that the node has closed is detected at its next use.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -32,7 +32,7 @@ use crate::tls::upstream::NodeTls;
 
 /// Maximum number of idle connections to one node. Further ones are closed.
 const MAX_IDLE: usize = 256;
-/// An idle connection is not used again after this time, because many servers close theirs after 60 s or 75 s.
+/// An idle connection is not reused after this time, because many servers close theirs after 60 s or 75 s.
 const IDLE_FOR: Duration = Duration::from_secs(50);
 /// Interval for retrying when no file descriptor is free.
 const DESCRIPTOR_RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -45,7 +45,7 @@ pub enum ExchangeError {
     Connect {
         /// The node.
         node: NodeId,
-        /// The error of the system.
+        /// The I/O error.
         source: io::Error,
     },
     /// The connection broke before the answer's head was complete.
@@ -55,7 +55,7 @@ pub enum ExchangeError {
         node: NodeId,
         /// What happened.
         reason: String,
-        /// The answer's status, if that much of it came.
+        /// The answer's status, if it was received.
         status: Option<StatusCode>,
     },
     /// The body of the request could not be read: the client disconnected, or sent an invalid body.
@@ -79,7 +79,7 @@ pub struct NodeRequest {
     pub method: Method,
     /// The target, in origin form.
     pub target: Arc<str>,
-    /// The header fields, without those that say how long the body is.
+    /// The header fields, without `Content-Length` and `Transfer-Encoding`.
     pub fields: Fields,
     /// The body.
     pub body: OutBody,
@@ -188,7 +188,7 @@ impl Pool {
     }
 
     fn give_back(&self, node: &NodeId, mut upstream: Box<Upstream>) {
-        // Whether the node has closed it shows when it is used again.
+        // If the node has closed it, that is detected at its next use.
         if !upstream.client.is_whole() {
             return;
         }
@@ -211,8 +211,8 @@ impl Pool {
         });
     }
 
-    /// Sends `request` to a node and waits for the head of its answer, no longer than `timeout`. The answer is 101 only
-    /// if the request asked for an `Upgrade`.
+    /// Sends `request` to a node and waits for the head of its answer, no longer than `timeout`. The answer
+    /// is 101 only if the request asked for an `Upgrade`.
     ///
     /// # Errors
     /// [`ExchangeError`], which says whether anything was sent.
@@ -240,7 +240,7 @@ impl Pool {
         connecting: &Cell<bool>,
     ) -> Result<NodeAnswer, ExchangeError> {
         let upgrade = request.fields.has("upgrade");
-        // An upgrade takes its connection with it.
+        // An upgraded connection never returns to the pool, so open a new one.
         let mut taken = if upgrade { None } else { self.take(live) };
         let mut body = std::mem::replace(&mut request.body, OutBody::empty());
         loop {
@@ -294,8 +294,8 @@ impl NodeBody {
         body
     }
 
-    /// For an answer that goes to a client: counts each part, because the client may then depend on what the node has
-    /// applied.
+    /// For an answer that goes to a client: counts each part, because the client may then depend on what the
+    /// node has applied.
     #[must_use]
     pub fn read_by_client(self, live: &NodeState) -> Self {
         live.reads.fetch_add(1, SeqCst);

@@ -14,7 +14,7 @@ use update_log::ReadCounter;
 
 use crate::tls::upstream::NodeTls;
 
-/// Numbers of requests by kind, as the legacy program counted them: `set` is POST, PUT, PATCH and so on.
+/// Request counts by kind, as the legacy program counted them: `set` is POST, PUT, PATCH and so on.
 #[derive(Debug, Default)]
 pub struct RequestCounts {
     /// Reads.
@@ -43,7 +43,7 @@ impl RequestKind {
     }
 }
 
-/// How a node has answered all requests so far, reads and writes together.
+/// A node's total successes and failures, reads and writes together.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OutcomeCounts {
     /// Answers other than refusals.
@@ -66,7 +66,7 @@ impl RequestCounts {
 const BACKLOG_AGE: Duration = Duration::from_secs(1);
 /// Minimum time between two checks caused by timeouts.
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
-/// Stands for a position that is not known yet.
+/// Sentinel for a position that is not known yet.
 const UNKNOWN: u64 = u64::MAX;
 
 /// The observed state of one node.
@@ -81,8 +81,8 @@ pub struct NodeState {
     /// Requests that were refused (5xx, 408, 425, 429) or got no answer.
     pub failure: RequestCounts,
     tls: ArcSwapOption<NodeTls>,
-    /// The addresses of the name when it was last resolved; `None` if not known, or if the node has an address and no
-    /// name.
+    /// The addresses of the name when it was last resolved; `None` if not known, or if the node has an
+    /// address and no name.
     pub addresses: ArcSwapOption<Vec<IpAddr>>,
     epoch: Instant,
     healthy: AtomicBool,
@@ -95,14 +95,15 @@ pub struct NodeState {
     pub reads: ReadCounter,
     /// Held by each open tunnel to the node.
     pub tunnels: Arc<()>,
-    /// When the oldest undelivered write was received, in ms after `epoch`, plus 1; 0 if the node is caught up.
+    /// When the oldest undelivered write was received, in ms after `epoch`, plus 1; 0 if the node is caught
+    /// up.
     oldest_undelivered: AtomicU64,
     /// The first sequence that the node has not applied.
     applied_before: AtomicU64,
     waiting: AtomicBool,
     limited_by_order: AtomicBool,
     suspended: AtomicBool,
-    /// The last write that the node has to get; `u64::MAX` for all.
+    /// The last write that the node must get; `u64::MAX` for all.
     last: AtomicU64,
     generation: AtomicU64,
     queue_error: Mutex<Option<String>>,
@@ -122,8 +123,8 @@ pub struct CheckResult {
 }
 
 impl NodeState {
-    /// The state of a new node. It counts as healthy until a check or a request fails. `epoch` has to be earlier than
-    /// every time that will be set here.
+    /// The state of a new node. It counts as healthy until a check or a request fails. `epoch` must be
+    /// earlier than every time that will be set here.
     pub fn new(id: NodeId, epoch: Instant) -> Self {
         let header = HeaderValue::from_str(id.as_str()).unwrap_or_else(|_| HeaderValue::from_static("-"));
         Self {
@@ -160,7 +161,8 @@ impl NodeState {
         self.healthy.load(Relaxed)
     }
 
-    /// A request could not connect to the node. The node is taken out until a check passes, and one is made at once.
+    /// A request could not connect to the node. The node is taken out until a check passes, and a check
+    /// starts at once.
     pub fn unreachable(&self) {
         if self.healthy.swap(false, Relaxed) {
             tracing::warn!(node = %self.id, "cannot reach the node, taking it out until a health check passes");
@@ -168,8 +170,8 @@ impl NodeState {
         }
     }
 
-    /// A request to the node timed out, which may be due to that request alone. So the node keeps its traffic, but is
-    /// checked at once. This causes at most one check a second.
+    /// A request to the node timed out, which may be due to that request alone. So the node keeps its
+    /// traffic, but is checked at once. This causes at most one check a second.
     pub fn ask_for_check(&self) {
         self.check_soon.notify_one();
     }
@@ -179,13 +181,13 @@ impl NodeState {
         Arc::strong_count(&self.tunnels) > 1
     }
 
-    /// TLS towards the node; `None` for plain HTTP.
+    /// The node's TLS settings; `None` for plain HTTP.
     pub fn tls(&self) -> arc_swap::Guard<Option<Arc<NodeTls>>> {
         self.tls.load()
     }
 
-    /// Changes TLS for all further connections. An unhealthy node is checked at once, because the change may have
-    /// repaired the connection.
+    /// Replaces the TLS settings for new connections. An unhealthy node is checked at once, because the
+    /// change may have repaired the connection.
     pub fn set_tls(&self, tls: Option<NodeTls>) {
         if tls.as_ref() != self.tls.load().as_deref() {
             self.tls.store(tls.map(Arc::new));
@@ -232,12 +234,13 @@ impl NodeState {
         self.failure.of(kind).fetch_add(1, Relaxed);
     }
 
-    /// How the node has answered all requests so far.
+    /// The node's total successes and failures.
     pub fn outcome_counts(&self) -> OutcomeCounts {
         OutcomeCounts { fine: self.fine.load(Relaxed), failed: self.failures.load(Relaxed) }
     }
 
-    /// Publishes since when the node is behind the log, and the first sequence it has not applied.
+    /// Publishes when the node's oldest undelivered write was received, and the first sequence it has not
+    /// applied.
     pub fn set_position(&self, oldest_undelivered: Option<Instant>, applied_before: u64) {
         let mark =
             oldest_undelivered.map_or(0, |since| millis(since.saturating_duration_since(self.epoch)) + 1);
@@ -245,7 +248,7 @@ impl NodeState {
         self.applied_before.store(applied_before, Relaxed);
     }
 
-    /// An operator changed the queue, so its deliverer has to read it again.
+    /// An operator changed the queue, so its deliverer must read it again.
     pub fn refresh(&self) {
         self.generation.fetch_add(1, Relaxed);
     }
@@ -275,7 +278,7 @@ impl NodeState {
         self.limited_by_order.store(limited, Relaxed);
     }
 
-    /// Whether there is a backlog because of the order of the writes: the node could accept more at a time.
+    /// Whether there is a backlog because of write ordering: the node could accept more at a time.
     pub fn is_limited_by_order(&self) -> bool {
         self.limited_by_order.load(Relaxed) && self.lag() >= BACKLOG_AGE
     }
@@ -285,18 +288,19 @@ impl NodeState {
         self.suspended.store(suspended, Relaxed);
     }
 
-    /// Whether the node is suspended: the log keeps no writes for it, so it cannot serve reads until it has caught up.
+    /// Whether the node is suspended: the log keeps no writes for it, so it cannot serve reads until it has
+    /// caught up.
     pub fn is_suspended(&self) -> bool {
         self.suspended.load(Relaxed)
     }
 
-    /// Sets the last write that the node has to get; `None` for all. Returns whether that is a change.
+    /// Sets the last write that the node must get; `None` for all. Returns whether that is a change.
     pub fn set_last(&self, last: Option<u64>) -> bool {
         let last = last.unwrap_or(u64::MAX);
         self.last.swap(last, Relaxed) != last
     }
 
-    /// The last write that the node has to get; `u64::MAX` for all.
+    /// The last write that the node must get; `u64::MAX` for all.
     pub fn last(&self) -> u64 {
         self.last.load(Relaxed)
     }

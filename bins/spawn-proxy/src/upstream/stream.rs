@@ -18,7 +18,7 @@ use crate::tls::upstream::NodeTls;
 /// A connection to a node, as HTTP sees it.
 pub type NodeStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-/// A connection that was made.
+/// An established connection.
 pub struct Connected {
     /// The connection.
     pub stream: NodeStream,
@@ -70,7 +70,7 @@ fn sentence(error: &TlsError, name: &ServerName<'_>) -> String {
     let name = name.to_str();
     match error {
         TlsError::InvalidCertificate(error) => match error {
-            // `BadSignature` is the error for an authority that has the right name but another key.
+            // `BadSignature` is the error for a CA with the right name but a different key.
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
                 "its certificate was issued by a CA that is not trusted: add the CA to nodes-tls.ca".into()
             }

@@ -13,12 +13,14 @@ pub struct NodeEntry {
     pub node: Node,
     /// The observed state.
     pub live: Arc<NodeState>,
-    /// Whether the node is being drained: it gets no more reads, and then goes into maintenance or is removed.
+    /// Whether the node is being drained: it gets no more reads, and then goes into maintenance or is
+    /// removed.
     pub draining: bool,
 }
 
 impl NodeEntry {
-    /// Whether the node may get reads: it is active and healthy, and neither drained, suspended nor in maintenance.
+    /// Whether the node may get reads: it is active and healthy, and neither drained, suspended nor in
+    /// maintenance.
     pub fn serves_reads(&self) -> bool {
         self.node.active
             && !self.node.maintenance
@@ -59,7 +61,7 @@ impl NodeTable {
         self.entries.iter().find(|entry| entry.node.id == *id)
     }
 
-    /// The nodes alone, in configured order.
+    /// The nodes without their state, in configured order.
     pub fn nodes(&self) -> Vec<Node> {
         self.entries.iter().map(|entry| entry.node.clone()).collect()
     }

@@ -1,7 +1,7 @@
 //! Trailers of writes and of their answers.
 //!
-//! The log stores heads and bodies. So each trailer is stored in the head, as a field `Spawn-Trailer: NAME: VALUE`, and
-//! is moved behind the body again when the message is sent.
+//! The log stores heads and bodies. So each trailer is stored in the head, as a field
+//! `Spawn-Trailer: NAME: VALUE`, and is moved back after the body when the message is sent.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -32,7 +32,7 @@ pub fn take(head: &mut Fields) -> Option<HeaderMap> {
     (!trailers.is_empty()).then(|| trailers.to_map())
 }
 
-/// A body, and trailers behind it. It declares no length, so that it is sent in chunks.
+/// A body followed by trailers. It declares no length, so that it is sent chunked.
 pub struct WithTrailers<B> {
     body: B,
     trailers: Option<HeaderMap>,

@@ -64,7 +64,7 @@ pub struct SummarizedBody {
 }
 
 impl SummarizedBody {
-    /// Sends the summary at the end of the body; never if the client disconnects before.
+    /// Sends the summary at the end of the body; never if the client disconnects first.
     pub fn new(
         head: &AnswerHead,
         body: NodeBody,

@@ -1,5 +1,5 @@
-//! Compares the answers of nodes: for a share of the reads of clients, and for reads that an operator sends to all
-//! nodes.
+//! Read verification: compares the nodes' answers to a sample of client reads, and to reads that an operator
+//! sends to all nodes.
 
 pub mod answer;
 pub mod on_demand;
@@ -10,7 +10,8 @@ use common::queue::Sequence;
 use crate::shared::Shared;
 use crate::upstream::state::NodeState;
 
-/// A moment at which no write was pending for some nodes. If two such moments are equal, no write came between them.
+/// A moment at which no write was pending for a set of nodes. If two such moments are equal, no write came
+/// between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct QuietPoint {
     tail: Sequence,
@@ -31,7 +32,7 @@ impl QuietPoint {
     }
 }
 
-/// Reads in Redis what other proxies have written and delivered.
+/// Fetches from Redis what other proxies have written and delivered.
 async fn refresh_log(shared: &Shared) {
     if let Some(shared_log) = &shared.shared_log {
         shared_log.log.refresh().await;

@@ -20,7 +20,7 @@ use crate::upstream::pool::NodeRequest;
 use crate::upstream::state::NodeState;
 use crate::worker::{Spawner, Worker};
 
-/// Attempts to find a moment without writes before the comparison is given up.
+/// Attempts to find a moment without writes before giving up.
 const TRIES: usize = 5;
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub struct ComparisonTable {
     /// One for each active node.
     pub rows: Vec<ComparisonRow>,
-    /// Whether all answers that can be compared are equal; `None` if there are not two of them.
+    /// Whether all answers that can be compared are equal; `None` if there are fewer than two.
     pub equal: Option<bool>,
 }
 
@@ -41,7 +41,8 @@ pub struct ComparisonRow {
     pub node: NodeId,
     /// The answer, or why there is none.
     pub answer: Result<Summary, String>,
-    /// Whether a write was pending for the node or came meanwhile, so that its answer may rightly differ.
+    /// Whether a write was pending for the node or came meanwhile, so that its answer may legitimately
+    /// differ.
     pub behind: bool,
 }
 

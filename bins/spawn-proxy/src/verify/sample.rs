@@ -1,4 +1,4 @@
-//! Sends a share of the reads of clients to a second node, too, and compares the two answers. No client waits for that.
+//! Mirrors a sample of client reads to a second node, and compares the two answers. No client waits for that.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -42,8 +42,8 @@ impl Sample {
             && !config.except.iter().any(|prefix| path.starts_with(prefix.as_str()))
     }
 
-    /// Sends `request` to another node than the first choice. `None` if there is no other, if a write is pending for
-    /// one of the two, or if too many comparisons are running.
+    /// Sends `request` to a node other than the first choice. `None` if there is no other, if a write is
+    /// pending for one of the two, or if too many comparisons are running.
     pub fn begin(
         worker: &Rc<Worker>,
         config: &ReloadableConfig,
@@ -78,8 +78,8 @@ impl Sample {
         Some(sample)
     }
 
-    /// Whether the answer to the client can be compared: not if another node had to serve the client, or if the answer
-    /// is a stream of events.
+    /// Whether the answer to the client can be compared: not if another node had to serve the client, or if
+    /// the answer is an event stream.
     pub fn includes(&self, node: &NodeId, head: &AnswerHead) -> bool {
         let kind = head.fields.get("content-type");
         *node == self.first && !kind.is_some_and(|kind| kind.starts_with(b"text/event-stream"))
@@ -129,13 +129,14 @@ impl Comparison {
     }
 }
 
-/// Whether the nodes had applied the same writes before and after they answered, so that a difference means something.
+/// Whether the nodes had applied the same writes before and after they answered, so that a difference means
+/// something.
 async fn are_alike(shared: &Shared, nodes: &[Arc<NodeState>; 2], before: &QuietPoint) -> bool {
     refresh_log(shared).await;
     if QuietPoint::of(shared, nodes.iter().map(|live| &**live)).as_ref() != Some(before) {
         return false;
     }
-    // A node that lacks a dead letter differs for a known reason.
+    // A node that never got a dead-lettered write differs for a known reason.
     let Ok(letters) = shared.log.dead_letters(None).await else { return false };
     let lacks = |live: &NodeState| {
         let own = letters.iter().filter(|letter| letter.node == live.id);
