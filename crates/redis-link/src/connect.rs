@@ -34,7 +34,7 @@ pub fn check(url: &RedisUrl) -> Result<(), UrlError> {
     }
     let failed = |what: String| UrlError { url: url.to_string(), what };
     if let Some((_, key)) = &url.client {
-        http_fetch::pem::private_key(key).map_err(|what| failed(format!("the key's file {what}")))?;
+        http_fetch::pem::private_key(key).map_err(|what| failed(format!("the key file {what}")))?;
     }
     let (host, port) = url.hosts.first().cloned().unwrap_or_default();
     client(url, &host, port, &Login::default()).map(drop).map_err(|error| failed(error.to_string()))
@@ -84,12 +84,12 @@ async fn master(url: &RedisUrl, name: &str, timeout: Duration) -> Result<(String
     for (host, port) in &url.hosts {
         match tokio::time::timeout(share, ask_sentinel(url, host, *port, name, share)).await {
             Ok(Ok(Some(master))) => return Ok(master),
-            Ok(Ok(None)) => reasons.push(format!("{host}:{port} knows no master {name:?}")),
+            Ok(Ok(None)) => reasons.push(format!("{host}:{port} does not know the master {name:?}")),
             Ok(Err(what)) => reasons.push(format!("{host}:{port}: {what}")),
-            Err(_) => reasons.push(format!("{host}:{port} does not answer")),
+            Err(_) => reasons.push(format!("{host}:{port} timed out")),
         }
     }
-    Err(DialError { what: format!("asking the Sentinels: {}", reasons.join("; ")) })
+    Err(DialError { what: format!("querying the Sentinels: {}", reasons.join("; ")) })
 }
 
 /// Without a password first: one that asks for none refuses any.
@@ -113,7 +113,7 @@ async fn ask_sentinel(
             Err(error) if error.code() == Some("NOAUTH") && login.password.is_none() => {
                 login = Login::of_sentinel(url)?;
                 if login.password.is_none() {
-                    return Err("it asks for a password: give it by sentinel-password-file=PATH".to_owned());
+                    return Err("a password is required: set sentinel-password-file=PATH".to_owned());
                 }
             }
             other => return other.map_err(|error| reason::server_message(&error)),
@@ -179,6 +179,6 @@ mod tests {
         let url = "rediss://h?cert=/dev/null&key=/dev/null";
         let url = RedisUrl::parse(url, &mut |_, _| Err(String::new())).unwrap();
         let error = check(&url).unwrap_err().to_string();
-        assert!(error.contains("the key's file holds no PEM private key"), "{error}");
+        assert!(error.contains("the key file holds no PEM private key"), "{error}");
     }
 }

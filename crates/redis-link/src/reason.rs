@@ -52,7 +52,7 @@ fn parse_reason(text: &[u8]) -> Option<String> {
         '+' => None,
         _ => {
             let line: String = line.chars().filter(|c| !c.is_control()).take(60).collect();
-            Some(format!("what answers there is no Redis: it says {line:?}; check the address"))
+            Some(format!("the server is not Redis: it sent {line:?}; check the address"))
         }
     }
 }
@@ -68,7 +68,7 @@ mod tests {
             reason("-ERR max number of clients reached\r\n"),
             "Redis says: ERR max number of clients reached"
         );
-        assert!(reason("HTTP/1.1 400 Bad Request\r\n\r\n").contains("no Redis: it says \"HTTP/1.1 400 Bad"));
+        assert!(reason("HTTP/1.1 400 Bad Request\r\n\r\n").contains("not Redis: it sent \"HTTP/1.1 400 Bad"));
         assert_eq!(reason("+PONG\r\n"), "");
         assert_eq!(reason(""), "");
     }

@@ -69,7 +69,7 @@ impl RedisUrl {
     pub fn parse(url: &str, own: &mut dyn FnMut(&str, &str) -> Result<(), String>) -> Result<Self, UrlError> {
         let kind = url.split(':').next().unwrap_or_default();
         if !matches!(kind, "redis" | "rediss") {
-            return Err(wrong(url, "it begins with neither redis:// nor rediss://"));
+            return Err(wrong(url, "it must start with redis:// or rediss://"));
         }
         redis(url, kind == "rediss", own)
     }
@@ -117,7 +117,7 @@ fn redis(
     let port = if parsed.sentinel.is_some() { SENTINEL_PORT } else { REDIS_PORT };
     parsed.hosts = hosts.split(',').map(|host| host_and_port(url, host, port)).collect::<Result<_, _>>()?;
     if parsed.hosts.len() > 1 && parsed.sentinel.is_none() {
-        return Err(wrong(url, "several hosts need ?sentinel=NAME: they are Sentinels then"));
+        return Err(wrong(url, "several hosts are only allowed for Sentinels: add ?sentinel=NAME"));
     }
     if !tls && (parsed.ca.is_some() || parsed.client.is_some()) {
         return Err(wrong(url, "certificates need rediss://"));
@@ -137,7 +137,7 @@ fn options(
         match name {
             "sentinel" if !value.is_empty() => parsed.sentinel = Some(value),
             "password-file" if parsed.password.is_some() => {
-                return Err(wrong(url, "it has a password and a password-file; leave one out"));
+                return Err(wrong(url, "it has both a password and a password-file; remove one"));
             }
             "password-file" => {
                 parsed.password = Some(secret(Path::new(&value)).map_err(|what| wrong(url, what))?);
