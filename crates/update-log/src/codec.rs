@@ -34,14 +34,14 @@ impl<'a> Input<'a> {
 
     /// The next `len` bytes.
     pub(crate) fn take(&mut self, len: usize) -> Decoded<&'a [u8]> {
-        let (head, rest) = self.0.split_at_checked(len).ok_or(Corrupt("a record ends too early"))?;
+        let (head, rest) = self.0.split_at_checked(len).ok_or(Corrupt("a record is truncated"))?;
         self.0 = rest;
         Ok(head)
     }
 
     /// The next `N` bytes.
     pub(crate) fn array<const N: usize>(&mut self) -> Decoded<[u8; N]> {
-        let (head, rest) = self.0.split_first_chunk::<N>().ok_or(Corrupt("a record ends too early"))?;
+        let (head, rest) = self.0.split_first_chunk::<N>().ok_or(Corrupt("a record is truncated"))?;
         self.0 = rest;
         Ok(*head)
     }
@@ -79,7 +79,7 @@ impl<'a> Input<'a> {
 
     /// Text behind its length.
     pub(crate) fn text(&mut self) -> Decoded<&'a str> {
-        std::str::from_utf8(self.bytes()?).map_err(|_| Corrupt("a text is not UTF-8"))
+        std::str::from_utf8(self.bytes()?).map_err(|_| Corrupt("a string is not UTF-8"))
     }
 }
 

@@ -9,7 +9,7 @@ use common::queue::Sequence;
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
     /// The undelivered writes fill their space.
-    #[error("the update log is full: {pending_bytes} of {limit} bytes wait for a node")]
+    #[error("the update log is full: {pending_bytes} of {limit} bytes are pending")]
     Full {
         /// Bytes that wait.
         pending_bytes: u64,
@@ -17,14 +17,14 @@ pub enum AppendError {
         limit: u64,
     },
     /// More client keys than may be remembered.
-    #[error("{limit} idempotency keys are being remembered, as many as may be")]
+    #[error("the limit of {limit} stored idempotency keys is reached")]
     TooManyKeys {
         /// The bound.
         limit: u64,
     },
     /// The connection broke before the answer came and did not come back in time: the write may be in the log, once, or
     /// not. Repeating it with the same key makes one write in either case.
-    #[error("it is not known whether the write was taken: {what}")]
+    #[error("the write may or may not have been stored: {what}")]
     InDoubt {
         /// What happened.
         what: String,
@@ -41,7 +41,7 @@ pub enum AppendError {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LogError {
     /// The disk refused. The log keeps what was durable before and tries again with the next append.
-    #[error("{doing} {path}: {source}")]
+    #[error("cannot {doing} {path}: {source}")]
     Disk {
         /// What was being done.
         doing: &'static str,
@@ -61,7 +61,7 @@ pub enum LogError {
         what: String,
     },
     /// The node is not subscribed, or the new name of a rename already is.
-    #[error("the log keeps no queue for {0}, or already keeps one for its new name")]
+    #[error("the log has no queue for {0}, or already has one for its new name")]
     Node(NodeId),
     /// The data of the node is being copied to another one, and must not change now.
     #[error("the data of {0} is being copied to another node")]
@@ -86,10 +86,10 @@ pub enum LogError {
         what: String,
     },
     /// Another process delivers to the node now, under a newer token; or this one never claimed it.
-    #[error("deliveries to {0} are not this process's: another one has claimed the node since")]
+    #[error("this process does not deliver to {0}: another process has claimed the node")]
     Stale(NodeId),
     /// The server answered something that the log does not understand.
-    #[error("{log}: an answer that is not understood: {what}")]
+    #[error("{log}: unexpected reply: {what}")]
     Answer {
         /// The log's address, without secrets.
         log: String,
@@ -102,7 +102,7 @@ pub enum LogError {
 #[derive(Debug, thiserror::Error)]
 pub enum RewindError {
     /// The log does not hold that any more.
-    #[error("the log holds writes from {0} on")]
+    #[error("the oldest write in the log is {0}")]
     Gone(Sequence),
     /// The engine failed.
     #[error(transparent)]
@@ -113,7 +113,7 @@ pub enum RewindError {
 #[derive(Debug, thiserror::Error)]
 pub enum UnsubscribeError {
     /// Writes wait for it, and the caller did not ask to discard them.
-    #[error("{0} writes wait for the node")]
+    #[error("{0} writes are pending for the node")]
     Pending(u64),
     /// The engine failed.
     #[error(transparent)]

@@ -78,7 +78,7 @@ impl Unanswered {
 
     /// Reads what [`encode`](Self::encode) wrote, to the end of `input`.
     pub(crate) fn decode(input: &mut Input<'_>, sequence: u64) -> Decoded<Self> {
-        let too_far = Corrupt("a write is said to be older than the log");
+        let too_far = Corrupt("the list of unanswered writes is out of range");
         let mut below = |at: u64| at.checked_sub(input.number()?).ok_or(too_far.clone());
         let since = below(sequence)?;
         let (mut at, mut ranges) = (since, Vec::new());

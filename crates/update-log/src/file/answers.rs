@@ -79,7 +79,7 @@ pub(crate) fn decode(input: &mut Input<'_>) -> Decoded<SavedAnswer> {
     let crc = u32::from_le_bytes(input.array()?);
     let data = input.take(len as usize)?;
     if crc != crc32c::crc32c(data) {
-        return Err(Corrupt("an answer's checksum does not match"));
+        return Err(Corrupt("checksum mismatch in a stored answer"));
     }
     let mut data = Input(data);
     let (scope, body) = (data.array()?, data.array()?);
@@ -93,7 +93,7 @@ pub(crate) fn decode(input: &mut Input<'_>) -> Decoded<SavedAnswer> {
     let answer = match data.small::<u16>()? {
         0 => None,
         status => {
-            let status = StatusCode::from_u16(status).map_err(|_| Corrupt("a status is not one"))?;
+            let status = StatusCode::from_u16(status).map_err(|_| Corrupt("invalid status code"))?;
             let headers = headers(&mut data)?;
             let body = ResponseBody::Whole(Bytes::copy_from_slice(data.bytes()?));
             Some(Arc::new(UpdateResponse { status, headers, body }))

@@ -97,7 +97,7 @@ pub(crate) fn write(
         spooled.path = disk.path(&to);
     }
     let mut update = encode::encode_append(&Parts { body: &body, ..Parts::from(update) })
-        .ok_or_else(|| io::Error::other("the write does not fit a record"))?;
+        .ok_or_else(|| io::Error::other("the write is too large for a record"))?;
     encode::number_append(&mut update, sequence);
     let mut payload = frame::begin();
     put_bytes(&mut payload, letter.node.as_str().as_bytes());
@@ -194,7 +194,7 @@ pub(crate) fn read(disk: &dyn Disk, slot: Slot, sequence: u64) -> Result<StoredD
     let bytes = files::read_file(disk, &name)?;
     let head = frame::parse_file_header(KIND, &bytes).map_err(|error| match error {
         HeadError::Newer(found) => RecoverError::Newer { path: disk.path(&name), found },
-        HeadError::Bad => files::damaged(disk, &name, 0, "the file's header does not read back"),
+        HeadError::Bad => files::damaged(disk, &name, 0, "invalid file header"),
     })?;
     let mut found: Option<StoredDeadLetter> = None;
     let end = End::Exactly(bytes.len() as u64);
@@ -224,7 +224,7 @@ fn decode_state(payload: &[u8]) -> Decoded<DeadLetterState> {
 
 fn decode(payload: &[u8], sequence: u64) -> Decoded<(DeadLetter, DecodedUpdate)> {
     let mut input = Input(payload);
-    let node = input.text()?.parse().map_err(|_| Corrupt("a node's name is not one"))?;
+    let node = input.text()?.parse().map_err(|_| Corrupt("invalid node name"))?;
     let (attempts, status) = (input.small()?, input.small()?);
     let (error, since_ms) = (input.text()?.to_owned(), input.number()?);
     let whole = record::decode_whole(&Bytes::copy_from_slice(input.0), Sequence(sequence))?;
@@ -297,7 +297,7 @@ pub(crate) fn log_error(error: RecoverError) -> LogError {
             LogError::Damaged { path: path.display().to_string(), offset, what }
         }
         RecoverError::Newer { path, found } => {
-            let what = format!("version {found} of its format wrote it");
+            let what = format!("unsupported format version {found}");
             LogError::Damaged { path: path.display().to_string(), offset: 0, what }
         }
     }

@@ -131,16 +131,16 @@ pub(crate) fn write(disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
 fn decode(bytes: &[u8]) -> Decoded<BTreeMap<u64, Divergence>> {
     let mut input = Input(bytes);
     if u32::from_le_bytes(input.array()?) != crc32c::crc32c(input.0) {
-        return Err(Corrupt("its checksum does not match"));
+        return Err(Corrupt("checksum mismatch"));
     }
     let mut found = BTreeMap::new();
     for _ in 0..input.number()? {
         let sequence = input.number()?;
-        let method = Method::from_bytes(input.bytes()?).map_err(|_| Corrupt("a method is not one"))?;
+        let method = Method::from_bytes(input.bytes()?).map_err(|_| Corrupt("invalid method"))?;
         let target = input.text()?.to_owned();
         let mut answers = Vec::new();
         for _ in 0..input.number()? {
-            let node: NodeId = input.text()?.parse().map_err(|_| Corrupt("a node's name is not one"))?;
+            let node: NodeId = input.text()?.parse().map_err(|_| Corrupt("invalid node name"))?;
             answers.push((node, input.small()?));
         }
         found.insert(sequence, Divergence { sequence: Sequence(sequence), method, target, answers });

@@ -126,7 +126,7 @@ fn put_all(out: &mut Vec<u8>, numbers: &[u64]) {
 fn encode_data(out: &mut Vec<u8>, record: &Record) -> u8 {
     match record {
         Record::Append(append) => {
-            debug_assert!(false, "write {} was to be encoded whole", append.sequence);
+            debug_assert!(false, "write {} must be encoded by encode_append", append.sequence);
             0
         }
         Record::Failed { slot, sequence, attempts, failures, status, error } => {

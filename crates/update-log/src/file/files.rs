@@ -41,9 +41,9 @@ pub(crate) fn file_head(
     let name = naming.name(number);
     match frame::parse_file_header(naming.kind, bytes) {
         Ok(head) if head.number == number => Ok(head),
-        Ok(_) => Err(damaged(disk, &name, 0, "the file has another file's number")),
+        Ok(_) => Err(damaged(disk, &name, 0, "the number in the header does not match the file name")),
         Err(HeadError::Newer(found)) => Err(RecoverError::Newer { path: disk.path(&name), found }),
-        Err(HeadError::Bad) => Err(damaged(disk, &name, 0, "the file's header does not read back")),
+        Err(HeadError::Bad) => Err(damaged(disk, &name, 0, "invalid file header")),
     }
 }
 

@@ -161,7 +161,7 @@ pub(crate) fn scan<'a>(
         End::Exactly(len) => usize::try_from(len)
             .ok()
             .and_then(|len| bytes.get(..len))
-            .ok_or(Damage { offset: bytes.len() as u64, what: "the file is shorter than it was" })?,
+            .ok_or(Damage { offset: bytes.len() as u64, what: "the file is truncated" })?,
     };
     let mut at = FILE_HEADER;
     loop {
@@ -170,7 +170,7 @@ pub(crate) fn scan<'a>(
         }
         let Some((head, payload)) = whole(bytes, at, salt) else {
             let torn = end == End::Open && at > FILE_HEADER && !claimed(bytes, at, salt);
-            let what = "a frame that was durable does not read back";
+            let what = "a synced frame is corrupt";
             return if torn { Ok(at as u64) } else { Err(Damage { offset: at as u64, what }) };
         };
         let frame = Frame { payload_at: (at + FRAME_HEADER) as u64, at_ms: head.at_ms, payload };

@@ -138,7 +138,7 @@ impl Journal {
             Err(error) => {
                 // Whatever is left is replaced by the next attempt, which has the same number.
                 let _ = self.disk.remove(&new);
-                Err(self.error("begin", number, error))
+                Err(self.error("create", number, error))
             }
         }
     }

@@ -76,7 +76,7 @@ pub enum OpenError {
         pid: Option<u32>,
     },
     /// A later version wrote it.
-    #[error("{} has format {found}, and this version knows formats up to {known}: use a newer version", path.display())]
+    #[error("{} has format {found}, but this version supports at most {known}: use a newer version", path.display())]
     Newer {
         /// The file.
         path: PathBuf,
@@ -97,8 +97,8 @@ pub enum OpenError {
     },
     /// Something that was durable is not there any more, or not as it was.
     #[error(
-        "{} is damaged at byte {offset}: {what}. Nothing was changed. Restore the directory from a copy, or \
-         move it away to begin with an empty log: writes that no node had yet are then only in what you moved",
+        "{} is damaged at byte {offset}: {what}. Nothing was changed. Restore the directory from a backup, \
+         or move it away to start with an empty log: undelivered writes then exist only in the old one",
         path.display()
     )]
     Damaged {
@@ -124,7 +124,7 @@ impl From<StateDirError> for OpenError {
             StateDirError::Locked { dir, pid } => Self::Locked { dir, pid },
             StateDirError::Newer { path, found, known } => Self::Newer { path, found, known },
             StateDirError::Damaged { path } => {
-                Self::Damaged { path, offset: 0, what: "it does not say which format it is".into() }
+                Self::Damaged { path, offset: 0, what: "invalid format number".into() }
             }
             StateDirError::Io { doing, path, source } => Self::Io { doing, path, source },
         }
@@ -203,7 +203,7 @@ fn open_error(error: LogError) -> OpenError {
         LogError::Damaged { path, offset, what } => OpenError::Damaged { path: path.into(), offset, what },
         other => {
             let source = std::io::Error::other(other.to_string());
-            OpenError::Io { doing: "begin", path: PathBuf::new(), source }
+            OpenError::Io { doing: "open", path: PathBuf::new(), source }
         }
     }
 }

@@ -177,7 +177,7 @@ fn read_run(
         };
         let range = at..at + place.len as usize;
         let record = (bytes.len() >= range.end).then(|| bytes.slice(range));
-        let record = record.ok_or_else(|| damaged("the file ends too early"))?;
+        let record = record.ok_or_else(|| damaged("the file is truncated"))?;
         // Its own memory, so that one write in a slow node's hands does not hold on to the whole run.
         let record = Bytes::copy_from_slice(&record);
         let whole =

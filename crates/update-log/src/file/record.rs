@@ -109,7 +109,7 @@ pub(crate) fn headers(input: &mut Input<'_>) -> Decoded<Fields> {
     let mut headers = Fields::default();
     for _ in 0..input.number()? {
         let (name, value) = (input.bytes()?, input.bytes()?);
-        headers.take(name, value).ok_or(Corrupt("a header is not one"))?;
+        headers.take(name, value).ok_or(Corrupt("invalid HTTP header"))?;
     }
     Ok(headers)
 }
@@ -138,15 +138,15 @@ pub(crate) fn decode_whole(bytes: &Bytes, expected: Sequence) -> Decoded<Decoded
     let (kind, data) = envelope(&mut input)?;
     let unanswered = unanswered(&mut input, expected)?;
     if kind != APPEND || !input.is_empty() {
-        return Err(Corrupt("a write does not stand where it should"));
+        return Err(Corrupt("expected a write record"));
     }
     let mut input = Input(data);
     let head = append_head(&mut input, bytes.len() as u32)?;
     if head.sequence != expected.0 {
-        return Err(Corrupt("another write stands where one should"));
+        return Err(Corrupt("a write has the wrong sequence"));
     }
     let id = input.text()?.into();
-    let method = Method::from_bytes(input.bytes()?).map_err(|_| Corrupt("a method is not one"))?;
+    let method = Method::from_bytes(input.bytes()?).map_err(|_| Corrupt("invalid method"))?;
     let target = input.text()?.into();
     let headers = headers(&mut input)?;
     Ok(DecodedUpdate { head, id, method, target, headers, body: bytes.slice_ref(input.0), unanswered })
@@ -174,7 +174,7 @@ pub(crate) fn decode(input: &mut Input<'_>) -> Decoded<Record> {
         return append_head(&mut data, len as u32).map(Record::Append);
     }
     let record = decode_small(kind, &mut data)?;
-    if data.is_empty() { Ok(record) } else { Err(Corrupt("a record is longer than it should be")) }
+    if data.is_empty() { Ok(record) } else { Err(Corrupt("a record has trailing bytes")) }
 }
 
 fn envelope<'a>(input: &mut Input<'a>) -> Decoded<(u8, &'a [u8])> {
@@ -184,7 +184,7 @@ fn envelope<'a>(input: &mut Input<'a>) -> Decoded<(u8, &'a [u8])> {
     let data = input.take(len as usize)?;
     let covered = if kind == APPEND { data.get(8..).unwrap_or_default() } else { data };
     if crc != crc32c::crc32c(covered) {
-        return Err(Corrupt("a record's checksum does not match"));
+        return Err(Corrupt("checksum mismatch in a record"));
     }
     Ok((kind, data))
 }
@@ -238,7 +238,7 @@ fn decode_small(kind: u8, data: &mut Input<'_>) -> Decoded<Record> {
             let (slot, from, at_ms) = (data.small()?, data.small::<Slot>()?, data.number()?);
             Record::Clone { slot, from: from.checked_sub(1), at_ms }
         }
-        _ => return Err(Corrupt("a record is of no known kind")),
+        _ => return Err(Corrupt("unknown record type")),
     })
 }
 
@@ -273,6 +273,6 @@ fn state(code: u8) -> Decoded<DeliveryState> {
         2 => DeliveryState::Dead,
         3 => DeliveryState::Discarded,
         4 => DeliveryState::Rejected,
-        _ => return Err(Corrupt("a state is of no known kind")),
+        _ => return Err(Corrupt("unknown delivery state")),
     })
 }

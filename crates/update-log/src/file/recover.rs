@@ -40,14 +40,14 @@ pub(crate) struct Recovered {
 /// Reads everything below `disk` and removes what is left over.
 pub(crate) fn recover(disk: &Arc<dyn Disk>, remember_ms: u64) -> Result<Recovered, RecoverError> {
     for folder in ["", LOG.folder, ANSWERS.folder, spool::FOLDER, dead_letters::FOLDER] {
-        disk.make_folder(folder).map_err(|error| io_error(&**disk, "make", folder, error))?;
+        disk.make_folder(folder).map_err(|error| io_error(&**disk, "create", folder, error))?;
     }
     disk.sync_folder("").map_err(|error| io_error(&**disk, "sync", "", error))?;
     let segments = numbered(&**disk, LOG)?;
     let answers = numbered(&**disk, ANSWERS)?;
     let mut dead = dead_letters::load(&**disk)?;
     if segments.is_empty() && (!answers.is_empty() || !dead.is_empty()) {
-        return Err(damaged(&**disk, LOG.folder, 0, "every segment is missing"));
+        return Err(damaged(&**disk, LOG.folder, 0, "all segments are missing"));
     }
     let mut replay = Replay {
         disk: &**disk,
@@ -120,7 +120,7 @@ impl Replay<'_> {
                         self.disk,
                         &LOG.name(next),
                         0,
-                        "the file does not follow the one before",
+                        "the segment does not continue the previous one",
                     ));
                 }
             };
@@ -198,7 +198,7 @@ impl Replay<'_> {
         })
         .map_err(|damage| damaged(self.disk, &name, damage.offset, damage.what))?;
         if known == End::Open && end < len {
-            file.set_len(end).map_err(|error| io_error(self.disk, "cut", &name, error))?;
+            file.set_len(end).map_err(|error| io_error(self.disk, "truncate", &name, error))?;
         }
         if let Some(segment) = self.state.last_segment() {
             segment.len = end;
@@ -219,7 +219,7 @@ impl Replay<'_> {
             if first {
                 self.state = State::new(&snapshot)?;
             } else if self.state.snapshot(snapshot.previous) != snapshot {
-                return Err(Corrupt("the file does not follow the one before"));
+                return Err(Corrupt("the segment does not continue the previous one"));
             }
             self.state.begin_segment(number);
         }
@@ -405,7 +405,7 @@ fn check_bodies(disk: &dyn Disk, recovered: &Recovered) -> Result<(), RecoverErr
             Err(error) => return Err(io_error(disk, "open", name, error)),
         };
         if len != body.len {
-            return Err(damaged(disk, name, len.min(body.len), "the body has another length than it had"));
+            return Err(damaged(disk, name, len.min(body.len), "the body has the wrong length"));
         }
     }
     let files = disk.list(spool::FOLDER).map_err(|error| io_error(disk, "read", spool::FOLDER, error))?;

@@ -43,10 +43,7 @@ impl Shared {
 
     /// The refusal of an append that would take the space that cleaning up needs.
     pub(crate) fn disk_full_error(&self) -> AppendError {
-        let error = std::io::Error::new(
-            std::io::ErrorKind::StorageFull,
-            "hardly any space is left on the file system",
-        );
+        let error = std::io::Error::new(std::io::ErrorKind::StorageFull, "the file system is almost full");
         AppendError::Log(disk_error(&*self.disk, "write", "log", error))
     }
 

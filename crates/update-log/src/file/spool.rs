@@ -37,7 +37,7 @@ impl SpoolFile {
         let name = format!("{FOLDER}/{:016x}.body", random());
         let (disk, file_name) = (shared.disk.clone(), name.clone());
         let file = blocking(move || disk.create(&file_name)).await;
-        let file = file.map_err(|error| disk_error(&*shared.disk, "begin", &name, error))?;
+        let file = file.map_err(|error| disk_error(&*shared.disk, "create", &name, error))?;
         let guard = BodyFileGuard::temporary(shared.disk.clone(), name, None);
         Ok(Box::new(Self { shared, file, guard, buffer: BytesMut::new(), len: 0, crc: 0 }))
     }

@@ -88,11 +88,15 @@ impl State {
             state.insert(*slot, name, *since)?;
         }
         for (slot, until) in &snapshot.suspended {
-            let node = state.nodes.get_mut(slot).ok_or(Corrupt("a node is suspended that is not there"))?;
+            let node = state
+                .nodes
+                .get_mut(slot)
+                .ok_or(Corrupt("the snapshot lists an unknown node as suspended"))?;
             (node.until, node.suspended) = (Some(*until), true);
         }
         for (slot, from, at_ms) in &snapshot.clones {
-            let node = state.nodes.get_mut(slot).ok_or(Corrupt("a node is filled that is not there"))?;
+            let node =
+                state.nodes.get_mut(slot).ok_or(Corrupt("the snapshot lists an unknown node as a clone"))?;
             node.source = Some((*from, *at_ms));
         }
         Ok(state)
@@ -109,7 +113,7 @@ impl State {
             suspended: Vec::new(),
             clones: Vec::new(),
         };
-        Self::new(&nothing).unwrap_or_else(|_| unreachable!("a snapshot without nodes has no bad name"))
+        Self::new(&nothing).unwrap_or_else(|_| unreachable!("an empty snapshot is always valid"))
     }
 
     /// The snapshot for a segment that begins now.
@@ -137,7 +141,7 @@ impl State {
     pub(crate) fn apply(&mut self, record: Record) -> Decoded<()> {
         match record {
             Record::Append(_) | Record::Snapshot(_) => {
-                return Err(Corrupt("a record stands where none of its kind belongs"));
+                return Err(Corrupt("unexpected record type"));
             }
             Record::Failed { slot, sequence, attempts, failures, status, error } => {
                 let failure = FailedAttempt { attempt: attempts, failures, status, error, answer: None };
@@ -183,10 +187,9 @@ impl State {
     pub(crate) fn append(&mut self, append: &Append, offset: u32, at_ms: u64) -> Decoded<()> {
         let live =
             self.nodes.values().filter(|node| node.until.is_none()).count().try_into().unwrap_or(u16::MAX);
-        let segment =
-            self.segments.back_mut().ok_or(Corrupt("a write stands before a segment's beginning"))?;
+        let segment = self.segments.back_mut().ok_or(Corrupt("a write precedes the first segment"))?;
         if append.sequence != self.next {
-            return Err(Corrupt("a write's sequence does not follow the one before"));
+            return Err(Corrupt("write sequences are not consecutive"));
         }
         segment.append(append, offset, live, at_ms);
         let size = size(append);
@@ -292,7 +295,7 @@ impl State {
 
     /// Gives a node another name.
     pub(crate) fn rename(&mut self, slot: Slot, name: &str) -> Decoded<()> {
-        let name: NodeId = name.parse().map_err(|_| Corrupt("a node's name is not one"))?;
+        let name: NodeId = name.parse().map_err(|_| Corrupt("invalid node name"))?;
         if let Some(node) = self.nodes.get_mut(&slot) {
             self.names.remove(&node.name);
             self.names.insert(name.clone(), slot);
@@ -322,7 +325,7 @@ impl State {
     }
 
     fn insert(&mut self, slot: Slot, name: &str, since: u64) -> Decoded<()> {
-        let name: NodeId = name.parse().map_err(|_| Corrupt("a node's name is not one"))?;
+        let name: NodeId = name.parse().map_err(|_| Corrupt("invalid node name"))?;
         self.names.insert(name.clone(), slot);
         let cursor = Cursor::new(Sequence(self.next));
         let node = Node {

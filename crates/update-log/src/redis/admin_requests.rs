@@ -75,7 +75,8 @@ impl RedisLog {
                 (_, Some(outcome)) => return Ok(outcome),
                 (true, None) => {}
                 (false, None) => {
-                    let what = "the request is gone, and so is its result: it may have been done".into();
+                    let what =
+                        "the request and its result have disappeared: it may have been executed".into();
                     return Err(LogError::Unanswered { log: self.inner.options.address(), what });
                 }
             }
@@ -83,8 +84,7 @@ impl RedisLog {
                 let args = vec![node.as_str().into(), id.as_bytes().to_vec()];
                 if self.done(node, "withdraw", args).await?[0] == "ok" {
                     let what =
-                        "the proxy that delivers to the node did not do it in time, and will not do it"
-                            .into();
+                        "the delivering proxy did not run the request in time; it was cancelled".into();
                     return Err(LogError::Unavailable { log: self.inner.options.address(), what });
                 }
             }

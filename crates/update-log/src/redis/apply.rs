@@ -52,7 +52,7 @@ pub(super) fn apply(
                 code => {
                     match code {
                         "rejected-before" => tracing::error!(log = %inner.options.address(), %node, sequence,
-                            "this node took a write that was rejected meanwhile: nodes differ"),
+                            "node applied a write that was already rejected: nodes have diverged"),
                         "differs" | "diverged" => diverged(inner, &node, sequence, code == "differs"),
                         _ => {}
                     }
@@ -141,7 +141,7 @@ fn appended(
                 "keys" => AppendError::TooManyKeys { limit: inner.options.max_keys },
                 // Given up before it was sent again, or a body that waited longer than Redis kept it.
                 "" | "no-body" => {
-                    let what = "the write came too late and was not taken".to_owned();
+                    let what = "the write timed out and was not stored".to_owned();
                     AppendError::Log(LogError::Unavailable { log: inner.options.address(), what })
                 }
                 other => AppendError::Log(inner.unexpected_answer(other)),

@@ -105,7 +105,7 @@ impl Driver {
             _ => return Err(format!("the log has changed ({status} {detail})")),
         }
         let missing_replicas = self.replicated(connection).await?;
-        let next = detail.parse().map_err(|_| format!("the next sequence is {detail:?}"))?;
+        let next = detail.parse().map_err(|_| format!("invalid next sequence {detail:?}"))?;
         let Some(batch) = self.inflight.take() else { return Ok(()) };
         self.known.acknowledged = batch.number;
         if batch.ops.iter().any(|(_, op)| matches!(op.then, OnResult::Record { .. })) {
@@ -128,7 +128,7 @@ impl Driver {
         let reply = redis::cmd("WAIT").arg(required).arg(within).query_async::<u32>(connection).await;
         let have = reply.map_err(|error| error.to_string())?;
         Ok((have < required)
-            .then(|| format!("Redis has it, but {have} of {required} replicas have it so far")))
+            .then(|| format!("Redis has it, but only {have} of {required} replicas have acknowledged it")))
     }
 
     /// Nothing of the batch was done: callers get an error, and records are kept for the next one. If only memory is short, all
@@ -137,8 +137,8 @@ impl Driver {
         let Some(batch) = &mut self.inflight else { return };
         let log = self.inner.options.address();
         if without_memory && self.short.replace(Instant::now()).is_none() {
-            tracing::error!(%log, error = what, "Redis has no memory left: writes are refused until nodes have got what waits, or \
-                 maxmemory is raised");
+            tracing::error!(%log, error = what, "Redis is out of memory: writes are refused until \
+                 pending writes are delivered or maxmemory is raised");
         }
         let error = LogError::Unavailable { log, what: what.to_owned() };
         let keeps = |op: &Op| match op.then {

@@ -79,7 +79,7 @@ async fn check(
     connection: &mut MultiplexedConnection,
 ) -> Result<(), RedisOpenError> {
     let server = Server::query(connection).await;
-    let server = server.map_err(|error| failed(options, "asking for the version", &error))?;
+    let server = server.map_err(|error| failed(options, "reading the server version", &error))?;
     if server.version < OLDEST {
         return Err(RedisOpenError::TooOld { log: options.address(), found: server.to_string() });
     }
@@ -95,9 +95,9 @@ async fn check(
         let found = match reply {
             Ok(settings) => settings.get(setting).cloned().unwrap_or_default(),
             Err(error) if error.is_io_error() || error.is_timeout() => {
-                return Err(failed(options, &format!("asking for {setting}"), &error));
+                return Err(failed(options, &format!("reading {setting}"), &error));
             }
-            Err(error) => format!("unknown, for CONFIG GET was refused: {}", server_message(&error)),
+            Err(error) => format!("unknown (CONFIG GET was refused: {})", server_message(&error)),
         };
         if found == required {
             continue;
@@ -110,7 +110,7 @@ async fn check(
                 required: directive,
             });
         }
-        tracing::warn!(%log, setting, %found, required, "Redis may lose writes that it acknowledged");
+        tracing::warn!(%log, setting, %found, required, "Redis may lose acknowledged writes");
     }
     Ok(())
 }
@@ -125,10 +125,8 @@ pub(super) async fn hello(
     let mut call = inner.scripts.hello.prepare_invoke();
     call.key(options.key("meta")).arg(&inner.instance).arg(&known.id).arg(known.epoch);
     call.arg(known.acknowledged).arg(known.next).arg(super::random());
-    let answer: Vec<String> = call
-        .invoke_async(connection)
-        .await
-        .map_err(|error| failed(options, "looking for the log", &error))?;
+    let answer: Vec<String> =
+        call.invoke_async(connection).await.map_err(|error| failed(options, "opening the log", &error))?;
     let field = |index: usize| answer.get(index).cloned().unwrap_or_default();
     let number = |index: usize| field(index).parse().unwrap_or_default();
     let log = options.address();
@@ -144,14 +142,14 @@ pub(super) async fn hello(
         "vanished" => Err(RedisOpenError::Unavailable {
             log,
             what: "the log is not in this Redis any more (flushed, or an empty server took its place): restore it, \
-                   or restart this process to begin an empty log"
+                   or restart this process to start with an empty log"
                 .into(),
         }),
         "another" => Err(RedisOpenError::Unavailable {
             log,
-            what: "another log is in its place: restart this process to go on with that one".into(),
+            what: "the log was replaced by a different one: restart this process to use that one".into(),
         }),
-        other => Err(RedisOpenError::Unavailable { log, what: format!("it answered {other:?}") }),
+        other => Err(RedisOpenError::Unavailable { log, what: format!("unexpected reply {other:?}") }),
     }
 }
 

@@ -172,7 +172,7 @@ impl Driver {
     fn compare_logs(&mut self, reply: HelloReply) {
         let log = self.inner.options.address();
         if self.known.id.is_empty() && reply.epoch == 1 && reply.next == 1 {
-            tracing::info!(%log, id = %reply.id, "a new update log has begun");
+            tracing::info!(%log, id = %reply.id, "created a new update log");
         } else if reply.epoch != self.known.epoch && !self.known.id.is_empty() {
             tracing::warn!(%log, epoch = reply.epoch, "Redis was restarted, or another server took over");
         }
@@ -180,8 +180,8 @@ impl Driver {
             let lost = self.known.next.saturating_sub(reply.lost_from);
             tracing::error!(%log, lost, from = reply.lost_from, to = self.known.next.saturating_sub(1),
                 records = reply.lost_batches,
-                "Redis came back without the end of the log: these writes were acknowledged, and nodes that had not got \
-                 them yet never will; deliveries may be repeated");
+                "Redis lost the end of the log: these writes were acknowledged, but nodes that have not \
+                 received them never will; deliveries may be repeated");
             let mut core = self.inner.core();
             core.lost += lost.max(u64::from(reply.lost_batches > 0));
             core.usage.lost = core.lost;

@@ -73,7 +73,7 @@ pub struct NodePosition {
 #[derive(Debug, thiserror::Error)]
 pub enum ShareError {
     /// Another process changed it first: this is its version now.
-    #[error("another process has changed it meanwhile: it has version {0} now")]
+    #[error("another process changed it first: it is now at version {0}")]
     Changed(u64),
     /// The engine failed.
     #[error(transparent)]
@@ -132,7 +132,7 @@ impl RedisLog {
             Ok(Ok(Ok(()))) => Ok(log),
             Ok(Ok(Err(error))) => Err(error),
             Ok(Err(_)) | Err(_) => {
-                Err(connection::unavailable(&log.inner.options, "its thread has ended".into()))
+                Err(connection::unavailable(&log.inner.options, "the log's thread has exited".into()))
             }
         }
     }

@@ -126,7 +126,7 @@ pub enum RedisOpenError {
     },
     /// Redis may lose what it acknowledged.
     #[error(
-        "{log}: Redis is set to {found}, so it may lose writes that were acknowledged: set {required} there, or \
+        "{log}: Redis is set to {found}, so it may lose acknowledged writes: set {required} there, or \
          updates.durability = \"relaxed\" here"
     )]
     Unsafe {
@@ -138,7 +138,7 @@ pub enum RedisOpenError {
         required: &'static str,
     },
     /// A later version wrote it.
-    #[error("{log} has format {found}, and this version knows format 1: use a newer version")]
+    #[error("{log} has format {found}, but this version only supports format 1: use a newer version")]
     Newer {
         /// The log's address.
         log: String,

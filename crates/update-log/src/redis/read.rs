@@ -260,7 +260,7 @@ pub(super) async fn pending(
         };
         let Some(update) = update else {
             let path = inner.options.address();
-            let what = format!("write {sequence} is not there");
+            let what = format!("write {sequence} is missing");
             return Err(LogError::Damaged { path, offset: sequence, what });
         };
         found.push(PendingUpdate { update, progress });

@@ -120,7 +120,7 @@ async fn create(
     let file_name = format!("{FOLDER}/{name}");
     let (disk, to_create) = (inner.disk.clone(), file_name.clone());
     let file = blocking(move || disk.create(&to_create)).await;
-    let file = file.map_err(|error| disk_error(&*inner.disk, "begin", &file_name, error))?;
+    let file = file.map_err(|error| disk_error(&*inner.disk, "create", &file_name, error))?;
     Ok((file, BodyFileGuard::temporary(inner.disk.clone(), file_name, then)))
 }
 
@@ -155,7 +155,7 @@ pub(super) async fn fetch(inner: &Inner, name: &str, len: u64, crc: u32) -> Resu
         write(inner, &file, &local, part.into(), from).await?;
     }
     if at != len || found != crc {
-        let what = "a body does not read back as it was stored".to_owned();
+        let what = "a stored body has the wrong length or checksum".to_owned();
         return Err(LogError::Damaged { path: inner.options.address(), offset: at, what });
     }
     Ok(SpooledBody { path: inner.body_path(&local), len, crc, guard: Some(guard) })

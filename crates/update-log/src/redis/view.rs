@@ -25,9 +25,10 @@ pub(super) async fn refresh_view(
     let known = inner.core().letters.version();
     call.key(inner.options.key("meta")).arg(known);
     let answer = call.invoke_async::<ViewReply>(connection).await;
-    let (numbers, rows, letters) = answer.map_err(|error| format!("looking at the nodes: {error}"))?;
+    let (numbers, rows, letters) =
+        answer.map_err(|error| format!("reading the state of the nodes: {error}"))?;
     let [next, first, pending_bytes, total_bytes, keys, dead, shared, lost, version] = numbers[..] else {
-        return Err("the log is not there any more".into());
+        return Err("the log no longer exists".into());
     };
     let mut nodes = rows_of(rows);
     {
@@ -53,7 +54,9 @@ pub(super) async fn refresh_view(
     inner.advance(next);
     // Before the log counts as available, so that the shared text is known by then.
     if inner.text.borrow().version != shared {
-        text_over(inner, connection).await.map_err(|error| format!("reading what is shared: {error}"))?;
+        text_over(inner, connection)
+            .await
+            .map_err(|error| format!("reading the shared node list: {error}"))?;
     }
     Ok(())
 }
