@@ -1,4 +1,4 @@
-//! Connections: to the server, or by way of Sentinels to the master that they name.
+//! Connects to a Redis server, directly or through Sentinel.
 
 use std::time::Duration;
 
@@ -15,18 +15,18 @@ use crate::RedisUrl;
 use crate::reason;
 use crate::url::secret;
 
-/// Why there is no connection. It can be tried again.
+/// A failed connection attempt. It can be retried.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}")]
 pub struct DialError {
-    /// What was being done and what came of it.
+    /// The step that failed, and the cause.
     pub what: String,
 }
 
-/// Finds at start what would fail at every dial: certificates that cannot be used.
+/// Checks at startup that the TLS certificates are usable; otherwise every dial would fail.
 ///
 /// # Errors
-/// The sentence about them.
+/// [`UrlError`] if a certificate or key is invalid.
 pub fn check(url: &RedisUrl) -> Result<(), UrlError> {
     if url.tls {
         // The first call in the process decides; later ones fail, which does no harm.
@@ -40,12 +40,12 @@ pub fn check(url: &RedisUrl) -> Result<(), UrlError> {
     client(url, &host, port, &Login::default()).map(drop).map_err(|error| failed(error.to_string()))
 }
 
-/// A connection to the server, or to the master that a Sentinel names. `timeout` bounds the dial and then each
-/// answer. `on_push` gets push messages (subscriptions, changed keys) and that the connection ended;
-/// it is called from the runtime and must not block.
+/// Connects to the server, or to the master that a Sentinel names. `timeout` applies to connecting and then
+/// to each reply. `on_push` receives push messages (subscriptions, changed keys) and the disconnect event; it
+/// is called from the runtime and must not block.
 ///
 /// # Errors
-/// [`DialError`], with the server's address in it, and the server's own reason where it gives one.
+/// [`DialError`], with the server's address, and the server's own reason if it gives one.
 pub async fn dial(
     url: &RedisUrl,
     timeout: Duration,
@@ -73,11 +73,11 @@ pub async fn dial(
 }
 
 fn settings(timeout: Duration) -> AsyncConnectionConfig {
-    // Without them a connection that died in silence would be waited for without end.
+    // Without timeouts, a request on a silently dead connection would hang forever.
     AsyncConnectionConfig::new().set_connection_timeout(Some(timeout)).set_response_timeout(Some(timeout))
 }
 
-/// Asks one Sentinel after the other.
+/// Gets the master's address, trying the Sentinels in order.
 async fn master(url: &RedisUrl, name: &str, timeout: Duration) -> Result<(String, u16), DialError> {
     let mut reasons = Vec::new();
     let share = timeout / u32::try_from(url.hosts.len() + 1).unwrap_or(u32::MAX);
@@ -92,7 +92,7 @@ async fn master(url: &RedisUrl, name: &str, timeout: Duration) -> Result<(String
     Err(DialError { what: format!("querying the Sentinels: {}", reasons.join("; ")) })
 }
 
-/// Without a password first: one that asks for none refuses any.
+/// Tries without a password first: a Sentinel that needs none rejects any password.
 async fn ask_sentinel(
     url: &RedisUrl,
     host: &str,
@@ -138,7 +138,7 @@ impl Login {
         Ok(Self { user: url.user.clone(), password, db: url.db })
     }
 
-    /// A Sentinel has no databases. Without a password of its own it has the server's, as charts set them up.
+    /// A Sentinel has no databases. Its password defaults to the server's, as in Helm charts.
     fn of_sentinel(url: &RedisUrl) -> Result<Self, String> {
         match &url.sentinel_password_file {
             Some(path) => Ok(Self { password: Some(secret(path)?), ..Self::default() }),

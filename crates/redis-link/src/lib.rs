@@ -1,6 +1,6 @@
-//! How Redis is reached: addresses, Sentinels, TLS, and time limits for all requests.
+//! Redis connections: URLs, Sentinel, TLS, and timeouts for all requests.
 //!
-//! What is stored there is up to the callers. What is shown of an address never holds its password.
+//! What is stored is up to the callers. A displayed URL never includes its password.
 
 #![forbid(unsafe_code)]
 

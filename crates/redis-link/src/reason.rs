@@ -19,13 +19,13 @@ pub fn server_message(error: &RedisError) -> String {
     }
 }
 
-/// Whether a failed dial says neither what the other end is nor why it refused.
+/// Whether the error leaves the cause open: it shows neither what the peer is nor why it refused.
 pub(crate) fn is_open(error: &RedisError) -> bool {
     let spoke = !error.is_io_error() && error.kind() != ErrorKind::Parse;
     !spoke && !error.is_connection_refusal() && !error.is_timeout()
 }
 
-/// Connects once more, to read what the other end sends by itself, and then its answer to a PING. None when that gives no
+/// Reconnects to read what the peer sends unprompted, or else its reply to a PING. `None` if that reveals no
 /// reason.
 pub(crate) async fn probe(host: &str, port: u16, within: Duration) -> Option<String> {
     let asking = async {
@@ -43,7 +43,7 @@ pub(crate) async fn probe(host: &str, port: u16, within: Duration) -> Option<Str
     timeout(within, asking).await.ok()?
 }
 
-/// The first line, if it is an error of Redis or none of its answers at all.
+/// Describes the first line if it is a Redis error, or not a Redis reply at all.
 fn parse_reason(text: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(text);
     let line = text.lines().next()?.trim();

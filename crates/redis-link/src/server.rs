@@ -1,16 +1,16 @@
-//! What a server is: its version, and what it does with writes while it has too few replicas.
+//! Server information: the version, and whether writes require replicas.
 
 use std::fmt;
 
 use redis::RedisError;
 use redis::aio::MultiplexedConnection;
 
-/// A server, as it describes itself. Valkey is one too, and names the Redis that it is compatible with.
+/// A server as `INFO` describes it. Valkey also reports the Redis version that it is compatible with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
     /// `Redis 7.0.15`, `Valkey 8.1.1`.
     name: String,
-    /// Major and minor number of the Redis that it behaves like.
+    /// Major and minor version of the Redis that it is compatible with.
     pub version: (u32, u32),
     /// `min-replicas-to-write` is set.
     pub wants_replicas: bool,
@@ -23,7 +23,7 @@ impl fmt::Display for Server {
 }
 
 impl Server {
-    /// Asks a server what it is.
+    /// Reads the server's `INFO`.
     ///
     /// # Errors
     /// When the server denies the query, or does not answer.
@@ -46,7 +46,7 @@ impl Server {
             "" => format!("Redis {redis}"),
             valkey => format!("Valkey {valkey}"),
         };
-        // Shown only where `min-replicas-to-write` and its greatest lag are set.
+        // Present only if both `min-replicas-to-write` and `min-replicas-max-lag` are set.
         let wants_replicas = replication.lines().any(|line| line.starts_with("min_slaves_good_slaves:"));
         Self { name, version, wants_replicas }
     }

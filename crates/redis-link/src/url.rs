@@ -1,4 +1,4 @@
-//! Addresses. What is shown of one never holds its password.
+//! Parses Redis URLs. A displayed URL never includes its password.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use http_fetch::url::{Parts, UrlError, decoded, host_and_port, read, shown_host}
 const REDIS_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
 
-/// A Redis server, or the Sentinels that know it.
+/// The address of a Redis server, or of its Sentinels.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RedisUrl {
     /// With TLS: `rediss`.
@@ -17,17 +17,17 @@ pub struct RedisUrl {
     pub hosts: Vec<(String, u16)>,
     /// For Redis ACLs.
     pub user: Option<String>,
-    /// From the address itself, or as `password_file` had it when the address was read.
+    /// From the URL itself, or the content of `password_file` when the URL was parsed.
     pub password: Option<String>,
-    /// Read again at each connection, so that a password can be changed while jobs run.
+    /// Re-read for each connection, so that the password can be rotated while jobs run.
     pub password_file: Option<PathBuf>,
-    /// The Sentinels' password, where it is not the server's.
+    /// File with the Sentinels' password, if it differs from the server's.
     pub sentinel_password_file: Option<PathBuf>,
-    /// The database's number.
+    /// The database number; 0 by default.
     pub db: i64,
-    /// The master's name; the hosts are Sentinels then.
+    /// The master's name. If set, `hosts` are Sentinels.
     pub sentinel: Option<String>,
-    /// The certificates to trust, as PEM; none: the system's.
+    /// The CA certificates to trust, as PEM; `None` for the system's.
     pub ca: Option<Vec<u8>>,
     /// The client's own certificate and key, as PEM.
     pub client: Option<(Vec<u8>, Vec<u8>)>,
@@ -54,15 +54,16 @@ fn wrong(url: &str, what: impl Into<String>) -> UrlError {
     UrlError::new(url, what)
 }
 
-/// The password in a file.
+/// Reads a password from a file.
 pub(crate) fn secret(path: &Path) -> Result<String, String> {
     let password = text_file::secret::read(path).map_err(|error| format!("the password in {error}"))?;
     Ok(password.as_str().to_owned())
 }
 
 impl RedisUrl {
-    /// Reads `redis://` or `rediss://`, `[USER:PASSWORD@]HOST[:PORT][,HOST...][/DB][?OPTION=VALUE&...]`. Options that
-    /// are not about the way to the server are given to `own`, which names those that it knows when it does not know one.
+    /// Parses `redis://` or `rediss://`, `[USER:PASSWORD@]HOST[:PORT][,HOST...][/DB][?OPTION=VALUE&...]`.
+    /// Options that do not concern the connection are passed to `own`, which rejects an unknown one by
+    /// returning the list of those that it accepts.
     ///
     /// # Errors
     /// [`UrlError`], which never shows a password.
