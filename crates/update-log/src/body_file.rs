@@ -1,4 +1,4 @@
-//! Files with one body each, removed with their last reader unless the log keeps them.
+//! Reference-counted body files: deleted with their last reader unless the log keeps them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ impl BodyFileGuard {
         Arc::new(Self { disk, name, keep: AtomicBool::new(true), then: None })
     }
 
-    /// Guards a file that goes with its last reader; `then` is called after that.
+    /// Guards a file that is deleted with its last reader; `then` is called afterwards.
     pub(crate) fn temporary(disk: Arc<dyn Disk>, name: String, then: Option<OnRemoved>) -> Arc<Self> {
         Arc::new(Self { disk, name, keep: AtomicBool::new(false), then })
     }
@@ -34,7 +34,7 @@ impl BodyFileGuard {
         self.keep.store(keep, Ordering::Relaxed);
     }
 
-    /// The file, folder included.
+    /// The file's name, including its folder.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
@@ -43,7 +43,7 @@ impl BodyFileGuard {
 impl Drop for BodyFileGuard {
     fn drop(&mut self) {
         if !*self.keep.get_mut() {
-            // What stays behind is removed when the log is opened.
+            // Leftover files are removed when the log is opened.
             let _ = self.disk.remove(&self.name);
             self.then.iter().for_each(|then| then());
         }

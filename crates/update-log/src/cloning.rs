@@ -1,4 +1,4 @@
-//! A node that is being filled with another one's data.
+//! Node cloning: one node's data is copied to another.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use common::queue::Sequence;
 /// A clone in progress: see [`UpdateLog::begin_clone`](crate::UpdateLog::begin_clone).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OngoingClone {
-    /// The node that is being filled.
+    /// The target node.
     pub to: NodeId,
-    /// Whose data it gets; `None` when that node was removed meanwhile.
+    /// The source node; `None` if it has been removed.
     pub from: Option<NodeId>,
-    /// The last write that the copied data holds.
+    /// The last write that the copied data includes.
     pub sequence: Sequence,
-    /// Whether `from` is done with all writes up to that one, so that its data can be copied.
+    /// Whether `from` has finished all writes up to that one, so that its data can be copied.
     pub ready: bool,
-    /// Since it began.
+    /// Time since the clone began.
     pub elapsed: Duration,
 }

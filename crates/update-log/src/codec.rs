@@ -1,13 +1,13 @@
-//! Numbers and byte strings in records. Pure.
+//! Encodes varints and length-prefixed byte strings for records. Pure.
 
-/// Why bytes are not what the log writes.
+/// Why stored bytes cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Corrupt(pub(crate) &'static str);
 
-/// What decoding gives.
+/// Result of decoding.
 pub(crate) type Decoded<T> = Result<T, Corrupt>;
 
-/// Appends a number, seven bits at a time, the lowest first.
+/// Appends a varint: seven bits per byte, least significant first.
 pub(crate) fn put_number(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
@@ -16,7 +16,7 @@ pub(crate) fn put_number(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-/// Appends bytes behind their length.
+/// Appends length-prefixed bytes.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_number(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
@@ -71,13 +71,13 @@ impl<'a> Input<'a> {
         T::try_from(self.number()?).map_err(|_| Corrupt("a number is too large"))
     }
 
-    /// Bytes behind their length.
+    /// Length-prefixed bytes.
     pub(crate) fn bytes(&mut self) -> Decoded<&'a [u8]> {
         let len = self.small::<usize>()?;
         self.take(len)
     }
 
-    /// Text behind its length.
+    /// A length-prefixed UTF-8 string.
     pub(crate) fn text(&mut self) -> Decoded<&'a str> {
         std::str::from_utf8(self.bytes()?).map_err(|_| Corrupt("a string is not UTF-8"))
     }

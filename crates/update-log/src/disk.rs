@@ -1,4 +1,4 @@
-//! The disk as the log uses it: a trait, so that tests can inject faults.
+//! File system access behind a trait, so that tests can inject faults.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -7,25 +7,25 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// One directory tree. Names are relative to its root, with at most one folder before them.
+/// A directory tree. Names are relative to its root and at most one folder deep.
 pub(crate) trait Disk: Send + Sync + 'static {
     /// The names of the files in a folder.
     fn list(&self, folder: &str) -> io::Result<Vec<String>>;
-    /// Makes a folder unless it is there.
+    /// Creates a folder unless it exists.
     fn make_folder(&self, folder: &str) -> io::Result<()>;
-    /// A new, empty file to write and read; an old one of that name is emptied.
+    /// Creates a file for reading and writing; an existing one is truncated.
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
-    /// A file to read, and to cut.
+    /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
-    /// Gives a file another name, replacing what had it.
+    /// Renames a file, replacing any existing `to`.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Gives a file a second name.
+    /// Creates a hard link.
     fn link(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes the names in a folder durable.
     fn sync_folder(&self, folder: &str) -> io::Result<()>;
-    /// Whether there is so little space left that it is needed for cleaning up.
+    /// Whether the disk is so full that the remaining space is reserved for cleanup.
     fn is_short(&self) -> bool {
         false
     }
@@ -35,22 +35,22 @@ pub(crate) trait Disk: Send + Sync + 'static {
 
 /// An open file.
 pub(crate) trait DiskFile: Send + Sync {
-    /// Writes some of `bytes` at `offset`; says how many.
+    /// Writes some of `bytes` at `offset`; returns the number written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize>;
-    /// Reads some bytes at `offset`; says how many.
+    /// Reads some bytes at `offset`; returns the number read.
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Makes the content durable.
     fn sync(&self) -> io::Result<()>;
-    /// Allocates space for later writes, as zeros, so that they change no more than the bytes.
+    /// Preallocates zeroed space, so that later writes do not change the file's size.
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()>;
-    /// Cuts the file.
+    /// Truncates the file.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Its length.
+    /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
 }
 
-/// Appends stop while the file system has less left than this, or than its share: what ends and
-/// removes old files has to be written, too.
+/// Appends are refused while free space is below both this and 1/`RESERVE_SHARE` of the file system: the
+/// records that finish writes and remove old files need space too.
 const RESERVE: u64 = 64 << 20;
 const RESERVE_SHARE: u64 = 20;
 
@@ -70,7 +70,7 @@ pub(crate) fn write_all(file: &dyn DiskFile, mut bytes: &[u8], mut offset: u64) 
     Ok(())
 }
 
-/// Reads `len` bytes at `offset`, fewer when the file ends before.
+/// Reads `len` bytes at `offset`, or fewer if the file ends first.
 pub(crate) fn read(file: &dyn DiskFile, offset: u64, len: usize) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; len];
     let mut filled = 0;
@@ -89,11 +89,11 @@ pub(crate) fn read(file: &dyn DiskFile, offset: u64, len: usize) -> io::Result<V
 /// A directory of the file system.
 pub(crate) struct RealDisk {
     root: PathBuf,
-    /// Until when it is known whether there is little space.
+    /// Cached result of the free-space check, with its expiry.
     looked: Mutex<Option<(Instant, bool)>>,
 }
 
-/// Interval for checking the free space: less than the reserve can be written meanwhile.
+/// Interval between free-space checks; too short to write the whole reserve in.
 const FREE_SPACE_INTERVAL: Duration = Duration::from_millis(10);
 
 impl RealDisk {
@@ -186,7 +186,7 @@ impl DiskFile for File {
 mod tests {
     use super::*;
 
-    /// Whatever is written to `/dev/null` succeeds, but the system refuses to sync it.
+    /// Writes to `/dev/null` succeed, but syncing it fails.
     #[test]
     fn a_sync_reaches_the_system() {
         let disk = RealDisk::new(Path::new("/dev"));

@@ -5,28 +5,28 @@ use std::sync::Arc;
 use common::node::NodeId;
 use common::queue::Sequence;
 
-/// Why an append did not happen. The client may send it again: no node got it, but for [`AppendError::InDoubt`].
+/// Why an append failed. The client may retry: no node got the write, except after [`AppendError::InDoubt`].
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The undelivered writes fill their space.
+    /// Undelivered writes have reached their size limit.
     #[error("the update log is full: {pending_bytes} of {limit} bytes are pending")]
     Full {
-        /// Bytes that wait.
+        /// Size of the undelivered writes.
         pending_bytes: u64,
-        /// Their bound.
+        /// The configured maximum, in bytes.
         limit: u64,
     },
-    /// More client keys than may be remembered.
+    /// The limit of stored idempotency keys is reached.
     #[error("the limit of {limit} stored idempotency keys is reached")]
     TooManyKeys {
-        /// The bound.
+        /// Maximum number of keys.
         limit: u64,
     },
-    /// The connection broke before the answer came and did not come back in time: the write may be in the log, once, or
-    /// not. Repeating it with the same key makes one write in either case.
+    /// The connection broke before the reply and was not restored in time: the write is stored once or not at
+    /// all. Retrying with the same key results in exactly one write either way.
     #[error("the write may or may not have been stored: {what}")]
     InDoubt {
-        /// What happened.
+        /// The cause.
         what: String,
     },
     /// No node is subscribed, so none would ever get it.
@@ -40,68 +40,69 @@ pub enum AppendError {
 /// Why a request to the log failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LogError {
-    /// The disk refused. The log keeps what was durable before and tries again with the next append.
+    /// A disk operation failed. The log keeps what was already durable and retries with the next append.
     #[error("cannot {doing} {path}: {source}")]
     Disk {
-        /// What was being done.
+        /// The operation, as a verb.
         doing: &'static str,
-        /// On which file.
+        /// The file or directory.
         path: String,
         /// The underlying error.
         source: Arc<std::io::Error>,
     },
-    /// A record that was durable does not read back.
+    /// A durable record is corrupt.
     #[error("{path} is damaged at byte {offset}: {what}")]
     Damaged {
         /// The file.
         path: String,
-        /// Where in it.
+        /// Byte offset in the file.
         offset: u64,
-        /// What does not fit.
+        /// What is wrong there.
         what: String,
     },
     /// The node is not subscribed, or the new name of a rename already is.
     #[error("the log has no queue for {0}, or already has one for its new name")]
     Node(NodeId),
-    /// The data of the node is being copied to another one, and must not change now.
+    /// The node is the source of a clone, so its data must not change now.
     #[error("the data of {0} is being copied to another node")]
     Copied(NodeId),
     /// The log was closed.
     #[error("the update log is closed")]
     Closed,
-    /// The server that keeps the log cannot be reached or does not take writes. Nothing was changed; it can be tried again.
+    /// The log's server is unreachable or refuses writes. Nothing was changed; the request can be retried.
     #[error("{log} is unavailable: {what}")]
     Unavailable {
         /// The log's address, without secrets.
         log: String,
-        /// What was found.
+        /// The cause.
         what: String,
     },
-    /// The connection broke before the answer came: it may have been done. It can be tried again, with the same outcome.
+    /// The connection broke before the reply: the request may have been executed. Retrying gives the same
+    /// outcome.
     #[error("{log} did not answer: {what}")]
     Unanswered {
         /// The log's address, without secrets.
         log: String,
-        /// What was found.
+        /// The cause.
         what: String,
     },
-    /// Another process delivers to the node now, under a newer token; or this one never claimed it.
+    /// Another process delivers to the node now, under a newer token, or this one never claimed it.
     #[error("this process does not deliver to {0}: another process has claimed the node")]
     Stale(NodeId),
-    /// The server answered something that the log does not understand.
+    /// The server sent an unexpected reply.
     #[error("{log}: unexpected reply: {what}")]
     Answer {
         /// The log's address, without secrets.
         log: String,
-        /// The answer, shortened.
+        /// The reply, truncated.
         what: String,
     },
 }
 
-/// Why a node could not be sent again what the log holds.
+/// Why a rewind failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RewindError {
-    /// The log does not hold that any more.
+    /// The requested writes are no longer in the log; holds the oldest sequence that is.
     #[error("the oldest write in the log is {0}")]
     Gone(Sequence),
     /// The engine failed.
@@ -112,7 +113,7 @@ pub enum RewindError {
 /// Why a node could not be unsubscribed.
 #[derive(Debug, thiserror::Error)]
 pub enum UnsubscribeError {
-    /// Writes wait for it, and the caller did not ask to discard them.
+    /// This many writes are pending for it, and the caller did not ask to discard them.
     #[error("{0} writes are pending for the node")]
     Pending(u64),
     /// The engine failed.

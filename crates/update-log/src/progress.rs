@@ -1,4 +1,4 @@
-//! How far one write has come on one node. Pure.
+//! Delivery progress of one write on one node. Pure.
 
 /// What is known of one write on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -9,25 +9,26 @@ pub struct Progress {
     pub attempts: u32,
     /// Of these, the failures that count towards the limit.
     pub failures: u32,
-    /// Status of the first attempt's answer; 0 when there was none, or when the outcome of any attempt is not known.
+    /// Status of the response to the first attempt; 0 if there was none, or if any attempt's outcome is
+    /// unknown.
     pub first_status: u16,
-    /// Status of the last answer; 0 when there was none.
+    /// Status of the last response; 0 if there was none.
     pub status: u16,
-    /// What the first attempt's answer was, for comparing nodes; 0 when unknown.
+    /// Digest of the response to the first attempt, for comparing nodes; 0 if unknown.
     pub digest: u64,
 }
 
 /// The state of one write on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DeliveryState {
-    /// Not yet answered in a way that finishes it.
+    /// No final response yet.
     #[default]
     Pending,
-    /// Answered.
+    /// The node gave a final response.
     Delivered,
     /// Given up after too many failures; kept as a dead letter.
     Dead,
-    /// Dropped because an operator said so.
+    /// Dropped at an operator's request.
     Discarded,
     /// Refused by every node.
     Rejected,
@@ -47,17 +48,17 @@ impl DeliveryState {
 }
 
 impl Progress {
-    /// Whether the node may have carried the write out although no answer said so.
+    /// Whether the node may have applied the write although no response confirmed it.
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.attempts > 0 && self.first_status == 0
     }
 
-    /// Whether the node has not carried the write out and never will: the same request can be made again.
+    /// Whether the node has not applied the write and never will, so that the request can safely be repeated.
     pub(crate) fn is_refused(&self) -> bool {
         let refused = match self.state {
             DeliveryState::Rejected => true,
             DeliveryState::Delivered => matches!(self.status, 401 | 407 | 408 | 421 | 425 | 429 | 500..=599),
-            // A dead letter can be tried again, and what was discarded may have been under way.
+            // A dead letter can be retried, and a discarded write may have been in flight.
             DeliveryState::Pending | DeliveryState::Dead | DeliveryState::Discarded => false,
         };
         refused && !self.is_in_doubt()

@@ -11,7 +11,7 @@ use http1::{AnswerHead, Fields};
 use smallvec::SmallVec;
 use tokio::sync::{Notify, mpsc};
 
-/// Interim responses that may wait for a client. Further ones are dropped.
+/// Maximum number of interim responses queued for a client. Further ones are dropped.
 const MAX_INTERIM: usize = 64;
 
 /// A node's response to a write.
@@ -38,13 +38,13 @@ impl UpdateResponse {
 /// The body of an [`UpdateResponse`].
 #[derive(Debug)]
 pub enum ResponseBody {
-    /// All of it.
+    /// The complete body, in memory.
     Whole(Bytes),
-    /// Too large to hold: the first reader that takes the receiver gets it as it comes.
+    /// Too large to buffer: streamed to the first reader that takes the receiver.
     Streamed(Mutex<Option<mpsc::Receiver<std::io::Result<Piece>>>>),
 }
 
-/// What one node made of the write, once.
+/// The result of one attempt on one node.
 #[derive(Debug, Clone)]
 pub struct Report {
     /// The node.
@@ -53,13 +53,13 @@ pub struct Report {
     pub attempt: u32,
     /// Whether this finishes the write there.
     pub finished: bool,
-    /// Whether the response has begun and may still come; another report follows when the log knows that the node is done.
+    /// Whether the response has started but is incomplete; another report follows when the node has finished.
     pub begun: bool,
-    /// Whether the node was caught up with the log, so that its response may be the client's.
+    /// Whether the node was caught up with the log, so that its response may go to the client.
     pub caught_up: bool,
-    /// Whether every node refused the write, so that this response is the client's although it is an error.
+    /// Whether every node refused the write, so that this error response goes to the client.
     pub rejected: bool,
-    /// Compares first responses between nodes; 0 when not to be compared.
+    /// For comparing first responses between nodes; 0 to skip the comparison.
     pub digest: u64,
     /// The response, if one came.
     pub answer: Option<Arc<UpdateResponse>>,
@@ -67,13 +67,13 @@ pub struct Report {
 
 /// Collects the reports of one write while a client may be waiting for them.
 ///
-/// It lives as long as its write is in memory, the responses in it only until the waiting clients have
-/// what they waited for: a response holds on to the buffer that it was read into.
+/// It lives as long as its write is in memory. Responses are dropped as soon as no client waits for them,
+/// because each pins the buffer that it was read into.
 #[derive(Debug)]
 pub struct Tracker {
     /// The nodes that were subscribed at the append.
     pub nodes: Arc<[NodeId]>,
-    /// Whether the write's client is one of this process.
+    /// Whether the write's client is connected to this process.
     pub own: bool,
     inner: Mutex<Inner>,
     changed: Notify,
@@ -86,9 +86,9 @@ pub type ReadCounter = Arc<AtomicU64>;
 #[derive(Debug, Default)]
 struct Inner {
     reports: Vec<Report>,
-    /// The nodes that it was sent to, each with the reads that it had answered before.
+    /// For each node that the write was sent to: its read counter, and the value at that time.
     sent: SmallVec<[(ReadCounter, u64); 3]>,
-    /// The node whose interim responses go to the client, and those that have not gone yet.
+    /// The node whose interim responses go to the client, and those not yet forwarded.
     interim: Option<Box<(NodeId, Vec<AnswerHead>)>>,
     waiting: usize,
     waited: bool,
@@ -101,7 +101,7 @@ impl Inner {
 }
 
 impl Tracker {
-    /// A tracker for a write that `nodes` are to get, and that a client of this process sent.
+    /// A tracker for a write to `nodes` from a client of this process.
     pub fn new(nodes: Arc<[NodeId]>) -> Self {
         let (inner, changed, answered) = Default::default();
         Self { nodes, own: true, inner, changed, answered }
@@ -112,20 +112,20 @@ impl Tracker {
         Self { own: false, ..Self::new(nodes) }
     }
 
-    /// The write is about to be sent to a node. Reads from there may see its effect from now on.
+    /// Call before sending the write to a node. Reads from there may see its effect from now on.
     pub fn sent(&self, reads: &ReadCounter) {
         if !self.answered.load(SeqCst) {
             self.lock().sent.push((reads.clone(), reads.load(SeqCst)));
         }
     }
 
-    /// The client of the write gets a response now, or has gone.
+    /// Marks the write as answered: its client is getting a response, or has gone.
     pub fn answer(&self) {
         self.answered.store(true, SeqCst);
     }
 
-    /// Whether any client can know the result of the write: a node answered it, its client got a response or left, or
-    /// a read was answered by a node that it had been sent to.
+    /// Whether any client can know the result of the write: a node answered it, its client got a response or
+    /// left, or a read was answered by a node that it had been sent to.
     pub(crate) fn is_answered(&self) -> bool {
         self.answered.load(SeqCst)
             || self.lock().sent.iter().any(|(reads, before)| reads.load(SeqCst) != *before)
@@ -156,12 +156,12 @@ impl Tracker {
         }
     }
 
-    /// Calls `decide` with all reports so far, now and after each new one, until it gives a value.
+    /// Calls `decide` with all reports so far, now and after each new one, until it returns a value.
     pub async fn wait_for<T>(&self, decide: impl FnMut(&[Report]) -> Option<T>) -> T {
         self.wait_with_interim(|_| {}, decide).await
     }
 
-    /// The same, and calls `pass_on` with each interim response that comes before.
+    /// The same, and calls `pass_on` with each interim response that arrives meanwhile.
     pub async fn wait_with_interim<T>(
         &self,
         pass_on: impl Fn(&AnswerHead),
@@ -184,13 +184,14 @@ impl Tracker {
         }
     }
 
-    /// Whether a client waits for responses, or (where the write is this process's `own`) has yet to start waiting.
+    /// Whether a client waits for responses, or (where the write is this process's `own`) has yet to start
+    /// waiting.
     pub fn is_awaited(&self, own: bool) -> bool {
         let inner = self.lock();
         inner.waiting > 0 || own && !inner.waited
     }
 
-    /// Looks at the reports so far.
+    /// Calls `at` with the reports so far, without copying them.
     pub fn look<T>(&self, at: impl FnOnce(&[Report]) -> T) -> T {
         at(&self.lock().reports)
     }

@@ -1,4 +1,5 @@
-//! Which earlier writes had no answer yet when a write came in: it cannot depend on them. Pure.
+//! Causal ordering: the earlier writes that were unanswered when a write arrived, so that it cannot depend on
+//! them. Pure.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,18 +8,19 @@ use common::queue::Sequence;
 
 use crate::codec::{Corrupt, Decoded, Input, put_number};
 
-/// Maximum number of ranges. Beyond it, older writes count as answered, which only makes a write wait for more of them.
+/// Maximum number of ranges. Beyond it, older writes count as answered, which only makes a write wait for
+/// more of them.
 const MOST_RANGES: usize = 64;
 
-/// The writes before one that were still unanswered when it came in.
+/// The earlier writes that were still unanswered when a write arrived.
 ///
-/// A client whose request depends on a write has received an answer to it, or read its effect, before. So a node may get a
-/// write together with those that are in here.
+/// A request can only depend on a write if its client has seen that write's response or read its effect. So a
+/// write may be delivered concurrently with those in this set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unanswered {
-    /// All from here on.
+    /// All writes from this sequence on are in the set.
     since: u64,
-    /// Those before, the newest first.
+    /// Earlier ranges in the set, newest first.
     before: Option<Arc<[Range<u64>]>>,
 }
 
@@ -35,7 +37,7 @@ impl Unanswered {
         earlier.0 >= self.since || self.before.as_ref().is_some_and(within)
     }
 
-    /// From here on all were unanswered.
+    /// The sequence from which on all writes were unanswered.
     pub fn all_from(&self) -> Sequence {
         Sequence(self.since)
     }
@@ -45,7 +47,7 @@ impl Unanswered {
         Self { since, before: None }
     }
 
-    /// These, ascending, and all from `next` on.
+    /// The set of `open`, which must be ascending, plus all writes from `next` on.
     pub fn new(open: impl DoubleEndedIterator<Item = u64>, next: u64) -> Self {
         let (mut since, mut ranges) = (next, Vec::<Range<u64>>::new());
         for sequence in open.rev() {
@@ -60,12 +62,12 @@ impl Unanswered {
         Self { since, before: (!ranges.is_empty()).then(|| ranges.into()) }
     }
 
-    /// Whether nothing before `sequence` is in here.
+    /// Whether the set has no write before `sequence`.
     pub(crate) fn is_empty_before(&self, sequence: u64) -> bool {
         self.since >= sequence && self.before.is_none()
     }
 
-    /// Writes down what of it is before `sequence`: distances and lengths, from there down.
+    /// Encodes the part before `sequence` as gaps and lengths, counting down from there.
     pub(crate) fn encode(&self, out: &mut Vec<u8>, sequence: u64) {
         let mut at = self.since.min(sequence);
         put_number(out, sequence - at);

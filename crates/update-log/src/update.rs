@@ -1,4 +1,4 @@
-//! A write as it comes in and as the log keeps it.
+//! The types of a write, before and after it is appended.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use crate::{Tracker, Unanswered};
 /// 128 bits of SHA-256.
 pub type Digest = [u8; 16];
 
-/// A write that a client sent, before it has a place in the log.
+/// A client's write, before it has a sequence.
 ///
 /// It stays in memory for a while: its headers and body must not be views into larger buffers.
 pub struct NewUpdate {
-    /// The Idempotency-Key that every delivery carries: the client's own or one made for it.
+    /// The Idempotency-Key that every delivery carries: the client's own or a generated one.
     pub id: Arc<str>,
-    /// Set when the id is the client's own, so that its repetition is answered from the log.
+    /// Set when the id is the client's own, so that a repeated request is answered from the log.
     pub key: Option<ClientKey>,
     /// When it was received, in milliseconds since the Unix epoch; for display and retention only.
     pub received_ms: u64,
@@ -38,13 +38,13 @@ pub struct NewUpdate {
 /// What makes two requests with the same Idempotency-Key the same request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientKey {
-    /// Of method, target and key.
+    /// Digest of method, target and key.
     pub scope: Digest,
-    /// Of the body.
+    /// Digest of the body.
     pub body: Digest,
 }
 
-/// A body, wherever it is.
+/// A request body, in memory or spooled.
 #[derive(Debug, Clone)]
 pub enum UpdateBody {
     /// In memory, and inside the log's record.
@@ -62,7 +62,7 @@ impl UpdateBody {
         }
     }
 
-    /// Whether there is none.
+    /// Whether its length is 0.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -83,7 +83,7 @@ pub struct SpooledBody {
 
 /// A write in the log.
 pub struct Update {
-    /// Its place.
+    /// Its position in the log.
     pub sequence: Sequence,
     /// The Idempotency-Key that every delivery carries.
     pub id: Arc<str>,
@@ -99,10 +99,10 @@ pub struct Update {
     pub headers: Fields,
     /// The body.
     pub body: UpdateBody,
-    /// Which earlier writes were unanswered when it came in.
+    /// The earlier writes that were unanswered when it arrived.
     pub unanswered: Unanswered,
     /// When this process appended it or first saw it; `None` when it was read back, and so is older.
     pub appended: Option<Instant>,
-    /// Follows the answers; present while the write has not left memory since its append.
+    /// Collects the responses; present if the write has stayed in memory since its append.
     pub tracker: Option<Arc<Tracker>>,
 }

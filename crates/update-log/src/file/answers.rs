@@ -1,4 +1,4 @@
-//! First answers as they are kept for repeated requests. Pure.
+//! Storage format of the first response to a write, which is replayed to repeated requests. Pure.
 
 use std::sync::Arc;
 
@@ -10,40 +10,40 @@ use super::record::headers;
 use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::{Digest, ResponseBody, UpdateResponse};
 
-/// Answers with longer bodies are not kept.
+/// Responses with longer bodies are not stored.
 pub(crate) const MAX_ANSWER_BODY: usize = 64 * 1024;
-/// Nor are those whose headers take more than this.
+/// Responses with larger headers are not stored.
 const MAX_ANSWER_HEADERS: usize = 64 * 1024;
 
-/// A key stored apart from its write, so that it outlives it.
+/// An idempotency key and its response, stored separately so that they outlive the write.
 #[derive(Debug, Clone)]
 pub(crate) struct SavedAnswer {
-    /// Of method, target and key.
+    /// Digest of method, target and key.
     pub(crate) scope: Digest,
-    /// Of the body.
+    /// Digest of the request body.
     pub(crate) body: Digest,
-    /// The write.
+    /// The write's sequence.
     pub(crate) sequence: u64,
-    /// The log's time of its append.
+    /// When the write was appended, in log time.
     pub(crate) at_ms: u64,
-    /// Whether a repeated request gets this answer.
+    /// Whether a repeated request gets this response.
     pub(crate) rank: Rank,
-    /// The answer, if it is kept.
+    /// The response, if it is stored.
     pub(crate) answer: Option<Arc<UpdateResponse>>,
 }
 
 /// What a repeated request gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rank {
-    /// This answer, unless a better one comes.
+    /// This response, unless a better one arrives.
     Interim = 0,
-    /// This answer.
+    /// This response.
     Final = 1,
-    /// No answer: no node carried the write out, and the request makes another one.
+    /// No response: no node applied the write, so the request creates a new one.
     Void = 2,
 }
 
-/// Whether an answer can be kept.
+/// Whether a response is complete and small enough to store.
 pub(crate) fn keepable(answer: &UpdateResponse) -> bool {
     let headers: usize = answer.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
     let ResponseBody::Whole(body) = &answer.body else { return false };

@@ -1,4 +1,4 @@
-//! A batch of records that is written at once: built under the lock, written without it, then answered.
+//! Group commit: a batch of records is built under the lock, written without it, and then acknowledged.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,11 +30,11 @@ struct NewAppend {
     /// Where its record begins in the frame.
     at: usize,
     reply: AppendReply,
-    /// Requests with the same key in the same batch, and whether their bodies are the same too.
+    /// Requests with the same key in this batch, each with whether its body matches too.
     twins: Vec<(bool, AppendReply)>,
 }
 
-/// One frame in the making.
+/// A frame being built.
 pub(crate) struct Batch {
     frame: Vec<u8>,
     outcomes: Vec<Record>,
@@ -42,13 +42,13 @@ pub(crate) struct Batch {
     failures: Vec<(Slot, u64, FailedAttempt, DoneReply)>,
     flushes: Vec<DoneReply>,
     scopes: HashMap<Digest, usize>,
-    /// Writes that no node carried out, and that a new one with the same key replaces.
+    /// Writes that no node applied, and that a new write with the same key replaces.
     replaced: Vec<u64>,
     bytes: u64,
     nodes: Option<Arc<[NodeId]>>,
     /// The writes that were unanswered at the first append, and all of this batch.
     unanswered: Option<Unanswered>,
-    /// There is only space for cleaning up.
+    /// The disk is nearly full: appends are refused.
     short: bool,
 }
 
@@ -91,7 +91,7 @@ impl Batch {
         std::mem::take(&mut self.outcomes)
     }
 
-    /// Adds what a request wants written, or answers it.
+    /// Adds a request's records to the batch, or replies at once.
     pub(crate) fn add(&mut self, core: &mut Core, shared: &Shared, command: Command, now_ms: u64) {
         match command {
             Command::Append { update, encoded, reply } => {
@@ -121,7 +121,7 @@ impl Batch {
         }
     }
 
-    /// Answers a request whose key is known; gives the way to answer back if it is new.
+    /// Replies to a request whose key is known; otherwise returns the reply channel.
     fn repeated(
         &mut self,
         core: &mut Core,
@@ -155,7 +155,7 @@ impl Batch {
         encoded: &[u8],
         now_ms: u64,
     ) -> Result<Arc<[NodeId]>, AppendError> {
-        // No client waits for a node that is being filled.
+        // No client waits for a clone target.
         let answering = || core.state.live().filter(|(_, node)| node.source.is_none());
         let nodes = || answering().map(|(_, node)| node.name.clone()).collect();
         let nodes = self.nodes.get_or_insert_with(nodes).clone();
@@ -189,7 +189,7 @@ impl Batch {
         mut encoded: Vec<u8>,
         reply: AppendReply,
     ) {
-        // Sent again by a sync, the old one would be carried out beside the new one.
+        // Otherwise a rewind would resend the old write, and both would be applied.
         if let Some(old) = update.key.as_ref().and_then(|key| core.keys.void(&key.scope)) {
             encode::encode(&mut self.frame, &Record::Rejected { sequence: old, status: 0 });
             self.replaced.push(old);
@@ -254,7 +254,8 @@ impl Batch {
         self.failures.push((slot, sequence, failure, reply));
     }
 
-    /// It is durable: puts it into memory, lets readers see it and answers everyone.
+    /// Called once the batch is written: applies it to memory, publishes it to readers and replies to
+    /// callers.
     pub(crate) fn commit(self, shared: &Shared, payload_at: u64, at_ms: u64, len: Option<u64>) {
         let mut core = shared.core();
         for old in &self.replaced {
@@ -310,7 +311,7 @@ impl Batch {
         }
     }
 
-    /// The bodies that have files of their own.
+    /// The batch's spooled bodies.
     pub(crate) fn bodies(&self) -> Vec<UpdateBody> {
         let bodies = self.new.iter().map(|new| &new.update.body);
         bodies.filter(|body| matches!(body, UpdateBody::Spooled(_))).cloned().collect()

@@ -1,4 +1,4 @@
-//! A node that is filled with another one's data.
+//! Node cloning: holds back the source's queue while its data is copied, and copies its dead letters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,17 +16,18 @@ use super::writer::Writer;
 use crate::body_file::BodyFileGuard;
 use crate::{DeadLetter, DeliveryState, LogError, OngoingClone, UpdateBody};
 
-/// Pause between two dead letters that are copied: without it, the copying thread has the lock again before the writer wakes up.
+/// Pause between copying two dead letters. Without it, the copying thread retakes the lock before the writer
+/// wakes up.
 const DEAD_LETTER_COPY_PAUSE: Duration = Duration::from_micros(100);
 
 impl State {
-    /// The first write that a node does not get for now, because its data is being copied.
+    /// The first write that is held back from a node because its data is being copied.
     pub(crate) fn held_from(&self, slot: Slot) -> Option<u64> {
         let copies = self.live().filter(|(_, node)| node.source.is_some_and(|(from, _)| from == slot));
         copies.map(|(_, node)| node.since).min()
     }
 
-    /// Whether a node is done with all before `since`, and got nothing from there on.
+    /// Whether a node has finished all writes before `since` and received none from there on.
     fn stands_at(&self, slot: Slot, since: u64) -> bool {
         let got_more = self.segments().iter().any(|segment| {
             let cells = (segment.first..).zip(segment.cells(slot));
@@ -44,7 +45,7 @@ impl Core {
             let source = self.state.node(from).filter(|node| node.until.is_none());
             let done = source
                 .is_some_and(|node| node.cursor.low().0 >= since && self.retried_of(&node.name).is_empty());
-            // Results that are not written yet would be sent again after a kill, while the data is copied.
+            // After a kill, writes with unwritten results would be resent during the copy.
             let unwritten =
                 |outcome: &Record| matches!(outcome, Record::Finished { slot, .. } if *slot == from);
             let ready = done && !self.outcomes.iter().any(unwritten);
@@ -63,7 +64,7 @@ impl Core {
         filled.map(clone).collect()
     }
 
-    /// The slots of a node that is being filled and of the one whose data it gets.
+    /// The slots of a clone's target and source.
     fn cloned(&self, to: &NodeId) -> Result<(Slot, Slot), LogError> {
         let slot = self.state.slot(to).ok_or_else(|| LogError::Node(to.clone()))?;
         let source = self.state.node(slot).and_then(|node| node.source);
@@ -71,7 +72,7 @@ impl Core {
     }
 }
 
-/// Writes the dead letters of the copied node down for the new one; those of a clone that is not finished go when the log is opened.
+/// Copies the source's dead letters to the target. Recovery removes the copies of an unfinished clone.
 pub(crate) async fn copy_dead_letters(shared: Arc<Shared>, to: NodeId) -> Result<Vec<DeadLetter>, LogError> {
     blocking(move || {
         let (slot, found) = {
@@ -84,7 +85,8 @@ pub(crate) async fn copy_dead_letters(shared: Arc<Shared>, to: NodeId) -> Result
         };
         let copy = |(from, sequence): (Slot, u64)| -> Result<Option<DeadLetter>, LogError> {
             std::thread::sleep(DEAD_LETTER_COPY_PAUSE);
-            // Held for one dead letter at a time: the writer may need it, and all writes wait for the writer.
+            // Held for one dead letter at a time: the writer may need the lock, and all writes wait for the
+            // writer.
             let _alone = shared.letters();
             if !shared.core().dead.contains_key(&(from, sequence)) {
                 return Ok(None);
@@ -125,7 +127,7 @@ impl Writer {
         let slot = self.shared.core().state.slot(to).ok_or_else(|| LogError::Node(to.clone()))?;
         let record = Record::Clone { slot, from: Some(source), at_ms: self.clock.now_ms() };
         if let Err(error) = self.record(&record) {
-            // Where this fails, too, the next start ends a queue that is no active node's.
+            // If this fails too, the next start removes the queue, since it belongs to no active node.
             let _ = self.unsubscribe(to, true);
             return Err(error);
         }
@@ -133,7 +135,7 @@ impl Writer {
         Ok(())
     }
 
-    /// `letters` have been written down for the new node.
+    /// Ends a clone. `letters` have already been written for the target.
     pub(super) fn finish_clone(&mut self, to: &NodeId, letters: Vec<DeadLetter>) -> Result<bool, LogError> {
         let (slot, whole) = {
             let core = self.shared.core();
@@ -159,8 +161,8 @@ impl Writer {
         done
     }
 
-    /// Drops the dead letters from `from` on that a name had before it came to stand for the data of this slot. Done before that
-    /// is recorded, so that a kill in between leaves none.
+    /// Drops the dead letters from sequence `from` on that `name` had under slots other than `now`. Call it
+    /// before recording that the name refers to `now`, so that a kill in between leaves none behind.
     pub(super) fn drop_earlier_dead_letters(
         &self,
         name: &NodeId,

@@ -1,4 +1,4 @@
-//! The running log's state in memory, and its changes, none of which does I/O.
+//! The in-memory state of a running log, and its transitions. No I/O.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -21,24 +21,24 @@ use crate::{
     Update, UpdateResponse,
 };
 
-/// All of it, behind one lock.
+/// All in-memory state, behind one lock.
 pub(crate) struct Core {
     pub(crate) state: State,
     pub(crate) keys: Keys,
     pub(crate) cache: Cache,
-    /// How nodes are done with writes: recorded in memory and not yet written.
+    /// Delivery outcomes that are applied in memory but not yet written.
     pub(crate) outcomes: Vec<Record>,
     pub(crate) pending_dead_letters: BTreeMap<(Slot, u64), PendingDeadLetter>,
     /// Attempts in flight.
     pub(crate) attempting: FastSet<(Slot, u64)>,
     pub(crate) trackers: FastMap<u64, Weak<Tracker>>,
     pub(crate) unanswered: UnansweredUpdates,
-    /// Keys and answers to be stored, one for a write.
+    /// Keys and responses that are not yet written, by sequence.
     pub(crate) unwritten: BTreeMap<u64, SavedAnswer>,
     pub(crate) files: HashMap<u64, Arc<dyn DiskFile>>,
     pub(crate) bodies: BTreeMap<u64, SpooledBody>,
     pub(crate) dead: BTreeMap<(Slot, u64), DeadLetter>,
-    /// Those of them that are tried again.
+    /// The dead letters that are being retried.
     pub(crate) retried: BTreeMap<(Slot, u64), RetriedDeadLetter>,
     /// Dead letters whose files are to be removed.
     pub(crate) gone: Vec<(Slot, u64)>,
@@ -57,7 +57,7 @@ pub(crate) struct Rejection {
 }
 
 impl Core {
-    /// What recovery found.
+    /// Starts from the recovered state.
     pub(crate) fn new(state: State, keys: Keys, cache_bytes: u64) -> Self {
         let cache = Cache { first: state.next(), updates: VecDeque::new(), bytes: 0, max: cache_bytes };
         Self {
@@ -133,7 +133,7 @@ impl Core {
         self.complete();
     }
 
-    /// A write's copy among the dead letters is durable: its node is done with it.
+    /// Called once a dead letter is durable: finishes the write on that node.
     pub(crate) fn dead_letter_written(&mut self, slot: Slot, sequence: u64, letter: DeadLetter) {
         let Some(dead_letter) = self.pending_dead_letters.remove(&(slot, sequence)) else { return };
         if let Some(before) = self.state.progress(slot, sequence) {
@@ -148,7 +148,7 @@ impl Core {
         self.complete();
     }
 
-    /// Records what changed in memory for the writer to write.
+    /// Queues a record for the writer if the write's progress has changed.
     fn queue_outcome(&mut self, slot: Slot, sequence: u64, before: Progress, error: String) {
         let Some(now) = self.state.progress(slot, sequence).filter(|now| *now != before) else { return };
         let Progress { state, attempts, status, digest, .. } = now;
@@ -194,12 +194,12 @@ impl Core {
         let tracker = self.find_tracker(sequence);
         let nodes = self.state.reject(sequence, status);
         self.outcomes.push(Record::Rejected { sequence, status });
-        // A repeated request from now on is recorded after the rejection.
+        // Any repeated request from now on is recorded after the rejection.
         self.complete();
         Some(Rejection { sequence, tracker, nodes })
     }
 
-    /// A rejection is durable: reports its answer.
+    /// Called once a rejection is durable: reports its response.
     pub(crate) fn rejected(&mut self, rejection: Rejection, answer: &Arc<UpdateResponse>) {
         let Rejection { sequence, tracker, nodes } = rejection;
         self.answered(sequence, answer, true);
@@ -213,7 +213,7 @@ impl Core {
         self.complete();
     }
 
-    /// A failed attempt is durable.
+    /// Called once a failed attempt is durable: applies and reports it.
     pub(crate) fn failed(&mut self, slot: Slot, sequence: u64, failure: FailedAttempt) {
         self.state.fail(slot, sequence, &failure);
         self.attempting.remove(&(slot, sequence));
@@ -234,7 +234,7 @@ impl Core {
         }
     }
 
-    /// Keeps an answer for repeated requests, if it is the first or better than the one kept.
+    /// Stores a response for repeated requests, if it is the first or better than the stored one.
     fn answered(&mut self, sequence: u64, answer: &Arc<UpdateResponse>, caught_up: bool) {
         let Some((scope, key)) = self.keys.of(sequence) else { return };
         let (known, rank) = match self.unwritten.get(&sequence) {
@@ -250,7 +250,7 @@ impl Core {
         self.unwritten.insert(sequence, entry);
     }
 
-    /// Cleans up after writes that every node is done with.
+    /// Cleans up after writes that every node has finished.
     pub(crate) fn complete(&mut self) {
         for sequence in self.state.take_completed() {
             self.trackers.remove(&sequence);
@@ -260,8 +260,8 @@ impl Core {
         }
     }
 
-    /// Decides what a repeated request with this write's key gets. If every node refused the write, the request makes a new one;
-    /// else it gets this one's answer.
+    /// Decides what a repeated request with this write's key gets: a new write if every node refused this
+    /// one, otherwise this one's response.
     fn update_key_rank(&mut self, sequence: u64) {
         let Some((scope, key)) = self.keys.of(sequence) else { return };
         let rank = if self.state.is_refused(sequence) { Rank::Void } else { Rank::Interim };
@@ -277,7 +277,7 @@ impl Core {
         self.keys.since(first).into_iter().for_each(|sequence| self.update_key_rank(sequence));
     }
 
-    /// Has a key stored apart from its write, unless it is already.
+    /// Queues a write's key for the answers file, unless it is stored there already.
     pub(crate) fn write_down(&mut self, sequence: u64) {
         let Some((scope, key)) = self.keys.of(sequence) else { return };
         if key.place.is_none() {
@@ -293,7 +293,7 @@ impl Core {
         }
     }
 
-    /// After recovery: forgets old keys, and has the keys of finished writes stored.
+    /// After recovery: expires old keys, and queues those of finished writes for the answers file.
     pub(crate) fn restore_keys(&mut self, now_ms: u64) {
         self.update_key_ranks(self.state.first());
         self.keys.expire(now_ms, |sequence| self.state.is_open(sequence));
@@ -304,7 +304,7 @@ impl Core {
         }
     }
 
-    /// What a repeated request gets: the answer, or something to wait for it with.
+    /// What a repeated request gets: the stored response, or a tracker to wait on.
     pub(crate) fn known(&mut self, sequence: u64) -> (Option<StoredAnswer>, Option<Arc<Tracker>>) {
         let open = self.state.is_open(sequence);
         let (answer, rank) = match self.unwritten.get(&sequence) {
@@ -351,7 +351,7 @@ impl Core {
     }
 }
 
-/// That a node is done with a write, without an answer.
+/// A report that a node has finished a write, without a response.
 fn finished_report(node: NodeId, attempt: u32) -> Report {
     Report {
         node,
@@ -387,7 +387,7 @@ impl Cache {
         }
     }
 
-    /// A write, if it is there.
+    /// A write, if it is cached.
     pub(crate) fn get(&self, sequence: u64) -> Option<&Arc<Update>> {
         let update = self.updates.get(sequence.checked_sub(self.first)? as usize).map(|(update, _)| update);
         debug_assert!(update.is_none_or(|update| update.sequence == Sequence(sequence)));
@@ -395,7 +395,7 @@ impl Cache {
     }
 }
 
-/// Shortens an error text to what is kept of it.
+/// Truncates an error text to the stored length.
 pub(crate) fn clip(mut error: String) -> String {
     const MAX: usize = 512;
     if error.len() > MAX {

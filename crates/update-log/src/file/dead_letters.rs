@@ -1,4 +1,4 @@
-//! Writes that were given up on one node, each a file of its own, so that segments can go.
+//! Dead-letter storage: one file per write and node, so that the write's segment can be deleted.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,17 +25,18 @@ pub(crate) fn name(slot: Slot, sequence: u64) -> String {
     format!("{FOLDER}/{slot:010}-{sequence:020}.dead")
 }
 
-/// The file of its body, when it has one of its own.
+/// The file of its body, if that is spooled.
 pub(crate) fn body_name(slot: Slot, sequence: u64) -> String {
     format!("{FOLDER}/{slot:010}-{sequence:020}.body")
 }
 
-/// The state of a dead letter: stored behind it in its file, and rewritten when it changes.
+/// The mutable state of a dead letter: a second frame in its file, which is rewritten on each change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct DeadLetterState {
-    /// The first conflicting write after it that the node took.
+    /// The first later, conflicting write that the node accepted.
     pub(crate) overtaken: Option<u64>,
-    /// It is being tried again: attempts so far, and the failures since then that count.
+    /// While it is being retried: total attempts, and the failures since the retry that count towards the
+    /// limit.
     pub(crate) retrying: Option<(u32, u32)>,
 }
 
@@ -44,11 +45,11 @@ pub(crate) struct StoredDeadLetter {
     pub(crate) letter: DeadLetter,
     pub(crate) update: Arc<Update>,
     pub(crate) state: DeadLetterState,
-    /// The file's length, and that of its body's.
+    /// Size of the file plus that of a spooled body.
     pub(crate) bytes: u64,
 }
 
-/// A write that was given up on a node, and whose dead letter is not written yet.
+/// A dead letter that is not yet written to disk.
 pub(crate) struct PendingDeadLetter {
     pub(crate) update: Arc<Update>,
     pub(crate) attempts: u32,
@@ -129,10 +130,10 @@ pub(crate) fn write(
     disk.sync_folder(FOLDER)
 }
 
-/// The body's file gets a second name; where that is not possible, it is copied.
+/// Hard-links the body's file, or copies it if that fails.
 fn copy_body(disk: &dyn Disk, spooled: &SpooledBody, to: &str) -> io::Result<()> {
     if spooled.path == disk.path(to) {
-        // Its own already: the dead letter is being rewritten.
+        // Already in place: the dead letter is being rewritten.
         return Ok(());
     }
     let from = spooled.guard.as_ref().map(|guard| guard.name()).ok_or(io::ErrorKind::NotFound)?;
@@ -153,8 +154,8 @@ fn copy_body(disk: &dyn Disk, spooled: &SpooledBody, to: &str) -> io::Result<()>
     to.sync()
 }
 
-/// Removes dead letters, or what is left of them when that failed half-way. One that cannot be removed keeps no other: says which
-/// are gone, and whether all are, durably.
+/// Removes dead letters, or the remains of an earlier partial removal. One failure does not stop the others.
+/// Returns those that are gone, and `Ok` if all were removed durably.
 pub(crate) fn remove(disk: &dyn Disk, letters: &[(Slot, u64)]) -> (Vec<(Slot, u64)>, io::Result<()>) {
     let (mut gone, mut removed) = (Vec::new(), Ok(()));
     for letter @ (slot, sequence) in letters {
@@ -166,7 +167,7 @@ pub(crate) fn remove(disk: &dyn Disk, letters: &[(Slot, u64)]) -> (Vec<(Slot, u6
             }
         }
     }
-    // Once for all: the writer may wait for it, and all writes wait for the writer.
+    // A single sync for all: the writer may be waiting for this, and all writes wait for the writer.
     (gone, removed.and(disk.sync_folder(FOLDER)))
 }
 
@@ -267,7 +268,7 @@ fn update(disk: &dyn Disk, slot: Slot, whole: DecodedUpdate) -> Update {
     }
 }
 
-/// What is kept of a write that is given up.
+/// Builds the metadata of a new dead letter.
 pub(crate) fn letter(
     node: common::node::NodeId,
     dead_letter: &PendingDeadLetter,
@@ -287,7 +288,7 @@ pub(crate) fn letter(
     }
 }
 
-/// The error of a running log for a dead letter that does not read back.
+/// Converts an error from reading a dead letter into a [`LogError`].
 pub(crate) fn log_error(error: RecoverError) -> LogError {
     match error {
         RecoverError::Io { doing, path, source } => {

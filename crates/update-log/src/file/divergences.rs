@@ -1,5 +1,5 @@
-//! Writes that nodes answered differently. They are kept in a file of their own, which is written now and then: a crash may
-//! take the newest. A file that does not read back is replaced, for nothing else depends on it.
+//! Divergences: writes that nodes answered differently. Their file is written periodically, so a crash may
+//! lose the newest. A corrupt file is replaced, since nothing else depends on it.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -16,26 +16,26 @@ use crate::disk::{self, Disk, write_all};
 use crate::{DeliveryState, Divergence, Update};
 
 const FILE: &str = "divergences";
-/// The newest are kept.
+/// Number of divergences kept; the oldest are dropped.
 const MAX: usize = 1024;
 
-/// All that is known.
+/// The list of divergences.
 #[derive(Debug, Default)]
 pub(crate) struct Divergences {
     found: BTreeMap<u64, Divergence>,
-    /// Since start.
+    /// Differing responses since startup.
     pub(crate) count: u64,
-    /// Not written as it is.
+    /// Changed since it was last written.
     pub(crate) dirty: bool,
 }
 
 impl Divergences {
-    /// In order.
+    /// All divergences, by sequence.
     pub(crate) fn list(&self) -> Vec<Divergence> {
         self.found.values().cloned().collect()
     }
 
-    /// What an earlier run wrote.
+    /// Reads the file; starts empty if it is missing, unreadable or corrupt.
     pub(crate) fn load(disk: &dyn Disk) -> Self {
         let read = || {
             let file = disk.open(FILE)?;
@@ -55,7 +55,7 @@ impl Divergences {
         Self { found, count: 0, dirty: false }
     }
 
-    /// A node has answered the first attempt at a write: compares that with what others answered.
+    /// Compares a node's response to its first attempt with those of the other nodes.
     pub(crate) fn compare(&mut self, state: &State, slot: Slot, update: &Update, digest: u64) {
         let sequence = update.sequence.0;
         let answered = |progress: &crate::Progress| progress.state == DeliveryState::Delivered;
@@ -85,7 +85,7 @@ impl Divergences {
                 .filter_map(|(slot, progress)| Some((state.node(slot)?.name.clone(), progress.status)));
             if let Some(one) = self.found.get_mut(&sequence) {
                 for (node, status) in named {
-                    // What it answers to a resync says nothing of its first answer.
+                    // Keep a node's first response: one after a rewind must not replace it.
                     if one.answers.iter().all(|(known, _)| *known != node) {
                         one.answers.push((node, status));
                     }
@@ -98,7 +98,7 @@ impl Divergences {
         }
     }
 
-    /// As the file's content.
+    /// Encodes the file's content.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = vec![0; 4];
         put_number(&mut out, self.found.len() as u64);
@@ -118,7 +118,7 @@ impl Divergences {
     }
 }
 
-/// Puts the list in the place of the one before.
+/// Atomically replaces the file.
 pub(crate) fn write(disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
     let new = format!("{FILE}.new");
     let file = disk.create(&new)?;

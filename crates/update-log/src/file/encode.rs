@@ -1,4 +1,4 @@
-//! Writes records down. Pure.
+//! Encodes records. Pure.
 
 use http::Method;
 use http1::Fields;
@@ -7,7 +7,7 @@ use super::record::{APPEND, DELETE, KEYED, RECORD_HEADER, Record, SPOOLED, Snaps
 use crate::codec::{put_bytes, put_number};
 use crate::{ClientKey, DeliveryState, NewUpdate, Unanswered, Update, UpdateBody};
 
-/// A write's parts, wherever they come from.
+/// The borrowed fields of a [`NewUpdate`] or an [`Update`].
 pub(crate) struct Parts<'a> {
     pub(crate) id: &'a str,
     pub(crate) key: Option<ClientKey>,
@@ -68,7 +68,7 @@ pub(crate) fn encode_append(update: &Parts<'_>) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Gives an encoded write its sequence.
+/// Fills in the sequence of an encoded write.
 pub(crate) fn number_append(encoded: &mut [u8], sequence: u64) {
     encoded[RECORD_HEADER..RECORD_HEADER + 8].copy_from_slice(&sequence.to_le_bytes());
 }
@@ -92,12 +92,12 @@ fn state_code(state: DeliveryState) -> u8 {
     }
 }
 
-/// Appends a record to a frame. Writes go by [`encode_append`].
+/// Appends a record to a frame. For writes, use [`encode_append`].
 pub(crate) fn encode(out: &mut Vec<u8>, record: &Record) {
     enclose(out, |out| encode_data(out, record));
 }
 
-/// Appends what belongs to the write before it in the frame.
+/// Appends the unanswered set of the preceding write in the frame.
 pub(crate) fn encode_unanswered(out: &mut Vec<u8>, unanswered: &Unanswered, sequence: u64) {
     enclose(out, |out| {
         unanswered.encode(out, sequence);
@@ -105,7 +105,7 @@ pub(crate) fn encode_unanswered(out: &mut Vec<u8>, unanswered: &Unanswered, sequ
     });
 }
 
-/// Appends data behind its kind, length and checksum.
+/// Appends a record: kind, length, checksum, data.
 fn enclose(out: &mut Vec<u8>, data: impl FnOnce(&mut Vec<u8>) -> u8) {
     let start = out.len();
     out.extend_from_slice(&[0; RECORD_HEADER]);

@@ -1,4 +1,4 @@
-//! The log's files by name and number, and what can be wrong with them.
+//! Names, lists and reads the log's numbered files; recovery errors.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,9 +7,9 @@ use super::frame::{self, FileHead, HeadError};
 use super::journal::FileNaming;
 use crate::disk::{self, Disk};
 
-/// The files of writes.
+/// Segment files.
 pub(crate) const LOG: FileNaming = FileNaming { folder: "log", suffix: "log", kind: *b"MUSTERUP" };
-/// The files of answers.
+/// Answers files: idempotency keys and first responses.
 pub(crate) const ANSWERS: FileNaming = FileNaming { folder: "answers", suffix: "ans", kind: *b"MUSTERAN" };
 
 /// Why a log cannot be opened.
@@ -56,12 +56,12 @@ pub(crate) fn read_file(disk: &dyn Disk, name: &str) -> Result<Vec<u8>, RecoverE
     read().map_err(|error| io_error(disk, "read", name, error))
 }
 
-/// The error for a file that was changed or damaged.
+/// The error for a modified or corrupt file.
 pub(crate) fn damaged(disk: &dyn Disk, name: &str, offset: u64, what: &str) -> RecoverError {
     RecoverError::Damaged { path: disk.path(name), offset, what: what.to_owned() }
 }
 
-/// The error for a file operation that the system refused.
+/// The error for a failed file operation.
 pub(crate) fn io_error(disk: &dyn Disk, doing: &'static str, name: &str, source: io::Error) -> RecoverError {
     RecoverError::Io { doing, path: disk.path(name), source }
 }

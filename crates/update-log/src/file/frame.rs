@@ -1,11 +1,11 @@
-//! Files of frames: what tells a torn tail from damage. Pure.
+//! File framing, which distinguishes a torn tail from corruption. Pure.
 //!
 //! A file starts with a header that names its kind, version, number and a random salt. Frames
 //! follow. The salt goes into every checksum, so that nothing a client sends can look like a frame.
 
 use crate::codec::{Corrupt, Input};
 
-/// The version of every file written here. The first had nothing about which writes were unanswered.
+/// The format version of every file written. Version 1 did not record which writes were unanswered.
 pub(crate) const VERSION: u32 = 2;
 /// The length of a file's header.
 pub(crate) const FILE_HEADER: usize = 32;
@@ -13,13 +13,13 @@ pub(crate) const FILE_HEADER: usize = 32;
 pub(crate) const FRAME_HEADER: usize = 32;
 const MAGIC: [u8; 4] = *b"\xf5UP\x1a";
 
-/// The kind of a file, at its very beginning.
+/// The magic bytes at the start of a file.
 pub(crate) type Kind = [u8; 8];
 
-/// What a file's header says.
+/// A parsed file header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FileHead {
-    /// The place of the file among its kind.
+    /// The file's number among those of its kind.
     pub(crate) number: u64,
     /// Goes into each checksum.
     pub(crate) salt: u64,
@@ -28,9 +28,9 @@ pub(crate) struct FileHead {
 /// Why a file's header cannot be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HeadError {
-    /// A later version wrote it.
+    /// The file has this newer format version.
     Newer(u32),
-    /// It is not such a header.
+    /// The header is truncated, corrupt or of another kind.
     Bad,
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn file_header(kind: Kind, head: FileHead) -> [u8; FILE_HEADER] {
     out
 }
 
-/// Reads what [`file_header`] made.
+/// Parses the output of [`file_header`].
 pub(crate) fn parse_file_header(kind: Kind, bytes: &[u8]) -> Result<FileHead, HeadError> {
     let head = bytes.get(..FILE_HEADER).ok_or(HeadError::Bad)?;
     let mut input = Input(head);
@@ -69,7 +69,7 @@ pub(crate) fn parse_file_header(kind: Kind, bytes: &[u8]) -> Result<FileHead, He
     Ok(FileHead { number, salt })
 }
 
-/// A frame read back.
+/// A frame read from a file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Frame<'a> {
     /// Where its payload begins in the file.
@@ -80,13 +80,12 @@ pub(crate) struct Frame<'a> {
     pub(crate) payload: &'a [u8],
 }
 
-/// Space for the header, to be filled by [`seal`] when the payload stands behind it.
+/// Starts a frame with space for its header, which [`seal`] fills in once the payload is appended.
 pub(crate) fn begin() -> Vec<u8> {
     vec![0; FRAME_HEADER]
 }
 
-/// Fills in the header of a frame that [`begin`] began. `synced_to` is how much of the file was
-/// known durable before this write.
+/// Fills in the header of a frame from [`begin`]. `synced_to` is the file's durable length before this write.
 pub(crate) fn seal(frame: &mut [u8], salt: u64, synced_to: u64, at_ms: u64) {
     let (head, payload) = frame.split_at_mut(FRAME_HEADER);
     head[..4].copy_from_slice(&MAGIC);
@@ -110,7 +109,7 @@ struct Head {
     crc: u32,
 }
 
-/// The frame header at `at`, if a whole and true one stands there.
+/// The frame header at `at`, if it is complete and valid.
 fn head(bytes: &[u8], at: usize, salt: u64) -> Option<Head> {
     let head = bytes.get(at..at + FRAME_HEADER)?;
     let mut input = Input(&head[4..]);
@@ -130,26 +129,25 @@ fn head(bytes: &[u8], at: usize, salt: u64) -> Option<Head> {
 /// Where a file is known to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
-    /// The next file says so: all before is durable, and what stands behind it was given up.
+    /// As recorded in the next file: everything before is durable, and anything after it was abandoned.
     Exactly(u64),
-    /// Not known: the writer may have been cut off in the middle of a frame.
+    /// Unknown: the writer may have been interrupted in the middle of a frame.
     Open,
 }
 
-/// Something in a file that the writer cannot have left there.
+/// Corruption: content that the writer cannot have left behind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Damage {
     /// Where it begins.
     pub(crate) offset: u64,
-    /// What does not fit.
+    /// What is wrong there.
     pub(crate) what: &'static str,
 }
 
 /// Calls `each` for every frame and returns where the last good one ends.
 ///
-/// A frame that does not read back is a torn tail when nothing later in the file claims that it was
-/// durable, and damage when something does. A file is only given its name with its first frame in
-/// it, so a bad first frame is damage too.
+/// An invalid frame is damage if a later frame claims that it was durable, and a torn tail otherwise. A file
+/// gets its final name only after its first frame is synced, so an invalid first frame is damage too.
 pub(crate) fn scan<'a>(
     bytes: &'a [u8],
     salt: u64,
@@ -185,7 +183,7 @@ fn whole(bytes: &[u8], at: usize, salt: u64) -> Option<(Head, &[u8])> {
     (head.crc == salted(salt, payload)).then_some((head, payload))
 }
 
-/// Whether a frame behind `bad` says that the byte at `bad` was durable.
+/// Whether a later frame claims that the byte at `bad` was durable.
 fn claimed(bytes: &[u8], bad: usize, salt: u64) -> bool {
     let mut at = bad + 1;
     while let Some(found) = bytes.get(at..).and_then(|rest| rest.iter().position(|byte| *byte == MAGIC[0])) {

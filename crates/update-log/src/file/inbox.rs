@@ -14,7 +14,7 @@ use crate::{
     UpdateResponse,
 };
 
-/// Where an answer goes.
+/// The reply channel of a request.
 pub(crate) type Reply<T> = oneshot::Sender<T>;
 
 /// The result of an append.
@@ -43,7 +43,7 @@ pub(crate) enum Command {
         failure: FailedAttempt,
         reply: Reply<Result<(), LogError>>,
     },
-    /// Makes durable whatever was finished before.
+    /// Makes all earlier outcomes durable.
     Flush {
         reply: Reply<Result<(), LogError>>,
     },
@@ -90,7 +90,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// Whether it has to be written alone, because it changes what those behind it mean.
+    /// Whether it must be written alone, because it changes the meaning of later requests.
     fn alone(&self) -> bool {
         !matches!(self, Self::Append { .. } | Self::Failed { .. } | Self::Flush { .. })
     }
@@ -105,11 +105,11 @@ struct Queue {
     commands: VecDeque<Command>,
     woken: bool,
     stopped: bool,
-    /// The writer waits: only then is a wake-up worth its system call.
+    /// The writer is waiting; only then is a wake-up worth its system call.
     asleep: bool,
 }
 
-/// Requests on their way to the writer.
+/// The queue of requests to the writer.
 pub(crate) struct Inbox {
     queue: Mutex<Queue>,
     ready: Condvar,
@@ -119,12 +119,12 @@ pub(crate) struct Inbox {
 /// What the writer is to do next.
 pub(crate) struct Work {
     pub(crate) commands: Vec<Command>,
-    /// Nothing will come any more.
+    /// The inbox is closed: no more requests will come.
     pub(crate) stopped: bool,
 }
 
 impl Inbox {
-    /// An empty one for `capacity` requests.
+    /// An empty inbox for up to `capacity` requests.
     pub(crate) fn new(capacity: usize) -> Self {
         Self { queue: Mutex::default(), ready: Condvar::new(), capacity: Semaphore::new(capacity) }
     }
@@ -157,7 +157,7 @@ impl Inbox {
         }
     }
 
-    /// Takes no more requests. What is waiting is dropped, and with it the way to its answer.
+    /// Stops accepting requests. Queued ones are dropped along with their reply channels.
     pub(crate) fn stop(&self) {
         self.capacity.close();
         let mut queue = self.lock();
@@ -167,8 +167,8 @@ impl Inbox {
         self.ready.notify_one();
     }
 
-    /// Waits for requests, [`wake`](Self::wake), or the end of `wait`; takes what is to be written
-    /// together, up to `weight` bytes.
+    /// Waits for a request, a [`wake`](Self::wake) or the timeout `wait`, then takes the requests that can be
+    /// written together, up to `weight` bytes.
     pub(crate) fn take(&self, wait: Option<Duration>, weight: usize) -> Work {
         let mut queue = self.lock();
         let idle = |queue: &mut Queue| queue.commands.is_empty() && !queue.woken && !queue.stopped;

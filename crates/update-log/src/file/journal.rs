@@ -1,4 +1,4 @@
-//! Writes numbered files of frames, and never trusts a file again after it refused a write.
+//! Appends frames to numbered files. A file is abandoned after any failed write or sync.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -8,13 +8,13 @@ use super::frame::{self, FILE_HEADER, FRAME_HEADER, FileHead, Kind};
 use crate::LogError;
 use crate::disk::{Disk, DiskFile, write_all};
 
-/// What its files are called and begin with.
+/// The folder, extension and magic bytes of one kind of file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FileNaming {
     pub(crate) folder: &'static str,
-    /// What the files' names end with.
+    /// The file extension.
     pub(crate) suffix: &'static str,
-    /// What the files begin with.
+    /// The magic bytes.
     pub(crate) kind: Kind,
 }
 
@@ -24,7 +24,7 @@ impl FileNaming {
         format!("{}/{number:016}.{}", self.folder, self.suffix)
     }
 
-    /// The number of a file; `None` when it is none of these.
+    /// Parses the number from a file name; `None` for other files.
     pub(crate) fn number(&self, file: &str) -> Option<u64> {
         let (number, suffix) = file.split_once('.')?;
         (suffix == self.suffix && number.len() == 16).then(|| number.parse().ok()).flatten()
@@ -38,7 +38,7 @@ struct OpenFile {
     salt: u64,
     written: u64,
     synced: u64,
-    /// How far space is allocated; `u64::MAX` when that is not known.
+    /// Preallocated length; `u64::MAX` if unknown.
     allocated: u64,
 }
 
@@ -49,12 +49,12 @@ pub(crate) struct Journal {
     next: u64,
     current: Option<OpenFile>,
     previous: Option<(u64, u64)>,
-    /// Space is allocated in steps of this. A sync costs about half as much when the file does not grow.
+    /// Preallocation step. A sync costs about half as much when the file does not grow.
     step: u64,
 }
 
 impl Journal {
-    /// A journal whose next file is `next`, behind what recovery found.
+    /// A journal whose next file is `next`. `previous` is the number and length of the last recovered file.
     pub(crate) fn new(
         disk: Arc<dyn Disk>,
         naming: FileNaming,
@@ -64,7 +64,7 @@ impl Journal {
         Self { disk, naming, next, current: None, previous, step: 0 }
     }
 
-    /// The same, with space allocated in steps of this many bytes.
+    /// Preallocates space in steps of this many bytes.
     pub(crate) fn with_step(self, step: u64) -> Self {
         Self { step, ..self }
     }
@@ -79,23 +79,23 @@ impl Journal {
         self.current.as_ref().is_some_and(|current| current.synced < current.written)
     }
 
-    /// The file before the next one and how much of it is durable.
+    /// The number and durable length of the last closed file.
     pub(crate) fn previous(&self) -> Option<(u64, u64)> {
         self.previous
     }
 
-    /// Ends the current file. What is not yet durable there is given up.
+    /// Closes the current file, abandoning anything that is not yet durable.
     pub(crate) fn end(&mut self) {
         if let Some(current) = self.current.take() {
             if current.allocated != u64::MAX && current.allocated > current.synced {
-                // Only unused space is given back; where the file ends is written in the next one.
+                // This only frees unused space; the next file records where this one ends.
                 let _ = current.file.set_len(current.synced);
             }
             self.previous = Some((current.number, current.synced));
         }
     }
 
-    /// Begins a file with the frame that `make` makes of where the file before ends.
+    /// Starts a file whose first frame `make` builds from the previous file's number and length.
     pub(crate) fn begin_after(
         &mut self,
         make: impl FnOnce(Option<(u64, u64)>) -> Vec<u8>,
@@ -105,7 +105,7 @@ impl Journal {
         self.begin(make(self.previous), at_ms)
     }
 
-    /// Begins a file with `frame` in it, durable under its name when this returns.
+    /// Starts a file with `frame`. It is durable under its final name when this returns.
     pub(crate) fn begin(
         &mut self,
         mut frame: Vec<u8>,
@@ -136,21 +136,21 @@ impl Journal {
                 Ok((number, file))
             }
             Err(error) => {
-                // Whatever is left is replaced by the next attempt, which has the same number.
+                // The next attempt uses the same number, so it overwrites any leftover.
                 let _ = self.disk.remove(&new);
                 Err(self.error("create", number, error))
             }
         }
     }
 
-    /// Writes a frame that [`frame::begin`] began; returns where its payload is in the file.
+    /// Writes a frame from [`frame::begin`]; returns the file offset of its payload.
     pub(crate) fn write(&mut self, frame: &mut [u8], at_ms: u64) -> Result<u64, LogError> {
         let Some(current) = &mut self.current else { return Err(LogError::Closed) };
         frame::seal(frame, current.salt, current.synced, at_ms);
         let end = current.written + frame.len() as u64;
         if self.step > 0 && end > current.allocated {
             let more = end - current.allocated + self.step;
-            // If space cannot be allocated beforehand, the write itself shows whether there is any.
+            // If preallocation fails, the write itself shows whether there is space.
             let result = current.file.allocate(current.allocated, more);
             current.allocated = result.map_or(u64::MAX, |()| current.allocated + more);
         }
@@ -176,17 +176,17 @@ impl Journal {
         }
     }
 
-    /// A system that failed to write a page may call it clean: a second sync of the same file would
-    /// succeed and prove nothing. So the file is cut to what is known durable and never written again.
+    /// After a failed writeback the kernel may mark the page clean, so a second sync would succeed and prove
+    /// nothing. The file is therefore truncated to its durable length and never written again.
     fn abandon(&mut self, doing: &'static str, error: io::Error) -> LogError {
         let number = self.current.as_ref().map_or(self.next, |current| current.number);
         if let Some(current) = &mut self.current {
             let cut = |len| current.file.set_len(len).and_then(|()| current.file.sync());
-            // A refused write leaves what was written before it as good as it was.
+            // A failed write does not affect the data before it.
             if doing == "write" && cut(current.written).is_ok() {
                 current.synced = current.written;
             } else {
-                // Best effort: the next file says where this one ends, whatever stands behind it.
+                // Best effort: the next file records where this one ends, whatever follows.
                 let _ = cut(current.synced);
             }
         }
@@ -200,10 +200,10 @@ impl Journal {
     }
 }
 
-/// How much the shortest file takes.
+/// Minimum size of a file.
 pub(crate) const EMPTY_FILE: u64 = (FILE_HEADER + FRAME_HEADER) as u64;
 
-/// A number nobody outside can guess.
+/// An unpredictable number.
 pub(crate) fn random() -> u64 {
     RandomState::new().hash_one(0)
 }

@@ -1,11 +1,11 @@
-//! Which idempotency keys are remembered, and where their first answers are. Pure.
+//! The index of idempotency keys and the locations of their first responses. Pure.
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::answers::Rank;
 use crate::Digest;
 
-/// Where an answer is kept.
+/// Where a key and its response are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct AnswerLocation {
     /// The number of the answers file.
@@ -19,28 +19,28 @@ pub(crate) struct AnswerLocation {
 /// A remembered key.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Key {
-    /// The write that came with it.
+    /// The write that used the key.
     pub(crate) sequence: u64,
     /// The digest of its body.
     pub(crate) body: Digest,
-    /// The log's time of the append.
+    /// When the write was appended, in log time.
     pub(crate) at_ms: u64,
-    /// Where it is stored apart from its write.
+    /// Its entry in an answers file, if any.
     pub(crate) place: Option<AnswerLocation>,
-    /// Whether there is an answer at `place`.
+    /// Whether the entry at `place` has a response.
     pub(crate) answered: bool,
     /// What a repeated request gets.
     pub(crate) rank: Rank,
 }
 
 impl Key {
-    /// One that is stored with its write alone.
+    /// A key that is so far stored only in its write's record.
     pub(crate) fn new(sequence: u64, body: Digest, at_ms: u64) -> Self {
         Self { sequence, body, at_ms, place: None, answered: false, rank: Rank::Interim }
     }
 }
 
-/// An answers file as far as keys are in it.
+/// Usage of one answers file.
 #[derive(Debug, Default, Clone, Copy)]
 struct AnswersFile {
     live: u64,
@@ -59,19 +59,19 @@ pub(crate) enum KeyLookup {
     Other(u64),
 }
 
-/// All of them.
+/// All remembered keys.
 #[derive(Debug)]
 pub(crate) struct Keys {
     by_scope: HashMap<Digest, Key>,
     by_sequence: BTreeMap<u64, Digest>,
     files: BTreeMap<u32, AnswersFile>,
-    /// Keys of writes before this one have been remembered long enough.
+    /// Keys of writes before this sequence have passed their retention time.
     passed: u64,
     remember_ms: u64,
 }
 
 impl Keys {
-    /// None yet.
+    /// An empty index that retains keys for `remember_ms`.
     pub(crate) fn new(remember_ms: u64) -> Self {
         let (by_scope, by_sequence, files) = Default::default();
         Self { by_scope, by_sequence, files, passed: 0, remember_ms }
@@ -100,12 +100,12 @@ impl Keys {
         }
     }
 
-    /// The write that no node carried out, and whose key makes another one.
+    /// The write with this key, if no node applied it and the key may be reused.
     pub(crate) fn void(&self, scope: &Digest) -> Option<u64> {
         self.by_scope.get(scope).filter(|key| key.rank == Rank::Void).map(|key| key.sequence)
     }
 
-    /// Remembers a key. Of two with one scope, the later write counts.
+    /// Remembers a key. Of two with the same scope, the later write wins.
     pub(crate) fn insert(&mut self, scope: Digest, key: Key) {
         match self.by_scope.get(&scope).map(|old| old.sequence) {
             Some(old) if old > key.sequence => return,
@@ -145,19 +145,19 @@ impl Keys {
         file.len = file.len.max(u64::from(place.offset) + u64::from(place.len));
     }
 
-    /// Takes note of an answers file, so that it is removed when no key is in it.
+    /// Registers an answers file, so that it is removed once it holds no live key.
     pub(crate) fn add_file(&mut self, file: u32, len: u64) {
         let known = self.files.entry(file).or_default();
         known.len = known.len.max(len);
     }
 
-    /// Notes that a file did not keep what was written to it from `end` on; says whose keys those were.
+    /// Notes that a file lost its data from `end` on; returns the writes whose keys were there.
     pub(crate) fn lose(&mut self, file: u32, end: u64) -> Vec<u64> {
         let mut lost = Vec::new();
         for key in self.by_scope.values_mut() {
             if key.place.is_some_and(|place| place.file == file && u64::from(place.offset) >= end) {
                 (key.place, key.answered) = (None, false);
-                // That a key is void is not lost with what was written of it.
+                // A void key stays void even if its entry is lost.
                 if key.rank == Rank::Final {
                     key.rank = Rank::Interim;
                 }
@@ -170,7 +170,7 @@ impl Keys {
         lost
     }
 
-    /// Forgets the keys that were remembered long enough, but for those of open writes.
+    /// Forgets expired keys, except those of writes that are still pending.
     pub(crate) fn expire(&mut self, now_ms: u64, open: impl Fn(u64) -> bool) {
         let mut gone = Vec::new();
         for (sequence, scope) in self.by_sequence.range(self.passed..) {
@@ -185,15 +185,15 @@ impl Keys {
         gone.into_iter().for_each(|sequence| self.forget(sequence));
     }
 
-    /// A write was finished everywhere: its key goes too if only that kept it.
+    /// Called when every node has finished a write: forgets its key if that has already expired.
     pub(crate) fn completed(&mut self, sequence: u64) {
         if sequence < self.passed {
             self.forget(sequence);
         }
     }
 
-    /// Changes the result that a repeated request with this key gets. A void key is kept as long as any other, because an older
-    /// entry of it may still be on disk.
+    /// Changes the result that a repeated request with this key gets. A void key is kept as long as any
+    /// other, because an older entry of it may still be on disk.
     pub(crate) fn rank(&mut self, sequence: u64, rank: Rank) {
         let scope = self.by_sequence.get(&sequence);
         if let Some(key) = scope.and_then(|scope| self.by_scope.get_mut(scope)) {
@@ -206,18 +206,18 @@ impl Keys {
         self.by_sequence.range(first..).map(|(sequence, _)| *sequence).collect()
     }
 
-    /// The writes whose keys are stored nowhere else.
+    /// The writes whose keys are not in an answers file yet.
     pub(crate) fn unplaced(&self) -> Vec<u64> {
         self.by_scope.values().filter(|key| key.place.is_none()).map(|key| key.sequence).collect()
     }
 
-    /// The answers files, but for `current`, that no key is in.
+    /// The answers files without a live key, except `current`.
     pub(crate) fn empty_files(&self, current: Option<u32>) -> Vec<u32> {
         let empty = self.files.iter().filter(|(file, state)| state.live == 0 && Some(**file) != current);
         empty.map(|(file, _)| *file).collect()
     }
 
-    /// A file was removed.
+    /// Forgets a deleted answers file.
     pub(crate) fn remove_file(&mut self, file: u32) {
         self.files.remove(&file);
     }
@@ -227,7 +227,7 @@ impl Keys {
         self.files.values().map(|file| file.len).sum()
     }
 
-    /// Writes whose keys keep an old file that is mostly empty: storing the keys again frees it.
+    /// Writes whose keys pin an old, mostly empty file: rewriting those keys frees it.
     pub(crate) fn sparse(&self, now_ms: u64, current: Option<u32>, max: usize) -> Vec<u64> {
         let sparse = |(file, state): &(&u32, &AnswersFile)| {
             let old = state.newest_ms.saturating_add(self.remember_ms) < now_ms;
@@ -258,5 +258,5 @@ impl Keys {
     }
 }
 
-/// What a kept answer takes, for judging how empty a file is.
+/// Assumed size of a stored response, for estimating how empty a file is.
 const MEAN_ANSWER: u64 = 256;

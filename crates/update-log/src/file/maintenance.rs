@@ -1,4 +1,4 @@
-//! Background work of the writer: storing answers apart from their writes, and removing old files.
+//! The writer's background work: writing answers files and removing old files.
 
 use super::answers;
 use super::divergences;
@@ -17,12 +17,12 @@ use crate::disk;
 
 /// An answers file is closed when it has grown to this.
 const ANSWERS_BYTES: u64 = 64 << 20;
-/// Maximum number of answers kept in memory while the disk fails; of the others only the keys are kept.
+/// Maximum number of responses held in memory while the disk fails; beyond it only the keys are held.
 const MAX_UNWRITTEN: usize = 16 * 1024;
 
 impl Writer {
-    /// Stores keys and answers apart from their writes. Not synced: an answer that a crash of the
-    /// machine takes is only not known any more.
+    /// Writes queued keys and responses to the answers file, without a sync: a power cut may lose a response,
+    /// which is then merely unknown.
     pub(super) fn write_answers(&mut self) -> Result<(), LogError> {
         loop {
             let (frame, places) = {
@@ -61,7 +61,7 @@ impl Writer {
             for (sequence, start, len, answered, rank) in places {
                 let offset = (at + (start - frame::FRAME_HEADER) as u64) as u32;
                 core.keys.place(sequence, AnswerLocation { file, offset, len: len as u32 }, answered, rank);
-                // A better answer may have come meanwhile; it is written with the next frame.
+                // A better response may have arrived meanwhile; it goes into the next frame.
                 let same =
                     |entry: &answers::SavedAnswer| entry.answer.is_some() == answered && entry.rank == rank;
                 if core.unwritten.get(&sequence).is_some_and(same) {
@@ -94,7 +94,7 @@ impl Writer {
         written
     }
 
-    /// The answers file refused: what was not synced there may be gone, but no key may.
+    /// After a failure of the answers file: unsynced responses may be lost, but their keys are queued again.
     fn lose_answers(&mut self) {
         let Some((file, end)) = self.answers.previous().filter(|_| self.answers.current().is_none()) else {
             return;
@@ -132,7 +132,7 @@ impl Writer {
         }
         let (mut retain_ms, mut retain_bytes) = (self.limits.retain_ms, self.limits.retain_bytes);
         if self.shared.disk.is_short() {
-            // New writes are worth more than old ones that every node has.
+            // New writes take priority over retaining delivered ones.
             (retain_ms, retain_bytes) = (0, 0);
             if let Err(error) = self.end_finished_segment() {
                 tracing::debug!(%error, "cannot start a new segment yet, retrying");
@@ -148,7 +148,7 @@ impl Writer {
         }
     }
 
-    /// Writes the list of divergences where it has changed. What fails is tried again.
+    /// Writes the list of divergences if it has changed. A failure is retried later.
     pub(super) fn write_diverged(&self) {
         let bytes = {
             let mut core = self.shared.core();
@@ -163,7 +163,7 @@ impl Writer {
         }
     }
 
-    /// Begins a new segment where no node needs anything of the last, so that it can go.
+    /// Starts a new segment if no node needs the last one, so that it can be deleted.
     fn end_finished_segment(&mut self) -> Result<(), LogError> {
         let finished = |segment: &mut Segment| segment.open == 0 && !segment.entries.is_empty();
         if self.shared.core().state.last_segment().is_some_and(finished) {
@@ -173,7 +173,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Reads an answer so that it is written again, out of a file that it alone keeps.
+    /// Queues a response to be rewritten, so that its mostly empty file can be deleted.
     fn copy_answer(&mut self, sequence: u64) {
         let key = self.shared.core().keys.of(sequence);
         let Some((_, key)) = key else { return };
@@ -183,8 +183,8 @@ impl Writer {
         }
     }
 
-    /// Removes the segments before this one. What only they hold is made durable elsewhere first; then a record says that they are
-    /// no longer needed; then their files are removed.
+    /// Removes the segments numbered below `before`: first makes durable elsewhere what only they hold, then
+    /// writes a trim record, then deletes their files.
     fn trim(&mut self, before: u64) -> Result<(), LogError> {
         self.write_answers()?;
         if let Err(error) = self.answers.sync() {
@@ -202,7 +202,7 @@ impl Writer {
         forgotten.iter().for_each(|segment| drop(core.files.remove(&segment.number)));
         drop(core);
         for segment in &forgotten {
-            // What cannot be removed now goes when the log is opened.
+            // Leftover files are removed when the log is opened.
             let _ = self.shared.disk.remove(&LOG.name(segment.number));
         }
         bodies.values().filter_map(|body| body.guard.as_ref()).for_each(|guard| guard.keep(false));
@@ -210,7 +210,7 @@ impl Writer {
     }
 }
 
-/// An answer from its file; `None` when it is not there any more.
+/// Reads an entry from an answers file; `None` if it is gone or unreadable.
 pub(crate) fn read_answer(shared: &Shared, place: AnswerLocation) -> Option<answers::SavedAnswer> {
     let file = shared.disk.open(&ANSWERS.name(place.file.into())).ok()?;
     let bytes = disk::read(&*file, place.offset.into(), place.len as usize).ok()?;

@@ -11,9 +11,9 @@ use super::writer::Writer;
 use crate::{LogError, UnsubscribeError};
 
 impl Writer {
-    /// Runs a command that has to be written by itself.
+    /// Runs a command that must be written alone.
     pub(super) fn alone(&mut self, command: Command) {
-        // A caller that is gone needs no answer.
+        // Send errors are ignored: the caller may be gone.
         match command {
             Command::Subscribe { node, reply } => {
                 let _ = reply.send(self.subscribe(node));
@@ -24,7 +24,7 @@ impl Writer {
             Command::Rename { old, new, reply } => {
                 let core = self.shared.core();
                 let (from, to) = (core.state.slot(&old), core.state.slot(&new));
-                // Dead letters from before its queue may be its own, of earlier subscriptions.
+                // Dead letters older than its queue may be its own, from earlier subscriptions.
                 let since = from.and_then(|slot| core.state.node(slot)).map_or(0, |node| node.since);
                 drop(core);
                 let done = match (from, to) {
@@ -121,7 +121,7 @@ impl Writer {
             writer.write_diverged();
             writer.write_answers()?;
             writer.answers.sync()?;
-            // All before is durable first, so that this record vouches for it.
+            // Sync everything else first, so that the `Closed` record vouches for it.
             let outcomes = std::mem::take(&mut writer.shared.core().outcomes);
             let mut frame = frame::begin();
             outcomes.iter().for_each(|outcome| encode::encode(&mut frame, outcome));

@@ -1,4 +1,4 @@
-//! The engine that keeps the log in files of its own.
+//! The file engine: a write-ahead log in a local directory.
 
 pub(crate) mod answers;
 mod batch;
@@ -53,7 +53,7 @@ use crate::{
     UnsubscribeError, Update, UpdateFilter, UpdateLog, UpdateResponse, UpdateStatus,
 };
 
-/// A log in files of its own.
+/// An [`UpdateLog`] in a local directory, for a single process.
 pub struct FileLog {
     shared: Arc<Shared>,
     clock: LogClock,
@@ -73,7 +73,7 @@ impl Drop for FileLog {
         self.shared.inbox.stop();
         let writer = self.writer.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(writer) = writer {
-            // A panic of the writer has been reported where it happened.
+            // A panic of the writer has already been reported.
             let _ = writer.join();
         }
     }
@@ -177,7 +177,7 @@ impl UpdateLog for FileLog {
     fn record_outcome(&self, node: &NodeId, update: &Arc<Update>, finished: DeliveryOutcome) {
         let dead = matches!(finished, DeliveryOutcome::Dead { .. });
         let mut core = self.shared.core();
-        // The first record has woken the writer, which comes back in time for the later ones.
+        // The first record woke the writer, which will flush the later ones in time.
         let woken = !core.outcomes.is_empty();
         core.record_outcome(node, update, finished);
         let gone = !core.gone.is_empty();
@@ -192,8 +192,8 @@ impl UpdateLog for FileLog {
             let Some(rejection) = self.shared.core().reject(sequence.0, answer.status.as_u16()) else {
                 return false;
             };
-            // Not reported before it is durable: a crash would make it pending again. Where the
-            // disk fails it is written as soon as possible, and a waiting client gets 202.
+            // Report it only once it is durable: a crash would make the write pending again. If the disk
+            // fails, it is written as soon as possible and a waiting client gets 202.
             if let Ok(Ok(())) = self.ask(|reply| Command::Flush { reply }).await {
                 self.shared.core().rejected(rejection, &answer);
             }

@@ -1,4 +1,4 @@
-//! Opening a log: its settings, and what can stand in the way.
+//! Opening a file log: options and errors.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use super::writer::{Limits, LogClock, Writer};
 use crate::LogError;
 use crate::disk::{Disk, RealDisk};
 
-/// What the format file of a log's directory is called.
+/// Base name of the directory's format file.
 const PURPOSE: &str = "update-log";
 
 /// Settings of a [`FileLog`].
@@ -26,21 +26,21 @@ const PURPOSE: &str = "update-log";
 pub struct FileLogOptions {
     /// The directory, for this log alone.
     pub dir: PathBuf,
-    /// A file of writes is closed when it has grown to this; at most 1 GiB.
+    /// A segment is closed at this size; at most 1 GiB.
     pub segment_bytes: u64,
-    /// Appends are refused while nodes still need more than this.
+    /// Appends are refused while undelivered writes exceed this size.
     pub max_pending_bytes: u64,
     /// Writes that every node has are kept for this long ...
     pub retain: Duration,
     /// ... unless they take more than this.
     pub retain_bytes: u64,
-    /// A client's key is remembered for this long, and as long as its write is undelivered anywhere.
+    /// An idempotency key is remembered for this long, and as long as its write is undelivered anywhere.
     pub remember: Duration,
     /// Appends with a key are refused while this many are remembered.
     pub max_keys: u64,
-    /// The newest writes are held in memory, up to this.
+    /// Size of the in-memory cache of the newest writes.
     pub cache_bytes: u64,
-    /// Maximum delay for recording that a node is done with a write.
+    /// Maximum delay before a delivery outcome is written.
     pub outcome_delay: Duration,
 }
 
@@ -75,27 +75,27 @@ pub enum OpenError {
         /// The process that holds it, if known.
         pid: Option<u32>,
     },
-    /// A later version wrote it.
+    /// The log has a newer format.
     #[error("{} has format {found}, but this version supports at most {known}: use a newer version", path.display())]
     Newer {
         /// The file.
         path: PathBuf,
         /// Its format.
         found: u32,
-        /// The latest format known here.
+        /// The newest format that this version supports.
         known: u32,
     },
     /// The directory cannot be read or written.
     #[error("cannot {doing} {}: {source}", path.display())]
     Io {
-        /// What was being done.
+        /// The operation, as a verb.
         doing: &'static str,
         /// The file or directory.
         path: PathBuf,
         /// The underlying error.
         source: std::io::Error,
     },
-    /// Something that was durable is not there any more, or not as it was.
+    /// Durable data is missing or corrupt.
     #[error(
         "{} is damaged at byte {offset}: {what}. Nothing was changed. Restore the directory from a backup, \
          or move it away to start with an empty log: undelivered writes then exist only in the old one",
@@ -104,15 +104,15 @@ pub enum OpenError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Where in it.
+        /// Byte offset in the file.
         offset: u64,
-        /// What does not fit.
+        /// What is wrong there.
         what: String,
     },
 }
 
 impl OpenError {
-    /// The exit code of a daemon that cannot go on without its log.
+    /// The daemon's exit code: 78 for a newer format, otherwise 1.
     pub fn exit_code(&self) -> u8 {
         if matches!(self, Self::Newer { .. }) { 78 } else { 1 }
     }
@@ -142,10 +142,10 @@ impl From<RecoverError> for OpenError {
 }
 
 impl FileLog {
-    /// Opens the log in a directory, or begins one there. Reads all of it, so this may take seconds.
+    /// Opens or creates the log in a directory. Reads all of it, which may take seconds.
     ///
     /// # Errors
-    /// [`OpenError`]; nothing was changed then but leftovers of earlier crashes.
+    /// [`OpenError`]; nothing was changed, apart from cleaning up after earlier crashes.
     pub fn open(options: FileLogOptions) -> Result<Arc<Self>, OpenError> {
         let dir = StateDir::open(&options.dir)?;
         dir.raise_format(PURPOSE, frame::VERSION)?;

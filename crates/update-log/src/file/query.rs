@@ -20,7 +20,7 @@ impl State {
         self.next_slot
     }
 
-    /// Segments before this one are needed no more.
+    /// Segments numbered below this are no longer needed.
     pub(crate) fn trimmed(&self) -> u64 {
         self.trim
     }
@@ -45,7 +45,7 @@ impl State {
         self.nodes.iter().filter(|(_, node)| node.until.is_none()).map(|(slot, node)| (*slot, node))
     }
 
-    /// The names of the subscribed nodes, suspended ones too, without those that are being filled.
+    /// The names of the subscribed nodes, including suspended ones but not clone targets.
     pub(crate) fn subscribed(&self) -> Vec<NodeId> {
         let known = self.nodes.values().filter(|node| node.until.is_none() || node.suspended);
         known.filter(|node| node.source.is_none()).map(|node| node.name.clone()).collect()
@@ -76,7 +76,7 @@ impl State {
         self.pending_bytes
     }
 
-    /// How many writes wait for the node that has the shortest queue.
+    /// The length of the shortest queue.
     pub(crate) fn least_pending(&self) -> u64 {
         self.live().map(|(_, node)| node.pending).min().unwrap_or(0)
     }
@@ -87,13 +87,13 @@ impl State {
         segment.entries[(sequence - segment.first) as usize].needed > 0
     }
 
-    /// Whether a write is finished everywhere and no node carried it out, or will.
+    /// Whether a write is finished everywhere, and no node applied it or ever will.
     pub(crate) fn is_refused(&self, sequence: u64) -> bool {
         let mut nodes = self.nodes_of(sequence).peekable();
         nodes.peek().is_some() && nodes.all(|(_, progress)| progress.is_refused())
     }
 
-    /// What a node made of a write; `None` when it was not for that node or is not held.
+    /// A write's progress on a node; `None` if it was not for that node or is not in the log.
     pub(crate) fn progress(&self, slot: Slot, sequence: u64) -> Option<Progress> {
         let node = self.nodes.get(&slot)?;
         if sequence < node.since || node.until.is_some_and(|until| sequence >= until) {
@@ -138,7 +138,7 @@ impl State {
     pub(crate) fn queue(&self, slot: Slot) -> Option<NodeQueue> {
         let node = self.nodes.get(&slot)?;
         let low = node.cursor.low().0;
-        // What came after a node was suspended is not for it.
+        // Writes after a node's suspension are not for it.
         let segment = self.segment(low).filter(|_| node.pending > 0);
         let oldest_ms = segment.and_then(|segment| segment.received_ms(low));
         let Node { cursor, pending, deletes, bytes, .. } = node;
@@ -156,7 +156,8 @@ impl State {
         std::mem::take(&mut self.completed)
     }
 
-    /// The segments before this number can be removed: no node needs them, and they are old or many.
+    /// Segments numbered below the result can be removed: no node needs them, and they exceed the retention
+    /// time or size.
     pub(crate) fn trimmable(&self, now_ms: u64, retain_ms: u64, retain_bytes: u64) -> u64 {
         let done =
             || self.segments.iter().take(self.segments.len().saturating_sub(1)).take_while(|s| s.open == 0);

@@ -1,4 +1,4 @@
-//! Reads writes back: from memory when they are recent, else in large pieces from the disk.
+//! Reads writes: recent ones from the cache, others from disk in large runs.
 
 use std::sync::Arc;
 
@@ -17,12 +17,12 @@ use crate::{
     UpdateStatus,
 };
 
-/// A batch of writes takes no more memory than this, but for a single larger one.
+/// Memory limit of a batch; only a single write may exceed it.
 const BATCH_BYTES: u64 = 4 << 20;
 /// Writes further apart than this are read one by one.
 const GAP: u64 = 64 << 10;
 
-/// Where a write is on disk, and what is known of it apart from that.
+/// A write's location on disk, with its body and tracker.
 struct RecordLocation {
     sequence: u64,
     segment: u64,
@@ -61,7 +61,8 @@ fn plan(core: &Core, node: &NodeId, from: Sequence, max: usize) -> Result<Vec<(I
     let slot = core.state.slot(node).ok_or_else(|| LogError::Node(node.clone()))?;
     let mut plan = Vec::new();
     let mut bytes = 0;
-    // Those on their way to the dead letters are left out, and must not make a full list look like the end.
+    // Read extra: writes that are being dead-lettered are skipped below, and a short list would look like the
+    // end.
     let pending = core.state.pending(slot, from.0, max.saturating_add(core.pending_dead_letters.len()));
     let end = core.state.held_from(slot).unwrap_or(u64::MAX);
     let pending = pending.into_iter().take_while(|sequence| *sequence < end);
@@ -178,7 +179,7 @@ fn read_run(
         let range = at..at + place.len as usize;
         let record = (bytes.len() >= range.end).then(|| bytes.slice(range));
         let record = record.ok_or_else(|| damaged("the file is truncated"))?;
-        // Its own memory, so that one write in a slow node's hands does not hold on to the whole run.
+        // Copy it, so that one write held for a slow node does not pin the whole run's buffer.
         let record = Bytes::copy_from_slice(&record);
         let whole =
             record::decode_whole(&record, Sequence(place.sequence)).map_err(|error| damaged(error.0))?;
@@ -233,7 +234,7 @@ fn matches(core: &Core, sequence: u64, filter: &UpdateFilter) -> bool {
     })
 }
 
-/// What each node has done with each of these writes; those that the log does not hold are left out.
+/// The status of these writes on each node; writes that are not in the log are omitted.
 pub(crate) async fn statuses(
     shared: Arc<Shared>,
     sequences: Vec<u64>,

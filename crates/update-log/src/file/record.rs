@@ -1,7 +1,7 @@
-//! What the log writes down. Pure.
+//! The log's record types and their decoding. Pure.
 //!
-//! A record is its kind, its length, a checksum of its data, and its data. An append has its
-//! sequence before the part that the checksum covers, so that it can be encoded before it has one.
+//! A record consists of kind, length, checksum and data. The checksum of an append excludes its sequence, so
+//! that it can be encoded before the sequence is assigned.
 
 use std::sync::Arc;
 
@@ -13,19 +13,19 @@ use http1::Fields;
 use crate::codec::{Corrupt, Decoded, Input};
 use crate::{ClientKey, DeliveryState, Unanswered};
 
-/// The length of what stands before a record's data.
+/// The length of kind, length and checksum together.
 pub(crate) const RECORD_HEADER: usize = 9;
 
-/// Numbers a subscription of a node, for ever: a name can be given to another node.
+/// Identifies a subscription. Unlike a node's name, it is never reused.
 pub(crate) type Slot = u32;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Record {
-    /// A write came.
+    /// A new write.
     Append(Append),
     /// An attempt failed.
     Failed { slot: Slot, sequence: u64, attempts: u32, failures: u32, status: u16, error: String },
-    /// A node is done with a write.
+    /// A node finished a write.
     Finished {
         slot: Slot,
         sequence: u64,
@@ -37,27 +37,28 @@ pub(crate) enum Record {
     },
     /// Every node that had not finished a write refused it.
     Rejected { sequence: u64, status: u16 },
-    /// A node gets what comes from now on.
+    /// A node gets all writes from now on.
     Subscribe { slot: Slot, name: String },
     /// A node gets nothing more; what it had not finished is discarded.
     Unsubscribe { slot: Slot },
-    /// A node has another name.
+    /// A node was renamed.
     Rename { slot: Slot, name: String },
     /// Everything before `until` that the node had not finished is discarded.
     Discard { slot: Slot, until: u64 },
-    /// Everything held from `from` on is pending for the node again.
+    /// All stored writes from `from` on are pending for the node again.
     Rewind { slot: Slot, from: u64 },
     /// What the node had not finished is discarded, and it gets nothing for now.
     Suspend { slot: Slot },
-    /// The node is being filled with the data of `from` since `at_ms`; `None`: that is over.
+    /// The node is a clone target of `from` since `at_ms`; `None` ends the clone.
     Clone { slot: Slot, from: Option<Slot>, at_ms: u64 },
-    /// What a segment begins with.
+    /// The first record of a segment.
     Snapshot(Snapshot),
-    /// The segments before this one are needed no more.
+    /// Segments numbered below this are no longer needed.
     Trim { segment: u64 },
-    /// The log was opened after an end without [`Record::Closed`]: each pending write may have been tried.
+    /// The log was opened after an exit without [`Record::Closed`]: each pending write may have been
+    /// attempted.
     Reopened,
-    /// The log was closed in order, and nothing is under way.
+    /// The log was closed cleanly, with no attempt in flight.
     Closed,
 }
 
@@ -68,37 +69,37 @@ pub(crate) struct Snapshot {
     pub(crate) next: u64,
     /// The slot that the next subscription gets.
     pub(crate) next_slot: Slot,
-    /// Segments before this one are needed no more.
+    /// Segments numbered below this are no longer needed.
     pub(crate) trim: u64,
-    /// Number of the segment before and how much of it is true; what stands behind that was given up.
+    /// Number and valid length of the previous segment; anything beyond that was abandoned.
     pub(crate) previous: Option<(u64, u64)>,
     /// Each subscribed node: slot, name, and the first sequence it gets.
     pub(crate) nodes: Vec<(Slot, String, u64)>,
-    /// Those of them that are suspended: the first sequence that each does not get.
+    /// Suspended nodes: slot, and the first sequence it does not get.
     pub(crate) suspended: Vec<(Slot, u64)>,
-    /// Those that are being filled: with whose data, and since when.
+    /// Clone targets: slot, the source's slot, and start time.
     pub(crate) clones: Vec<(Slot, Slot, u64)>,
 }
 
 /// What recovery needs of a write; the rest is read when a node needs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Append {
-    /// Its place.
+    /// Its position in the log.
     pub(crate) sequence: u64,
     /// When it was received, in milliseconds since the Unix epoch.
     pub(crate) received_ms: u64,
-    /// The client's key.
+    /// Scope and body digests of the client's idempotency key.
     pub(crate) key: Option<(crate::Digest, crate::Digest)>,
-    /// Name, length and checksum of a body in a file of its own.
+    /// File name, length and checksum of a spooled body.
     pub(crate) spooled: Option<(String, u64, u32)>,
-    /// Whether it is a DELETE, which queues count apart.
+    /// Whether it is a DELETE, which queues count separately.
     pub(crate) delete: bool,
     /// The length of the whole record.
     pub(crate) len: u32,
 }
 
 pub(super) const APPEND: u8 = 1;
-/// Stands behind a write and belongs to it: which others were [unanswered](Unanswered).
+/// Follows a write and belongs to it: lists the earlier writes that were [unanswered](Unanswered).
 pub(super) const UNANSWERED: u8 = 15;
 pub(super) const KEYED: u8 = 1;
 pub(super) const SPOOLED: u8 = 2;
@@ -114,7 +115,7 @@ pub(crate) fn headers(input: &mut Input<'_>) -> Decoded<Fields> {
     Ok(headers)
 }
 
-/// A write as its record has it. A spooled body is given by name.
+/// A decoded write. A spooled body is referenced by name.
 pub(crate) struct DecodedUpdate {
     pub(crate) head: Append,
     pub(crate) id: Arc<str>,
@@ -132,7 +133,7 @@ impl DecodedUpdate {
     }
 }
 
-/// Reads one whole write, `bytes` being its record and nothing else.
+/// Decodes a complete write; `bytes` must be exactly its record.
 pub(crate) fn decode_whole(bytes: &Bytes, expected: Sequence) -> Decoded<DecodedUpdate> {
     let mut input = Input(bytes);
     let (kind, data) = envelope(&mut input)?;
@@ -152,7 +153,7 @@ pub(crate) fn decode_whole(bytes: &Bytes, expected: Sequence) -> Decoded<Decoded
     Ok(DecodedUpdate { head, id, method, target, headers, body: bytes.slice_ref(input.0), unanswered })
 }
 
-/// Reads what stands behind a write, if anything does.
+/// Reads the unanswered set that follows a write, if there is one.
 fn unanswered(input: &mut Input<'_>, sequence: Sequence) -> Decoded<Unanswered> {
     if input.0.first() != Some(&UNANSWERED) {
         return Ok(Unanswered::NONE);
@@ -161,7 +162,7 @@ fn unanswered(input: &mut Input<'_>, sequence: Sequence) -> Decoded<Unanswered> 
     Unanswered::decode(&mut Input(data), sequence.0)
 }
 
-/// Reads the next record. Callers find its place in the payload by what is left of `input`.
+/// Reads the next record. Callers derive its offset from the remaining length of `input`.
 pub(crate) fn decode(input: &mut Input<'_>) -> Decoded<Record> {
     let before = input.0.len();
     let (kind, data) = envelope(input)?;
@@ -253,7 +254,7 @@ fn snapshot(data: &mut Input<'_>) -> Decoded<Snapshot> {
         nodes.push((data.small()?, data.text()?.to_owned(), data.number()?));
     }
     let (mut suspended, mut clones) = (Vec::new(), Vec::new());
-    // Both are left out where there are none.
+    // Both lists are omitted if empty.
     if !data.is_empty() {
         for _ in 0..data.number()? {
             suspended.push((data.small()?, data.number()?));

@@ -1,4 +1,4 @@
-//! Brings back what the files say.
+//! Recovery: rebuilds the in-memory state by replaying the files.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -17,27 +17,27 @@ use crate::codec::{Corrupt, Decoded, Input, put_number};
 use crate::disk::{self, Disk, DiskFile};
 use crate::{DeadLetter, DeliveryState, SpooledBody};
 
-/// What was found.
+/// The result of recovery.
 pub(crate) struct Recovered {
     pub(crate) state: State,
     pub(crate) keys: Keys,
     pub(crate) files: HashMap<u64, Arc<dyn DiskFile>>,
     pub(crate) bodies: BTreeMap<u64, SpooledBody>,
     pub(crate) dead: BTreeMap<(Slot, u64), DeadLetter>,
-    /// Those of them that are tried again.
+    /// The dead letters that are being retried.
     pub(crate) retried: BTreeMap<(Slot, u64), RetriedDeadLetter>,
-    /// Number of the last segment and how much of it is true.
+    /// Number and valid length of the last segment.
     pub(crate) last: Option<(u64, u64)>,
     pub(crate) next_answers: u64,
-    /// Whether the log was closed in order, or never written to.
+    /// Whether the log was closed cleanly, or never written to.
     pub(crate) clean: bool,
-    /// The latest of the log's times.
+    /// The newest timestamp in the log.
     pub(crate) newest_ms: u64,
-    /// What was found out and is still to be written.
+    /// Outcomes that recovery inferred and that are still to be written.
     pub(crate) outcomes: Vec<Record>,
 }
 
-/// Reads everything below `disk` and removes what is left over.
+/// Reads everything on `disk` and removes leftover files.
 pub(crate) fn recover(disk: &Arc<dyn Disk>, remember_ms: u64) -> Result<Recovered, RecoverError> {
     for folder in ["", LOG.folder, ANSWERS.folder, spool::FOLDER, dead_letters::FOLDER] {
         disk.make_folder(folder).map_err(|error| io_error(&**disk, "create", folder, error))?;
@@ -101,10 +101,10 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// Replays the segments; says which is the last and how much of it is true.
+    /// Replays the segments; returns the number and valid length of the last one.
     fn segments(&mut self, numbers: &[u64]) -> Result<Option<(u64, u64)>, RecoverError> {
-        // A crash may undo some of the removals of trimmed segments, and not the first ones: what
-        // counts is the last unbroken run. It says itself whether something before it is missing.
+        // A crash may undo the deletion of any trimmed segments, so only the last consecutive run is used.
+        // Its trim shows whether an earlier segment is missing.
         let breaks = numbers.windows(2).rposition(|pair| pair[1] != pair[0] + 1);
         let (before, needed) = numbers.split_at(breaks.map_or(0, |at| at + 1));
         let Some((last, first)) = needed.last().zip(needed.first()) else { return Ok(None) };
@@ -140,7 +140,7 @@ impl Replay<'_> {
     }
 
     fn remove(&self, number: u64) {
-        // What cannot be removed now is tried again at the next opening.
+        // A failed removal is retried at the next open.
         let _ = self.disk.remove(&LOG.name(number));
     }
 
@@ -152,7 +152,7 @@ impl Replay<'_> {
         })
     }
 
-    /// What an answers file says of the one before.
+    /// The previous answers file's number and length, as recorded in this one.
     fn answers_before(&self, number: u64) -> Result<Option<(u64, u64)>, RecoverError> {
         self.first_frame(ANSWERS, number, |payload| {
             let mut input = Input(payload);
@@ -207,7 +207,7 @@ impl Replay<'_> {
         Ok(end)
     }
 
-    /// Replays one frame. `begins` is set for a segment's first one, to whether the segment is the log's first.
+    /// Replays one frame. For a segment's first frame, `begins` says whether that segment is the log's first.
     fn frame(&mut self, number: u64, begins: Option<bool>, frame: Frame<'_>) -> Decoded<()> {
         self.newest_ms = self.newest_ms.max(frame.at_ms);
         self.clean = false;
@@ -250,8 +250,8 @@ impl Replay<'_> {
         }
     }
 
-    /// Makes durable what was read: a process that was killed may have left in the system's memory
-    /// what never reached the disk, and after a failed sync even as if it had. So it is written again.
+    /// Makes the recovered data durable by rewriting it: a killed process may have left it only in the page
+    /// cache, and after a failed sync even marked as clean.
     fn confirm(&self, log: Option<(u64, u64)>, answers: Option<u64>) -> Result<(), RecoverError> {
         if self.clean {
             return Ok(());
@@ -271,13 +271,14 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Whether a dead letter counts. It is written once a write has been given up, so one whose
-    /// outcome was lost in a crash is finished by it; one that was delivered since goes.
+    /// Whether a dead letter is still valid. If a crash lost its outcome record, the file finishes the write.
+    /// If the write has since been delivered, the file is removed.
     fn is_dead(&mut self, slot: Slot, sequence: u64, letter: &DeadLetter) -> bool {
         let name = self.state.node(slot).map_or(&letter.node, |node| &node.name);
         let now = self.state.slot(name).filter(|now| *now != slot);
         let again = now.and_then(|now| self.state.progress(now, sequence));
-        // Written down for a clone that was not finished, or given up under an earlier subscription and synced under this one.
+        // Copied for an unfinished clone, or dead-lettered under an earlier subscription and rewound under
+        // this one.
         if self.state.node(slot).is_some_and(|node| node.source.is_some())
             || again.is_some_and(|again| again.state == DeliveryState::Pending)
         {
@@ -286,7 +287,7 @@ impl Replay<'_> {
         }
         match self.state.progress(slot, sequence).map(|progress| progress.state) {
             None | Some(DeliveryState::Dead) => true,
-            // It was given up, then all of this was made pending again.
+            // Dead-lettered, then rewound.
             Some(DeliveryState::Pending) if self.state.is_rewound(slot, sequence) => {
                 let _ = dead_letters::remove(self.disk, &[(slot, sequence)]);
                 false
@@ -295,7 +296,7 @@ impl Replay<'_> {
                 let (attempts, status, error) = (letter.attempts, letter.status, letter.error.clone());
                 let state = DeliveryState::Dead;
                 let outcome = Record::Finished { slot, sequence, state, attempts, status, digest: 0, error };
-                // To be written before anything else happens to it.
+                // Must be written before any other record for this write.
                 self.outcomes.push(outcome.clone());
                 self.state.apply(outcome).is_ok()
             }
@@ -306,7 +307,8 @@ impl Replay<'_> {
         }
     }
 
-    /// The dead letters that were being tried again. After an end without [`Record::Closed`] one more attempt counts.
+    /// The dead letters that were being retried. An exit without [`Record::Closed`] counts as one more
+    /// attempt.
     fn retried(
         &self,
         dead: &BTreeMap<(Slot, u64), StoredDeadLetter>,
@@ -337,7 +339,7 @@ impl Replay<'_> {
         Ok(found)
     }
 
-    /// Reads the answers; says which number the next file gets.
+    /// Reads the answers files; returns the number for the next one.
     fn answers(&mut self, numbers: &[u64]) -> Result<u64, RecoverError> {
         for (index, number) in numbers.iter().enumerate() {
             let name = ANSWERS.name(*number);
@@ -375,7 +377,7 @@ impl Replay<'_> {
     }
 }
 
-/// The first frame of an answers file: which file was before it, and how much of that one is true.
+/// The first frame of an answers file: number and valid length of the previous file.
 pub(crate) fn answers_beginning(previous: Option<(u64, u64)>) -> Vec<u8> {
     let mut frame = frame::begin();
     if let Some((number, end)) = previous {
@@ -385,10 +387,10 @@ pub(crate) fn answers_beginning(previous: Option<(u64, u64)>) -> Vec<u8> {
     frame
 }
 
-/// A snapshot names the nodes; it is never as long as this.
+/// Upper bound for a snapshot, which only lists the nodes.
 const MAX_SNAPSHOT: u32 = 64 << 20;
 
-/// Every body that a node still needs has to be there; a file that no write knows is left over.
+/// Checks that every spooled body that a node still needs exists, and removes orphaned ones.
 fn check_bodies(disk: &dyn Disk, recovered: &Recovered) -> Result<(), RecoverError> {
     let mut known = HashSet::new();
     for (sequence, body) in &recovered.bodies {

@@ -1,4 +1,5 @@
-//! Dead letters that are tried again. Each stays in its own file until it is delivered, wherever its segment is by then.
+//! Dead-letter retries. A dead letter stays in its own file until it is delivered, even if its segment is
+//! gone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,12 +17,12 @@ use crate::{DeadLetter, DeliveryState, FailedAttempt, LogError, NodeQueue, Progr
 const DEAD_LETTER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Core {
-    /// What a dead letter's node is called now, or was when it ended.
+    /// The current name of a dead letter's node, or its last name if it was removed.
     pub(crate) fn dead_letter_node<'a>(&'a self, slot: Slot, letter: &'a DeadLetter) -> &'a NodeId {
         self.state.node(slot).map_or(&letter.node, |node| &node.name)
     }
 
-    /// Where a dead letter of a node is kept, tried again or not.
+    /// The slot of a node's dead letter, whether or not it is being retried.
     pub(crate) fn dead_letter_slot(&self, node: &NodeId, sequence: u64) -> Option<Slot> {
         let mut letters = self.dead.iter().filter(|((_, dead), _)| *dead == sequence);
         letters
@@ -29,7 +30,7 @@ impl Core {
             .map(|((slot, _), _)| *slot)
     }
 
-    /// Where a dead letter is kept that is tried again.
+    /// The slot of a node's dead letter that is being retried.
     pub(crate) fn retried_slot(&self, node: &NodeId, sequence: u64) -> Option<Slot> {
         let mut tried = self.retried.keys().filter(|(_, retried)| *retried == sequence);
         let own = |key: &&(Slot, u64)| {
@@ -38,7 +39,7 @@ impl Core {
         tried.find(own).map(|(slot, _)| *slot)
     }
 
-    /// Whether a write was given up on a node and its dead letter is not written yet.
+    /// Whether a node has a dead letter that is not yet written to disk.
     pub(crate) fn has_unwritten_dead_letter(&self, node: &NodeId) -> bool {
         let own = self.state.slot(node);
         let of_node = |(slot, sequence): &(Slot, u64)| {
@@ -47,7 +48,7 @@ impl Core {
         self.pending_dead_letters.keys().any(of_node)
     }
 
-    /// The dead letters of a node that are tried again, in order.
+    /// A node's dead letters that are being retried, by sequence.
     pub(crate) fn retried_of(&self, node: &NodeId) -> Vec<(u64, Slot, RetriedDeadLetter)> {
         let own = |(slot, sequence): &(Slot, u64)| {
             self.dead
@@ -61,7 +62,7 @@ impl Core {
         found
     }
 
-    /// What waits for a node, dead letters that are tried again included.
+    /// A node's queue, including dead letters that are being retried.
     pub(crate) fn queue(&self, node: &NodeId) -> Option<NodeQueue> {
         let mut queue = self.state.queue(self.state.slot(node)?)?;
         if !self.retried.is_empty() {
@@ -76,7 +77,7 @@ impl Core {
         Some(queue)
     }
 
-    /// What one node made of a write, as it stands now.
+    /// A write's progress on a node, taking a dead-letter retry into account.
     pub(crate) fn progress(&self, slot: Slot, sequence: u64) -> Option<Progress> {
         match self.retried.get(&(slot, sequence)) {
             Some(retried) => Some(retried.progress),
@@ -84,7 +85,7 @@ impl Core {
         }
     }
 
-    /// The node took a dead letter after all. Its file goes when the writer comes to it.
+    /// Forgets a dead letter that the node has now accepted. The writer removes its file later.
     pub(crate) fn dead_letter_delivered(&mut self, node: &NodeId, sequence: u64) -> Option<Slot> {
         let own = self.state.slot(node).filter(|slot| self.dead.contains_key(&(*slot, sequence)));
         let slot = own.or_else(|| self.retried_slot(node, sequence))?;
@@ -153,7 +154,7 @@ pub(crate) async fn retry(
     .await
 }
 
-/// Waits until every write that was given up on a node has its dead letter on disk.
+/// Waits until all dead letters of a node are on disk.
 pub(crate) async fn wait_for_dead_letters(shared: &Shared, node: &NodeId) {
     while shared.core().has_unwritten_dead_letter(node) {
         tokio::time::sleep(DEAD_LETTER_POLL_INTERVAL).await;
@@ -199,8 +200,8 @@ fn set_overtaken(shared: &Shared, key: (Slot, u64), by: Sequence) -> Result<(), 
     .map(drop)
 }
 
-/// Before a node whose queue begins at `since` gets this name: earlier dead letters of the name count as overtaken, for the node's
-/// data may have what came after them.
+/// Before a node whose queue starts at `since` is renamed to `name`: marks that name's earlier dead letters
+/// as overtaken, because the node's data may include later writes.
 pub(crate) fn overtake_earlier(shared: &Shared, name: &NodeId, since: u64) -> Result<(), LogError> {
     let earlier: Vec<(Slot, u64)> = {
         let core = shared.core();
@@ -212,7 +213,7 @@ pub(crate) fn overtake_earlier(shared: &Shared, name: &NodeId, since: u64) -> Re
     earlier.into_iter().try_for_each(|key| set_overtaken(shared, key, Sequence(since)))
 }
 
-/// Records a failed attempt of a dead letter that is tried again. Durable when it resolves.
+/// Records a failed retry of a dead letter. Durable when it resolves.
 pub(crate) async fn failed(
     shared: Arc<Shared>,
     node: NodeId,
@@ -244,8 +245,8 @@ pub(crate) async fn failed(
     .await
 }
 
-/// Before a rename: an attempt to the old name may be under way for each dead letter that is tried again. Those of earlier
-/// subscriptions stay with the old name, and are not tried any more.
+/// Before a rename: counts one more attempt for each retried dead letter, since one may be in flight to the
+/// old name. Those of earlier subscriptions stay with the old name and are no longer retried.
 pub(crate) fn prepare_rename(shared: &Shared, node: &NodeId, slot: Slot) -> Result<(), LogError> {
     let retried = shared.core().retried_of(node);
     for (sequence, owner, RetriedDeadLetter { progress, .. }) in retried {
@@ -268,14 +269,14 @@ pub(crate) fn prepare_rename(shared: &Shared, node: &NodeId, slot: Slot) -> Resu
     Ok(())
 }
 
-/// Removes dead letters for good; false when there are none. Those that are gone are not listed, even if others cannot be removed.
+/// Deletes dead letters; false if there are none. Deleted ones are unlisted even if others cannot be removed.
 pub(crate) fn drop_dead_letters(shared: &Shared, letters: &[(Slot, u64)]) -> Result<bool, LogError> {
     let _alone = shared.letters();
     let (gone, removed) = dead_letters::remove(&*shared.disk, letters);
     let (mut core, mut found) = (shared.core(), false);
     for letter in &gone {
         core.retried.remove(letter);
-        // Given up once more, it would be written again.
+        // If its retry has just failed, it would otherwise be written again.
         core.pending_dead_letters.remove(letter);
         found |= core.dead.remove(letter).is_some();
     }
@@ -284,7 +285,7 @@ pub(crate) fn drop_dead_letters(shared: &Shared, letters: &[(Slot, u64)]) -> Res
         .map_err(|error| disk_error(&*shared.disk, "remove files from", dead_letters::FOLDER, error))
 }
 
-/// Ends trying: dead letters of a node that goes, or whose queue is discarded, are dead letters again. Says how many.
+/// Cancels the dead-letter retries of a node that is removed or whose queue is discarded; returns how many.
 pub(crate) fn end_dead_letter_retries(shared: &Shared, node: &NodeId) -> Result<u64, LogError> {
     let retried = shared.core().retried_of(node);
     for (sequence, slot, _) in &retried {

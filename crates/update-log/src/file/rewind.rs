@@ -1,4 +1,4 @@
-//! Rewind, which sends a node again what the log holds; suspend and resume, which stop and restart its queue.
+//! Rewind, which resends stored writes to a node; suspend and resume, which stop and restart its queue.
 
 use common::node::NodeId;
 use common::queue::{Cursor, Sequence};
@@ -10,13 +10,14 @@ use super::writer::Writer;
 use crate::{DeliveryState, LogError, Progress, RewindError};
 
 impl State {
-    /// Makes everything that is held from `from` on, but for what was rejected, pending for a node. What an earlier segment knew of it does not matter:
-    /// a record like this one is replayed only together with all that is held by then.
+    /// Makes all stored writes from `from` on pending for a node, except rejected ones. Their state in
+    /// earlier segments does not matter: this record is only replayed together with all writes that are still
+    /// stored.
     pub(crate) fn rewind(&mut self, slot: Slot, from: u64) {
         let (first, next) = (self.first(), self.next());
         let Some(node) = self.nodes.get(&slot) else { return };
         let (since, until, low) = (node.since, node.until, node.cursor.low().0);
-        // A suspended node that resumes later than where it was suspended misses what is between.
+        // A suspended node that resumes beyond its suspension point skips the writes in between.
         let gap = until.is_some_and(|until| from > until);
         let counted = |at: u64| at >= since && until.is_none();
         let begin = from.max(first);
@@ -62,7 +63,8 @@ impl State {
             node.bytes += size;
             node.deletes += u64::from(entry.delete);
         }
-        // Attempts count on; writes that were answered are sent again. One that the node took is not to be rejected.
+        // Attempt numbers continue. Delivered writes are resent, and one that the node accepted must not be
+        // rejected.
         let attempts = segment_attempts(before, self.segments[index].unreported());
         let taken = before.state == DeliveryState::Delivered && !before.is_refused();
         let first_status = if taken { 0 } else { before.first_status };
@@ -71,14 +73,14 @@ impl State {
         self.set(slot, sequence, again);
     }
 
-    /// Whether a write was made pending again for a node since the segments that are held begin.
+    /// Whether a rewind in the stored segments covers this write.
     pub(crate) fn is_rewound(&self, slot: Slot, sequence: u64) -> bool {
         self.nodes
             .get(&slot)
             .is_some_and(|node| node.rewound.0 > 0 && (node.rewound.0..node.rewound.1).contains(&sequence))
     }
 
-    /// Discards what a node has not finished and keeps nothing more for it.
+    /// Discards a node's pending writes and stops queueing for it.
     pub(crate) fn suspend(&mut self, slot: Slot) {
         self.discard(slot, self.next());
         let next = self.next();
@@ -87,7 +89,7 @@ impl State {
         }
     }
 
-    /// Resumes a suspended node: it gets the writes that come from now on.
+    /// Resumes a suspended node: it gets all writes from now on.
     pub(crate) fn resume(&mut self, slot: Slot) {
         let next = self.next();
         if let Some(node) = self.nodes.get_mut(&slot).filter(|node| node.suspended) {
@@ -97,15 +99,15 @@ impl State {
     }
 }
 
-/// Attempts at a write that becomes pending again: unlike that of a finished one, its count includes the segment's unreported
-/// attempts.
+/// The attempt count of a write that becomes pending again. Unlike a finished write's, it includes the
+/// segment's unreported attempts.
 fn segment_attempts(before: Progress, unreported: u32) -> u32 {
     before.attempts.max(unreported)
 }
 
 impl Writer {
     pub(super) fn rewind(&mut self, node: NodeId, from: Option<u64>) -> Result<u64, RewindError> {
-        // What is on its way to the dead letters gets there first.
+        // Write pending dead letters first.
         self.write_dead_letters()?;
         let (slot, first, held) = {
             let core = self.shared.core();
@@ -125,7 +127,7 @@ impl Writer {
         self.apply(record);
         let mut core = self.shared.core();
         core.update_key_ranks(from);
-        // By name: it may have died under an earlier subscription.
+        // Match by name: the dead letter may be from an earlier subscription.
         let covered = core
             .dead
             .iter()

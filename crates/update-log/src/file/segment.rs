@@ -1,4 +1,4 @@
-//! The in-memory index of a segment: where its writes are, and how far each node has got with them. Pure.
+//! The in-memory index of a segment: the offsets of its writes, and each node's progress. Pure.
 
 use super::record::{Append, Slot};
 use crate::{DeliveryState, Progress};
@@ -10,21 +10,21 @@ pub(crate) struct UpdateEntry {
     pub(crate) offset: u32,
     /// The length of its record.
     pub(crate) len: u32,
-    /// When it was received, against the segment's first.
+    /// When it was received, in milliseconds relative to the segment's first write.
     received: i32,
     /// How many nodes have not finished it.
     pub(crate) needed: u16,
     /// Whether it is a DELETE.
     pub(crate) delete: bool,
-    /// Whether every node refused it, so that none is to get it any more.
+    /// Whether every node refused it, so that it is never delivered again.
     pub(crate) rejected: bool,
 }
 
-/// What one node made of one write: 20 bytes, and none before it is first touched.
+/// One write's progress on one node: 20 bytes, allocated on first use.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct NodeProgress {
     digest: [u32; 2],
-    /// While the write is pending: without the segment's unreported attempts.
+    /// While the write is pending, this excludes the segment's unreported attempts.
     attempts: u32,
     status: u16,
     first_status: u16,
@@ -37,21 +37,21 @@ pub(crate) struct NodeProgress {
 pub(crate) struct Segment {
     /// The file's number.
     pub(crate) number: u64,
-    /// The sequence of its first write, whether it has come or not.
+    /// The sequence of its first write, even while it is empty.
     pub(crate) first: u64,
     /// Its writes, in order.
     pub(crate) entries: Vec<UpdateEntry>,
-    /// Writes that a node still needs.
+    /// Number of writes that a node still needs.
     pub(crate) open: u32,
-    /// When it was last needed, in the log's time: at its last append, or when the last node had all of it.
+    /// When it was last needed, in log time: its last append, or when the last node finished it.
     pub(crate) last_needed_ms: u64,
-    /// Bytes of bodies that have their own files.
+    /// Total size of its spooled bodies.
     pub(crate) spooled: u64,
     /// The length of the file.
     pub(crate) len: u64,
     cells: Vec<(Slot, Vec<NodeProgress>)>,
     base_ms: u64,
-    /// Attempts at each pending write that may have been cut off by a crash.
+    /// Attempts at each pending write that a crash may have interrupted.
     unreported: u32,
 }
 
@@ -72,12 +72,12 @@ impl Segment {
         }
     }
 
-    /// The sequence behind its last write.
+    /// One past the sequence of its last write.
     pub(crate) fn end(&self) -> u64 {
         self.first + self.entries.len() as u64
     }
 
-    /// Adds a write that `needed` nodes are to get.
+    /// Adds a write that is pending for `needed` nodes.
     pub(crate) fn append(&mut self, append: &Append, offset: u32, needed: u16, at_ms: u64) {
         if self.entries.is_empty() {
             self.base_ms = append.received_ms;
@@ -97,7 +97,7 @@ impl Segment {
         Some(self.base_ms.saturating_add_signed(entry.received.into()))
     }
 
-    /// What a node made of a write of this segment.
+    /// A write's progress on a node.
     pub(crate) fn progress(&self, slot: Slot, sequence: u64) -> Progress {
         let cells = self.cells(slot);
         let cell = cells.get((sequence - self.first) as usize).copied().unwrap_or_default();
@@ -106,14 +106,14 @@ impl Segment {
             state: cell.state,
             attempts: cell.attempts.saturating_add(unreported),
             failures: cell.failures.into(),
-            // One of the attempts may have been carried out without a report.
+            // An unreported attempt may have been applied.
             first_status: if unreported > 0 { 0 } else { cell.first_status },
             status: cell.status,
             digest: u64::from(cell.digest[0]) | u64::from(cell.digest[1]) << 32,
         }
     }
 
-    /// Replaces what a node made of a write of this segment.
+    /// Sets a write's progress on a node.
     pub(crate) fn set(&mut self, slot: Slot, sequence: u64, progress: Progress) {
         let unreported = if progress.state == DeliveryState::Pending { self.unreported } else { 0 };
         let cell = NodeProgress {
@@ -136,17 +136,17 @@ impl Segment {
         cells[index] = cell;
     }
 
-    /// What a node made of the writes, as far as it touched any.
+    /// A node's progress per write, up to the last one that it touched.
     pub(crate) fn cells(&self, slot: Slot) -> &[NodeProgress] {
         self.cells.iter().find(|(known, _)| *known == slot).map_or(&[], |(_, cells)| cells)
     }
 
-    /// Number of attempts at each pending write that may have been cut off by a crash.
+    /// Number of attempts at each pending write that a crash may have interrupted.
     pub(crate) fn unreported(&self) -> u32 {
         self.unreported
     }
 
-    /// Counts one more attempt for everything pending: one may have been under way.
+    /// Counts one more attempt for every pending write: one may have been in flight.
     pub(crate) fn add_unreported_attempt(&mut self) {
         self.unreported += 1;
     }

@@ -1,4 +1,4 @@
-//! What the log's callers and its writer share.
+//! State shared between the log's callers and its writer thread.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use super::inbox::Inbox;
 use crate::disk::Disk;
 use crate::{AppendError, LogError};
 
-/// Everything of a log but its writer.
+/// The shared state of a file log.
 pub(crate) struct Shared {
     core: Mutex<Core>,
     /// Held while a dead letter's file is written or removed.
@@ -24,7 +24,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Puts it together.
+    /// Wraps the recovered state, with an empty inbox.
     pub(crate) fn new(core: Core, disk: Arc<dyn Disk>, max_pending_bytes: u64, max_keys: u64) -> Self {
         let tail = watch::Sender::new(Sequence(core.state.next()));
         let (core, letters, inbox) = (Mutex::new(core), Mutex::new(()), Inbox::new(1024));
@@ -36,18 +36,18 @@ impl Shared {
         self.core.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The right to change the files of dead letters.
+    /// Locks the dead-letter files.
     pub(crate) fn letters(&self) -> MutexGuard<'_, ()> {
         self.letters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The refusal of an append that would take the space that cleaning up needs.
+    /// The error for an append that would use the space reserved for cleanup.
     pub(crate) fn disk_full_error(&self) -> AppendError {
         let error = std::io::Error::new(std::io::ErrorKind::StorageFull, "the file system is almost full");
         AppendError::Log(disk_error(&*self.disk, "write", "log", error))
     }
 
-    /// Refuses what would not fit.
+    /// Fails if the disk is nearly full, or if `bytes` more would exceed the pending limit.
     pub(crate) fn check_capacity(&self, bytes: u64) -> Result<(), AppendError> {
         if self.disk.is_short() {
             self.core().refused += 1;
@@ -65,7 +65,7 @@ impl Shared {
     }
 }
 
-/// Runs what may block where it does no harm: on a thread for it when there is a runtime.
+/// Runs blocking work on the runtime's blocking pool, or inline if there is no runtime.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::runtime::Handle::try_current() {
         Err(_) => work(),

@@ -1,4 +1,4 @@
-//! Bodies in files of their own.
+//! Spooling: bodies too large for a record are stored in separate files.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use crate::{AppendError, LogError, LogFuture, Spool, SpooledBody};
 
 /// The folder of the bodies.
 pub(crate) const FOLDER: &str = "spool";
-/// Written at once; larger pieces are not buffered. Each upload under way has one, so it decides how many fit into memory.
+/// Write buffer size; larger chunks bypass it. Each upload in progress has one, so it determines how many fit
+/// in memory.
 const BUFFER: usize = 32 * 1024;
 
 /// A body that the log keeps.

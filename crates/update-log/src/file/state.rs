@@ -1,4 +1,5 @@
-//! The state that results from the log's records. Pure: recovery and the running log apply records in the same way.
+//! The state that results from the log's records. Pure: recovery and the running log apply records in the
+//! same way.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,13 +11,13 @@ use super::segment::Segment;
 use crate::codec::{Corrupt, Decoded};
 use crate::{DeliveryState, FailedAttempt, Progress};
 
-/// How many error texts are kept, the newest writes' first.
+/// Number of error texts kept; those of the oldest writes are dropped.
 const MAX_ERRORS: usize = 4096;
 
 /// A node that is or was subscribed.
 #[derive(Debug)]
 pub(crate) struct Node {
-    /// Its name now, or when it ended.
+    /// Its current name, or its last one if it was removed.
     pub(crate) name: NodeId,
     /// The first sequence that it gets.
     pub(crate) since: u64,
@@ -24,11 +25,11 @@ pub(crate) struct Node {
     pub(crate) until: Option<u64>,
     /// It gets nothing for now, but is still subscribed.
     pub(crate) suspended: bool,
-    /// It is being filled: with whose data, and since when.
+    /// If it is a clone target: the source's slot and the start time.
     pub(crate) source: Option<(Slot, u64)>,
-    /// What was made pending again last: from and before where.
+    /// The range of sequences that rewinds have covered; the end is exclusive.
     pub(crate) rewound: (u64, u64),
-    /// How far it has come.
+    /// Which writes it has finished.
     pub(crate) cursor: Cursor,
     /// Writes that it has not finished.
     pub(crate) pending: u64,
@@ -38,7 +39,7 @@ pub(crate) struct Node {
     pub(crate) bytes: u64,
 }
 
-/// How a write ended on a node, as it is recorded.
+/// The recorded outcome of a write on a node.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FinalProgress {
     /// Anything but pending.
@@ -47,14 +48,14 @@ pub(crate) struct FinalProgress {
     pub(crate) attempts: u32,
     /// The last status.
     pub(crate) status: u16,
-    /// What the answer was.
+    /// Digest of the response.
     pub(crate) digest: u64,
 }
 
-/// The whole of it.
+/// Subscriptions, segments and delivery progress.
 #[derive(Debug)]
 pub(crate) struct State {
-    /// The log's time, half a second late at most while writes are pending.
+    /// Log time; at most half a second behind while writes are pending.
     pub(super) now_ms: u64,
     pub(super) next: u64,
     pub(super) next_slot: Slot,
@@ -69,7 +70,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// What a segment's snapshot says, when there is nothing before it.
+    /// The state at the snapshot of the oldest segment.
     pub(crate) fn new(snapshot: &Snapshot) -> Decoded<Self> {
         let mut state = Self {
             now_ms: 0,
@@ -222,12 +223,11 @@ impl State {
         true
     }
 
-    /// Records how a write ended on a node. False when it was finished before.
+    /// Records the outcome of a write on a node. False if it was already finished.
     pub(crate) fn finish(&mut self, slot: Slot, sequence: u64, ending: FinalProgress) -> bool {
         let Some(mut progress) = self.progress(slot, sequence) else { return false };
         let was_pending = pending(&progress);
-        // Discarded while it was being sent: that the node got it counts more.
-        // Or given up, and taken when it was tried again.
+        // A delivery overrides a discard that raced with it, and a dead letter whose retry succeeded.
         let late = matches!(progress.state, DeliveryState::Discarded | DeliveryState::Dead)
             && ending.state == DeliveryState::Delivered;
         if !was_pending && !late {
@@ -250,7 +250,7 @@ impl State {
         was_pending
     }
 
-    /// Finishes as rejected wherever it is pending; says where that was.
+    /// Rejects a write wherever it is pending; returns those slots with their attempt counts.
     pub(crate) fn reject(&mut self, sequence: u64, status: u16) -> Vec<(Slot, u32)> {
         let nodes: Vec<_> = self.nodes_of(sequence).filter(|(_, progress)| pending(progress)).collect();
         for (slot, progress) in &nodes {
@@ -265,7 +265,7 @@ impl State {
         nodes.into_iter().map(|(slot, progress)| (slot, progress.attempts)).collect()
     }
 
-    /// Discards what a node has not finished before `until`; says how many that were.
+    /// Discards a node's pending writes before `until`; returns how many.
     pub(crate) fn discard(&mut self, slot: Slot, until: u64) -> u64 {
         let open = self.pending(slot, 0, usize::MAX);
         let mut count = 0;
@@ -282,7 +282,7 @@ impl State {
         count
     }
 
-    /// Ends a subscription; says how many writes were discarded.
+    /// Ends a subscription; returns how many writes were discarded.
     pub(crate) fn unsubscribe(&mut self, slot: Slot) -> u64 {
         let count = self.discard(slot, self.next);
         if let Some(node) = self.nodes.get_mut(&slot).filter(|node| node.until.is_none() || node.suspended) {
@@ -293,7 +293,7 @@ impl State {
         count
     }
 
-    /// Gives a node another name.
+    /// Renames a node.
     pub(crate) fn rename(&mut self, slot: Slot, name: &str) -> Decoded<()> {
         let name: NodeId = name.parse().map_err(|_| Corrupt("invalid node name"))?;
         if let Some(node) = self.nodes.get_mut(&slot) {
@@ -311,7 +311,7 @@ impl State {
         Ok(())
     }
 
-    /// Forgets the segments before the trimmed one, and nodes that ended before what is left.
+    /// Forgets the trimmed segments, and nodes that were removed before the oldest remaining write.
     pub(crate) fn forget(&mut self) -> Vec<Segment> {
         let mut forgotten = Vec::new();
         while self.segments.front().is_some_and(|segment| segment.number < self.trim) {
@@ -370,7 +370,7 @@ impl State {
         }
     }
 
-    /// Keeps the last error of a write on a node, for people.
+    /// Keeps the last error of a write on a node, for display.
     pub(crate) fn note(&mut self, slot: Slot, sequence: u64, error: &str) {
         if error.is_empty() || self.progress(slot, sequence).is_none() {
             return;
@@ -382,7 +382,7 @@ impl State {
     }
 }
 
-/// What a write counts for.
+/// A write's size: its record plus a spooled body.
 pub(crate) fn size(append: &Append) -> u64 {
     u64::from(append.len) + append.spooled.as_ref().map_or(0, |spooled| spooled.1)
 }

@@ -1,14 +1,14 @@
-//! The newest writes without any answer yet.
+//! Tracks the newest writes that have no response yet.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::{Tracker, Unanswered};
 
-/// No more are followed; older ones count as answered.
+/// Maximum number tracked; older ones count as answered.
 const MOST: usize = 4096;
 
-/// Writes of this run, by sequence, while no client can know their result.
+/// Writes since startup whose result no client can know yet, by sequence.
 #[derive(Default)]
 pub(crate) struct UnansweredUpdates(VecDeque<(u64, Arc<Tracker>)>);
 

@@ -1,4 +1,4 @@
-//! The one thread that writes: everything waiting becomes one frame and one sync.
+//! The writer thread: commits all queued requests with one frame and one sync.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -17,15 +17,15 @@ use crate::{DeadLetter, LogError, Update, UpdateBody};
 pub(super) const FRAME_BYTES: usize = 4 << 20;
 /// Maximum number of delivery records that a crash of the machine may lose.
 const MAX_UNSYNCED_OUTCOMES: usize = 16 * 1024;
-/// Requests in one batch from which on the writer waits for more.
+/// From this batch size on, the writer waits for more requests.
 const GATHER_FROM: usize = 24;
-/// The writer waits no longer than this for a crowd to gather.
+/// Maximum wait for more requests.
 const LONGEST_GATHER: Duration = Duration::from_millis(1);
-/// When every node has a queue longer than this, a write is not answered soon.
+/// When every node's queue is at least this long, no write is answered soon anyway.
 const QUEUED: u64 = 128;
 /// The writer then waits this long to batch more of them.
 const QUEUED_GATHER: Duration = Duration::from_millis(2);
-/// Interval between checks for what has become old.
+/// Interval between maintenance runs.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The limits of the writer.
@@ -39,7 +39,7 @@ pub(crate) struct Limits {
     pub(crate) lazy: Duration,
 }
 
-/// The log's time: the wall clock's at the start, and from then on it neither jumps nor goes back.
+/// Log time: starts at the wall clock, then advances monotonically.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogClock {
     base_ms: u64,
@@ -47,7 +47,7 @@ pub(crate) struct LogClock {
 }
 
 impl LogClock {
-    /// Not before `newest_ms`, the latest time in the log.
+    /// Starts no earlier than `newest_ms`, the newest timestamp in the log.
     pub(crate) fn new(newest_ms: u64) -> Self {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
         Self { base_ms: wall.max(newest_ms), start: Instant::now() }
@@ -72,7 +72,7 @@ pub(crate) struct Writer {
     in_doubt: Vec<UpdateBody>,
     /// Since when delivery records have been waiting.
     waiting: Option<Instant>,
-    /// Not to try again before, after the disk refused.
+    /// After a disk error: the earliest time to retry.
     retry: Option<Instant>,
     /// The same for dead letters.
     dead_letters_at: Option<Instant>,
@@ -84,7 +84,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// A writer behind what recovery found.
+    /// A writer that continues after the recovered files.
     pub(crate) fn new(
         shared: Arc<Shared>,
         log: Journal,
@@ -126,10 +126,10 @@ impl Writer {
             self.gather();
             let work = self.shared.inbox.take(wait, FRAME_BYTES);
             if self.dead_letters_at.is_none_or(|at| at <= Instant::now()) {
-                // Reported where it failed, and tried again later.
+                // A failure has been logged and is retried later.
                 let _ = self.write_dead_letters();
             }
-            // Before the requests: the record that a close writes has to stay the last one.
+            // Before the requests: a `Closed` record must stay the last one.
             if !work.stopped && self.last_maintenance.elapsed() >= MAINTENANCE_INTERVAL {
                 self.last_maintenance = Instant::now();
                 self.tend();
@@ -137,18 +137,18 @@ impl Writer {
             self.crowd = work.commands.len();
             self.step(work.commands);
             if work.stopped {
-                // Without the record that says so: what is under way is not known here.
+                // No `Closed` record: attempts may still be in flight.
                 self.group(Vec::new());
                 return;
             }
         }
     }
 
-    /// When many appends wait for each sync, waiting as long again for more costs less than it saves: a sync
-    /// keeps the machine from serving the requests that are arriving.
+    /// Waits for more requests. Under load, waiting for as long as a sync takes costs less than it saves,
+    /// because a sync keeps the machine from serving incoming requests.
     fn gather(&self) {
         let core = self.shared.core();
-        // Where nothing is delivered, clients wait for the log alone.
+        // If nothing is being delivered, clients wait only for the log, so do not delay them.
         let queued = !core.outcomes.is_empty() && core.state.least_pending() >= QUEUED;
         drop(core);
         if self.crowd > 0 && queued {
@@ -178,7 +178,7 @@ impl Writer {
         let core = self.shared.core();
         let outcomes = !core.outcomes.is_empty() || !core.unwritten.is_empty();
         let tend = core.keys.len() > 0 || core.state.segments().len() > 1 || self.answers.is_dirty();
-        // Writes grow old from the moment when the last node has them.
+        // Keep the clock current: retention starts when the last node has a write.
         let tend = tend || core.diverged.dirty || core.state.pending_bytes() > 0;
         let has_dead_letters = !core.pending_dead_letters.is_empty() || !core.gone.is_empty();
         drop(core);
@@ -199,8 +199,8 @@ impl Writer {
         old && self.retry.is_none_or(|retry| retry <= Instant::now())
     }
 
-    /// An answer is written before the outcome that ends its write: were only the outcome to survive,
-    /// no node would ever give that answer again.
+    /// Writes responses before the outcomes that finish their writes: if only the outcome survived a crash,
+    /// no node would ever send that response again.
     fn answers_first(&mut self) {
         if let Err(error) = self.write_answers() {
             tracing::debug!(%error, "cannot write answers yet, keeping them in memory");
@@ -235,8 +235,8 @@ impl Writer {
                 batch.commit(&self.shared, payload_at, at_ms, len);
             }
             Err(error) => {
-                // The frame may be whole on disk although it is not known to be: until the next file
-                // says where this one ends, a crash may bring it back, and it must find its bodies.
+                // The frame may be on disk despite the error. Until the next file records where this one
+                // ends, a crash may bring it back, and then its bodies must exist.
                 if matches!(error, LogError::Disk { doing: "sync", .. }) {
                     self.in_doubt.extend(batch.bodies());
                 }
@@ -252,7 +252,8 @@ impl Writer {
         outcomes: Vec<Record>,
         durable: bool,
     ) -> Result<u64, LogError> {
-        // Before the records of later deliveries: a retried dead letter whose file is still there is sent again after a kill.
+        // Before recording later deliveries: a retried dead letter whose file still exists is resent after a
+        // kill.
         self.remove_gone();
         let result = self.try_write(frame, &outcomes, durable);
         match &result {
@@ -266,7 +267,7 @@ impl Writer {
                 if self.retry.replace(Instant::now() + MAINTENANCE_INTERVAL).is_none() {
                     tracing::error!(%error, "the update log cannot be written");
                 }
-                // What is not known durable is written again, before anything newer.
+                // Rewrite all unsynced outcomes, before any newer ones.
                 let mut again = std::mem::take(&mut self.unsynced);
                 again.extend(outcomes);
                 let mut core = self.shared.core();
@@ -323,7 +324,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes one record, durable, and applies it.
+    /// Writes and syncs one record, after the queued outcomes. The caller applies it.
     pub(super) fn record(&mut self, record: &Record) -> Result<(), LogError> {
         self.answers_first();
         let outcomes = std::mem::take(&mut self.shared.core().outcomes);
@@ -346,7 +347,8 @@ impl Writer {
     /// Copies dead letters to their files, and only then releases the writes in the log.
     pub(super) fn write_dead_letters(&mut self) -> Result<(), LogError> {
         while !self.shared.core().pending_dead_letters.is_empty() {
-            // A dead letter is dropped before this looks for it, or once memory knows that it is written.
+            // The lock makes a concurrent drop happen either before the lookup, or after the dead letter is
+            // marked as written.
             let _alone = self.shared.letters();
             let Some((slot, sequence, letter, update)) = self.next_dead() else { break };
             if let Err(error) = dead_letters::write(&*self.shared.disk, slot, &letter, &update, None) {
@@ -364,7 +366,7 @@ impl Writer {
         Ok(())
     }
 
-    /// What stays behind goes when the log is opened.
+    /// Deletes the files of obsolete dead letters. Leftovers are removed when the log is opened.
     pub(super) fn remove_gone(&self) {
         let gone = std::mem::take(&mut self.shared.core().gone);
         if !gone.is_empty() {

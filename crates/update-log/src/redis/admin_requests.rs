@@ -1,5 +1,5 @@
-//! Admin requests for a node: any process can make one, and the process that delivers to the node runs it while no delivery is in
-//! flight.
+//! Admin requests for a node: any process can make one, and the process that delivers to the node runs it
+//! while no delivery is in flight.
 
 use std::time::{Duration, Instant};
 
@@ -11,30 +11,31 @@ use crate::{LogError, RetryResult, RewindError, UpdateLog};
 
 /// How long to wait for the delivering process, which has to finish its deliveries in flight first.
 const LIMIT: Duration = Duration::from_secs(120);
-/// Interval for checking whether it was done.
+/// Interval for polling for the result.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl RedisLog {
-    /// Whether the deliverer of `node` in this process has to pause, [run the admin requests](Self::run_admin_requests) and read
-    /// its queue again; returned once each. [`claims`](crate::UpdateLog::claims) changes when there is more.
+    /// Whether this process's deliverer for `node` must pause,
+    /// [run the admin requests](Self::run_admin_requests) and re-read its queue. Clears the flag;
+    /// [`claims`](crate::UpdateLog::claims) changes when it is set again.
     pub fn take_admin_request(&self, node: &NodeId) -> bool {
         self.inner.core().admin_requests.remove(node)
     }
 
-    /// Runs the pending admin requests for a claimed node, and goes on after an outage while the lease is held. No delivery to it may
-    /// be in flight; its queue must be read again afterwards.
+    /// Runs the pending admin requests for a claimed node, retrying through outages while the lease is held.
+    /// No delivery to the node may be in flight; its queue must be re-read afterwards.
     ///
     /// # Errors
     /// [`LogError`]; requests that were not run stay pending.
     pub async fn run_admin_requests(&self, node: &NodeId) -> Result<(), LogError> {
-        // What was delivered before a sync must not be recorded after it.
+        // Deliveries from before a rewind must not be recorded after it.
         self.flush_records(node).await?;
         loop {
             let claim = self.held_claim(node, 0).ok_or_else(|| LogError::Stale(node.clone()))?;
             match self.run_under_claim(claim, "carry_out", Vec::new()).await {
                 Ok(fields) if fields.get(1).is_some_and(|more| more == "1") => {}
                 Ok(_) => break,
-                // The newer part of a sync may be pending already, and must not be sent before the rest.
+                // The newer part of a rewind may be pending already, and must not be sent before the rest.
                 Err(LogError::Unavailable { .. } | LogError::Unanswered { .. })
                     if self.inner.lease.token(node).is_some() =>
                 {
@@ -47,7 +48,7 @@ impl RedisLog {
         Ok(())
     }
 
-    /// Makes an admin request for a node, and waits for the words of its result.
+    /// Submits an admin request for a node and waits for its result, a line of space-separated words.
     async fn request_and_wait(
         &self,
         node: &NodeId,
@@ -55,8 +56,9 @@ impl RedisLog {
         number: &str,
         flag: bool,
     ) -> Result<String, LogError> {
-        // If this process delivers to the node, no delivery is in flight here. A session that begins meanwhile has another
-        // token: it starts by running the pending requests, or is notified like any other process.
+        // If this process delivers to the node, no delivery is in flight here. A session that begins
+        // meanwhile has another token: it starts by running the pending requests, or is notified like any
+        // other process.
         let at_rest = self.held_claim(node, 0).map(|claim| claim.token);
         let id = random();
         let flag = if flag { "1" } else { "0" };
@@ -92,7 +94,7 @@ impl RedisLog {
         }
     }
 
-    /// Whether a request is pending, and its result once it is there, which is kept for a minute.
+    /// Whether a request is still pending, and its result, if any. Results are kept for a minute.
     async fn outcome(&self, queue: &str, id: &str) -> Result<(bool, Option<String>), LogError> {
         let request = redis::cmd("HEXISTS").arg(queue).arg(id).clone();
         let result = redis::cmd("GET").arg(self.inner.options.key(&format!("a:{id}"))).clone();
@@ -120,7 +122,7 @@ impl RedisLog {
     }
 
     pub(super) async fn begin_clone_of(&self, from: &NodeId, to: &NodeId) -> Result<(), LogError> {
-        // No process delivers to a node that is being filled: the request would never be run.
+        // No process delivers to a clone target, so the request would never be run.
         if self.clones().iter().any(|clone| clone.to == *from) {
             return Err(LogError::Node(from.clone()));
         }

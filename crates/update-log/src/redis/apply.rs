@@ -14,7 +14,7 @@ use crate::{AppendError, Appended, LogError, NewUpdate, Tracker, Unanswered, Upd
 
 type Fields<'a> = &'a [String];
 
-/// Takes the results of a batch. `missing_replicas` says why its appends are not as safe as they should be.
+/// Applies the results of a batch. `missing_replicas` is set if too few replicas acknowledged it.
 pub(super) fn apply(
     inner: &Arc<Inner>,
     batch: Batch,
@@ -26,11 +26,12 @@ pub(super) fn apply(
     let nodes: Arc<[NodeId]> = nodes.iter().filter_map(|name| name.parse().ok()).collect();
     let mut replies = Vec::new();
     let mut lost = Vec::new();
-    // What came in together: the script has numbered it without a gap.
+    // The appends of this batch, which the script numbered consecutively.
     let mut together = Unanswered::NONE;
     let number = |fields: Fields<'_>, index: usize| fields.get(index).and_then(|text| text.parse().ok());
     inner.core().usage.commits += 1;
-    // By id: what was executed may be what was sent before some of it was given up.
+    // Match by id: Redis may have executed an earlier send of the batch, before some operations were
+    // abandoned.
     let results: HashMap<u64, &[String]> =
         results.iter().filter_map(|result| Some((result.first()?.parse().ok()?, &result[1..]))).collect();
     for (id, op) in batch.ops {
@@ -92,7 +93,7 @@ fn diverged(inner: &Arc<Inner>, node: &NodeId, sequence: u64, is_new: bool) {
         }
         let args = [sequence.to_string().as_str(), update.method.as_str(), &update.target]
             .map(|arg| arg.as_bytes().to_vec());
-        // Not under a claim: token and sequence 0 stand for none, so no claim is lost by it.
+        // Not under a claim: token and sequence 0 mean none, so this cannot lose a claim.
         let then = OnResult::Record { node, token: 0, sequence: 0 };
         inner.record(Op { kind: "diverged", args: args.to_vec(), then }, false);
     });
@@ -100,7 +101,7 @@ fn diverged(inner: &Arc<Inner>, node: &NodeId, sequence: u64, is_new: bool) {
 
 type Reply = tokio::sync::oneshot::Sender<Result<Appended, AppendError>>;
 
-/// Puts a new write into memory. The answer is given when readers may see it.
+/// Caches a new write. The reply is sent later, once readers can see the write.
 fn appended(
     inner: &Arc<Inner>,
     append: PendingAppend,
@@ -139,7 +140,7 @@ fn appended(
                     AppendError::Full { pending_bytes, limit }
                 }
                 "keys" => AppendError::TooManyKeys { limit: inner.options.max_keys },
-                // Given up before it was sent again, or a body that waited longer than Redis kept it.
+                // Abandoned before the batch was resent, or its spooled body expired in Redis.
                 "" | "no-body" => {
                     let what = "the write timed out and was not stored".to_owned();
                     AppendError::Log(LogError::Unavailable { log: inner.options.address(), what })

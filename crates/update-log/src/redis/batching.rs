@@ -1,4 +1,4 @@
-//! Batches: queued operations are sent together, and sent again until their result is known.
+//! Batching: queued operations are sent together, and resent until their result is known.
 
 use std::time::{Duration, Instant};
 
@@ -8,16 +8,16 @@ use super::driver::Driver;
 use super::op::{Batch, OnResult, Op};
 use crate::LogError;
 
-/// A batch takes no more requests than this, and no more bytes of them.
+/// Maximum number and size of the requests in a batch.
 const BATCH_OPS: usize = 256;
 const BATCH_BYTES: usize = 4 << 20;
-/// Maximum number of delivery records beside them, with as many bytes again. Each append of any process makes one for each node;
-/// if they piled up here, the log would look full.
+/// Maximum number of delivery records in a batch, which get their own `BATCH_BYTES`. Every append of any
+/// process produces one per node; if they piled up here, the log would look full.
 const BATCH_RECORDS: usize = 16 * BATCH_OPS;
-/// Pause while processes that knew the log before a failover report what they knew of it.
+/// Pause after a failover, while the processes report the last sequence that they know.
 const GATHERING: Duration = Duration::from_millis(50);
 
-/// The reply of the batch script: how it went, the next sequence or the reason, the nodes, the results.
+/// The batch script's reply: status, next sequence or reason, nodes, results.
 pub(super) type BatchReply = (String, String, Vec<String>, Vec<Vec<String>>);
 
 impl Driver {
@@ -40,7 +40,7 @@ impl Driver {
                 break;
             }
         }
-        // Beside the requests: large writes must not keep what was delivered from being recorded.
+        // Records have their own budget: large writes must not keep deliveries from being recorded.
         let (mut ops, mut bytes) = (Vec::new(), 0);
         let mut core = self.inner.core();
         let due = core.records_since.is_some_and(|since| since.elapsed() >= self.inner.options.outcome_delay);
@@ -68,7 +68,7 @@ impl Driver {
         self.inflight = Some(Batch { number: self.known.acknowledged + 1, ops: numbered.collect() });
     }
 
-    /// Sends the batch, once more if need be: the script executes it once.
+    /// Sends or resends the batch; the script executes it only once.
     pub(super) async fn send(&mut self, connection: &mut MultiplexedConnection) -> Result<(), String> {
         let Some(batch) = &mut self.inflight else { return Ok(()) };
         let options = &self.inner.options;
@@ -88,7 +88,7 @@ impl Driver {
             // The server refused the batch, so none of it was applied.
             Err(error) if error.code().is_some() => {
                 let what = error.to_string();
-                // Before version 7 it is an error of the script, with that one in its text.
+                // Before Redis 7 this is a script error with the OOM error in its text.
                 let is_out_of_it = error.code() == Some("OOM") || what.contains("OOM command not allowed");
                 let without_memory = appends && is_out_of_it;
                 self.refuse_batch(&what, without_memory);
@@ -117,13 +117,13 @@ impl Driver {
         Ok(())
     }
 
-    /// Waits until enough replicas have it; says what is wrong if they have not in time.
+    /// Waits for enough replicas to acknowledge the batch; returns a message if they do not in time.
     async fn replicated(&self, connection: &mut MultiplexedConnection) -> Result<Option<String>, String> {
         let required = self.inner.options.replicas;
         if required == 0 {
             return Ok(None);
         }
-        // Less than the connection itself is given.
+        // Shorter than the connection's own timeout.
         let within = self.inner.options.timeout.as_millis() as u64 * 3 / 4;
         let reply = redis::cmd("WAIT").arg(required).arg(within).query_async::<u32>(connection).await;
         let have = reply.map_err(|error| error.to_string())?;
@@ -131,8 +131,8 @@ impl Driver {
             .then(|| format!("Redis has it, but only {have} of {required} replicas have acknowledged it")))
     }
 
-    /// Nothing of the batch was done: callers get an error, and records are kept for the next one. If only memory is short, all
-    /// but appends is kept.
+    /// Handles a batch that Redis refused as a whole: callers get an error, and records are kept for the next
+    /// batch. If Redis is only out of memory, everything but appends is kept.
     fn refuse_batch(&mut self, what: &str, without_memory: bool) {
         let Some(batch) = &mut self.inflight else { return };
         let log = self.inner.options.address();

@@ -1,18 +1,18 @@
-//! What the scripts keep of writes and nodes, as numbers of fixed width. Pure.
+//! Decodes the fixed-width entries (per write) and cells (per write and node) that the scripts store. Pure.
 
 use crate::{DeliveryState, Progress};
 
-/// Writes in one string of entries or cells.
+/// Number of writes per Redis string of entries or cells.
 pub(super) const CHUNK: u64 = 1024;
-/// The length of an entry: what a write is.
+/// The length of an entry: a write's metadata.
 pub(super) const ENTRY: usize = 23;
-/// The length of a cell: what a node has done with a write.
+/// The length of a cell: a write's progress on one node.
 pub(super) const CELL: usize = 21;
 
-/// What a write is.
+/// A write's metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct UpdateEntry {
-    /// Its size; 0 for a sequence that was lost with the end of a log.
+    /// Its size; 0 if the write was lost with the end of the log.
     pub(super) size: u64,
     /// When it was received, in milliseconds since the Unix epoch.
     pub(super) received_ms: u64,
@@ -28,7 +28,8 @@ pub(super) fn entry(bytes: &[u8], index: usize) -> Option<UpdateEntry> {
     Some(UpdateEntry { size: number(&bytes[..8]), received_ms: number(&bytes[11..17]) })
 }
 
-/// The cell at an index: what is not there was never touched. `unreported` attempts may have been made beside the stored ones.
+/// The cell at an index; a missing one is untouched. `unreported` attempts may have been made in addition to
+/// the stored ones.
 pub(super) fn cell(bytes: &[u8], index: usize, unreported: u32) -> Progress {
     let Some(bytes) = bytes.get(index * CELL..(index + 1) * CELL) else {
         return Progress { attempts: unreported, ..Progress::default() };
@@ -47,7 +48,7 @@ pub(super) fn cell(bytes: &[u8], index: usize, unreported: u32) -> Progress {
         state,
         attempts: if open { attempts + unreported } else { attempts },
         failures: number(&bytes[5..9]) as u32,
-        // One of the attempts may have been carried out without a report.
+        // An unreported attempt may have been applied.
         first_status: if open && unreported > 0 { 0 } else { number(&bytes[9..11]) as u16 },
         status: number(&bytes[11..13]) as u16,
         digest: u64::from_be_bytes(digest),
@@ -59,8 +60,8 @@ pub(super) fn interruptions_since(sequence: u64, interruptions: &[u64]) -> u32 {
     interruptions.iter().filter(|next| **next > sequence).count() as u32
 }
 
-/// Parses a node's interruptions: the log's next sequence at each takeover from a process that had not released the node,
-/// each rename of the node, and each restart of Redis.
+/// Parses a node's interruptions: the log's next sequence at each takeover from a process that had not
+/// released the node, each rename of the node, and each restart of Redis.
 pub(super) fn parse_interruptions(text: &str) -> Vec<u64> {
     text.split(',').filter_map(|next| next.parse().ok()).collect()
 }

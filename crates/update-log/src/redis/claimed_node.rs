@@ -18,15 +18,15 @@ pub(super) struct ClaimedNode {
     interruptions: Vec<u64>,
     /// Finished here, and not yet recorded.
     unrecorded: BTreeMap<u64, Progress>,
-    /// Those of them that were given up.
+    /// The unrecorded writes that were dead-lettered.
     letters: BTreeSet<u64>,
-    /// Open writes of which every attempt is announced: they may be rejected.
+    /// Pending writes whose attempts are all announced, so that other processes may reject them.
     promised: BTreeSet<u64>,
-    /// Dead letters that are tried again, with where each is kept.
+    /// Dead letters being retried, each with its field in the `dead` hash.
     retried: BTreeMap<u64, (Progress, String)>,
-    /// Nothing from here on is for it.
+    /// The first sequence that it does not get.
     till: u64,
-    /// Nothing from here on is sent to it for now: its data is being copied.
+    /// The first write that is held back while its data is being copied.
     held_from: Option<u64>,
 }
 
@@ -39,26 +39,26 @@ pub(super) struct LoadedNode {
     pub(super) token: u64,
     /// Strings of cells, each with the sequence of its first.
     pub(super) chunks: Vec<(u64, Vec<u8>)>,
-    /// Dead letters that are tried again, with where each is kept.
+    /// Dead letters being retried, each with its field in the `dead` hash.
     pub(super) retried: BTreeMap<u64, (Progress, String)>,
-    /// Nothing from here on is for it; `u64::MAX` while it accumulates.
+    /// The first sequence that it does not get; `u64::MAX` unless its queue is stopped.
     pub(super) till: u64,
-    /// Nothing from here on is sent to it for now.
+    /// The first write that is held back while its data is being copied.
     pub(super) held_from: Option<u64>,
     /// Whether admin requests for it are pending.
     pub(super) admin_requests: bool,
 }
 
-/// A write that a node still has to get.
+/// A write that is pending for a node.
 pub(super) struct PendingEntry {
     pub(super) sequence: u64,
     pub(super) progress: Progress,
-    /// Where it is kept, when it is a dead letter that is tried again.
+    /// Its field in the `dead` hash, if it is a dead letter being retried.
     pub(super) letter: Option<String>,
 }
 
 impl ClaimedNode {
-    /// A node as it was read.
+    /// Builds the cache from the state loaded from Redis.
     pub(super) fn new(loaded: &LoadedNode, token: u64) -> Self {
         let mut claimed_node = Self {
             slot: loaded.slot.clone(),
@@ -88,8 +88,8 @@ impl ClaimedNode {
         claimed_node
     }
 
-    /// Replaces it with the node as read again: what was finished here and is not recorded yet stays finished. True when something
-    /// is open that was not: a reader that goes on from its position would miss it.
+    /// Replaces the cache with freshly loaded state; unrecorded local outcomes are kept. Returns true if a
+    /// write became pending that a reader continuing from its position would miss.
     pub(super) fn reload(&mut self, loaded: &LoadedNode) -> bool {
         let unrecorded = std::mem::take(&mut self.unrecorded);
         let mut fresh = Self::new(loaded, self.token);
@@ -122,7 +122,7 @@ impl ClaimedNode {
         }
     }
 
-    /// From now on every attempt at a write is announced; false when it is finished.
+    /// Promises to announce every further attempt at a write; false if it is already finished.
     pub(super) fn promise(&mut self, sequence: u64) -> bool {
         let finished = self.cursor.is_finished(Sequence(sequence));
         if !finished {
@@ -131,7 +131,7 @@ impl ClaimedNode {
         !finished
     }
 
-    /// Takes over the promises made before the node was read again, if the claim is still the same.
+    /// Carries over the promises from before a reload, if the claim is still the same.
     pub(super) fn restore_promises(&mut self, before: &Self) {
         if (&self.slot, self.token) == (&before.slot, before.token) {
             let open = |sequence: &&u64| !self.cursor.is_finished(Sequence(**sequence));
@@ -139,15 +139,15 @@ impl ClaimedNode {
         }
     }
 
-    /// Whether the next attempt at a write must be announced to the other processes first, which costs a round trip: they may
-    /// reject the write meanwhile. Processes of the previous release announce an attempt only after a first answer of 5xx, and
-    /// rely on others to do the same.
+    /// Whether the next attempt at a write must be announced to the other processes first, which costs a
+    /// round trip: they may reject the write meanwhile. Processes of the previous release announce an attempt
+    /// only after a first answer of 5xx, and rely on others to do the same.
     pub(super) fn is_announced(&self, sequence: u64) -> bool {
         let refused = |progress: Progress| (500..600).contains(&progress.first_status);
         self.promised.contains(&sequence) || self.progress(sequence).is_some_and(refused)
     }
 
-    /// What is known of an open write; `None` for a finished one.
+    /// The progress of a pending write; `None` for a finished one.
     pub(super) fn progress(&self, sequence: u64) -> Option<Progress> {
         if let Some((progress, _)) = self.retried.get(&sequence) {
             return Some(*progress);
@@ -162,7 +162,7 @@ impl ClaimedNode {
         Some(self.touched.get(&sequence).copied().unwrap_or_else(untouched))
     }
 
-    /// A write was finished here; false when it was already.
+    /// Finishes a write locally; false if it was already finished.
     pub(super) fn finish(&mut self, sequence: u64, progress: Progress) -> bool {
         let open = self.retried.remove(&sequence).is_some() || !self.cursor.is_finished(Sequence(sequence));
         self.set(sequence, progress);
@@ -173,18 +173,18 @@ impl ClaimedNode {
         open
     }
 
-    /// That is recorded now.
+    /// Notes that a write's outcome is now recorded in Redis.
     pub(super) fn recorded(&mut self, sequence: u64) {
         self.unrecorded.remove(&sequence);
         self.letters.remove(&sequence);
     }
 
-    /// Whether a write was given up and its dead letter is not recorded yet.
+    /// Whether a dead letter is not yet recorded in Redis.
     pub(super) fn has_unrecorded_dead_letter(&self) -> bool {
         !self.letters.is_empty()
     }
 
-    /// An attempt failed.
+    /// Applies a failed attempt.
     pub(super) fn fail(&mut self, sequence: u64, attempt: u32, failures: u32, status: u16) {
         let Some(mut progress) = self.progress(sequence) else { return };
         progress.attempts = progress.attempts.max(attempt);
@@ -199,14 +199,14 @@ impl ClaimedNode {
         self.touched.insert(sequence, progress);
     }
 
-    /// Another process finished a write.
+    /// Marks a write as finished without queueing a record, as when another process finished it.
     pub(super) fn close(&mut self, sequence: u64) {
         self.touched.remove(&sequence);
         self.promised.remove(&sequence);
         self.cursor.finish(Sequence(sequence));
     }
 
-    /// Up to `max` open writes from `from` on and before `tail`, in order.
+    /// Up to `max` pending writes from `from` on and before `tail`, in order.
     pub(super) fn pending(&self, from: u64, tail: u64, max: usize) -> Vec<PendingEntry> {
         let again = self.retried.range(from..).map(|(sequence, (progress, letter))| PendingEntry {
             sequence: *sequence,
@@ -225,12 +225,12 @@ impl ClaimedNode {
         open
     }
 
-    /// The first write that it does not get for now, because its data is being copied.
+    /// The first write that is held back while its data is being copied.
     pub(super) fn held_from(&self) -> Option<u64> {
         self.held_from
     }
 
-    /// How far it has come.
+    /// Which writes it has finished.
     pub(super) fn cursor(&self) -> &Cursor {
         &self.cursor
     }
@@ -289,7 +289,7 @@ mod tests {
             claimed_node.pending(0, 4, 9).iter().map(|p| p.sequence).collect::<Vec<_>>()
         };
         assert_eq!(open(&claimed_node), [1, 2]);
-        // Another subscription of that name has nothing to do with it.
+        // Another subscription with the same name does not inherit it.
         assert!(claimed_node.reload(&LoadedNode { slot: "7".into(), ..loaded(1, 4, &[], Vec::new()) }));
         assert_eq!(open(&claimed_node), [1, 2, 3]);
     }

@@ -13,7 +13,7 @@ use super::shared::Inner;
 pub(super) enum Push {
     /// Notifications of other processes.
     Notification(Vec<u8>),
-    /// The connection is of no use any more.
+    /// The connection is broken.
     Broken,
 }
 
@@ -22,7 +22,7 @@ pub(super) enum Push {
 pub(super) struct KnownLog {
     /// The log's identity; empty at first.
     pub(super) id: String,
-    /// How many times the log has moved to another run of a server.
+    /// Incremented whenever the log is found on a restarted or different server.
     pub(super) epoch: u64,
     /// The last batch whose results are known.
     pub(super) acknowledged: u64,
@@ -36,7 +36,7 @@ pub(super) struct HelloReply {
     pub(super) id: String,
     pub(super) epoch: u64,
     pub(super) next: u64,
-    /// The first sequence that was lost, of those that this process knew; as large as its `next` when none was.
+    /// The first lost sequence among those that this process knew; equal to its `next` if none was lost.
     pub(super) lost_from: u64,
     /// Batches of this process that were acknowledged, and lost.
     pub(super) lost_batches: u64,
@@ -69,11 +69,11 @@ pub(super) async fn open(
     opened.unwrap_or_else(|_| Err(unavailable(options, format!("no answer within {:?}", options.timeout))))
 }
 
-/// The first version that forgets the beginning of a stream by its ids.
+/// The first version that can trim a stream by id.
 const OLDEST: (u32, u32) = (6, 2);
 
-/// Whether the server can do what the log needs, and what it acknowledges is safe. Where the latter cannot be read, only `relaxed`
-/// goes on.
+/// Checks the server's version and durability settings. If the settings cannot be read, only `relaxed`
+/// continues.
 async fn check(
     options: &RedisLogOptions,
     connection: &mut MultiplexedConnection,
@@ -86,7 +86,7 @@ async fn check(
     for (setting, required, directive) in [
         ("appendonly", "yes", "appendonly yes"),
         ("appendfsync", "always", "appendfsync always"),
-        // While it rewrites its file, it would sync nothing.
+        // Otherwise Redis does not sync during an AOF rewrite.
         ("no-appendfsync-on-rewrite", "no", "no-appendfsync-on-rewrite no"),
         ("maxmemory-policy", "noeviction", "maxmemory-policy noeviction"),
     ] {
@@ -115,7 +115,7 @@ async fn check(
     Ok(())
 }
 
-/// Finds the log or begins it, and learns what was lost since the last connection.
+/// Opens or creates the log, and learns what was lost since the last connection.
 pub(super) async fn hello(
     inner: &Inner,
     connection: &mut MultiplexedConnection,

@@ -1,4 +1,5 @@
-//! The in-memory state of a log in Redis: the newest writes, the last known state of the nodes, and waiting callers.
+//! The in-memory state of a log in Redis: the newest writes, the last known state of the nodes, and waiting
+//! callers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -18,14 +19,14 @@ use crate::{LogUsage, NodeQueue, OngoingClone, Report, Tracker, Update, UpdateRe
 pub(super) struct NodeSnapshot {
     /// Empty until it is read.
     pub(super) slot: String,
-    /// Its minimum progress: read periodically, and advanced by notifications.
+    /// A lower bound of its progress: read periodically, and advanced by notifications.
     pub(super) cursor: Cursor,
     pub(super) suspended: bool,
     pub(super) pending: u64,
     pub(super) deletes: u64,
     pub(super) bytes: u64,
     pub(super) oldest_ms: Option<u64>,
-    /// It is being filled; with when that was read.
+    /// Set for a clone target, with the time when that was read.
     pub(super) cloning: Option<(OngoingClone, Instant)>,
 }
 
@@ -37,13 +38,14 @@ impl Default for NodeSnapshot {
     }
 }
 
-/// All of it, behind one lock.
+/// All in-memory state, behind one lock.
 pub(super) struct Core {
     pub(super) nodes: BTreeMap<NodeId, NodeSnapshot>,
     pub(super) letters: DeadLetterIndex,
     /// Nodes whose deliverer has to pause: its queue may have changed, or admin requests are pending.
     pub(super) admin_requests: BTreeSet<NodeId>,
-    /// Claimed nodes that the driver has to reload, each with the callers that wait for it; `None` without a connection.
+    /// Claimed nodes that the driver has to reload, each with the callers that wait for it; `None` without a
+    /// connection.
     pub(super) claims_to_reload: Option<HashMap<NodeId, Vec<oneshot::Sender<()>>>>,
     /// Callers that wait until the state of the nodes is read again.
     pub(super) view_waiters: Vec<oneshot::Sender<()>>,
@@ -52,7 +54,7 @@ pub(super) struct Core {
     pub(super) cache: Cache,
     /// Attempts in flight, with the token under which they began.
     pub(super) attempting: HashMap<(NodeId, u64), u64>,
-    /// To be recorded.
+    /// Records waiting for the next batch.
     pub(super) queued_records: VecDeque<Op>,
     pub(super) records_since: Option<Instant>,
     pub(super) usage: LogUsage,
@@ -84,7 +86,7 @@ impl Core {
         }
     }
 
-    /// A node that is claimed under the lease that has this token now.
+    /// A node, if it is claimed under this lease token.
     pub(super) fn claimed(&self, node: &NodeId, token: Option<u64>) -> Option<&ClaimedNode> {
         self.claimed_nodes.get(node).filter(|claimed_node| Some(claimed_node.token) == token)
     }
@@ -98,7 +100,7 @@ impl Core {
         Some(NodeQueue { cursor, pending, deletes, bytes, oldest_ms })
     }
 
-    /// Whether a node has a write for sure: it is done with it, and did not give it up.
+    /// Whether a node certainly has a write: it has finished it, and not as a dead letter.
     pub(super) fn has_applied(&self, node: &NodeId, token: Option<u64>, sequence: Sequence) -> bool {
         let Some(row) = self.nodes.get(node) else { return false };
         let claimed = self.claimed(node, token).filter(|claimed_node| claimed_node.slot == row.slot);
@@ -107,7 +109,7 @@ impl Core {
         finished && !row.slot.is_empty() && self.letters.surely_lack(&row.slot, sequence.0)
     }
 
-    /// The connection is gone: releases the callers that wait for reads over it.
+    /// After a disconnect: releases the callers that wait for a reload.
     pub(super) fn disconnected(&mut self) {
         self.claims_to_reload = None;
         self.view_waiters.clear();
@@ -120,21 +122,22 @@ impl Core {
             .any(|op| matches!(&op.then, OnResult::Record { node: of, .. } if of == node))
     }
 
-    /// Has the queued records written at once.
+    /// Makes the queued records due at once.
     pub(super) fn flush_records(&mut self, delay: Duration) {
         if !self.queued_records.is_empty() {
             self.records_since = Instant::now().checked_sub(delay).or(self.records_since);
         }
     }
 
-    /// A notification said that a node is done with a write.
+    /// Applies a notification that a node has finished a write.
     pub(super) fn moved(&mut self, node: &NodeId, sequence: u64) {
         if let Some(row) = self.nodes.get_mut(node) {
             row.cursor.finish(Sequence(sequence));
         }
     }
 
-    /// A notification said that a dead letter was added or removed, which made this version of the list.
+    /// Applies a notification that a dead letter was added (`came`) or removed; `version` is the list's new
+    /// version.
     pub(super) fn letter(&mut self, node: &NodeId, sequence: u64, came: bool, version: u64) {
         match self.nodes.get(node).filter(|row| !row.slot.is_empty()) {
             Some(row) => self.letters.record_change(&row.slot, sequence, came, version),
@@ -143,7 +146,7 @@ impl Core {
         }
     }
 
-    /// The tail is known to be at `next` from now on.
+    /// Notes the time at which the tail reached `next`.
     pub(super) fn arrived(&mut self, next: u64) {
         const KEPT: usize = 4096;
         if self.arrivals.back().is_none_or(|(last, _)| *last < next) {
@@ -154,7 +157,7 @@ impl Core {
         }
     }
 
-    /// When a write was first known here; `None` when that is long ago, or before this process began.
+    /// When this process first learned of a write; `None` if that was long ago, or the write predates it.
     pub(super) fn arrival(&self, sequence: u64) -> Option<Instant> {
         let (first, _) = self.arrivals.front()?;
         if sequence < *first {
@@ -195,7 +198,7 @@ impl Core {
     }
 }
 
-/// A report without an answer.
+/// A report without a response.
 pub(super) fn report(node: &NodeId, attempt: u32, finished: bool) -> Report {
     let node = node.clone();
     Report {
@@ -222,7 +225,7 @@ pub(super) fn report_once(tracker: &Tracker, report: Report) {
     }
 }
 
-/// An answer of which only the status is known, like one whose body was already taken.
+/// A response with only a status; its body looks as if it had already been taken.
 pub(super) fn bare(status: u16) -> Option<Arc<UpdateResponse>> {
     let status = http::StatusCode::from_u16(status).ok()?;
     let body = crate::ResponseBody::Streamed(std::sync::Mutex::new(None));
@@ -238,7 +241,7 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    /// Keeps a write; the oldest ones go.
+    /// Caches a write, evicting the oldest ones if needed.
     pub(super) fn put(&mut self, update: Arc<Update>, own: bool, len: u64) {
         // A write in memory is larger than its record: headers in a table, the tracker, the reports.
         let size = len + 2560;
@@ -253,7 +256,7 @@ impl Cache {
         }
     }
 
-    /// A write, if it is there.
+    /// A write, if it is cached.
     pub(super) fn get(&self, sequence: u64) -> Option<&Arc<Update>> {
         self.updates.get(&sequence).map(|(update, ..)| update)
     }

@@ -1,16 +1,17 @@
-//! One process's index of the dead letters: read as a whole periodically, and updated by notifications in between.
+//! One process's index of the dead letters: read as a whole periodically, and updated by notifications in
+//! between.
 
 use std::collections::{BTreeSet, HashMap};
 
-/// No version of the list: it is to be read.
+/// Not a real version: the list must be read.
 const UNKNOWN: u64 = u64::MAX;
 
-/// Those that are tried again included.
+/// All dead letters, including those being retried.
 #[derive(Debug)]
 pub(super) struct DeadLetterIndex {
-    /// By number of the subscription.
+    /// Sequences by slot.
     of: HashMap<String, BTreeSet<u64>>,
-    /// Each dead letter that comes or goes makes the next one, in the log.
+    /// The log increments this whenever a dead letter is added or removed.
     version: u64,
 }
 
@@ -19,12 +20,13 @@ impl DeadLetterIndex {
         Self { of: HashMap::new(), version: UNKNOWN }
     }
 
-    /// The version to send when the log is read: the list comes back only if the log has another version.
+    /// The version to send with a read: the list is returned only if the log's version differs.
     pub(super) fn version(&self) -> u64 {
         self.version
     }
 
-    /// Whether this write is certainly not a dead letter. False for every write while the index is incomplete.
+    /// Whether this write is certainly not a dead letter. False for every write while the index is
+    /// incomplete.
     pub(super) fn surely_lack(&self, slot: &str, sequence: u64) -> bool {
         self.version != UNKNOWN && !self.of.get(slot).is_some_and(|of| of.contains(&sequence))
     }
@@ -34,7 +36,7 @@ impl DeadLetterIndex {
         self.version = UNKNOWN;
     }
 
-    /// One was added or removed, which made this version. Notifications may be late or missing.
+    /// Applies an addition or removal that produced `version`. Notifications may be late or missing.
     pub(super) fn record_change(&mut self, slot: &str, sequence: u64, came: bool, version: u64) {
         let of = self.of.entry(slot.to_owned()).or_default();
         if came {
@@ -47,10 +49,11 @@ impl DeadLetterIndex {
         }
     }
 
-    /// Takes the answer to a read that sent version `requested`: the log's version then, and its list, each letter as
+    /// Applies the reply to a read that sent version `requested`: the log's version, and its dead letters as
     /// `SLOT:SEQUENCE`.
     pub(super) fn read(&mut self, requested: u64, version: u64, list: &[String]) {
-        // The same version comes without a list, and notifications since then are newer than this one.
+        // An unchanged version comes without a list, and notifications since the request are newer than the
+        // reply.
         if version == requested || self.version != requested {
             return;
         }

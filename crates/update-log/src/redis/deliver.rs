@@ -13,17 +13,17 @@ use super::{RedisLog, core, flag, read};
 use crate::file::answers::{self, keepable};
 use crate::{DeliveryState, FailedAttempt, LogError, Progress, Report, Update, UpdateResponse};
 
-/// Error texts are kept up to this, in bytes.
+/// Maximum length of an error text, in bytes.
 const MAX_ERROR: usize = 512;
-/// Interval for checking whether something is recorded.
+/// Interval for polling whether queued records are written.
 const RECORD_POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// How long others are waited for that are to announce their attempts, before each further try to reject a write.
+/// Delays before each retry of a rejection, while other processes promise to announce their attempts.
 const PROMISED: [Duration; 3] =
     [Duration::from_millis(5), Duration::from_millis(10), Duration::from_millis(20)];
 /// Between attempts to announce a delivery while the log is unavailable.
 const ANNOUNCE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A node that is claimed here, as far as is known.
+/// This process's claim on a node, as far as it knows.
 pub(super) struct Claim {
     pub(super) node: NodeId,
     slot: String,
@@ -31,19 +31,20 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    /// For an operation under it whose result no caller waits for; `sequence` is the write that it finishes, or 0.
+    /// The result handler for an operation that no caller waits for; `sequence` is the write that it
+    /// finishes, or 0.
     pub(super) fn record(self, sequence: u64) -> OnResult {
         OnResult::Record { node: self.node, token: self.token, sequence }
     }
 
-    /// The arguments of an operation under it.
+    /// An operation's arguments: slot and token, then `more`.
     pub(super) fn args(&self, more: impl IntoIterator<Item = Vec<u8>>) -> Vec<Vec<u8>> {
         [self.slot.clone().into_bytes(), number(self.token)].into_iter().chain(more).collect()
     }
 }
 
-/// Promises the other processes to announce every attempt at a write, for each claimed node without an attempt in flight: then
-/// it can be rejected there although it was never sent to the node.
+/// Promises the other processes to announce every attempt at a write, for each claimed node without an
+/// attempt in flight. They can then reject the write although it was never sent to that node.
 pub(super) fn promise(inner: &Inner, sequence: u64) {
     let mut core = inner.core();
     let core = &mut *core;
@@ -61,7 +62,7 @@ pub(super) fn promise(inner: &Inner, sequence: u64) {
 }
 
 impl RedisLog {
-    /// Has a node changed under a claim.
+    /// Runs an operation under a claim and waits for its result.
     pub(super) async fn run_under_claim(
         &self,
         claim: Claim,
@@ -72,7 +73,8 @@ impl RedisLog {
         self.check_claim(&claim.node, claim.token, done)
     }
 
-    /// Passes on the result of an operation under a claim, and drops the claim here if the log says that it is lost.
+    /// Passes on the result of an operation under a claim, and drops the claim here if the log says that it
+    /// is lost.
     fn check_claim<T>(&self, node: &NodeId, token: u64, done: Result<T, LogError>) -> Result<T, LogError> {
         if matches!(done, Err(LogError::Stale(_) | LogError::Node(_))) {
             self.inner.lose_claim(node, token);
@@ -80,8 +82,8 @@ impl RedisLog {
         done
     }
 
-    /// The claim of a node; `None` when there is none, or when an attempt in flight began under an earlier one:
-    /// the process that has the node now does not know of that attempt, and repeats it.
+    /// The claim on a node. `None` if there is none, or if an attempt in flight began under an earlier claim:
+    /// the node's current holder does not know of that attempt, and repeats it.
     pub(super) fn held_claim(&self, node: &NodeId, sequence: u64) -> Option<Claim> {
         let core = self.inner.core();
         let claimed_node = core.claimed_nodes.get(node)?;
@@ -90,7 +92,7 @@ impl RedisLog {
         begun.is_none_or(|token| *token == claimed_node.token).then_some(claim)
     }
 
-    /// Finishes a write of a claimed node in memory, and has it recorded.
+    /// Finishes a write of a claimed node in memory, and queues its record.
     fn finish_here(
         &self,
         claim: Claim,
@@ -139,7 +141,7 @@ impl RedisLog {
         sequence: u64,
         (attempts, status, error): (u32, u16, String),
     ) -> Report {
-        // No attempt is in flight: one that was cut off with an earlier claim does not matter for this one.
+        // No attempt is in flight: one that was aborted with an earlier claim is irrelevant here.
         if let Some(claim) = self.held_claim(node, 0) {
             let state = DeliveryState::Dead;
             let progress = Progress { state, attempts, status, ..Progress::default() };
@@ -173,7 +175,7 @@ impl RedisLog {
         Ok(())
     }
 
-    /// Waits until every write that was given up on a node is recorded as a dead letter, or the node is not claimed any more.
+    /// Waits until all dead letters of a node are recorded, or the node is no longer claimed.
     pub(super) async fn wait_for_dead_letters(&self, node: &NodeId) {
         loop {
             let token = self.inner.lease.token(node);
@@ -219,8 +221,8 @@ impl RedisLog {
         }
     }
 
-    /// Reloads a node that this process may have claimed. If the log is unavailable, that happens when it is back, and the
-    /// deliverer is notified.
+    /// Reloads a node that this process may have claimed. If the log is unavailable, that happens when it is
+    /// back, and the deliverer is notified.
     pub(super) async fn reload_claim(&self, node: &NodeId) {
         let (notify, reloaded) = oneshot::channel();
         match &mut self.inner.core().claims_to_reload {
@@ -232,7 +234,8 @@ impl RedisLog {
         let _ = reloaded.await;
     }
 
-    /// Has the queued records of a node written before whatever is requested next: batches are in order.
+    /// Waits until a node's queued records are in a batch. Batches are ordered, so they precede any later
+    /// request.
     pub(super) async fn flush_records(&self, node: &NodeId) -> Result<(), LogError> {
         while self.inner.core().has_queued_records(node) {
             if self.inner.outage.borrow().is_some() {
@@ -268,8 +271,8 @@ impl RedisLog {
     }
 
     pub(super) async fn reject_everywhere(&self, sequence: u64, answer: Arc<UpdateResponse>) -> bool {
-        // Only a process that delivers may reject: use the token of any node that this one has claimed and that still needs the
-        // write.
+        // Only a process that delivers may reject: use the token of any node that this one has claimed and
+        // that still needs the write.
         let holder = {
             let core = self.inner.core();
             let mut claimed = core
@@ -291,8 +294,8 @@ impl RedisLog {
             };
             match (fields[0].as_str(), timeout.next()) {
                 ("ok", _) => break,
-                // Another process delivers to a node that has not got the write yet, and was asked to promise that it announces
-                // attempts.
+                // Another process delivers to a node that lacks the write, and was asked to promise to
+                // announce its attempts.
                 ("unsure", Some(wait)) => tokio::time::sleep(wait).await,
                 _ => return false,
             }

@@ -1,4 +1,5 @@
-//! The one task that writes: keeps the connection, resends batches until their result is known, and receives notifications.
+//! The driver, the only task that writes: maintains the connection, resends batches until their result is
+//! known, and receives notifications.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -15,32 +16,32 @@ use super::options::RedisOpenError;
 use super::shared::Inner;
 use crate::LogError;
 
-/// Interval at which the shared view is read again while it changes, and old entries are removed.
+/// Intervals for re-reading the shared view while it changes, and for removing old entries.
 pub(super) const VIEW_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 /// Requests wait this long for a broken connection to come back before they are refused.
 const SHORT_OUTAGE: Duration = Duration::from_millis(250);
-/// Between dials, at most.
+/// Maximum back-off between reconnects.
 const LONGEST_RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
-/// Why a connection is given up.
+/// Why a connection ended.
 enum ConnectionEnd {
     Stopped,
     Broken(String),
 }
 
-/// The driver's own.
+/// The driver task's state.
 pub(super) struct Driver {
     pub(super) inner: Arc<Inner>,
     pub(super) commands: mpsc::Receiver<Op>,
-    /// Taken from the commands, for the next batch.
+    /// A request already taken from the queue, for the next batch.
     pub(super) deferred: Option<Op>,
     pub(super) inflight: Option<Batch>,
     pub(super) known: KnownLog,
-    /// The last batch that recorded what nodes have done.
+    /// The last batch that contained delivery records.
     pub(super) last_recording: u64,
     pub(super) next_id: u64,
-    /// Since when there is no connection.
+    /// When the connection was lost.
     broken: Instant,
     /// Whether a dial has succeeded.
     opened: bool,
@@ -155,7 +156,7 @@ impl Driver {
         }
     }
 
-    /// The connection is gone.
+    /// Marks the log as unavailable.
     fn handle_disconnect(&mut self, what: &str) {
         let changed = self.inner.outage.send_replace(Some(what.to_owned())).is_none();
         if changed {
@@ -199,8 +200,9 @@ impl Driver {
         }
     }
 
-    /// What nodes did last was recorded, and is lost. What they did after that must not be recorded by itself: the earlier
-    /// writes would be sent once more, and the later ones, which they undo, would not.
+    /// Drops all claims and queued records after Redis lost delivery records. Recording only the later
+    /// deliveries would be wrong: the earlier writes would be resent and undo the later ones, which would not
+    /// be.
     fn reset_claims(&mut self) {
         if let Some(batch) = &mut self.inflight {
             batch.ops.retain(|(_, op)| !matches!(op.then, OnResult::Record { .. }));

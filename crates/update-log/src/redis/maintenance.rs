@@ -1,4 +1,4 @@
-//! Maintenance between two batches: reads what changed, and removes what is old.
+//! Maintenance between batches: refreshes cached state and removes expired data.
 
 use std::time::{Duration, Instant};
 

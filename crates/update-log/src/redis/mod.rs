@@ -1,7 +1,7 @@
 //! The engine that keeps the log in Redis, for any number of processes.
 //!
-//! Every change is an operation of one script, which executes each process's numbered batches once, in order, and whole.
-//! `docs/design/shared-log.md` has the invariants and the keys.
+//! Every change is an operation of one script, which executes each process's numbered batches once, in order,
+//! and whole. `docs/design/shared-log.md` has the invariants and the keys.
 
 mod admin_requests;
 mod apply;
@@ -59,9 +59,9 @@ pub struct RedisLog {
 /// Progress of a node, as known to a process that does not deliver to it.
 #[derive(Debug, Clone, Copy)]
 pub struct NodePosition {
-    /// The first write that it may still have to get.
+    /// The first write that may still be pending for it.
     pub low: Sequence,
-    /// Whether there is none such.
+    /// Whether it has no pending write.
     pub caught_up: bool,
     /// When this process first learned of that write; `None` when that is not known.
     pub known_since: Option<Instant>,
@@ -69,10 +69,10 @@ pub struct NodePosition {
     pub received_ms: Option<u64>,
 }
 
-/// Why what is shared could not be changed.
+/// Why the shared text could not be changed.
 #[derive(Debug, thiserror::Error)]
 pub enum ShareError {
-    /// Another process changed it first: this is its version now.
+    /// Another process changed it first; holds the current version.
     #[error("another process changed it first: it is now at version {0}")]
     Changed(u64),
     /// The engine failed.
@@ -91,17 +91,18 @@ impl Drop for RedisLog {
         self.inner.stop.send_replace(true);
         let thread = self.thread.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread {
-            // A panic of the driver has been reported where it happened.
+            // A panic of the driver has already been reported.
             let _ = thread.join();
         }
     }
 }
 
 impl RedisLog {
-    /// Finds the log, or begins it. Waits for Redis as long as `options.timeout`, and blocks meanwhile.
+    /// Opens or creates the log. Blocks for up to `options.timeout` while waiting for Redis.
     ///
     /// # Errors
-    /// [`RedisOpenError`]: Redis does not answer, may lose what it acknowledged, or has a log of a later version.
+    /// [`RedisOpenError`]: Redis is unreachable, may lose acknowledged writes, or has a log in a newer
+    /// format.
     pub fn open(options: RedisLogOptions, lease: Arc<dyn Lease>) -> Result<Arc<Self>, RedisOpenError> {
         redis_link::check(&options.url)?;
         let spool = |source| RedisOpenError::Spool { path: options.spool_dir.clone(), source };
@@ -142,7 +143,7 @@ impl RedisLog {
         self.inner.outage.subscribe()
     }
 
-    /// How far a node has come; `None` when it is not subscribed.
+    /// A node's progress; `None` if it is not subscribed.
     pub fn position(&self, node: &NodeId) -> Option<NodePosition> {
         let core = self.inner.core();
         let row = core.nodes.get(node)?;
@@ -151,8 +152,8 @@ impl RedisLog {
         Some(NodePosition { low, caught_up, known_since: core.arrival(low.0), received_ms: row.oldest_ms })
     }
 
-    /// Reads the queues again, including all that this process recorded so far: [`queue`](UpdateLog::queue) may otherwise be a
-    /// moment late. Returns at once while the log is unavailable.
+    /// Re-reads the queues, including all that this process has recorded so far: [`queue`](UpdateLog::queue)
+    /// may otherwise lag briefly. Returns at once while the log is unavailable.
     pub async fn refresh(&self) {
         let (notify, refreshed) = oneshot::channel();
         {
@@ -168,15 +169,17 @@ impl RedisLog {
         let _ = refreshed.await;
     }
 
-    /// What processes share beside the log, for the list of nodes; follows changes of others within moments.
+    /// The text that processes share alongside the log, used for the node list. Follows other processes'
+    /// changes within moments.
     pub fn shared(&self) -> watch::Receiver<SharedText> {
         self.inner.text.subscribe()
     }
 
-    /// Replaces what is shared if it still has version `expected`; its new version. Durable when it resolves.
+    /// Compare-and-set: replaces the shared text if its version is `expected`, and returns the new version.
+    /// Durable when it resolves.
     ///
     /// # Errors
-    /// [`ShareError::Changed`] when it has another.
+    /// [`ShareError::Changed`] if the version differs.
     pub async fn share(&self, expected: u64, text: &[u8]) -> Result<u64, ShareError> {
         let fields = self.execute("share", vec![number(expected), text.to_vec()]).await?;
         let version = fields.get(1).and_then(|text| text.parse().ok());
@@ -197,7 +200,7 @@ impl RedisLog {
         }
     }
 
-    /// What waits for each node at this moment, in bytes: asks Redis, where [`queue`](UpdateLog::queue) may be a moment late.
+    /// The pending bytes of each node, read from Redis; [`queue`](UpdateLog::queue) may lag briefly.
     ///
     /// # Errors
     /// [`LogError`]
@@ -213,7 +216,7 @@ impl RedisLog {
         if fields.is_empty() { Err(self.inner.unexpected_answer(fields)) } else { Ok(fields) }
     }
 
-    /// As [`Self::execute`], for a change of a node.
+    /// Like [`Self::execute`], but turns a stale claim or an unknown node into an error.
     async fn done(
         &self,
         node: &NodeId,
@@ -228,7 +231,7 @@ impl RedisLog {
         }
     }
 
-    /// Reads on the engine's own runtime: connections live there.
+    /// Runs a read on the engine's own runtime, where the connections live.
     async fn reading<T, F>(&self, read: impl FnOnce(Arc<Inner>) -> F) -> Result<T, LogError>
     where
         T: Send + 'static,

@@ -1,4 +1,4 @@
-//! Notifications of what other processes did, one per line.
+//! Handles the pub/sub notifications that report changes to the log, one per line.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ enum Notification {
         sequence: u64,
         node: NodeId,
         attempt: u32,
-        /// Of the list of dead letters, with this one.
+        /// Version of the dead-letter list after this addition.
         version: u64,
     },
     Rejected {
@@ -40,20 +40,20 @@ enum Notification {
         attempt: u32,
         status: u16,
     },
-    /// A dead letter is none any more.
+    /// A dead letter was removed.
     Gone {
         sequence: u64,
         node: NodeId,
-        /// Of the list of dead letters, without this one.
+        /// Version of the dead-letter list after this removal.
         version: u64,
     },
-    /// A process wants to reject a write, and has to know of every attempt at it.
+    /// A process wants to reject a write, and needs every attempt at it announced.
     Unsure {
         sequence: u64,
     },
     /// An admin request for a node is pending, to be run while no delivery is in flight.
     AdminRequest(NodeId),
-    /// What a node has to get has changed as a whole; all before this sequence, or to its end when 0.
+    /// A node's queue changed in bulk, for all writes before `before`, or for all if that is 0.
     Other {
         node: NodeId,
         before: u64,
@@ -93,13 +93,13 @@ fn update_core(inner: &Inner, line: &Notification) {
         Notification::Finished { sequence, node, .. } | Notification::Rejected { sequence, node, .. } => {
             core.moved(node, *sequence);
         }
-        // First that it lacks it, then that it is done with it.
+        // Order matters: index the dead letter first, then advance the cursor.
         Notification::Dead { sequence, node, version, .. } => {
             core.letter(node, *sequence, true, *version);
             core.moved(node, *sequence);
         }
         Notification::Gone { sequence, node, version } => core.letter(node, *sequence, false, *version),
-        // It may have to get again what it had: how far it has come is not known before it is read.
+        // The node may have been rewound: its progress is unknown until it is re-read.
         Notification::Other { node, .. } => {
             if let Some(row) = core.nodes.get_mut(node) {
                 row.cursor = Cursor::new(Sequence::FIRST);
@@ -161,7 +161,8 @@ fn report_progress(inner: &Arc<Inner>, line: Notification) {
         | Notification::Text => return,
     };
     let Some(tracker) = inner.core().tracker(sequence) else { return };
-    // Only one answer is kept: where that is another node's, it speaks for this one, too. It may be on its way still.
+    // Only one response is stored: if it is another node's, it stands in for this one too. It may not have
+    // arrived yet.
     let answered = status != 0 && (stored || !tracker.look(|reports| reports.iter().any(has_body)));
     if !answered || !node_report.finished {
         node_report.answer = bare(status);

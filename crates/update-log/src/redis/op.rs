@@ -1,4 +1,5 @@
-//! Operations of the batch script, each with the caller that waits for its result. Pure except for the channels.
+//! Operations of the batch script, each with the caller that waits for its result. Pure except for the
+//! channels.
 
 use common::node::NodeId;
 use tokio::sync::oneshot;
@@ -22,7 +23,7 @@ pub(super) enum OnResult {
     Record { node: NodeId, token: u64, sequence: u64 },
 }
 
-/// An append on its way.
+/// An append that waits for its result.
 pub(super) struct PendingAppend {
     pub(super) update: NewUpdate,
     pub(super) size: u64,
@@ -30,7 +31,7 @@ pub(super) struct PendingAppend {
     pub(super) reply: Option<oneshot::Sender<Result<Appended, AppendError>>>,
 }
 
-/// Makes an argument.
+/// Encodes a number as a script argument.
 pub(super) fn number(number: u64) -> Vec<u8> {
     number.to_string().into_bytes()
 }
@@ -45,7 +46,7 @@ impl Op {
         (Self { kind, args, then: OnResult::Reply(reply) }, result)
     }
 
-    /// Its size on the wire, about.
+    /// Its approximate size on the wire.
     pub(super) fn bytes(&self) -> usize {
         self.args.iter().map(|arg| arg.len() + 16).sum()
     }
@@ -55,7 +56,7 @@ impl Op {
         matches!(self.kind, "subscribe" | "unsubscribe" | "rename" | "carry_out" | "cloned")
     }
 
-    /// It did not happen, and will not.
+    /// Fails an operation that was not executed and never will be.
     pub(super) fn refuse(self, error: &LogError) {
         match self.then {
             OnResult::Append(append) => {
@@ -69,9 +70,9 @@ impl Op {
     }
 }
 
-/// Operations that are sent together, and sent again until their result is known.
+/// Operations that are sent together, and resent until their result is known.
 pub(super) struct Batch {
-    /// Its number: one higher than that of the one before.
+    /// Batches are numbered consecutively.
     pub(super) number: u64,
     /// Each with its id, which the result refers to.
     pub(super) ops: Vec<(u64, Op)>,
@@ -87,8 +88,8 @@ impl Batch {
         })
     }
 
-    /// Tells waiting callers that the result is unknown. The appends among them will not be made any more unless they
-    /// were already; records are sent again until they are written.
+    /// Tells waiting callers that the result is unknown. Their appends are not resent, but may have been
+    /// executed already; records are resent until they are written.
     pub(super) fn report_unknown_results(&mut self, log: &str, what: &str) {
         let ops = std::mem::take(&mut self.ops);
         for (id, mut op) in ops {
@@ -108,7 +109,7 @@ impl Batch {
         }
     }
 
-    /// What is to be sent: without the appends that were given up.
+    /// The operations to send: all except abandoned appends.
     pub(super) fn to_send(&self) -> impl Iterator<Item = &(u64, Op)> {
         self.ops.iter().filter(|(_, op)| match &op.then {
             OnResult::Append(append) => append.reply.is_some(),

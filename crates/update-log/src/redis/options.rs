@@ -1,58 +1,60 @@
-//! Settings of a log in Redis, and what can stand in the way of opening one.
+//! Opening a log in Redis: options and errors.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use redis_link::{RedisUrl, UrlError};
 
-/// What Redis has to promise.
+/// The durability required of Redis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// `appendonly yes`, `appendfsync always`, `no-appendfsync-on-rewrite no` and `maxmemory-policy noeviction`, or the log is not opened.
+    /// The log opens only with `appendonly yes`, `appendfsync always`, `no-appendfsync-on-rewrite no` and
+    /// `maxmemory-policy noeviction`.
     Strict,
-    /// Whatever it is set to: what it loses is lost.
+    /// Any settings are accepted, with a warning; Redis may lose acknowledged writes.
     Relaxed,
 }
 
 /// Settings of a [`RedisLog`](crate::RedisLog).
 #[derive(Debug, Clone)]
 pub struct RedisLogOptions {
-    /// Where Redis is.
+    /// The address of Redis or its Sentinels.
     pub url: RedisUrl,
     /// The log's name; every key begins with `{muster:NAME}:`.
     pub name: String,
-    /// A directory for bodies that are too large for memory, for this process alone; it is emptied.
+    /// A directory for bodies that are too large for memory, for this process alone; emptied on open.
     pub spool_dir: PathBuf,
-    /// Appends are refused while nodes still need more than this.
+    /// Appends are refused while undelivered writes exceed this size.
     pub max_pending_bytes: u64,
     /// Writes that every node has are kept for this long, counted from when the last one got it ...
     pub retain: Duration,
     /// ... unless they take more than this.
     pub retain_bytes: u64,
-    /// A client's key is remembered for this long, and as long as its write is undelivered anywhere.
+    /// An idempotency key is remembered for this long, and as long as its write is undelivered anywhere.
     pub remember: Duration,
     /// Appends with a key are refused while this many are remembered.
     pub max_keys: u64,
-    /// The newest writes are held in memory, up to this.
+    /// Size of the in-memory cache of the newest writes.
     pub cache_bytes: u64,
-    /// Maximum delay for recording that a node is done with a write, if no client waits for it.
+    /// Maximum delay before a delivery outcome is recorded, if no client waits for it.
     pub outcome_delay: Duration,
-    /// What Redis has to promise.
+    /// The durability required of Redis.
     pub durability: Durability,
     /// Number of replicas that must have an append before it is answered; 0: only the server.
     pub replicas: u32,
-    /// How long a dial, or an answer, may take.
+    /// Timeout for connecting and for each reply.
     pub timeout: Duration,
-    /// How long an append whose answer did not come waits for the connection to come back.
+    /// How long an append without a reply waits for a reconnect before it is in doubt.
     pub reconnect_timeout: Duration,
 }
 
 impl RedisLogOptions {
-    /// The defaults for the log that an address names: `redis://HOST[:PORT][/DB][?stream=NAME]`, `rediss://` with TLS, Sentinels
-    /// with `?sentinel=MASTER`. Options of its own: `stream` (`spawn`), `replicas` (0).
+    /// The defaults for the log at a URL: `redis://HOST[:PORT][/DB][?stream=NAME]`, `rediss://` for TLS,
+    /// `?sentinel=MASTER` for Sentinels. The log's own options are `stream` (default `spawn`) and `replicas`
+    /// (0).
     ///
     /// # Errors
-    /// The sentence that says what is wrong with it, without its password.
+    /// [`UrlError`] if the URL is invalid; it never shows the password.
     pub fn new(url: &str, spool_dir: impl Into<PathBuf>) -> Result<Self, UrlError> {
         let (mut name, mut replicas) = ("spawn".to_owned(), 0);
         let mut own = |option: &str, value: &str| {
@@ -86,12 +88,12 @@ impl RedisLogOptions {
         })
     }
 
-    /// The address for people.
+    /// The address for messages, without the password.
     pub(super) fn address(&self) -> String {
         format!("the log {:?} in {}", self.name, self.url)
     }
 
-    /// What every key begins with. The braces put all of them into one slot of a cluster.
+    /// A full key name. The braces are a hash tag, which puts all keys into one cluster slot.
     pub(super) fn key(&self, rest: &str) -> String {
         format!("{{muster:{}}}:{rest}", self.name)
     }
@@ -105,7 +107,7 @@ fn is_name(text: &str) -> bool {
 /// Why a log in Redis cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum RedisOpenError {
-    /// A certificate of the address cannot be used.
+    /// A certificate in the URL is invalid.
     #[error(transparent)]
     Url(#[from] UrlError),
     /// No connection, or it broke.
@@ -113,18 +115,18 @@ pub enum RedisOpenError {
     Unavailable {
         /// The log's address.
         log: String,
-        /// What was found.
+        /// The cause.
         what: String,
     },
-    /// It lacks commands that the log needs.
+    /// The server lacks commands that the log needs.
     #[error("{log}: {found} is too old: the log needs Redis 6.2 or later, or Valkey")]
     TooOld {
         /// The log's address.
         log: String,
-        /// The server.
+        /// The server's name and version.
         found: String,
     },
-    /// Redis may lose what it acknowledged.
+    /// Redis may lose acknowledged writes.
     #[error(
         "{log}: Redis is set to {found}, so it may lose acknowledged writes: set {required} there, or \
          updates.durability = \"relaxed\" here"
@@ -132,12 +134,12 @@ pub enum RedisOpenError {
     Unsafe {
         /// The log's address.
         log: String,
-        /// The setting.
+        /// The setting and its current value.
         found: String,
-        /// What it should be.
+        /// The setting and its required value.
         required: &'static str,
     },
-    /// A later version wrote it.
+    /// The log has a newer format.
     #[error("{log} has format {found}, but this version only supports format 1: use a newer version")]
     Newer {
         /// The log's address.
@@ -156,7 +158,7 @@ pub enum RedisOpenError {
 }
 
 impl RedisOpenError {
-    /// The exit code for a daemon that cannot go on: 78 for what only another configuration helps, else 1.
+    /// The daemon's exit code: 78 if only a configuration change can help, otherwise 1.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Newer { .. } | Self::TooOld { .. } | Self::Unsafe { .. } | Self::Url(_) => 78,

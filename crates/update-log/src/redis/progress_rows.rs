@@ -1,4 +1,4 @@
-//! What all nodes have done with a range of writes.
+//! Reads every node's progress for a range of writes.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::cells;
 use super::shared::Inner;
 use crate::LogError;
 
-/// What nodes have done with a range of writes.
+/// Every node's progress for a range of writes.
 pub(super) struct ProgressRows {
     pub(super) first: u64,
     pub(super) entries: Vec<u8>,
@@ -16,7 +16,7 @@ pub(super) struct ProgressRows {
     pub(super) errors: BTreeMap<String, String>,
 }
 
-/// One node's part of it.
+/// One node's progress for the range.
 pub(super) struct NodeRow {
     pub(super) slot: String,
     pub(super) node: NodeId,
@@ -24,7 +24,7 @@ pub(super) struct NodeRow {
     until: u64,
     interruptions: Vec<u64>,
     cells: Vec<u8>,
-    /// Dead letters that are tried again, with their attempts.
+    /// Dead letters being retried, with their attempts.
     again: BTreeMap<u64, u32>,
 }
 
@@ -42,7 +42,7 @@ impl NodeRow {
 }
 
 impl ProgressRows {
-    /// What each node that a write was for has done with it.
+    /// A write's progress on each node that it was for.
     pub(super) fn of(&self, sequence: u64) -> Vec<(NodeId, crate::Progress)> {
         self.rows(sequence).map(|(row, progress)| (row.node.clone(), progress)).collect()
     }
@@ -58,7 +58,7 @@ impl ProgressRows {
 type RowReply = (String, String, u64, u64, String, Vec<u8>, Vec<u64>);
 type StatusReply = (u64, Vec<u8>, Vec<RowReply>, Vec<String>);
 
-/// What nodes have done with the writes from `first` to `last`, which are in one chunk.
+/// Reads the progress for the writes from `first` to `last`, which must be in one chunk.
 pub(super) async fn cells_of(inner: &Inner, first: u64, last: u64) -> Result<ProgressRows, LogError> {
     let mut call = inner.scripts.status.prepare_invoke();
     call.key(inner.options.key("meta")).arg(first).arg(last);

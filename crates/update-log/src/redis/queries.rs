@@ -120,7 +120,7 @@ pub(super) async fn letter(
     Ok(None)
 }
 
-/// What nodes answered differently, by sequence.
+/// The divergences, by sequence.
 pub(super) async fn divergences(inner: &Inner) -> Result<Vec<Divergence>, LogError> {
     let key = inner.options.key("diverged");
     let mut call = inner.scripts.diverged.prepare_invoke();

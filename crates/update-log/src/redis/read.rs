@@ -1,4 +1,4 @@
-//! What is read from Redis: nodes, writes, answers.
+//! Reads nodes, writes and stored responses from Redis.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const RUN: usize = 128;
 
 type LoadReply = (Vec<String>, Vec<(u64, Vec<u8>)>, Vec<(u64, u32, u32, u16, String)>);
 
-/// What one reply says, and with which chunk the next one begins.
+/// Parses one reply; also returns the chunk at which to continue, if any.
 fn loaded((head, chunks, again): LoadReply) -> Option<(LoadedNode, Option<u64>)> {
     let [slot, low, next, interruptions, token, till, requests, more, held_from] = &head[..] else {
         return None;
@@ -54,7 +54,7 @@ fn loaded((head, chunks, again): LoadReply) -> Option<(LoadedNode, Option<u64>)>
     Some((loaded, more.parse().ok()))
 }
 
-/// Reads what a node has done; `None` when it is not subscribed.
+/// Loads a node's progress; `None` if it is not subscribed.
 pub(super) async fn load(inner: &Inner, node: &NodeId) -> Result<Option<LoadedNode>, LogError> {
     let mut tried = false;
     loop {
@@ -66,7 +66,7 @@ pub(super) async fn load(inner: &Inner, node: &NodeId) -> Result<Option<LoadedNo
     }
 }
 
-/// Part by part: there may be a long row of finished writes above one that is not, and Redis has others to serve.
+/// Loads in parts, so as not to block Redis: many finished writes may follow one that is pending.
 async fn load_over(
     inner: &Inner,
     connection: &mut MultiplexedConnection,
@@ -82,7 +82,7 @@ async fn load_over(
                 (whole, begin) = (None, 0);
                 continue;
             }
-            // It may have gone on meanwhile; what was read before says no less than it did.
+            // The node may have advanced meanwhile; the earlier parts are still a valid lower bound.
             part.chunks.splice(0..0, before.chunks);
             part.low = part.low.min(before.low);
         }
@@ -93,8 +93,9 @@ async fn load_over(
     }
 }
 
-/// Reloads a claimed node. Only for the driver, between two batches: what is read is then never older than what this process
-/// has recorded. `will_reread` if the deliverer will read its queue again in any case; else it is notified.
+/// Reloads a claimed node. Only the driver may call this, between batches, so that the result is never older
+/// than this process's records. The deliverer is notified unless it will re-read its queue anyway
+/// (`will_reread`).
 pub(super) async fn reload(
     inner: &Inner,
     connection: &mut MultiplexedConnection,
@@ -121,7 +122,7 @@ pub(super) async fn reload(
     Ok(())
 }
 
-/// Reports what happened to followed writes while there was no connection.
+/// Reports what happened to tracked writes while there was no connection.
 pub(super) async fn catch_up(inner: &Inner) {
     let followed = inner.core().followed(u64::MAX);
     for sequence in followed {
@@ -130,7 +131,7 @@ pub(super) async fn catch_up(inner: &Inner) {
     view::text(inner).await;
 }
 
-/// Reports what nodes have done with one followed write, as far as it was not reported.
+/// Reports to a write's tracker any progress that it has missed.
 pub(super) async fn follow_up(inner: &Inner, sequence: u64) {
     let Some(tracker) = inner.core().tracker(sequence) else { return };
     if let Ok(rows) = cells_of(inner, sequence, sequence).await {
@@ -178,7 +179,7 @@ pub(super) async fn known(
     }
     let rows = cells_of(inner, sequence, sequence).await?;
     let tracker = Arc::new(Tracker::new(rows.of(sequence).into_iter().map(|(node, _)| node).collect()));
-    // Follow it first and read again, so that no report is missed in between.
+    // Register the tracker first and then re-read, so that no report is missed in between.
     inner.core().follow(sequence, &tracker);
     let rows = cells_of(inner, sequence, sequence).await?;
     report_rows(inner, sequence, &tracker, &rows).await;
@@ -191,7 +192,7 @@ fn scope_key(inner: &Inner, scope: &[u8]) -> Vec<u8> {
     key
 }
 
-/// The answer kept for a write.
+/// The stored response to a write.
 pub(super) async fn answer(inner: &Inner, sequence: u64) -> Option<Arc<UpdateResponse>> {
     answer_with_rank(inner, sequence).await.map(|(answer, _)| answer)
 }
@@ -205,7 +206,8 @@ async fn answer_with_rank(inner: &Inner, sequence: u64) -> Option<(Arc<UpdateRes
     kept(inner, sequence, key).await.ok()?
 }
 
-/// With the key, or apart from it when there was none, or when it makes another write by now.
+/// Looks for the response under the idempotency key, then under the sequence: the write may have had no key,
+/// or its key may have been reused.
 async fn kept(
     inner: &Inner,
     sequence: u64,
@@ -295,7 +297,7 @@ pub(super) async fn fetch(inner: &Inner, sequences: &[u64]) -> Result<BTreeMap<u
     }
     missing.sort_unstable();
     while let Some(first) = missing.first().copied() {
-        // What lies between is read along when it is little.
+        // Fetch nearby writes with one range read, including those in between.
         let end = missing.partition_point(|sequence| *sequence < first + RUN as u64);
         let last = missing[end - 1];
         read_run(inner, first, last, &missing[..end], &mut found).await?;
@@ -352,7 +354,7 @@ async fn read_run(
     Ok(())
 }
 
-/// Reads a record. It was written before it had a sequence, which is the id that it is kept under.
+/// Decodes a record. It was encoded without its sequence, which comes from the id that it is stored under.
 pub(super) fn whole(mut record: Vec<u8>, sequence: u64) -> Decoded<DecodedUpdate> {
     if record.len() > record::RECORD_HEADER + 8 {
         encode::number_append(&mut record, sequence);
@@ -360,7 +362,7 @@ pub(super) fn whole(mut record: Vec<u8>, sequence: u64) -> Decoded<DecodedUpdate
     record::decode_whole(&Bytes::from(record), Sequence(sequence))
 }
 
-/// Makes a write of its record; its body is brought here where it is not in it.
+/// Builds a write from its record, downloading a spooled body.
 pub(super) async fn decode(
     inner: &Inner,
     sequence: u64,
@@ -375,7 +377,7 @@ pub(super) async fn decode(
     let key = whole.key();
     let body = match whole.head.spooled {
         Some((name, len, crc)) => UpdateBody::Spooled(spooled_body::fetch(inner, &name, len, crc).await?),
-        // Its own: the record holds more than it.
+        // Copy it, so that the body does not pin the whole record.
         None => UpdateBody::Memory(Bytes::copy_from_slice(&whole.body)),
     };
     let core = inner.core();

@@ -1,4 +1,4 @@
-//! What the callers of a log in Redis and its driver share.
+//! State shared between the callers of a log in Redis and its driver.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,16 +18,16 @@ use super::scripts::Scripts;
 use crate::disk::Disk;
 use crate::{Lease, LogError};
 
-/// What is shared between processes beside the log: a text and its version.
+/// A versioned text that processes share alongside the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SharedText {
-    /// 0 until anything was shared; one higher with each change.
+    /// 0 until it is first set; incremented by each change.
     pub version: u64,
     /// The text.
     pub text: Arc<[u8]>,
 }
 
-/// Everything of a log but its driver.
+/// The shared state of a log in Redis.
 pub(super) struct Inner {
     pub(super) options: RedisLogOptions,
     pub(super) lease: Arc<dyn Lease>,
@@ -43,7 +43,7 @@ pub(super) struct Inner {
     pub(super) stop: watch::Sender<bool>,
     /// Why the log is unavailable; `None` while it can be used.
     pub(super) outage: watch::Sender<Option<String>>,
-    /// For what is read: the driver's connection is for what is written.
+    /// The connection for reads; the driver's is for writes.
     bulk: tokio::sync::Mutex<Option<MultiplexedConnection>>,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) handle: Handle,
@@ -142,7 +142,7 @@ impl Inner {
         Ok(connection)
     }
 
-    /// The next reader opens a new one.
+    /// Drops the read connection; the next reader opens a new one.
     pub(super) async fn drop_bulk(&self) {
         *self.bulk.lock().await = None;
     }
@@ -175,7 +175,7 @@ impl Inner {
         }
     }
 
-    /// Once more where the connection turned out to be an old one.
+    /// After a failed read: `Ok` to retry, once, if the connection had gone stale.
     pub(super) async fn reads_again(&self, error: &RedisError, tried: &mut bool) -> Result<(), LogError> {
         self.drop_bulk().await;
         if std::mem::replace(tried, true) || !error.is_io_error() || error.is_timeout() {
@@ -184,12 +184,12 @@ impl Inner {
         Ok(())
     }
 
-    /// Where a body of this name is on this host.
+    /// The local path of a spooled body.
     pub(super) fn body_path(&self, name: &str) -> PathBuf {
         self.disk.path(&format!("bodies/{name}"))
     }
 
-    /// An answer that does not fit.
+    /// The error for an unexpected reply.
     pub(super) fn unexpected_answer(&self, what: impl std::fmt::Debug) -> LogError {
         let what = format!("{what:?}").chars().take(200).collect();
         LogError::Answer { log: self.options.address(), what }

@@ -1,4 +1,5 @@
-//! Bodies too large for a record: in Redis under a name of their own, and in a file wherever they are sent from.
+//! Bodies too large for a record: stored under their own key in Redis, and in a local file in each process
+//! that sends them.
 
 use std::sync::Arc;
 
@@ -14,12 +15,12 @@ use crate::{AppendError, LogError, LogFuture, Spool, SpooledBody};
 pub(super) const FOLDER: &str = "bodies";
 /// Bytes that are fetched at once.
 const PART: usize = 1 << 20;
-/// Bytes that are stored at once. Each upload under way holds as many.
+/// Bytes that are stored at once; each upload in progress buffers this much.
 const BUFFER: usize = 64 * 1024;
-/// How long Redis keeps a body whose write has not come.
+/// TTL of a body whose write has not been appended.
 const UNUSED_BODY_TTL_SECONDS: u64 = 3600;
 
-/// A body being taken in: written to a file here, and to Redis.
+/// A body being uploaded: written both to a local file and to Redis.
 pub(super) struct RedisSpool {
     inner: Arc<Inner>,
     file: Arc<dyn DiskFile>,
@@ -74,7 +75,7 @@ impl RedisSpool {
 impl Spool for RedisSpool {
     fn write(&mut self, chunk: Bytes) -> LogFuture<'_, Result<(), AppendError>> {
         Box::pin(async move {
-            // Before anything is taken: the caller may write a refused chunk again.
+            // Check before buffering: the caller may write a refused chunk again.
             self.check_capacity(chunk.len())?;
             self.buffer.extend_from_slice(&chunk);
             if self.buffer.len() >= BUFFER { self.flush().await } else { Ok(()) }
@@ -92,7 +93,7 @@ impl Spool for RedisSpool {
 
 async fn store(inner: Arc<Inner>, key: String, at: u64, bytes: Bytes) -> Result<(), LogError> {
     let mut parts = redis::pipe();
-    // By offset: a part that is sent once more does no harm.
+    // Writing by offset is idempotent, so a part can be resent.
     parts.cmd("SETRANGE").arg(&key).arg(at).arg(&bytes[..]).ignore();
     parts.cmd("EXPIRE").arg(&key).arg(UNUSED_BODY_TTL_SECONDS).ignore();
     let mut connection = inner.bulk().await?;
@@ -104,11 +105,12 @@ async fn store(inner: Arc<Inner>, key: String, at: u64, bytes: Bytes) -> Result<
     Ok(())
 }
 
-/// Removes a body that no write has: it was broken off, refused or repeated. Those that writes have are kept without an end.
+/// Removes a body that no write uses: its request was aborted, refused or a duplicate. Bodies in use have no
+/// TTL and are kept.
 async fn remove_unused_body(inner: Arc<Inner>, name: String) {
     let mut call = inner.scripts.remove_unused_body.prepare_invoke();
     call.key(inner.options.key(&format!("b:{name}")));
-    // Where that fails it goes in time.
+    // If this fails, the key expires anyway.
     let _ = inner.ask::<i64>(&call).await;
 }
 
@@ -136,7 +138,7 @@ async fn write(
     written.map_err(|error| disk_error(&*inner.disk, "write", &format!("{FOLDER}/{name}"), error))
 }
 
-/// Brings a body here. The file goes with its last reader.
+/// Downloads a body to a local file, which is deleted with its last reader.
 pub(super) async fn fetch(inner: &Inner, name: &str, len: u64, crc: u32) -> Result<SpooledBody, LogError> {
     // Each reader gets its own file, and removes only that.
     let local = format!("{}-{name}", super::random());

@@ -1,4 +1,5 @@
-//! The state that all processes see, read periodically: nodes, dead letters, and the text shared beside the log.
+//! The state that all processes see, read periodically: nodes, dead letters, and the text shared beside the
+//! log.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use super::core::NodeSnapshot;
 use super::shared::{Inner, SharedText};
 use crate::{LogError, OngoingClone};
 
-/// The numbers of the log, its nodes, and its dead letters where those have changed.
+/// The log's counters, its nodes, and its dead letters if they have changed.
 type ViewReply = (Vec<u64>, Vec<Vec<String>>, Vec<String>);
 
 /// Reads the state of the nodes.
@@ -34,7 +35,7 @@ pub(super) async fn refresh_view(
     {
         let mut core = inner.core();
         for (name, row) in &mut nodes {
-            // What notifications reported beyond that holds, unless the node was rewound.
+            // Keep later progress known from notifications, unless the node was rewound.
             if let Some(before) = core.nodes.get(name).filter(|before| before.slot == row.slot)
                 && before.cursor.low() <= row.cursor.low()
             {
@@ -61,7 +62,7 @@ pub(super) async fn refresh_view(
     Ok(())
 }
 
-/// What waits for each node at this moment, in bytes: read from Redis, not from memory.
+/// The pending bytes of each node, read from Redis rather than from memory.
 pub(super) async fn waiting(inner: &Inner) -> Result<HashMap<NodeId, u64>, LogError> {
     let mut call = inner.scripts.view.prepare_invoke();
     call.key(inner.options.key("meta")).arg(inner.core().letters.version());
@@ -69,7 +70,7 @@ pub(super) async fn waiting(inner: &Inner) -> Result<HashMap<NodeId, u64>, LogEr
     Ok(rows_of(rows).into_iter().map(|(node, row)| (node, row.bytes)).collect())
 }
 
-/// Reads what processes share beside the log.
+/// Re-reads the shared text.
 pub(super) async fn text(inner: &Inner) {
     let Ok(mut connection) = inner.bulk().await else { return };
     // On failure the next view tries again, since the version still differs.
@@ -79,7 +80,7 @@ pub(super) async fn text(inner: &Inner) {
 }
 
 async fn text_over(inner: &Inner, connection: &mut MultiplexedConnection) -> Result<(), redis::RedisError> {
-    // Both at once: no version goes with another's text.
+    // Read both atomically, so that the version matches the text.
     let mut both = redis::pipe();
     both.atomic().hget(inner.options.key("meta"), "shared").get(inner.options.key("shared"));
     let (version, text) = both.query_async::<(Option<u64>, Option<Vec<u8>>)>(connection).await?;

@@ -1,4 +1,4 @@
-//! What every engine promises, tried on each.
+//! Conformance tests that run on every engine.
 
 mod clones;
 mod refusals;
@@ -231,7 +231,7 @@ async fn queues_end_move_and_are_discarded(place: Place) {
     let pending = open_at(&*log, &node(3)).await;
     assert_eq!(sequences(&pending), [1, 2]);
     assert_eq!(pending[0].progress.attempts, 1, "one may have been under way to the old name");
-    // Another subscription of a name knows nothing of the one before.
+    // A new subscription inherits nothing from an earlier one with the same name.
     log.subscribe(&node(2)).await.unwrap();
     append(&*log, update("/3", b"3")).await;
     assert_eq!(sequences(&open_at(&*log, &node(2)).await), [3]);
@@ -289,7 +289,7 @@ async fn large_bodies_come_back(place: Place) {
     let UpdateBody::Spooled(spooled) = &pending[0].update.body else { panic!("it is large") };
     assert_eq!(spooled.len, body.len() as u64);
     assert!(std::fs::read(&spooled.path).unwrap() == body);
-    // Given up: its body is kept with it.
+    // A dead letter keeps its body.
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 0, error: "x".into() };
     log.record_outcome(&node(1), &pending[0].update, dead);
     let kept =

@@ -1,4 +1,4 @@
-//! What every engine promises, on each of them, and what only files or only Redis have to bear.
+//! Conformance tests for all engines, and fault tests specific to files or Redis.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod engines;

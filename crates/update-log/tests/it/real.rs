@@ -67,7 +67,7 @@ async fn read_all(log: &FileLog, name: &str) -> Vec<PendingUpdate> {
     }
 }
 
-/// Not a test of its own: what [`kills_lose_nothing_that_was_acknowledged`] runs and kills.
+/// Not a real test: the child process that [`kills_lose_nothing_that_was_acknowledged`] runs and kills.
 #[test]
 fn child_process() {
     let Some(dir) = std::env::var_os(CHILD) else { return };
@@ -93,7 +93,7 @@ fn child_process() {
             for pending in log.read(&node("fast"), from, 100).await.unwrap() {
                 let attempt = pending.progress.attempts + 1;
                 let sequence = pending.update.sequence;
-                // Said before it is recorded: a delivery that is recorded must have been made.
+                // Print before recording: a recorded delivery must have been made.
                 say(&format!("send {sequence} {attempt}"));
                 let delivered =
                     DeliveryOutcome::Delivered { attempt, answer: answer(), digest: 0, caught_up: true };
@@ -186,7 +186,7 @@ fn a_second_process_gets_the_pid_of_the_one_that_has_the_log() {
 struct Tiny(tempfile::TempDir);
 
 impl Tiny {
-    /// `None`, and said so, where nobody may mount; a failure where all tests have to run.
+    /// If mounting is not permitted: prints a note and returns `None`, or fails if all tests must run.
     #[expect(clippy::print_stdout, reason = "a test that is left out says so")]
     fn mount(mebibytes: u32) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
@@ -249,8 +249,7 @@ fn a_full_file_system_refuses_and_takes_again() {
     drop(log);
 }
 
-/// Nobody frees space but the log itself, by what the node has taken in, and in spite of what it would
-/// retain if there were space.
+/// The log must free space itself, by deleting delivered writes that it would otherwise retain.
 #[test]
 fn a_log_that_filled_its_file_system_cleans_up_after_itself() {
     let Some(tiny) = Tiny::mount(24) else { return };

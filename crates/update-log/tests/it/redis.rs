@@ -30,7 +30,7 @@ async fn client_gets_the_answer_received_by_another_process() {
     tokio::time::timeout(LIMIT, tail.wait_for(|tail| *tail > sequence)).await.unwrap().unwrap();
     let pending = open_at(&*b.log, &node(1)).await;
     assert!(pending[0].update.appended.is_some(), "it has only just come");
-    // An answer that comes in parts is for a client that waits or is about to.
+    // A streamed response is only for a client that is waiting or about to.
     let own = |tracker: &Tracker| (tracker.own, tracker.is_awaited(tracker.own));
     assert_eq!(own(&tracker), (true, true));
     assert_eq!(pending[0].update.tracker.as_deref().map(own), Some((false, false)));
@@ -92,7 +92,7 @@ async fn processes_that_race_for_a_key_make_one_write() {
         }
         assert_eq!(new, 1);
     }
-    // A request that repeats it at another proxy waits for the answer, and gets it.
+    // A repeated request at another proxy waits for the response, and gets it.
     let Appended::Known { tracker: Some(tracker), answer: None, .. } =
         proxies[1].log.append(keyed("/k", b"same", 1)).await.unwrap()
     else {
@@ -137,10 +137,10 @@ async fn stale_lease_cannot_record_results() {
     a.log.close().await.unwrap();
     let pending = open_at(&*b.log, &node(1)).await;
     assert_eq!(sequences(&pending), [1, 2, 3]);
-    // One may have been under way when the other took over.
+    // An attempt may have been in flight at the takeover.
     assert!(pending.iter().all(|one| one.progress.attempts == 1 && one.progress.first_status == 0));
     assert!(b.log.dead_letters(None).await.unwrap().is_empty());
-    // An orderly end leaves the numbers as they are.
+    // A clean release leaves the attempt counts unchanged.
     b.log.release(&node(1)).await.unwrap();
     let c = Proxy::with_long_timeouts(&server);
     c.claim(&node(1), 7).await;
@@ -179,7 +179,7 @@ async fn a_write_is_rejected_or_sent_and_never_both() {
             b.log.begin_attempt(&node(2), sequence).await
         };
         let rejection = a.log.reject(sequence, answer(503, b"no"));
-        // However slow the machine is, each comes first once.
+        // However slow the machine is, each side wins the race once.
         let (reject, begun) = match round {
             0 => {
                 let begun = returns.await;
@@ -356,7 +356,7 @@ async fn leftover_attempts_do_not_block_recording() {
     }
     append(&*a.log, update("/1", b"x")).await;
     let pending = open_at(&*a.log, &node(1)).await;
-    // One attempt is cut off with its claim; the write is given up under the next one without another.
+    // One attempt is aborted with its claim; the next claim dead-letters the write without another attempt.
     begin(&*a.log, &node(1), &pending[0].update).await;
     a.claim(&node(1), 2).await;
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 503, error: "x".into() };

@@ -1,5 +1,5 @@
-//! Many faults at random: processes that write and deliver while links break, Redis is killed, and deliveries move.
-//! `SEED=n` runs one again; `MUSTER_ROUNDS=n` runs n times as long.
+//! Random faults: processes write and deliver while links break, Redis is killed, and leases move. `SEED=n`
+//! repeats a run; `MUSTER_ROUNDS=n` runs n times as long.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -26,7 +26,7 @@ struct Proxy {
     link: FaultLink,
     tokens: Arc<Tokens>,
     log: Arc<RedisLog>,
-    /// One deliverer a node: the next one begins when the one before has ended.
+    /// One deliverer per node: the next one starts when the previous one has ended.
     delivering: Vec<tokio::sync::Mutex<()>>,
     _dir: TempDir,
 }
@@ -34,7 +34,7 @@ struct Proxy {
 struct World {
     proxies: Vec<Proxy>,
     arrivals: Vec<Arrivals>,
-    /// Of each target that was appended: its sequence.
+    /// The sequence of each appended target.
     taken: Mutex<HashMap<String, u64>>,
     in_doubt: Mutex<HashSet<String>>,
     refused: Mutex<HashSet<String>>,
@@ -97,7 +97,7 @@ async fn deliver(world: Arc<World>, proxy: usize, index: usize, mut rng: Rng) {
     let (Proxy { log, tokens, delivering, .. }, node) = (&world.proxies[proxy], node_at(index));
     let _alone = delivering[index].lock().await;
     let Some(token) = tokens.token(&node) else { return };
-    // A token ends with its lease: an attempt that was not allowed under it is for the next one.
+    // A token ends with its lease: an attempt that was not allowed under it is left to the next holder.
     let mine = || tokens.token(&node) == Some(token) && log.is_claimed(&node);
     loop {
         match log.claim(&node).await {
@@ -116,7 +116,7 @@ async fn deliver(world: Arc<World>, proxy: usize, index: usize, mut rng: Rng) {
             continue;
         };
         if pending.is_empty() {
-            // Discarded from under the window, or caught up: look again when there is more.
+            // The window was discarded, or the node is caught up: wait for more writes.
             if from >= end {
                 let _ = tokio::time::timeout(Duration::from_millis(50), tail.changed()).await;
             }
@@ -160,7 +160,7 @@ async fn deliver(world: Arc<World>, proxy: usize, index: usize, mut rng: Rng) {
     world.stale.fetch_add(u64::from(!world.ended.load(Ordering::SeqCst)), Ordering::SeqCst);
 }
 
-/// Moves deliveries to another process. The one before is notified in half of the cases only.
+/// Moves deliveries to another process. The previous holder is notified in only half of the cases.
 async fn move_nodes(world: Arc<World>, mut rng: Rng) {
     let mut token = 0;
     let mut holders = [usize::MAX; NODES as usize];

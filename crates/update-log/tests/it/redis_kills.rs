@@ -28,7 +28,7 @@ fn say(line: &str) {
     out.flush().unwrap();
 }
 
-/// Not a test of its own: what the test below runs and kills.
+/// Not a real test: the child process that the test below runs and kills.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child_process() {
     let Ok(given) = std::env::var(CHILD) else { return };
@@ -56,7 +56,7 @@ async fn child_process() {
             if !log.begin_attempt(&node(1), sequence).await {
                 return std::future::pending().await;
             }
-            // Said before it is recorded: a delivery that is recorded must have been made.
+            // Print before recording: a recorded delivery must have been made.
             say(&format!("send {sequence} {number}"));
             log.record_outcome(&node(1), &pending.update, delivered(number));
             from = sequence.next();
@@ -81,7 +81,7 @@ fn start(url: &str, token: u64) -> Run {
         .spawn()
         .unwrap();
     let out = BufReader::new(child.stdout.take().unwrap());
-    // What was cut off by the kill does not count as said.
+    // Ignore a line that the kill cut off.
     let lines = std::thread::spawn(move || {
         let said = out.split(b'\n').map_while(Result::ok).filter_map(|line| String::from_utf8(line).ok());
         said.filter_map(|line| line.split_once('@').map(|(_, line)| line.to_owned())).collect()
@@ -141,7 +141,8 @@ async fn kills_lose_nothing_that_was_acknowledged_and_deliveries_move_on() {
     for sequence in 1..=end.0 {
         let numbers = sent.get(&sequence).expect("what is finished was sent");
         let distinct: HashSet<_> = numbers.iter().collect();
-        // An instance that has lost the node may not know it yet: only its own numbers can be the same as another's.
+        // An instance may not know yet that it lost the node, so only its attempt numbers can duplicate
+        // another's.
         assert!(distinct.len() + 1 >= numbers.len(), "sequence {sequence} had the attempts {numbers:?}");
     }
     eprintln!("{} writes over {kills} kills", end.0);

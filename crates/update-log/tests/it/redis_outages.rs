@@ -27,7 +27,7 @@ async fn without_redis_writes_are_refused_at_once_and_all_goes_on_when_it_is_bac
     server.process().kill9();
     let mut outage = a.log.outage();
     tokio::time::timeout(LIMIT, outage.wait_for(Option::is_some)).await.unwrap().unwrap();
-    // A moment later nobody waits for it to come back.
+    // A moment later, appends no longer wait for a reconnect.
     eventually("refusals", LIMIT, async || {
         matches!(a.log.append(update("/no", b"x")).await, Err(AppendError::Log(LogError::Unavailable { .. })))
             .then_some(())
@@ -62,8 +62,8 @@ async fn a_write_whose_answer_is_lost_is_there_once_or_never() {
     let a = Proxy::new(&server);
     a.log.subscribe(&node(1)).await.unwrap();
     append(&*a.log, update("/1", b"x")).await;
-    // A break or a silence shorter than the reconnect timeout: the same append is answered when the link is back. A busy
-    // machine may take longer over that, and the append is then known not to be taken, or in doubt.
+    // A disconnect or stall shorter than the reconnect timeout: the append is answered once the link is back.
+    // On a busy machine that may take longer, and the append is then refused or in doubt.
     let (mut refused, mut in_doubt) = (Vec::new(), Vec::new());
     for wait in [0u64, 400, 100] {
         for round in 0.. {
@@ -84,14 +84,15 @@ async fn a_write_whose_answer_is_lost_is_there_once_or_never() {
                 Err(AppendError::InDoubt { .. }) => in_doubt.push(target),
                 other => panic!("{:?}", other.err()),
             }
-            // Else a busy machine is still connecting when the next round breaks the link.
+            // Otherwise a busy machine is still connecting when the next round breaks the link.
             eventually("the log to be back", LIMIT, async || {
                 a.log.append(update("/sound", b"x")).await.ok().map(drop)
             })
             .await;
         }
     }
-    // Longer: it is in doubt. What was held back by the link arrives late, and must not be made then.
+    // A longer outage leaves it in doubt. Data that the link held back arrives late, and must not be
+    // executed.
     let before = in_doubt.len();
     for round in 0.. {
         assert!(round < 40, "none was in doubt");
@@ -137,7 +138,7 @@ async fn a_redis_that_lost_its_end_is_noticed_and_no_sequence_is_given_twice() {
         append(&*a.log, update(&format!("/{number}"), b"lost")).await;
     }
     eventually("b to know them", LIMIT, async || (b.log.tail().borrow().0 == 10).then_some(())).await;
-    // Another server with the same data but for the end.
+    // Another server with the same data, except for the end of the log.
     server.process().kill9();
     std::fs::remove_dir_all(server.folder().join("appendonlydir")).unwrap();
     copy(&kept, server.folder());
@@ -287,7 +288,7 @@ async fn what_waits_for_a_replica_survives_the_failover() {
     })
     .await;
     drop(master);
-    // Nobody replicates from the new master: what it has is reported as such, and not as safe.
+    // The new master has no replicas, so its writes are reported as in doubt.
     let missing_replicas = eventually("the new master to take writes", LIMIT * 2, async || {
         match log.append(update("/after", b"x")).await {
             Err(AppendError::InDoubt { what }) if what.contains("0 of 1 replicas") => Some(what),
@@ -320,7 +321,7 @@ async fn a_redis_without_memory_refuses_writes_and_what_was_delivered_is_recorde
     let refused = a.log.append(keyed("/3", b"x", 3)).await;
     assert!(matches!(refused, Err(AppendError::Log(LogError::Unavailable { .. }))));
     let _: String = ask(&server, &["CONFIG", "SET", "maxmemory", "0"]).await;
-    // By a key, so that an attempt without an answer counts as this one.
+    // With a key, so that an unanswered attempt is deduplicated.
     eventually("the log to be back", LIMIT, async || a.log.append(keyed("/4", b"x", 4)).await.ok().map(drop))
         .await;
     let pending = open_at(&*a.log, &node(1)).await;
@@ -359,7 +360,7 @@ async fn results_after_a_loss_are_not_recorded_without_the_lost_ones() {
     server.process().kill9();
     std::fs::remove_dir_all(server.folder().join("appendonlydir")).unwrap();
     copy(&kept, server.folder());
-    // Delivered while Redis is unavailable: to record it and send the first one again would undo it.
+    // Delivered while Redis is unavailable: recording it and resending the first write would undo it.
     begin(&*a.log, &node(1), &pending[1].update).await;
     a.log.record_outcome(&node(1), &pending[1].update, delivered(1));
     server.restart().await;
@@ -386,7 +387,7 @@ async fn full_redis_recovers_once_pending_writes_are_delivered() {
         }
     };
     assert!(refused.contains("maxmemory"), "{refused}");
-    // A process that comes now is let in, too.
+    // A new process can still connect.
     let b = Proxy::with_long_timeouts(&server);
     for one in open_at(&*a.log, &node(1)).await {
         begin(&*a.log, &node(1), &one.update).await;
@@ -414,7 +415,7 @@ async fn a_large_body_that_no_write_has_takes_no_space() {
     let a = Proxy::with_long_timeouts(&server);
     a.log.subscribe(&node(1)).await.unwrap();
     let taken = append(&*a.log, NewUpdate { body: spooled(&a.log).await, ..keyed("/1", b"x", 1) }).await;
-    // Repeated; refused, for its key belongs to another; and broken off in the middle.
+    // A duplicate; one refused because its key belongs to another write; and one aborted halfway.
     let again = a.log.append(NewUpdate { body: spooled(&a.log).await, ..keyed("/1", b"x", 1) }).await;
     assert!(matches!(again, Ok(Appended::Known { .. })));
     let other = a.log.append(NewUpdate { body: spooled(&a.log).await, ..keyed("/1", b"y", 1) }).await;

@@ -1,4 +1,4 @@
-//! Admin requests in a log in Redis, while much else happens.
+//! Admin requests on a log in Redis, racing with other activity.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ async fn fill(log: &Arc<RedisLog>, count: usize) {
     appends.join_all().await;
 }
 
-/// Reads what waits for node 1, which is this much.
+/// Reads the pending writes of node 1, expecting `count`.
 async fn pending(log: &Arc<RedisLog>, count: usize) -> Vec<PendingUpdate> {
     let mut pending: Vec<PendingUpdate> = Vec::new();
     while pending.len() < count {
@@ -68,7 +68,7 @@ async fn all_recorded(log: &RedisLog) {
     .await;
 }
 
-/// Puts down a request for node 1 as another process does; `words` are those of its table in Lua.
+/// Stores an admin request for node 1 as another process would; `words` are the items of its Lua table.
 async fn request(server: &RedisServer, id: &str, words: &str) {
     let script = format!("return redis.call('HSET', KEYS[1], '{id}', cmsgpack.pack({{ {words} }}))");
     let _: u64 = ask(server, &["EVAL", &script, "1", "{muster:spawn}:q:0"]).await;
@@ -78,7 +78,7 @@ async fn request(server: &RedisServer, id: &str, words: &str) {
 async fn a_sync_covers_what_was_delivered_a_moment_before() {
     let server = RedisServer::start().await;
     let a = lazy(&server).await;
-    // More than one batch records.
+    // More than one batch can record.
     deliver(&a.log, 5000).await;
     request(&server, "id", "'rewind', '1', '0'").await;
     a.log.run_admin_requests(&node(1)).await.unwrap();
@@ -114,7 +114,7 @@ async fn the_cursor_passes_all_that_was_delivered_behind_an_open_write() {
     .await;
 }
 
-/// It had more writes than one key holds.
+/// The node had more writes than fit in one key.
 #[tokio::test]
 async fn nothing_is_left_of_a_removed_node() {
     let server = RedisServer::start().await;
@@ -139,7 +139,7 @@ async fn what_a_sync_has_not_come_to_yet_is_kept() {
     let a = lazy(&server).await;
     deliver(&a.log, 4).await;
     all_recorded(&a.log).await;
-    // It has begun, and has 3 and 4 still to make pending.
+    // The rewind has started, and has yet to make 3 and 4 pending.
     request(&server, "begun", "'rewind', '3', '0', '5', '1'").await;
     let _b = lets_go(&server);
     eventually("the log to let go of the first", LIMIT, async || {
@@ -148,7 +148,7 @@ async fn what_a_sync_has_not_come_to_yet_is_kept() {
     .await;
     a.log.run_admin_requests(&node(1)).await.unwrap();
     assert_eq!(sequences(&a.log.read(&node(1), Sequence::FIRST, 9).await.unwrap()), [3, 4]);
-    // One that lacks some all the same says so.
+    // A rewind whose writes are gone anyway reports that.
     request(&server, "late", "'rewind', '1', '0', '5', '1'").await;
     a.log.run_admin_requests(&node(1)).await.unwrap();
     assert_eq!(ask::<String>(&server, &["GET", "{muster:spawn}:a:late"]).await, "trimmed 3");
@@ -160,7 +160,7 @@ async fn a_clone_does_not_end_a_sync_that_has_begun() {
     let a = lazy(&server).await;
     deliver(&a.log, 4).await;
     all_recorded(&a.log).await;
-    // It has 1 and 2 still to make pending.
+    // The rewind has yet to make 1 and 2 pending.
     request(&server, "begun", "'rewind', '1', '0', '3', '1'").await;
     a.log.begin_clone(&node(1), &node(2)).await.unwrap();
     assert_eq!(ask::<String>(&server, &["GET", "{muster:spawn}:a:begun"]).await, "ok 2");
@@ -173,7 +173,7 @@ async fn a_sync_is_finished_after_an_outage_while_the_lease_is_held() {
     let a = lazy(&server).await;
     deliver(&a.log, 4).await;
     all_recorded(&a.log).await;
-    // It has begun, and has 1 and 2 still to make pending.
+    // The rewind has started, and has yet to make 1 and 2 pending.
     request(&server, "begun", "'rewind', '1', '0', '3', '1'").await;
     a.link.cut();
     let mut outage = a.log.outage();
@@ -208,7 +208,7 @@ async fn a_sync_of_a_node_that_is_being_suspended_counts_every_write_once() {
 async fn a_node_that_is_synced_while_it_is_being_suspended_is_not_suspended_again() {
     let server = RedisServer::start().await;
     let (a, b) = (lazy(&server).await, Proxy::with_long_timeouts(&server));
-    // More than one step drops.
+    // More than one step can drop.
     fill(&a.log, 2500).await;
     b.link.delay(Duration::from_secs(1));
     let sync = async {

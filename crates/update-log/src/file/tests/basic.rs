@@ -1,4 +1,4 @@
-//! What the log promises, one promise at a time.
+//! Basic guarantees of the log, one per test.
 
 use super::mem::Op;
 use super::*;
@@ -132,7 +132,7 @@ fn a_known_key_gets_the_first_answer_across_restarts() {
     };
     assert_eq!(sequence.0, 1);
     assert!(matches!(wait(log.append(keyed(1, 2))).unwrap(), Appended::KeyReused { sequence: Sequence(1) }));
-    // An answer of a node that is not level only stands in.
+    // A response from a node that is not caught up is only provisional.
     let found = get(&log, "b", 1);
     let stale =
         DeliveryOutcome::Delivered { attempt: 1, answer: answer(200, "stale"), digest: 1, caught_up: false };
@@ -377,7 +377,7 @@ fn rejecting_waits_for_no_one_and_excludes_retries() {
 fn many_appends_share_a_sync() {
     let (disk, log) = two_nodes();
     let before = disk.syncs();
-    // No sync ends before all of them wait.
+    // Block syncs until all appends are queued.
     let (open, gate) = std::sync::mpsc::channel::<()>();
     disk.faults(move |op, _| {
         if op == Op::Sync {

@@ -1,4 +1,4 @@
-//! Clones over restarts, while the log lets go of what was before them.
+//! Clones across restarts, while older segments are trimmed.
 
 use super::*;
 use basic::two_nodes;

@@ -1,4 +1,4 @@
-//! Files that are cut, bent, or caught in the middle of a write.
+//! Files that are truncated, corrupted or torn in the middle of a write.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use super::script::Script;
 use super::*;
 
-/// A log after some random operations that all succeeded, and what is on its disk.
+/// A log after some random operations that all succeeded, and its disk.
 fn built(seed: u64) -> (Script, MemDisk) {
     let mut script = Script::new(seed, options());
     for _ in 0..110 {
@@ -25,7 +25,7 @@ fn try_open(disk: &MemDisk, what: &str) -> Option<Arc<FileLog>> {
     }
 }
 
-/// Where the first frame of a file ends: it is there before the file has its name.
+/// The end of a file's first frame, which is synced before the file gets its name.
 fn first_frame(bytes: &[u8]) -> usize {
     64 + u32::from_le_bytes(bytes[36..40].try_into().unwrap()) as usize
 }

@@ -21,7 +21,7 @@ fn a_full_disk_refuses_appends_and_recovers_by_itself() {
         }
     };
     assert!(error.to_string().contains("/log/log/"), "{error}");
-    // Everything else goes on.
+    // Everything else keeps working.
     log.record_outcome(&node("a"), &get(&log, "a", 1), delivered(1));
     assert_eq!(sequences(&log, "b"), taken);
     assert!(wait(log.append(update("more", 2000))).is_err());

@@ -18,7 +18,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Format 1 has no word on which writes were unanswered: a node gets its backlog one by one.
+/// Format 1 does not record unanswered writes, so a node gets its backlog one write at a time.
 #[test]
 fn a_log_of_format_1_opens_whole_and_goes_on() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Keys of writes that no node carried out.
+//! Idempotency keys of writes that no node applied.
 
 use super::mem::{EIO, Fault, Op};
 use super::*;
@@ -29,7 +29,7 @@ fn is_known(log: &FileLog) -> bool {
 fn key_is_valid_again_after_lost_refusals() {
     let (disk, log) = two_nodes();
     append(&log, keyed());
-    // The answers reach the disk, and what nodes did with the write does not.
+    // The answers file reaches the disk, but the delivery outcomes do not.
     disk.faults(|_, name| name.starts_with("log/").then_some(Fault::Error(EIO)));
     answered(&log, 401);
     until("the key to be written", || log.shared.core().unwritten.is_empty().then_some(()));
@@ -55,7 +55,7 @@ fn key_is_valid_again_after_a_sync() {
     assert!(is_known(&log), "it was carried out");
 }
 
-/// A log that lets go of a segment as soon as no node needs it, and a first write whose segment is full.
+/// A log that trims a segment as soon as no node needs it, with a first write whose segment is full.
 fn letting_go(disk: &MemDisk, outcome_delay: Duration) -> Arc<FileLog> {
     let options = FileLogOptions { retain: Duration::ZERO, retain_bytes: 0, outcome_delay, ..options() };
     let log = FileLog::open_on(Arc::new(disk.clone()), options, None).unwrap();
@@ -80,7 +80,7 @@ fn is_known_after(disk: &MemDisk) -> bool {
 #[test]
 fn a_key_is_durable_elsewhere_before_its_segment_goes() {
     let disk = MemDisk::default();
-    // Nothing else has the key written down before.
+    // Nothing else stores the key earlier.
     let log = letting_go(&disk, Duration::from_secs(60));
     let_go(&log);
     let crashed: Vec<_> = (0..50).map(|seed| disk.crashed(&mut Dice(seed))).collect();
@@ -93,7 +93,7 @@ fn a_key_is_durable_elsewhere_before_its_segment_goes() {
 fn a_key_whose_answer_the_disk_refused_outlives_its_segment() {
     let disk = MemDisk::default();
     let log = letting_go(&disk, Duration::from_millis(1));
-    // The file of answers begins with a sync; the next one is for what was written to it.
+    // Creating the answers file takes one sync; the next one is for its entries.
     let mut syncs = 0;
     disk.faults(move |op, name| {
         syncs += u64::from(op == Op::Sync && name.starts_with("answers/"));

@@ -1,4 +1,4 @@
-//! A disk in memory that knows what is durable.
+//! An in-memory disk that tracks which data is durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use super::Dice;
 use crate::disk::{Disk, DiskFile};
 
-/// What a call wants of the disk.
+/// The kind of disk operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Op {
     Create,
@@ -19,7 +19,7 @@ pub(super) enum Op {
     SyncFolder,
 }
 
-/// How a call goes wrong.
+/// The fault to inject.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Fault {
     Error(i32),
@@ -36,7 +36,7 @@ type Faults = Box<dyn FnMut(Op, &str) -> Option<Fault> + Send>;
 struct Content {
     now: Vec<u8>,
     durable: Vec<u8>,
-    /// A sync failed, so that the system calls pages clean that are not on disk.
+    /// A sync failed, so pages are marked clean although they are not on disk.
     lost: bool,
 }
 
@@ -48,7 +48,7 @@ struct Tree {
     next: u64,
     capacity: Option<usize>,
     faults: Option<Faults>,
-    /// Counts down to the moment at which everything stops.
+    /// Countdown until all disk operations stop.
     stop_in: Option<u64>,
     syncs: u64,
     dice: u64,
@@ -107,7 +107,7 @@ impl MemDisk {
         self.0.lock().unwrap().syncs
     }
 
-    /// What a new process finds when this one was killed.
+    /// The disk as a new process finds it after a kill.
     pub(super) fn killed(&self) -> Self {
         let tree = self.0.lock().unwrap();
         let contents = tree.contents.clone();
@@ -117,7 +117,7 @@ impl MemDisk {
         Self(Arc::new(Mutex::new(copy)))
     }
 
-    /// What a new process may find when the machine went down.
+    /// The disk as a new process may find it after a power cut.
     pub(super) fn crashed(&self, dice: &mut Dice) -> Self {
         let copy = self.killed();
         {
@@ -168,7 +168,7 @@ impl MemDisk {
     }
 }
 
-/// Each sector as it was or as it is; nothing that was synced is lost.
+/// Picks the old or new content for each sector; synced data is never lost.
 fn mixed(content: &Content, dice: &mut Dice) -> Vec<u8> {
     const SECTOR: usize = 64;
     let (now, durable) = (&content.now, &content.durable);
@@ -201,7 +201,7 @@ impl Disk for MemDisk {
         tree.begin(Op::Create, name)?;
         let file = self.file(&mut tree, name, true);
         let id = tree.names[name];
-        // What is written from here on is dirty, whatever became of what was there.
+        // Everything written from now on is dirty, whatever happened to the old content.
         let content = tree.contents.entry(id).or_default();
         content.now.clear();
         content.lost = false;

@@ -1,4 +1,4 @@
-//! The engine against a disk that crashes, fills up, fails and lies.
+//! Tests of the file engine on a disk that crashes, fills up, fails and lies.
 
 mod basic;
 mod clone;
@@ -29,13 +29,13 @@ use crate::{
     ResponseBody, Spool, Update, UpdateBody, UpdateLog, UpdateResponse,
 };
 
-/// Runs a future to its end.
+/// Runs a future to completion.
 fn wait<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(future)
 }
 
-/// Waits until `check` gives something.
+/// Waits until `check` returns a value.
 fn until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + Duration::from_secs(20);
     loop {
@@ -47,7 +47,7 @@ fn until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Numbers that look random and are not.
+/// A seeded pseudo-random generator.
 #[derive(Clone)]
 struct Dice(u64);
 

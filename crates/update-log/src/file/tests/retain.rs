@@ -1,4 +1,4 @@
-//! How long writes are kept that every node has.
+//! Retention of writes that every node has.
 
 use super::*;
 use crate::DeliveryState;

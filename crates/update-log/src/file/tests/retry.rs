@@ -1,4 +1,4 @@
-//! Dead letters that are tried again.
+//! Dead-letter retries.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -59,7 +59,7 @@ fn a_retry_outlives_kills_segments_and_a_second_failure() {
     let large = spooled(&log, "large", 5000);
     append(&log, large);
     give_up(&log, "a", 1);
-    // Its segment goes.
+    // Its segment is trimmed.
     for number in 2..80 {
         append(&log, update("filler", 200));
         for name in ["a", "b"] {

@@ -1,4 +1,4 @@
-//! A node gets again what the log holds, or nothing for now.
+//! Rewinding and suspending a node's queue.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ fn everything_from_there_on_is_pending_again_and_counts_on() {
         deliver_all(log, "a");
         assert_eq!(queue(log, "a"), (0, 8));
     }
-    // A node that came later gets what was before it, too.
+    // A node that subscribed later gets earlier writes too.
     wait(log.subscribe(&node("late"))).unwrap();
     assert_eq!(rewind(&log, "late", None).unwrap(), 7);
     assert_eq!(sequences(&log, "late"), [1, 2, 3, 4, 5, 6, 7]);
@@ -86,7 +86,7 @@ fn kill_before_dead_letters_are_removed_undoes_no_part_of_a_sync() {
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 503, error: "no".into() };
     log.record_outcome(&node("a"), &get(&log, "a", 1), dead);
     until("the dead letter", || (log.usage().dead_letters == 1).then_some(()));
-    // The letter is one of an earlier subscription then.
+    // The dead letter then belongs to an earlier subscription.
     wait(log.unsubscribe(&node("a"), false)).unwrap();
     wait(log.subscribe(&node("a"))).unwrap();
     disk.faults(|op, _| (op == Op::Remove).then_some(Fault::Error(EIO)));
@@ -172,7 +172,7 @@ fn a_log_that_lost_its_beginning_after_a_rewinding_still_reads_back() {
     wait(log.subscribe(&node("late"))).unwrap();
     rewind(&log, "late", Some(5)).unwrap();
     fill();
-    // One write keeps the middle of the log, in which the rewinding is written.
+    // One pending write pins the middle of the log, where the rewind is recorded.
     for one in read(&log, "a").into_iter().filter(|one| one.update.sequence.0 != 20) {
         log.record_outcome(&node("a"), &one.update, delivered(1));
     }
@@ -217,7 +217,7 @@ fn a_suspended_node_gets_nothing_until_a_sync_or_a_discard() {
     assert_eq!(rewind(&killed, "a", Some(2)).unwrap(), 31);
     assert!(!killed.is_suspended(&node("a")) && sequences(&killed, "a")[..2] == [2, 3]);
     drop(killed);
-    // Later than where it was suspended: it misses what is between.
+    // Resuming beyond the suspension point skips the writes in between.
     assert_eq!(rewind(&log, "a", Some(20)).unwrap(), 13);
     assert_eq!(sequences(&log, "a")[0], 20);
     wait(log.suspend(&node("a"))).unwrap();
@@ -233,12 +233,12 @@ fn a_suspended_node_gets_nothing_until_a_sync_or_a_discard() {
     }
 }
 
-/// What waits for each node; `None` for a suspended one.
+/// Each node's pending writes; `None` for a suspended node.
 type Waiting = std::collections::BTreeMap<&'static str, Option<BTreeSet<u64>>>;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// After a kill what was delivered may wait again, and nothing else may.
+/// After a kill, delivered writes may be pending again, but no others.
 fn agrees(log: &FileLog, waiting: &Waiting, next: u64, killed: bool, seed: u64) {
     let subscribed: BTreeSet<_> = log.nodes().into_iter().collect();
     assert_eq!(subscribed, waiting.keys().map(|name| node(name)).collect(), "seed {seed}");
@@ -260,7 +260,7 @@ fn agrees(log: &FileLog, waiting: &Waiting, next: u64, killed: bool, seed: u64) 
     assert_eq!(log.usage().pending_bytes > 0, needed, "seed {seed}");
 }
 
-/// Sets the model to what the log has, once it was compared.
+/// Updates the model from the log, after the comparison.
 fn follow(log: &FileLog, waiting: &mut Waiting) {
     for (name, pending) in waiting.iter_mut().filter(|(_, pending)| pending.is_some()) {
         *pending = Some(sequences(log, name).into_iter().collect());

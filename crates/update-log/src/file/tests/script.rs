@@ -9,7 +9,7 @@ use super::mem::{EIO, ENOSPC, Fault, Op};
 use super::*;
 use crate::{DeliveryState, FailedAttempt, LogError, UnsubscribeError};
 
-/// What the model knows of a write on a node that has not finished it.
+/// The model's state of a pending write on one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct Try {
     attempts: u32,
@@ -26,7 +26,7 @@ struct Node {
     pending: BTreeMap<u64, Try>,
     /// Finished, and perhaps not durably.
     weak: BTreeMap<u64, Try>,
-    /// Given up, and perhaps not copied yet.
+    /// Dead-lettered, but perhaps not yet written to disk.
     pending_dead_letters: BTreeSet<u64>,
     dead: BTreeSet<u64>,
 }
@@ -35,9 +35,9 @@ struct Node {
 struct Key {
     sequence: u64,
     body: u8,
-    /// The answer to be given, when one that is final came.
+    /// The expected response, once a final one has arrived.
     answer: Option<u16>,
-    /// It may have been lost together with the delivery, so that another takes its place.
+    /// The response may have been lost along with the delivery, so another may replace it.
     open: bool,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Script {
     /// Keys of writes that every node refused.
     void: Vec<u8>,
     faulty: bool,
-    /// Something was refused since the last success: a crash may show it nevertheless.
+    /// A request was refused since the last success, but may reappear after a crash.
     in_doubt: bool,
     /// The disk crashed or failed to sync.
     forgetful: bool,
@@ -85,7 +85,7 @@ impl Script {
         }
     }
 
-    /// Does one random thing. `disasters` includes faults, kills and crashes.
+    /// Runs one random operation. `disasters` enables faults, kills and crashes.
     pub(super) fn step(&mut self, disasters: bool) {
         match self.dice.below(100) {
             0..30 => self.append(),
@@ -183,7 +183,7 @@ impl Script {
         Some((index, sequence))
     }
 
-    /// The write of the log, its attempt number, checked and counted as sent.
+    /// Reads a write from the log, checks its attempt number, and counts the attempt as sent.
     fn send(&mut self, index: usize, sequence: u64) -> Option<(NodeId, PendingUpdate, u32)> {
         let node = node(&self.nodes[index].name);
         if self.nodes[index].pending[&sequence].unreported {
@@ -233,7 +233,7 @@ impl Script {
         let attempt = if tried.unreported {
             tried.sent
         } else {
-            // While the disk refuses a dead letter nothing goes on.
+            // No attempt starts while a dead letter cannot be written.
             let stuck = self.faulty && !self.nodes[index].pending_dead_letters.is_empty();
             if tried.attempts > 0
                 && !stuck
@@ -262,7 +262,7 @@ impl Script {
 
     fn send_only(&mut self) {
         let Some((index, sequence)) = self.pick() else { return };
-        // Under way when the process ends, or not: the close below waits for these.
+        // May still be in flight when the process ends: the close below waits for these.
         if let Some((_, _, attempt)) = self.send(index, sequence) {
             let tried = self.nodes[index].pending.get_mut(&sequence).unwrap();
             (tried.sent, tried.unreported) = (attempt, true);
@@ -292,7 +292,7 @@ impl Script {
         assert!(!delivered, "rejected although delivered");
         holders.iter().for_each(|index| self.finished(*index, sequence));
         if status.nodes.iter().all(|(_, p, _)| p.state == DeliveryState::Pending) {
-            // No node carried it out: its key makes another write.
+            // No node applied it, so its key creates a new write.
             let void = self.keys.extract_if(.., |_, key| key.sequence == sequence);
             self.void.extend(void.map(|(number, _)| number));
         }
@@ -355,7 +355,7 @@ impl Script {
                 self.durable(&written);
                 let node = &mut self.nodes[index];
                 node.name = new;
-                // An attempt to the old name may be under way, and nobody hears of it any more.
+                // An attempt to the old name may be in flight; its outcome is never reported.
                 for tried in node.pending.values_mut().chain(node.weak.values_mut()) {
                     tried.attempts += 1;
                     tried.unreported = false;
@@ -376,7 +376,7 @@ impl Script {
                 assert!(count >= self.nodes[index].pending.len() as u64);
                 self.durable(&written);
                 self.nodes[index].pending.clear();
-                // Given up and not yet copied: discarded too, or copied just before.
+                // Unwritten dead letters are either discarded too, or were written just before.
                 self.nodes[index].pending_dead_letters.clear();
                 self.count("discard");
             }
@@ -401,7 +401,7 @@ impl Script {
                 match (answer, known.answer) {
                     _ if known.open => {}
                     (Some(found), Some(status)) => assert!(self.forgetful || found.status.as_u16() == status),
-                    // A crash or a failed sync may take an answer; then it is only not known any more.
+                    // A crash or a failed sync may lose a response, which is then merely unknown.
                     (None, Some(_)) => assert!(self.forgetful, "the answer of {sequence} is gone"),
                     (Some(_), None) => assert!(!open, "an answer that may not be the last"),
                     (None, None) => assert!(!open || tracker.is_some(), "nothing to wait for"),

@@ -1,4 +1,4 @@
-//! A node that is filled with another one's data.
+//! Node cloning.
 
 use common::queue::Sequence;
 use testkit::eventually;
@@ -78,7 +78,7 @@ pub(crate) async fn a_clone_goes_on_where_the_copied_data_ends(place: Place) {
         assert_eq!(letters(&*log, port).await, [1]);
         assert!(!log.has_applied(&node(port), Sequence(1)));
     }
-    // Each letter is its node's own.
+    // Each node has its own copy of the dead letter.
     assert!(log.drop_dead_letter(&node(1), Sequence(1)).await.unwrap());
     let letter = log.dead_letter(&node(3), Sequence(1)).await.unwrap().unwrap();
     assert_eq!((&*letter.target, letter.sequence), ("/1", Sequence(1)));
@@ -106,7 +106,7 @@ pub(crate) async fn a_clone_that_is_given_up_or_too_late_leaves_the_copied_node_
     goes_on(&*log, &[1]).await;
     assert!(log.clones().is_empty() && log.held_from(&node(1)).is_none());
 
-    // Somebody who does not know of the clone delivers nevertheless.
+    // A deliverer that does not know of the clone delivers anyway.
     let late = open_at(&*log, &node(1)).await.remove(0);
     deliver(&*log, 1).await;
     log.begin_clone(&node(1), &node(2)).await.unwrap();
@@ -122,7 +122,7 @@ pub(crate) async fn a_clone_that_is_given_up_or_too_late_leaves_the_copied_node_
     .await;
     log.unsubscribe(&node(2), true).await.unwrap();
 
-    // The copied node is suspended, and then unsubscribed.
+    // The source node is suspended, and then unsubscribed.
     for suspended in [true, false] {
         log.begin_clone(&node(1), &node(2)).await.unwrap();
         append(&*log, update("/3", b"x")).await;

@@ -73,7 +73,7 @@ pub(crate) async fn a_key_makes_one_write(place: Place) {
     .await;
 }
 
-/// A node answers a write for good.
+/// A node gives its final response to a write.
 async fn answers(log: &dyn UpdateLog, port: u16, sequence: Sequence, attempt: u32, status: u16) {
     let open = open_at(log, &node(port)).await;
     let one = open.iter().find(|one| one.update.sequence == sequence).expect("it is open");
@@ -91,7 +91,7 @@ async fn fails(log: &dyn UpdateLog, port: u16, sequence: Sequence, attempt: u32,
     log.failed(&node(port), sequence, failure(attempt, status)).await.unwrap();
 }
 
-/// Repeats a request; the sequence of the write that it makes, or the status that it is answered with and who still waits.
+/// Repeats a request; returns the new write's sequence, or else the stored status and the tracker.
 async fn repeat(log: &dyn UpdateLog, key: u8) -> Result<Sequence, (Option<u16>, Option<Arc<Tracker>>)> {
     match log.append(keyed("/k", b"same", key)).await.unwrap() {
         Appended::New { sequence, .. } => Ok(sequence),
@@ -102,7 +102,7 @@ async fn repeat(log: &dyn UpdateLog, key: u8) -> Result<Sequence, (Option<u16>, 
     }
 }
 
-/// Waits until every node is done with a write.
+/// Waits until every node has finished a write.
 async fn finished(log: &dyn UpdateLog, sequence: Sequence) {
     eventually("the write to be finished", LIMIT, async || {
         let status = log.status(sequence).await.unwrap()?;
@@ -111,7 +111,7 @@ async fn finished(log: &dyn UpdateLog, sequence: Sequence) {
     .await;
 }
 
-/// Repeats a request once every node is done with the first.
+/// Repeats a request once every node has finished the first.
 async fn repeat_finished(log: &dyn UpdateLog, key: u8, first: Sequence) -> Result<Sequence, Option<u16>> {
     finished(log, first).await;
     repeat(log, key).await.map_err(|(status, _)| status)
@@ -135,7 +135,7 @@ pub(crate) async fn a_key_makes_another_write_when_no_node_carried_the_first_out
     assert_eq!(tokio::time::timeout(LIMIT, refusal).await.unwrap().status, 503);
     let second = repeat(&*log, 1).await.unwrap();
     assert_eq!(second, first.next());
-    // Not while it is pending anywhere, and then only when no node has carried it out.
+    // No new write while it is pending anywhere, and afterwards only if no node applied it.
     answers(&*log, 1, second, 1, 401).await;
     assert!(repeat(&*log, 1).await.is_err());
     answers(&*log, 2, second, 1, 429).await;
@@ -150,7 +150,7 @@ pub(crate) async fn a_key_makes_another_write_when_no_node_carried_the_first_out
         answers(&*log, port, in_doubt, attempt, 401).await;
     }
     assert_eq!(repeat_finished(&*log, 2, in_doubt).await, Err(Some(401)));
-    // A dead letter can be tried again.
+    // A dead letter can be retried.
     let letter = repeat(&*log, 3).await.unwrap();
     fails(&*log, 1, letter, 1, 503).await;
     let open = open_at(&*log, &node(1)).await;
@@ -158,7 +158,7 @@ pub(crate) async fn a_key_makes_another_write_when_no_node_carried_the_first_out
     log.record_outcome(&node(1), &open[0].update, dead);
     answers(&*log, 2, letter, 1, 401).await;
     assert_eq!(repeat_finished(&*log, 3, letter).await, Err(Some(401)));
-    // All of that is known after a restart.
+    // All of this survives a restart.
     let refused = repeat(&*log, 4).await.unwrap();
     for port in [1, 2] {
         answers(&*log, port, refused, 1, 401).await;
@@ -195,7 +195,7 @@ pub(crate) async fn a_refused_write_is_not_sent_both_by_a_sync_and_by_its_key(pl
     answers(&*log, 1, first, 1, 401).await;
     finished(&*log, first).await;
     log.rewind(&node(1), None).await.unwrap();
-    // An engine either sends the first again, and knows the key, or leaves it out, and makes another.
+    // An engine either resends the first write and knows the key, or skips it and creates a new one.
     let _ = repeat(&*log, 1).await;
     assert_eq!(open_at(&*log, &node(1)).await.len(), 1);
     let status = log.status(first).await.unwrap().unwrap();
@@ -292,12 +292,12 @@ pub(crate) async fn a_rejection_covers_nodes_that_it_was_never_sent_to(place: Pl
     for port in [1, 2, 3] {
         assert_eq!(sequences(&open_at(&*log, &node(port)).await), [second.0]);
     }
-    // Without an answer a node may have carried it out.
+    // Without a response, a node may have applied it.
     fails(&*log, 1, second, 1, 0).await;
     fails(&*log, 1, second, 2, 503).await;
     assert!(!reject(second).await);
     answers(&*log, 1, second, 3, 200).await;
-    // No node gets later what all were spared.
+    // A rejected write is never delivered to any node later.
     log.subscribe(&node(4)).await.unwrap();
     for port in [1, 4] {
         log.claim(&node(port)).await.unwrap();

@@ -1,4 +1,4 @@
-//! Repairs: dead letters, nodes that are rewound, answers that differed.
+//! Repairs: dead letters, rewinds and divergences.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use update_log::{
 use super::{failure, queue_of};
 use crate::support::{LIMIT, Place, answer, append, begin, delivered, node, open_at, sequences, update};
 
-/// Gives up what is open at a node, and waits until that is recorded.
+/// Dead-letters a pending write of a node, and waits until that is recorded.
 async fn give_up(log: &dyn UpdateLog, port: u16, sequence: u64, attempts: u32) {
     let open = open_at(log, &node(port)).await;
     let one = open.iter().find(|one| one.update.sequence.0 == sequence).expect("it is open");
@@ -33,7 +33,7 @@ async fn deliver(log: &dyn UpdateLog, port: u16, sequence: u64) {
 }
 
 pub(crate) async fn a_dead_letter_is_tried_again_in_its_old_place(place: Place) {
-    // What is retained goes at once: the letter has to be kept by itself.
+    // Nothing is retained, so the dead letter must be stored separately.
     let log = place.open(|limits| (limits.retain, limits.retain_bytes) = (Duration::from_millis(1), 0));
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
@@ -59,7 +59,7 @@ pub(crate) async fn a_dead_letter_is_tried_again_in_its_old_place(place: Place) 
     assert!(matches!(&open[0].update.body, UpdateBody::Memory(body) if body == "x"));
     assert!(log.dead_letters(None).await.unwrap().is_empty(), "it is not listed while it is tried");
     queue_of(&*log, 1, 2).await;
-    // Failures count on, and given up again it is a dead letter as before.
+    // Failures are still counted, and a failed retry makes it a dead letter again.
     assert!(log.begin_attempt(&node(1), Sequence(1)).await);
     log.failed(&node(1), Sequence(1), failure(13, 500)).await.unwrap();
     let open = open_at(&*log, &node(1)).await;
@@ -68,7 +68,7 @@ pub(crate) async fn a_dead_letter_is_tried_again_in_its_old_place(place: Place) 
     let letters = log.dead_letters(None).await.unwrap();
     assert_eq!((letters.len(), letters[0].attempts, letters[0].status), (1, 14, 503));
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [3]);
-    // Tried again over a restart, and taken.
+    // The retry survives a restart, and succeeds.
     assert_eq!(log.retry_dead_letter(&node(1), Sequence(1), false).await.unwrap(), RetryResult::Back);
     log.close().await.unwrap();
     drop(log);
@@ -82,7 +82,7 @@ pub(crate) async fn a_dead_letter_is_tried_again_in_its_old_place(place: Place) 
     assert!(log.dead_letters(None).await.unwrap().is_empty() && open_at(&*log, &node(1)).await.is_empty());
     assert!(log.dead_letter(&node(1), Sequence(1)).await.unwrap().is_none());
     assert_eq!(log.retry_dead_letter(&node(1), Sequence(1), true).await.unwrap(), RetryResult::Unknown);
-    // One whose queue is discarded while it is tried again is a dead letter once more.
+    // Discarding the queue during a retry makes it a dead letter again.
     append(&*log, update("/4", b"x")).await;
     give_up(&*log, 1, 4, 2).await;
     assert_eq!(log.retry_dead_letter(&node(1), Sequence(4), false).await.unwrap(), RetryResult::Back);
@@ -191,7 +191,7 @@ pub(crate) async fn a_dead_letter_is_durable_before_the_next_attempt(place: Plac
             let letters = log.dead_letters(None).await.unwrap();
             assert_eq!(letters.last().map(|letter| letter.sequence), Some(dead));
         } else {
-            // That the node took the next one showed that it was well.
+            // The node accepted the next write, which showed that it was healthy.
             begin(&*log, &node(1), &open[1].update).await;
             log.record_outcome(&node(1), &open[0].update, given_up);
         }
@@ -264,7 +264,7 @@ pub(crate) async fn sync_resends_the_writes_in_the_log(place: Place) {
         (!log.has_applied(&node(1), Sequence(5)) && log.has_applied(&node(1), Sequence(2))).then_some(())
     })
     .await;
-    // A node that came later gets what came before it.
+    // A node that subscribed later gets earlier writes too.
     log.subscribe(&node(3)).await.unwrap();
     log.claim(&node(3)).await.unwrap();
     append(&*log, update("/7", b"x")).await;
@@ -285,7 +285,7 @@ pub(crate) async fn sync_resends_the_writes_in_the_log(place: Place) {
     assert!(status.nodes.iter().all(|(_, progress, _)| progress.state == DeliveryState::Delivered));
     log.close().await.unwrap();
     drop(log);
-    // What the log does not hold any more cannot be sent.
+    // Trimmed writes cannot be resent.
     let log = place.open(|limits| (limits.retain, limits.retain_bytes) = (Duration::from_millis(1), 0));
     log.claim(&node(1)).await.unwrap();
     for number in 8..=60 {
@@ -327,20 +327,20 @@ pub(crate) async fn a_suspended_node_gets_nothing_until_a_sync_or_a_discard(plac
     let status = log.status(Sequence(3)).await.unwrap().unwrap();
     assert_eq!(status.nodes.len(), 1, "it is for the other one alone");
     queue_of(&*log, 1, 0).await;
-    // A sync brings back what it lacks.
+    // A rewind restores the writes that it missed.
     assert_eq!(log.rewind(&node(1), Some(Sequence(2))).await.unwrap(), 2);
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2, 3]);
     eventually("it to accumulate again", LIMIT, async || (!log.is_suspended(&node(1))).then_some(())).await;
     append(&*log, update("/4", b"x")).await;
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2, 3, 4]);
-    // A discard has it go on from there.
+    // A discard resumes it from the current position.
     log.suspend(&node(1)).await.unwrap();
     append(&*log, update("/5", b"x")).await;
     assert_eq!(log.discard(&node(1)).await.unwrap(), 0);
     assert!(!log.is_suspended(&node(1)));
     append(&*log, update("/6", b"x")).await;
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [6]);
-    // It stays suspended over a restart.
+    // It stays suspended across a restart.
     log.suspend(&node(1)).await.unwrap();
     log.close().await.unwrap();
     drop(log);
@@ -366,7 +366,7 @@ pub(crate) async fn what_nodes_answered_differently_is_listed(place: Place) {
     for number in 1..=2 {
         append(&*log, update(&format!("/{number}"), b"x")).await;
     }
-    // The second one gets all of it again, and answers as the others do: that says nothing of its first answer.
+    // The second node is rewound and now responds like the others; its first response must stay listed.
     for (port, attempt, status, digest) in [(1, 1, 201, 5), (2, 1, 409, 6), (2, 2, 201, 0), (3, 1, 201, 5)] {
         if attempt > 1 {
             // With a log in Redis, the first answers are listed a moment after they came.

@@ -112,7 +112,7 @@ pub(crate) async fn begin(log: &dyn UpdateLog, node: &NodeId, update: &Arc<Updat
     assert!(log.begin_attempt(node, update.sequence).await, "an attempt at {}", update.sequence);
 }
 
-/// A place to keep a log in, and to find it again.
+/// Storage for a log that can be reopened.
 pub(crate) enum Place {
     Files(TempDir),
     Redis(Box<RedisServer>, TempDir),

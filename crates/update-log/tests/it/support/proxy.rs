@@ -9,7 +9,7 @@ use update_log::{FailedAttempt, RedisLog, RedisLogOptions, UpdateLog};
 
 use super::{LIMIT, Tokens};
 
-/// One process: its way to Redis, its leases, its log.
+/// One process: its link to Redis, its leases and its log.
 pub(crate) struct Proxy {
     pub(crate) link: FaultLink,
     pub(crate) tokens: Arc<Tokens>,
@@ -22,7 +22,7 @@ impl Proxy {
         Self::with(server, |_| {})
     }
 
-    /// One that puts up with a busy machine: for tests in which every answer comes: a link that is cut is noticed at once.
+    /// Tolerates a busy machine. For tests in which no reply is lost; a cut link is still noticed at once.
     pub(crate) fn with_long_timeouts(server: &RedisServer) -> Self {
         Self::with(server, Self::set_long_timeouts)
     }

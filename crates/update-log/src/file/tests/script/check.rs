@@ -1,11 +1,11 @@
-//! What of the log is compared with the model.
+//! Compares the log with the model.
 
 use std::collections::BTreeSet;
 
 use super::*;
 
 impl Script {
-    /// Something refused may be there; nothing accepted may be missing.
+    /// Refused requests may have taken effect; accepted ones must not be missing.
     pub(super) fn check_in_doubt(&mut self, disk: &MemDisk) {
         self.disk.stop_in(0);
         let log = FileLog::open_on(Arc::new(disk.clone()), self.options.clone(), None).unwrap();
@@ -13,12 +13,12 @@ impl Script {
         for known in self.nodes.iter().filter(|known| names.contains(&known.name)) {
             let found: BTreeSet<_> = sequences(&log, &known.name).into_iter().collect();
             let lost: Vec<_> = known.pending.keys().filter(|sequence| !found.contains(sequence)).collect();
-            // A refused discard, unsubscription or rejection may have come true.
+            // A refused discard, unsubscribe or rejection may have taken effect.
             assert!(lost.is_empty() || found.is_empty() || lost.len() <= 1, "{} lost {lost:?}", known.name);
         }
     }
 
-    /// Checks a log that was opened on a damaged image: it may end early, and nothing in it is wrong.
+    /// Checks a log opened on a damaged image: it may end early, but its content must be correct.
     pub(in crate::file::tests) fn check_prefix(&self, log: &FileLog, what: &str) {
         let tail = log.tail().borrow().0;
         assert!(tail <= self.next, "{what}: from nowhere");

@@ -1,4 +1,4 @@
-//! Faults, and the ends that a log can come to.
+//! Faults, and the ways a log can stop: close, kill and crash.
 
 use super::*;
 
@@ -21,7 +21,7 @@ impl Script {
         self.count("faults");
     }
 
-    /// Ends in order, unless something is under way, and opens again.
+    /// Closes the log cleanly, unless an attempt is in flight, and reopens it.
     pub(super) fn close(&mut self) {
         let under_way =
             self.nodes.iter().flat_map(|node| node.pending.values()).any(|tried| tried.unreported);
@@ -36,7 +36,7 @@ impl Script {
         self.count("close");
     }
 
-    /// Ends anyhow, and opens what is left.
+    /// Kills or crashes the log, and reopens what is left.
     pub(super) fn reopen(&mut self, crash: bool) {
         if self.in_doubt && !self.nodes.is_empty() && !self.dice.one_in(12) {
             self.disk.no_faults();
