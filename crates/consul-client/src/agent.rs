@@ -175,7 +175,7 @@ impl Consul {
     /// [`ConsulError`].
     pub async fn deregister_service(&self, id: &str) -> Result<(), ConsulError> {
         let path = format!("/v1/agent/service/deregister/{}", part(id)?);
-        let call = self.call(Method::PUT, "taking a service off", path);
+        let call = self.call(Method::PUT, "deregistering a service", path);
         // Later servers say so by a 404, which is as good.
         self.send(call).await.map(drop)
     }
@@ -193,7 +193,7 @@ impl Consul {
     /// # Errors
     /// [`ConsulError`].
     pub async fn agent_service(&self, id: &str) -> Result<Option<Registered>, ConsulError> {
-        let doing = "looking at a service of the agent";
+        let doing = "reading one of the agent's services";
         let response =
             self.send(self.call(Method::GET, doing, format!("/v1/agent/service/{}", part(id)?))).await?;
         if response.status == StatusCode::NOT_FOUND {

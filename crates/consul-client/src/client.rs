@@ -54,7 +54,7 @@ impl Token {
             Self::Environment => std::env::var(TOKEN_VARIABLE).ok(),
             Self::File(path) => Some(
                 text_file::secret::token(path)
-                    .map_err(|error| format!("the token in {error}"))?
+                    .map_err(|error| format!("token file {error}"))?
                     .as_str()
                     .to_owned(),
             ),
@@ -62,8 +62,9 @@ impl Token {
         match text.as_deref().map(str::trim_end) {
             None | Some("") => Ok(None),
             Some(text) => {
-                let mut value = http::HeaderValue::from_str(text)
-                    .map_err(|_| "the token holds characters that no header can".to_owned())?;
+                let mut value = http::HeaderValue::from_str(text).map_err(|_| {
+                    "the token contains characters that are invalid in an HTTP header".to_owned()
+                })?;
                 value.set_sensitive(true);
                 Ok(Some(value))
             }
@@ -156,7 +157,7 @@ impl Consul {
     /// # Errors
     /// [`ConsulError`].
     pub async fn leader(&self) -> Result<Option<String>, ConsulError> {
-        let call = self.call(Method::GET, "asking for the leader", "/v1/status/leader");
+        let call = self.call(Method::GET, "querying the leader", "/v1/status/leader");
         let leader: String = self.read(call).await?;
         Ok(Some(leader).filter(|leader| !leader.is_empty()))
     }
@@ -228,7 +229,7 @@ impl Consul {
         let hidden = response.header("x-consul-results-filtered-by-acls") == Some("true");
         // Not of the names of all services (`{}`): there is always Consul's own, which few tokens may see.
         if hidden && matches!(response.body.trim_ascii(), b"[]" | b"null") {
-            let what = "the token may see none of what there is";
+            let what = "all results were filtered by ACLs";
             return Err(self.denied(doing, what.to_owned()));
         }
         Ok(Reply::of(&response, self.json(doing, &response)?))

@@ -38,7 +38,7 @@ pub enum ConsulError {
         what: String,
     },
     /// A response that Consul does not give.
-    #[error("Consul at {server}: {doing}: an answer that is not understood: {what}")]
+    #[error("Consul at {server}: {doing}: unexpected response: {what}")]
     Answer {
         /// The server.
         server: String,
@@ -51,6 +51,6 @@ pub enum ConsulError {
     #[error("{0}")]
     Config(String),
     /// A name that Consul's routes cannot carry.
-    #[error("{0:?} cannot be a part of a path: empty, \".\" and \"..\" are taken out on the way")]
+    #[error("{0:?} cannot be used in a URL path: empty, \".\" and \"..\" segments are removed in transit")]
     Name(String),
 }

@@ -17,7 +17,7 @@ use crate::query::{Consistency, Query, Reply};
 const READING: &str = "reading a key";
 const WRITING: &str = "writing a key";
 const DELETING: &str = "deleting a key";
-const CHANGING: &str = "changing keys together";
+const CHANGING: &str = "running a KV transaction";
 
 /// A key with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]

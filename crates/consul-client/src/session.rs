@@ -83,7 +83,7 @@ impl Consul {
         let (ttl, lock_delay) = (millis(*ttl), millis(*lock_delay));
         let body = Body { name, ttl, lock_delay, behavior: *behavior, node_checks: [], checks: [] };
         let body = serde_json::to_vec(&body).map_err(|error| ConsulError::Config(error.to_string()))?;
-        let call = self.call(Method::PUT, "making a session", "/v1/session/create").body(body);
+        let call = self.call(Method::PUT, "creating a session", "/v1/session/create").body(body);
         Ok(self.read::<Made>(call).await?.id)
     }
 
@@ -103,7 +103,7 @@ impl Consul {
     /// [`ConsulError`].
     pub async fn destroy_session(&self, id: &str) -> Result<(), ConsulError> {
         let path = format!("/v1/session/destroy/{}", part(id)?);
-        self.send_found(self.call(Method::PUT, "ending a session", path)).await.map(drop)
+        self.send_found(self.call(Method::PUT, "destroying a session", path)).await.map(drop)
     }
 
     /// A session; none when there is none of this id.
@@ -112,7 +112,7 @@ impl Consul {
     /// [`ConsulError`].
     pub async fn session_info(&self, id: &str, query: Query) -> Result<Reply<Option<Session>>, ConsulError> {
         let path = format!("/v1/session/info/{}", part(id)?);
-        let call = self.call(Method::GET, "looking at a session", path);
+        let call = self.call(Method::GET, "reading a session", path);
         let Reply { value, index, known_leader, hidden, last_contact, date } =
             self.list::<Option<Vec<Session>>>(call, query).await?;
         let value = value.unwrap_or_default().into_iter().next();

@@ -35,10 +35,16 @@ impl ConsulUrl {
     pub fn parse(url: &str, prefix: &str) -> Result<Self, UrlError> {
         let parts = Parts::of(url)?;
         if parts.authority.contains('@') {
-            return Err(UrlError::new(url, "Consul knows no users; give an ACL token by token-file=PATH"));
+            return Err(UrlError::new(
+                url,
+                "Consul has no user names or passwords; pass an ACL token with token-file=PATH",
+            ));
         }
         if parts.authority.contains(',') {
-            return Err(UrlError::new(url, "name one agent, best the host's own: it knows the servers"));
+            return Err(UrlError::new(
+                url,
+                "specify only one agent, preferably the local one: it finds the servers",
+            ));
         }
         let mut parsed = Self {
             host: host_and_port(url, parts.authority, PORT)?,
@@ -111,6 +117,6 @@ mod tests {
         assert_eq!(shown("consul://h/", ""), "consul://h:8500");
         assert_eq!(shown("consul://[::1]:80/a/b/?dc=east&tls=1", "x"), "consul://[::1]:80/a/b?dc=east&tls=1");
         let error = ConsulUrl::parse("consul://u:topsecret@a", "").unwrap_err().to_string();
-        assert!(error.starts_with("consul://a: Consul knows no users"), "{error}");
+        assert!(error.starts_with("consul://a: Consul has no user names"), "{error}");
     }
 }

@@ -275,7 +275,7 @@ async fn tokens_datacenters_and_unhealthy_servers() {
     .await;
     assert!(!format!("{:?} {allowed:?}", Token::Text("the-test-s-master".into())).contains("master"));
     let missing = Consul::new(Config { token: Token::File(folder.join("none")), ..at() }).unwrap_err();
-    assert!(missing.to_string().contains("the token in"), "{missing}");
+    assert!(missing.to_string().contains("token file"), "{missing}");
 
     let token = || Token::Text("the-test-s-master".into());
     let here = Config { datacenter: Some("test".into()), token: token(), ..at() };
