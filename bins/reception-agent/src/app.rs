@@ -29,7 +29,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         Some("services") => answer(&start, &Query::Services, json),
         Some("leader") => answer(&start, &Query::Leader(checked()?), json),
         _ => Err(Failure::usage(
-            "one of register, list, watch, services, leader, elect, serve and render is needed",
+            "a subcommand is required: register, list, watch, services, leader, elect, serve or render",
         )
         .into()),
     }

@@ -172,8 +172,8 @@ impl DaemonConfig for Config {
             format!("{what:<24}{:>9.3}s  {because}\n", time.as_secs_f64())
         };
         let mut text = format!("{}: {}\n", self.client.address(), bounds.because);
-        text += &row("dead instance", bounds.instance, "is gone from lists");
-        text += &row("dead leader", bounds.leader, "is replaced, counted from the end of the fault");
+        text += &row("dead instance", bounds.instance, "until it is removed from lists");
+        text += &row("dead leader", bounds.leader, "until it is replaced, from the end of the fault");
         if let (Some(instance), None) = (&self.instance, &self.on_disconnect) {
             let terms = self.terms(instance.grace);
             let until = terms.lasts.saturating_sub(terms.margin);
@@ -181,9 +181,9 @@ impl DaemonConfig for Config {
             text += &row(
                 "SIGTERM",
                 until.saturating_sub(terms.grace),
-                "without a renewal, where the store counts a ttl",
+                "without a renewal, if the store uses a ttl",
             );
-            text += &row("SIGKILL", until, "without a renewal: a term less the margin");
+            text += &row("SIGKILL", until, "without a renewal: the term minus the margin");
         }
         text
     }
@@ -214,7 +214,8 @@ fn client(values: &Values, problems: &mut Problems) -> Option<Client> {
         let dir = default_directory();
         let found = std::fs::symlink_metadata(&dir).ok();
         if found.is_some_and(|found| is_strange(&found, rustix::process::getuid())) {
-            let problem = format!("{dir} is not a directory of this user: name a store with --backend");
+            let problem =
+                format!("{dir} is not a directory owned by this user: select a store with --backend");
             problems.report(values, key!("backend"), problem);
         }
         format!("file:{dir}")
@@ -224,7 +225,7 @@ fn client(values: &Values, problems: &mut Problems) -> Option<Client> {
         problems.report_combination(
             values,
             key,
-            "only Consul asks: leave it out, or give --backend consul://HOST",
+            "only Consul runs health checks: remove this setting, or use --backend consul://HOST",
         );
     }
     match reception::dial(&url, options) {
@@ -271,7 +272,7 @@ fn consul(values: &Values, problems: &mut Problems) -> Option<ConsulOptions> {
             problems.report_combination(
                 values,
                 key!("check.http"),
-                "give --check-http or --check-host, not both",
+                "use --check-http or --check-host, not both",
             );
             return None;
         }
@@ -285,7 +286,7 @@ fn consul(values: &Values, problems: &mut Problems) -> Option<ConsulOptions> {
         problems.report_combination(
             values,
             key!("check.port"),
-            "is the health server's: give --check-host too",
+            "sets the health server's port and requires --check-host",
         );
     }
     Some(ConsulOptions {
@@ -317,11 +318,11 @@ fn instance(
         problems.report(
             values,
             key!("address"),
-            "is needed: the host or IP address by which others reach the instance",
+            "is required: the host name or IP address at which clients reach the instance",
         );
     }
     if registers && port.is_none() {
-        problems.report(values, key!("port"), "is needed: the port on which the instance is reached");
+        problems.report(values, key!("port"), "is required: the port that the instance listens on");
     }
     if let Some(problem) = client.and_then(Client::read_only) {
         problems.report_combination(values, key!("backend"), problem);
@@ -388,7 +389,8 @@ fn serve(values: &Values, problems: &mut Problems) -> Option<ServeConfig> {
         (values.opt_integer(key!("max-streams"))?, values.opt_integer(key!("max-polls"))?);
     let connections: usize = values.opt_integer(key!("max-connections"))?;
     if connections <= streams.saturating_add(polls) {
-        let problem = "has to be above --max-streams and --max-polls together: changes and admin routes need connections too";
+        let problem = "must be greater than --max-streams plus --max-polls: changes and admin routes need \
+            connections too";
         problems.report_combination(values, key!("max-connections"), problem);
     }
     let mut limits = Limits::new(connections);

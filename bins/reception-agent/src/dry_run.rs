@@ -43,9 +43,9 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
     if chosen.is_empty() {
         let kept: Vec<String> = all.iter().map(|spec| spec.path.display().to_string()).collect();
         let kept = if kept.is_empty() {
-            "there is none in the configuration: name it with --config".to_owned()
+            "the configuration has no [[render]]: pass a file with --config".to_owned()
         } else {
-            format!("there are {}", kept.join(", "))
+            format!("configured paths: {}", kept.join(", "))
         };
         return Err(Failure::usage(format!("no [[render]] has this path; {kept}")).into());
     }
@@ -109,17 +109,17 @@ fn text(spec: &RenderSpec, views: &ServiceViews) -> Result<Option<String>, Failu
     for (name, why) in schedule.held() {
         let why = match why {
             HoldReason::Few => {
-                format!("has fewer instances than min_instances, {}", spec.rule.held.min_instances)
+                format!("has fewer instances than min_instances ({})", spec.rule.held.min_instances)
             }
             HoldReason::Empty => {
-                format!("has no instances, which counts after {:?}", spec.rule.held.empty_grace)
+                format!("has no instances (an empty list is accepted after {:?})", spec.rule.held.empty_grace)
             }
-            HoldReason::Unconfirmed => "was not read".to_owned(),
+            HoldReason::Unconfirmed => "could not be read".to_owned(),
         };
-        print_note(&format!("{path}: {name} {why}: its last good list stays"));
+        print_note(&format!("{path}: {name} {why}: keeping its last good list"));
     }
     let Some(Action::Render(snapshot)) = schedule.due_action(Duration::ZERO) else {
-        print_note(&format!("{path}: it stays as it is: there is no good list of every service yet"));
+        print_note(&format!("{path}: left unchanged: not every service has a good list yet"));
         return Ok(None);
     };
     render(&spec.format, &snapshot).map(Some).map_err(Failure::running)

@@ -82,7 +82,7 @@ pub fn log(report: Option<Report>, what: &str) {
             tracing::warn!("{what} has been failing for {} s, retrying: {why}", lasting.as_secs());
         }
         Some(Report::Works { lasted }) => {
-            tracing::info!("{what} works again after {:.1} s", lasted.as_secs_f64());
+            tracing::info!("{what} recovered after {:.1} s", lasted.as_secs_f64());
         }
     }
 }

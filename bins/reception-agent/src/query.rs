@@ -44,7 +44,7 @@ async fn notes(client: &Client, query: &Query, is_empty: bool) -> Vec<String> {
     let Query::List(name, scope) = query else {
         let blind = matches!(query, Query::Services) && client.hides_names();
         return if blind {
-            vec!["the token may see none of the services that there are".to_owned()]
+            vec!["the ACL token has no permission to read any of the existing services".to_owned()]
         } else {
             Vec::new()
         };
@@ -56,9 +56,7 @@ async fn notes(client: &Client, query: &Query, is_empty: bool) -> Vec<String> {
     let unwell =
         if *scope == Scope::Passing { client.list_services(name, Scope::All).await.ok() } else { None };
     if let Some(unwell) = unwell.map(|list| list.instances.len()).filter(|count| *count > 0) {
-        return vec![format!(
-            "instances of {name} that do not pass their checks: {unwell}; --all lists them"
-        )];
+        return vec![format!("instances of {name} with failing health checks: {unwell}; --all lists them")];
     }
     let names = client.names().await;
     names
@@ -93,30 +91,32 @@ async fn answer(client: &Client, query: &Query, as_json: bool) -> Result<(String
 }
 
 /// Advice for a store that cannot be reached.
-const CONNECT_ADVICE: &str = "Does it run there? Another store is named with --backend";
+const CONNECT_ADVICE: &str = "Check that the store is running, or select another with --backend";
 
 /// The error message: the query, the store, the cause, and what to do.
 pub(crate) fn describe_failure(query: &Query, backend: &str, error: Error) -> Failure {
     let subject = match query {
         Query::List(name, _) => format!("the instances of {name}"),
-        Query::Services => "the names of services".to_owned(),
+        Query::Services => "the service names".to_owned(),
         Query::Leader(name) => format!("the leader of {name}"),
     };
     let (cause, advice) = match error {
         Error::Disconnected { what, .. } => (cause(backend, &what), CONNECT_ADVICE),
         Error::Silent { within, .. } => {
-            (format!("no answer within {within:?}"), "Does it run there? --timeout sets how long to wait")
+            (format!("no answer within {within:?}"), "Check that the store is running, or raise --timeout")
         }
-        Error::NoServers { .. } => {
-            ("it is alive but returned no servers".to_owned(), "Does ZooKeeper run where it looks?")
-        }
-        Error::BadResponse { what, .. } => (
-            format!("an answer that is not understood ({what})"),
-            "Is it that kind of store? Another one is named with --backend",
+        Error::NoServers { .. } => (
+            "Exhibitor responded but listed no servers".to_owned(),
+            "Check that its ZooKeeper servers are running",
         ),
+        Error::BadResponse { what, .. } => {
+            (format!("unexpected response ({what})"), "Check the store type and address in --backend")
+        }
         // It says itself what to do.
         Error::Refused { what, .. } => {
-            return Failure::running(format!("cannot read {subject} from {backend}: it refuses: {what}"));
+            return Failure::running(format!(
+                "cannot read {subject} from {backend}: request rejected: {what}"
+            ));
         }
         other => return Failure::running(other.to_string()),
     };
@@ -185,17 +185,19 @@ mod tests {
                 &Query::List(name.clone(), Scope::All),
                 Error::Disconnected { backend: store.clone(), what: refused }
             ),
-            "cannot read the instances of web from etcd://h:1: connection refused. Does it run there? Another store is named with --backend"
+            "cannot read the instances of web from etcd://h:1: connection refused. Check that the store is \
+             running, or select another with --backend"
         );
         let within = std::time::Duration::from_secs(2);
         assert_eq!(
             of(&Query::Leader(name), Error::Silent { backend: store.clone(), within }),
-            "cannot read the leader of web from etcd://h:1: no answer within 2s. Does it run there? --timeout sets how long to wait"
+            "cannot read the leader of web from etcd://h:1: no answer within 2s. Check that the store is \
+             running, or raise --timeout"
         );
         let refused = Error::Refused { backend: store, what: "user or password are wrong".to_owned() };
         assert_eq!(
             of(&Query::Services, refused),
-            "cannot read the names of services from etcd://h:1: it refuses: user or password are wrong"
+            "cannot read the service names from etcd://h:1: request rejected: user or password are wrong"
         );
     }
 }

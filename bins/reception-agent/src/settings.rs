@@ -40,7 +40,7 @@ pub static PROGRAM: Program = Program {
     },
     ..Program::new(
         "reception-agent",
-        "Says who is alive, tells when that changes, and elects one leader, over Consul, etcd, ZooKeeper or a directory",
+        "Service registration, discovery and leader election on Consul, etcd, ZooKeeper or a directory",
         env!("CARGO_PKG_VERSION"),
     )
 };
@@ -61,13 +61,13 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "backend",
         Kind::Url,
-        "Where services are kept: consul://H, etcd://H1,H2/PREFIX, zk://H1,H2/PREFIX, exhibitor://H/PATH, file:DIR",
+        "The service store: consul://H, etcd://H1,H2/PREFIX, zk://H1,H2/PREFIX, exhibitor://H/PATH, file:DIR",
     )
     .flag("backend")
     .group(STORE)
     .default_note("file: in the user's runtime directory")
     .at_start(),
-    Setting::new("ttl", TTL, "Time without a renewal after which an instance or leader counts as dead")
+    Setting::new("ttl", TTL, "Time without a renewal after which an instance or leader is considered dead")
         .flag("ttl")
         .group(STORE)
         .default("10s")
@@ -75,36 +75,36 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "prefix",
         Kind::Text,
-        "What stands before every name in the store; in Consul, only before election keys",
+        "Prefix for every name in the store; in Consul, only for election keys",
     )
     .flag("prefix")
     .group(STORE)
     .default_note("the path of --backend")
     .at_start(),
-    Setting::new("timeout", Kind::WAIT, "How long one request to the store may take")
+    Setting::new("timeout", Kind::WAIT, "Timeout for each request to the store")
         .flag("timeout")
         .group(STORE)
         .default("5s")
         .at_start(),
-    Setting::new("check.http", Kind::Url, "URL that Consul's agent checks, instead of a TTL check")
+    Setting::new("check.http", Kind::Url, "URL for the Consul agent to poll, instead of a TTL check")
         .flag("check-http")
         .group(CONSUL)
         .at_start(),
-    Setting::new("check.host", Kind::Host, "Consul's agent polls our health server, which it reaches by this host")
+    Setting::new("check.host", Kind::Host, "Host at which the Consul agent polls the built-in health server")
         .flag("check-host")
         .group(CONSUL)
         .at_start(),
-    Setting::new("check.port", Kind::PORT, "Port of that health server; 0 takes a free one")
+    Setting::new("check.port", Kind::PORT, "Port of that health server; 0 picks a free one")
         .flag("check-port")
         .group(CONSUL)
         .default_note("0")
         .at_start(),
-    Setting::new("check.interval", Kind::WAIT, "Time between two checks of Consul's agent")
+    Setting::new("check.interval", Kind::WAIT, "Interval between the Consul agent's health checks")
         .flag("check-interval")
         .group(CONSUL)
         .default("5s")
         .at_start(),
-    Setting::new("check.timeout", Kind::WAIT, "How long one check of Consul's agent may take")
+    Setting::new("check.timeout", Kind::WAIT, "Timeout for each of the Consul agent's health checks")
         .flag("check-timeout")
         .group(CONSUL)
         .default("10s")
@@ -112,37 +112,41 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "deregister-after",
         Kind::WAIT,
-        "Consul forgets an instance that was critical for this long; its own floor is a minute",
+        "Consul deregisters an instance that stays critical for this long; Consul's minimum is one minute",
     )
     .flag("deregister-after")
     .group(CONSUL)
     .default("30s")
     .at_start(),
-    Setting::new("lock-delay", Kind::DURATION, "How long Consul lets nobody lead after a leader has died")
-        .flag("lock-delay")
-        .group(CONSUL)
-        .default("1s")
-        .at_start(),
-    Setting::new("api.address", Kind::Address, "Where serve answers")
+    Setting::new(
+        "lock-delay",
+        Kind::DURATION,
+        "How long Consul blocks a new leader after the previous one dies",
+    )
+    .flag("lock-delay")
+    .group(CONSUL)
+    .default("1s")
+    .at_start(),
+    Setting::new("api.address", Kind::Address, "Listen address of the API")
         .flag("api")
         .group(API)
         .default("127.0.0.1:7130")
         .at_start(),
-    Setting::new("api.token-file", Kind::Path, "File with the bearer token that changing routes ask for")
+    Setting::new("api.token-file", Kind::Path, "File with the bearer token required for changes")
         .flag("api-token-file")
         .group(API),
     Setting::new(
         "api.insecure",
         Kind::Switch,
-        "Let everybody who reaches the API change things, without a token or certificate",
+        "Allow changes through the API without a token or certificate",
     )
     .flag("insecure-api")
     .group(API),
-    Setting::new("tls.cert", Kind::Path, "Certificate chain of the API, PEM; a reload reads it again")
+    Setting::new("tls.cert", Kind::Path, "Certificate chain of the API, PEM; reread on reload")
         .flag("tls-cert")
         .group(API),
     Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM").flag("tls-key").group(API),
-    Setting::new("tls.client-ca", Kind::Path, "Only clients with a certificate of these authorities, PEM")
+    Setting::new("tls.client-ca", Kind::Path, "Require client certificates signed by these CAs, PEM")
         .flag("tls-client-ca")
         .group(API),
 ];
@@ -153,26 +157,26 @@ const ID: Setting = Setting::new("id", Kind::Text, "Id of the instance or candid
     .group(INSTANCE)
     .default_note("a random UUID")
     .at_start();
-const ADDRESS: Setting = Setting::new("address", Kind::Text, "Host or IP address by which it is reached")
+const ADDRESS: Setting = Setting::new("address", Kind::Text, "Host name or IP address to advertise")
     .flag("address")
     .value_name("HOST")
     .group(INSTANCE)
     .at_start();
-const PORT: Setting = Setting::new("port", Kind::PORT, "Its port").flag("port").group(INSTANCE).at_start();
-const ATTR: Setting =
-    Setting::new("attr", Kind::Texts, "What else others should know of it; can be repeated")
-        .flag("attr")
-        .value_name("K=V")
-        .group(INSTANCE)
-        .at_start();
+const PORT: Setting =
+    Setting::new("port", Kind::PORT, "Port to advertise").flag("port").group(INSTANCE).at_start();
+const ATTR: Setting = Setting::new("attr", Kind::Texts, "Attribute to advertise; can be repeated")
+    .flag("attr")
+    .value_name("K=V")
+    .group(INSTANCE)
+    .at_start();
 const GRACE: Setting =
     Setting::new("grace", Kind::DURATION, "Time between SIGTERM and SIGKILL for the command")
         .flag("grace")
         .group(COMMAND)
-        .default_note("5s; of elect: min(5s, TTL/4)")
+        .default_note("5s; for elect: min(5s, TTL/4)")
         .at_start();
 const WORDS: Setting =
-    Setting::new("command", Kind::Texts, "The command with its arguments, where none follows `--`")
+    Setting::new("command", Kind::Texts, "The command and its arguments, if none follows `--`")
         .group(COMMAND)
         .at_start();
 const JSON: Setting = Setting::new("json", Kind::Switch, "Print JSON").flag("json").group(OUTPUT).flag_only();
@@ -182,7 +186,7 @@ const AFTER_DASHES: Argument = Argument::command("command", "The command to run,
 
 const REGISTER: Subcommand = Subcommand {
     name: "register",
-    about: "Register an instance, print its id, and keep it registered while this or the command runs",
+    about: "Register an instance, print its id, and keep it registered while the agent or the command runs",
     settings: &[
         ID,
         ADDRESS,
@@ -191,7 +195,8 @@ const REGISTER: Subcommand = Subcommand {
         Setting::new(
             "on-disconnect",
             Kind::Text,
-            "When the registration was lost: `exit`, `log`, or a line for sh -c; it is registered anew in any case but exit",
+            "Action when the registration is lost: `exit`, `log`, or a command for sh -c; all \
+             but `exit` register again",
         )
         .flag("on-disconnect")
         .value_name("WHAT")
@@ -200,7 +205,7 @@ const REGISTER: Subcommand = Subcommand {
         .at_start(),
         GRACE,
         WORDS,
-        Setting::new("quiet", Kind::Switch, "Print no id: stdout has only what the command prints there")
+        Setting::new("quiet", Kind::Switch, "Do not print the id; stdout carries only the command's output")
             .flag("quiet")
             .group(OUTPUT)
             .flag_only(),
@@ -230,44 +235,48 @@ const WATCH: Subcommand = Subcommand {
 
 const SERVICES: Subcommand = Subcommand {
     name: "services",
-    about: "Print the names that have instances",
+    about: "Print the names of services that have instances",
     settings: &[JSON],
     arguments: &[],
 };
 
-const LEADER: Subcommand =
-    Subcommand { name: "leader", about: "Print who leads a name", settings: &[JSON], arguments: &[NAME] };
+const LEADER: Subcommand = Subcommand {
+    name: "leader",
+    about: "Print the current leader of an election",
+    settings: &[JSON],
+    arguments: &[NAME],
+};
 
 const ELECT: Subcommand = Subcommand {
     name: "elect",
-    about: "Stand for the leadership of a name, and run the command while leading; without one, print each change",
+    about: "Join a leader election and run the command while leader; without a command, print each change",
     settings: &[ID, ADDRESS, PORT, ATTR, GRACE, WORDS],
     arguments: &[NAME, AFTER_DASHES],
 };
 
 const FILES: Setting =
-    Setting::new("render", Kind::Tables(rows::RENDER), "A file to be rendered out of services").group(SYNC);
+    Setting::new("render", Kind::Tables(rows::RENDER), "A file to render from service lists").group(SYNC);
 
 const RENDER: Subcommand = Subcommand {
     name: "render",
-    about: "Print what the files of [[render]] would hold now",
+    about: "Print what the [[render]] files would contain now",
     settings: &[
         FILES,
-        Setting::new("dry-run", Kind::Switch, "Print it, write nothing; has to be given")
+        Setting::new("dry-run", Kind::Switch, "Print the content without writing it; required")
             .flag("dry-run")
             .group(OUTPUT)
             .flag_only(),
-        Setting::new("diff", Kind::Switch, "Print the difference from the file as it is")
+        Setting::new("diff", Kind::Switch, "Print a diff against the current file")
             .flag("diff")
             .group(OUTPUT)
             .flag_only(),
     ],
-    arguments: &[Argument::optional("path", "One file; all where none is named")],
+    arguments: &[Argument::optional("path", "The file to render; all files if omitted")],
 };
 
 const SERVE: Subcommand = Subcommand {
     name: "serve",
-    about: "Answer programs of this host over HTTP, and keep files and spawn-proxies in step",
+    about: "Serve an HTTP API for local programs, and keep files and spawn-proxies in sync",
     settings: &[
         FILES,
         Setting::new("spawn", Kind::Tables(rows::SPAWN), "A spawn-proxy whose nodes follow a service")
@@ -275,38 +284,46 @@ const SERVE: Subcommand = Subcommand {
         Setting::new(
             "data-dir",
             Kind::Path,
-            "Directory for what [[spawn]] has to remember; only made where there is one",
+            "State directory for [[spawn]]; created only if one is configured",
         )
         .flag("data-dir")
         .group(SYNC)
         .default("reception-data")
         .at_start(),
-        Setting::new("watch-idle", Kind::WAIT, "How long a list that nobody asks for is kept up to date")
+        Setting::new("watch-idle", Kind::WAIT, "How long a list stays watched after its last request")
             .flag("watch-idle")
             .group(LIMITS)
             .default("5m")
             .at_start(),
-        Setting::new("max-watches", Kind::COUNT, "Lists that are kept up to date for callers; more is 503")
-            .flag("max-watches")
-            .group(LIMITS)
-            .default("1000")
-            .at_start(),
-        Setting::new("max-wait", Kind::WAIT, "The longest `wait` of a long poll; a longer one is cut to it")
+        Setting::new(
+            "max-watches",
+            Kind::COUNT,
+            "Maximum lists watched for callers; further requests get 503",
+        )
+        .flag("max-watches")
+        .group(LIMITS)
+        .default("1000")
+        .at_start(),
+        Setting::new("max-wait", Kind::WAIT, "Maximum `wait` of a long poll; longer values are capped")
             .flag("max-wait")
             .group(LIMITS)
             .default("5m")
             .at_start(),
-        Setting::new("max-streams", Kind::COUNT, "Event streams at a time; more is 503")
-            .flag("max-streams")
-            .group(LIMITS)
-            .default("500")
-            .at_start(),
-        Setting::new("max-polls", Kind::COUNT, "Long polls that wait at a time; more is 503")
+        Setting::new(
+            "max-streams",
+            Kind::COUNT,
+            "Maximum concurrent event streams; further requests get 503",
+        )
+        .flag("max-streams")
+        .group(LIMITS)
+        .default("500")
+        .at_start(),
+        Setting::new("max-polls", Kind::COUNT, "Maximum concurrent long polls; further requests get 503")
             .flag("max-polls")
             .group(LIMITS)
             .default("500")
             .at_start(),
-        Setting::new("heartbeat", Kind::WAIT, "Time between two comment lines in a silent event stream")
+        Setting::new("heartbeat", Kind::WAIT, "Interval between keep-alive comments on an idle event stream")
             .flag("heartbeat")
             .group(LIMITS)
             .default("15s")
@@ -314,7 +331,7 @@ const SERVE: Subcommand = Subcommand {
         Setting::new(
             "max-registrations",
             Kind::COUNT,
-            "Instances and candidates that are held for callers; more is 503",
+            "Maximum instances and candidates held for callers; further requests get 503",
         )
         .flag("max-registrations")
         .group(LIMITS)
@@ -323,7 +340,7 @@ const SERVE: Subcommand = Subcommand {
         Setting::new(
             "max-connections",
             Kind::Integer { min: 1, max: 1_000_000 },
-            "Connections at once, above max-streams and max-polls together; others wait",
+            "Maximum concurrent connections; others wait. Must exceed max-streams plus max-polls",
         )
         .flag("max-connections")
         .group(LIMITS)
@@ -337,13 +354,13 @@ const SERVE: Subcommand = Subcommand {
         Setting::new(
             "max-body",
             Kind::Size { min: 1, max: 16 << 20 },
-            "Largest body of a request; more is 413",
+            "Maximum request body size; larger requests get 413",
         )
         .flag("max-body")
         .group(LIMITS)
         .default("256KiB")
         .at_start(),
-        Setting::new("body-timeout", Kind::WAIT, "How long a request's body may pause")
+        Setting::new("body-timeout", Kind::WAIT, "How long a request body may stall")
             .flag("body-timeout")
             .group(LIMITS)
             .default("10s")

@@ -25,7 +25,7 @@ pub async fn unless_signalled<T>(ending: JoinHandle<T>) -> anyhow::Result<Result
     tokio::select! {
         ended = ending => Ok(ended),
         () = another(signals) => {
-            tracing::warn!("second signal: ending at once");
+            tracing::warn!("second signal received; exiting immediately");
             daemon::log::flush();
             std::process::exit(daemon::error::exit::FAILED.into())
         }
@@ -34,6 +34,6 @@ pub async fn unless_signalled<T>(ending: JoinHandle<T>) -> anyhow::Result<Result
 
 async fn another(mut signals: Signals) {
     while signals.next().await == Request::Reload {
-        tracing::info!("SIGHUP ignored: the agent is ending");
+        tracing::info!("SIGHUP ignored: the agent is shutting down");
     }
 }

@@ -41,7 +41,8 @@ impl TermTimes {
             return Ok(());
         }
         Err(format!(
-            "grace {:?} and the margin {:?} take more than half of the {:?} that a term lasts with this store and ttl: a renewal that failed could not be tried again in time; {most:?} is the longest grace",
+            "grace {:?} plus the margin {:?} exceeds half of the term ({:?} with this store and ttl), so a \
+             failed renewal could not be retried in time; {most:?} is the longest grace allowed",
             self.grace, self.margin, self.lasts
         ))
     }

@@ -27,8 +27,8 @@ pub fn describe<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String 
         near.iter().take(SUGGESTIONS).map(|(_, name)| name.escape_debug().to_string()).collect();
     let hint = match (near.is_empty(), others) {
         (false, _) => format!("did you mean {}?", near.join(" or ")),
-        (true, 0) => "there are no services at all: are --backend and --prefix right?".to_owned(),
-        (true, _) => "`reception-agent services` lists what there is".to_owned(),
+        (true, 0) => "the store has no services at all: check --backend and --prefix".to_owned(),
+        (true, _) => "`reception-agent services` lists the registered services".to_owned(),
     };
     format!("no instance of {name:?} is registered; {hint}")
 }

@@ -38,7 +38,7 @@ pub fn run(start: Start<Config>, name: &Name, as_json: bool) -> anyhow::Result<(
             }
         });
         lifecycle.run(|_: Config, _| Ok(())).await;
-        printing.await.context("the watch broke")
+        printing.await.context("the watch task failed")
     });
     runtime.shutdown_background();
     match ended? {

@@ -76,9 +76,9 @@ impl EventLoop {
                 }
                 exit = child::ended(now.child.as_ref()) => {
                     let supervise::Exit { status, why, orphans } = exit;
-                    tracing::info!(?status, ?why, strays = orphans, "the command has ended");
+                    tracing::info!(?status, ?why, strays = orphans, "the command exited");
                     if why == Why::DeadlineReached {
-                        tracing::warn!("leadership is lost: the command is killed");
+                        tracing::warn!("lost leadership; killing the command");
                     }
                     now.child = None;
                     Event::Ended { why }
@@ -106,19 +106,19 @@ impl EventLoop {
         let child = now.child.as_ref();
         match action {
             Action::Spawn { token, kill_at } => {
-                tracing::info!(token, "leading: the command is started");
+                tracing::info!(token, "elected leader; starting the command");
                 now.spawning = Some(self.spawn(token, kill_at));
             }
             Action::Rearm { kill_at } => {
                 child::send_to_guard(child, "the new deadline", |child| child.rearm(kill_at))
             }
-            Action::Stop => child::send_to_guard(child, "the stop order", Child::stop),
+            Action::Stop => child::send_to_guard(child, "the stop request", Child::stop),
             Action::Kill => {
-                tracing::warn!("leadership is lost: the command is killed");
-                child::send_to_guard(child, "the kill order", Child::kill);
+                tracing::warn!("lost leadership; killing the command");
+                child::send_to_guard(child, "the kill request", Child::kill);
             }
             Action::Resign { pause } => {
-                tracing::info!(pause_ms = millis(pause), "leadership is given up");
+                tracing::info!(pause_ms = millis(pause), "giving up leadership");
                 self.elector.resign(pause).await;
             }
             Action::Leave(ended) => {
@@ -137,7 +137,12 @@ impl EventLoop {
         };
         let most = TermTimes::of(lasts, requested).longest_grace();
         if requested > most {
-            tracing::warn!(?requested, given = ?most, term = ?lasts, "the store gives shorter terms than requested: the command's grace is cut");
+            tracing::warn!(
+                ?requested,
+                given = ?most,
+                term = ?lasts,
+                "the store grants shorter terms than requested; shortening the command's grace period"
+            );
         }
         most
     }
@@ -160,13 +165,13 @@ impl EventLoop {
 fn started(now: &mut CommandState, spawned: Result<Child, Error>) -> Event {
     match spawned {
         Ok(child) => {
-            tracing::info!(pid = child.pid(), guard = child.guard_pid(), "the command runs");
+            tracing::info!(pid = child.pid(), guard = child.guard_pid(), "the command is running");
             now.child = Some(child);
             Event::Started
         }
         Err(Error::TooLate { .. }) => Event::TooLate,
         Err(error) => {
-            tracing::error!(%error, "the command was not started");
+            tracing::error!(%error, "cannot start the command");
             Event::NotStarted
         }
     }

@@ -30,7 +30,7 @@ use state_machine::{Leadership, TokenRegression};
 /// What kept it from starting; 1 where the store gives smaller tokens than before.
 pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
     let Some(instance) = &start.config.instance else {
-        return Err(Failure::usage("a name is needed").into());
+        return Err(Failure::usage("a name is required").into());
     };
     let service = instance.service(name).map_err(|error| Failure::usage(error.to_string()))?;
     let command = Command::of(&start, instance, &service);
@@ -63,7 +63,7 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
             ended
         });
         lifecycle.run(|_: Config, _| Ok(())).await;
-        shutdown::unless_signalled(candidacy).await?.context("the candidacy broke")
+        shutdown::unless_signalled(candidacy).await?.context("the election task failed")
     });
     runtime.shutdown_background();
     Ok(ended??)
@@ -116,14 +116,14 @@ async fn announce(elector: &Elector, terms: TermTimes, drain: &Drain) -> Result<
 /// After a restart by a supervisor, it has forgotten the larger tokens.
 fn failed(regression: TokenRegression) -> Failure {
     tracing::error!("{regression}");
-    Failure::running("the store gives smaller tokens than before")
+    Failure::running("the store's fencing tokens went backwards")
 }
 
 /// Leaves the queue. A store that is unreachable does not delay that for long.
 async fn cancel(elector: &Elector, timeout: Duration) {
     if tokio::time::timeout(timeout, elector.cancel()).await.is_err() {
         tracing::warn!(
-            "cannot remove this candidate from the store: its place in the queue expires after its ttl"
+            "cannot remove this candidate from the store; its queue entry will expire after its ttl"
         );
     }
 }

@@ -64,8 +64,9 @@ pub enum Action {
 /// The store gave a smaller token than before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the store gives smaller tokens than before ({now} after {before}): it lost its data, or another one answers at its address. \
-     After a restart, this candidate takes them; whatever compares tokens has to forget the old ones first"
+    "the store's fencing tokens went backwards ({now} after {before}): it lost its data, or a different \
+     store now has its address. This candidate will accept the new tokens after a restart; first reset \
+     every system that compares tokens"
 )]
 pub struct TokenRegression {
     /// The largest so far.

@@ -20,9 +20,9 @@ pub async fn hook(line: String, service: Service, why: String) {
     match spec.spawn(Boottime::now() + LONGEST).await {
         Ok(child) => {
             if let Err(how) = child.wait().await.succeeded(LONGEST) {
-                tracing::warn!("the command of --on-disconnect {how}");
+                tracing::warn!("the --on-disconnect command {how}");
             }
         }
-        Err(error) => tracing::error!(%error, "the line of --on-disconnect was not started"),
+        Err(error) => tracing::error!(%error, "cannot start the --on-disconnect command"),
     }
 }

@@ -81,7 +81,7 @@ impl EventLoop {
                 () = self.drain.draining() => return End::Stopped,
                 exit = child::ended(self.child.as_ref()) => {
                     let Exit { status, why, orphans } = exit;
-                    tracing::info!(?status, ?why, strays = orphans, "the command has ended");
+                    tracing::info!(?status, ?why, strays = orphans, "the command exited");
                     self.child = None;
                     return End::Command(child::exit_code(status));
                 }
@@ -138,12 +138,12 @@ impl EventLoop {
         let mut leaving = tokio::spawn(registration.leave());
         let left = tokio::time::timeout(LEAVE_FIRST.min(timeout), &mut leaving).await.is_ok();
         if let Some(child) = &child {
-            child::send_to_guard(Some(child), "the stop order", Child::stop);
+            child::send_to_guard(Some(child), "the stop request", Child::stop);
             loop {
                 tokio::select! {
                     exit = child.wait() => {
                         let Exit { status, why, orphans } = exit;
-                        tracing::info!(?status, ?why, strays = orphans, "the command has ended");
+                        tracing::info!(?status, ?why, strays = orphans, "the command exited");
                         break;
                     }
                     number = forwarded.next() => child::send_to_guard(Some(child), "a signal", |child| child.signal(number)),
@@ -151,7 +151,7 @@ impl EventLoop {
             }
         }
         if !left && tokio::time::timeout_at(end, leaving).await.is_err() {
-            tracing::warn!("cannot remove the registration from the store: it expires after its ttl");
+            tracing::warn!("cannot remove the registration from the store; it will expire after its ttl");
         }
     }
 }

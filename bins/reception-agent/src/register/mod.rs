@@ -23,7 +23,7 @@ use event_loop::{End, EventLoop};
 pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
     let (Some(instance), Some(on_disconnect)) = (&start.config.instance, start.config.on_disconnect.clone())
     else {
-        return Err(Failure::usage("a name is needed").into());
+        return Err(Failure::usage("a name is required").into());
     };
     let service = instance.service(name).map_err(|error| Failure::usage(error.to_string()))?;
     let command = Command::of(&start, instance, &service);
@@ -42,7 +42,7 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
             None => None,
         };
         if let Some(child) = &child {
-            tracing::info!(pid = child.pid(), guard = child.guard_pid(), "the command runs");
+            tracing::info!(pid = child.pid(), guard = child.guard_pid(), "the command is running");
         }
         let registration = start.config.client.register(service);
         // The drain is over when the registration is removed and the command is dead.
@@ -65,12 +65,12 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
             end
         });
         lifecycle.run(|_: Config, _| Ok(())).await;
-        shutdown::unless_signalled(driven).await?.context("the registration broke")
+        shutdown::unless_signalled(driven).await?.context("the registration task failed")
     });
     runtime.shutdown_background();
     match ended? {
         End::Stopped | End::Command(0) => Ok(()),
-        End::Command(code) => Err(Failure::code(code, format!("the command ended with {code}")).into()),
+        End::Command(code) => Err(Failure::code(code, format!("the command exited with code {code}")).into()),
         End::Lost(why) => Err(Failure::running(format!("the registration was lost: {why}")).into()),
         End::Output(error) => Err(Failure::running(format!("standard output: {error}")).into()),
     }

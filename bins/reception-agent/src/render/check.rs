@@ -34,7 +34,7 @@ impl Check {
                 .map(str::trim)
                 .filter(|line| !line.is_empty());
             let output = output.collect::<Vec<_>>().join("; ");
-            format!("its check `{line}` {how}{}{output}", if output.is_empty() { "" } else { ": " })
+            format!("the check `{line}` {how}{}{output}", if output.is_empty() { "" } else { ": " })
         })
     }
 }

@@ -83,7 +83,7 @@ impl CapturedOutput {
         let (text, left_out) = &*locked(&self.kept);
         let mut text = String::from_utf8_lossy(text).trim_end().to_owned();
         if *left_out > 0 {
-            text.push_str(&format!(" .. and {left_out} bytes more"));
+            text.push_str(&format!(" ... and {left_out} more bytes"));
         }
         text
     }

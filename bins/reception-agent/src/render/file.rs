@@ -98,7 +98,8 @@ impl TargetFile {
         }
         fs::rename(&new.path, &new.target).map_err(|error| match error.kind() {
             io::ErrorKind::ResourceBusy => io::Error::other(format!(
-                "{error}: it is mounted by itself, as single files in containers are, and cannot be replaced: set in_place = true"
+                "{error}: the file is a mount point (such as a single-file mount in a container) and cannot \
+                 be replaced: set in_place = true"
             )),
             _ => error,
         })?;
@@ -232,7 +233,7 @@ fn keep_rights(old: &Path, new: &File) -> io::Result<Option<String>> {
     let (was, is) = ((found.uid(), found.gid()), (own.uid(), own.gid()));
     let owner = (was != is).then(|| {
         format!(
-            "its owner was {}:{} and is {}:{} now, mode {:o}",
+            "its owner changed from {}:{} to {}:{}, mode {:o}",
             was.0,
             was.1,
             is.0,
@@ -240,7 +241,7 @@ fn keep_rights(old: &Path, new: &File) -> io::Result<Option<String>> {
             found.mode() & 0o7777
         )
     });
-    let list = (!kept).then(|| "its access control list could not be kept".to_owned());
+    let list = (!kept).then(|| "its access control list could not be preserved".to_owned());
     let lost: Vec<String> = owner.into_iter().chain(list).collect();
     Ok((!lost.is_empty()).then(|| lost.join("; ")))
 }

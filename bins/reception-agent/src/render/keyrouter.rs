@@ -42,7 +42,9 @@ pub fn render(snapshot: &ServicesSnapshot, names: bool) -> (String, Vec<String>)
                 let id = unique_id(service);
                 let first = ids.entry(id.clone()).or_insert_with(|| node.clone());
                 if *first != node {
-                    odd.push(format!("two instances of {name} have the id {id:?}: one has no name"));
+                    odd.push(format!(
+                        "two instances of {name} have the id {id:?}: writing one without a node name"
+                    ));
                 }
             }
             let heaviest = nodes.entry(node).or_insert(weight);
@@ -53,7 +55,9 @@ pub fn render(snapshot: &ServicesSnapshot, names: bool) -> (String, Vec<String>)
         ids.retain(|node, id| {
             let is_free = node == id || !nodes.contains_key(id);
             if !is_free {
-                odd.push(format!("the id {id:?} in {name} is another node's address: {node} has no name"));
+                odd.push(format!(
+                    "the id {id:?} in {name} is another node's address: writing {node} without a name"
+                ));
             }
             is_free
         });
@@ -84,7 +88,7 @@ fn weight(service: &Service, names: bool) -> Result<f64, String> {
     let number = text.trim().parse().ok().filter(is_weight).map(f64::abs);
     number.ok_or_else(|| {
         format!(
-            "the weight {text:?} of {} {} is neither 0 nor a number from {MIN_WEIGHT} to {most}: it counts as 1",
+            "the weight {text:?} of {} {} is neither 0 nor a number from {MIN_WEIGHT} to {most}: using 1",
             service.name, service.id
         )
     })
@@ -132,7 +136,7 @@ mod tests {
         let nodes = "    { Name = \"one\", Address = \"a:80\" },\n    \
                      { Name = \"two\", Address = \"b:80\", Weight = 2 },\n    \"c:80\",\n";
         assert!(text.contains(nodes), "{text}");
-        assert_eq!(odd, ["two instances of web have the id \"one\": one has no name"]);
+        assert_eq!(odd, ["two instances of web have the id \"one\": writing one without a node name"]);
     }
 
     #[test]
@@ -157,7 +161,7 @@ mod tests {
         let nodes = "    \"a:80\",\n    { Name = \"b\", Address = \"b:80\" },\n    \
                      { Name = \"c:80\", Address = \"c:80\" },\n";
         assert!(text.contains(nodes), "{text}");
-        assert_eq!(odd, ["the id \"b:80\" in web is another node's address: a:80 has no name"]);
+        assert_eq!(odd, ["the id \"b:80\" in web is another node's address: writing a:80 without a name"]);
     }
 
     #[test]

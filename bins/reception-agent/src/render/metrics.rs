@@ -50,7 +50,7 @@ impl FileProblems {
     fn publish(&self) {
         let Some(condition) = &self.condition else { return };
         let all: Vec<String> = self.by_path.iter().map(|(path, why)| format!("{path}: {why}")).collect();
-        let detail = if all.is_empty() { "every file is as it should be".to_owned() } else { all.join("; ") };
+        let detail = if all.is_empty() { "all files are up to date".to_owned() } else { all.join("; ") };
         condition.set(all.is_empty(), detail);
     }
 }
@@ -66,23 +66,19 @@ impl Counters {
     /// Registers them.
     pub fn register(&self, registry: &mut Registry) {
         let counters = [
-            ("render_written", "Files written, because what they should hold had changed", &self.written),
+            ("render_written", "Files written because their content changed", &self.written),
             ("render_failures", "Files that could not be rendered or written", &self.failures),
-            ("render_actions", "Notifications of a file's readers", &self.notified),
-            (
-                "render_action_failures",
-                "Notifications of a file's readers that failed",
-                &self.notify_failures,
-            ),
+            ("render_actions", "Notifications sent to a file's readers", &self.notified),
+            ("render_action_failures", "Failed attempts to notify a file's readers", &self.notify_failures),
         ];
         for (name, help, counter) in counters {
             registry.register(name, help, counter.clone());
         }
-        let help = "Services whose newest list does not count, and why: unconfirmed, empty or few";
+        let help = "Services whose latest list is ignored, by reason: unconfirmed, empty or few";
         registry.register("render_held_services", help, self.held.clone());
-        let help = "Whether a file or its readers do not have what they should";
+        let help = "Whether a file or its readers are out of date";
         registry.register("render_behind", help, self.behind.clone());
-        let help = "When the file was last found or made right, in seconds since 1970";
+        let help = "When the file was last known to be up to date, in Unix seconds";
         registry.register("render_last_success_seconds", help, self.last_success.clone());
     }
 

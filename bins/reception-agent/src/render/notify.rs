@@ -45,7 +45,8 @@ impl OnChange {
 /// Sends the signal to each process of the pid file. One that is gone is no failure if another one got it.
 fn send(pid_file: &Path, name: &str) -> Result<(), String> {
     let shown = pid_file.display();
-    let text = std::fs::read_to_string(pid_file).map_err(|error| format!("the pid file {shown}: {error}"))?;
+    let text = std::fs::read_to_string(pid_file)
+        .map_err(|error| format!("cannot read the pid file {shown}: {error}"))?;
     let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let results: Vec<_> = lines.iter().map(|line| send_one(line, &shown.to_string(), name)).collect();
     if results.iter().any(Result::is_ok) {
@@ -63,21 +64,21 @@ fn send_one(line: &str, shown: &str, name: &str) -> Result<(), String> {
     let number = line.parse().ok().filter(|number| *number > 0).and_then(Pid::from_raw);
     let Some(pid) = number else {
         let text: String = line.chars().take(20).collect();
-        return Err(format!("the pid file {shown} holds no process id: {text:?}"));
+        return Err(format!("the pid file {shown} contains no process id: {text:?}"));
     };
     if pid == rustix::process::getpid() {
-        return Err(format!("the pid file {shown} holds the process id of this agent"));
+        return Err(format!("the pid file {shown} contains the process id of this agent"));
     }
     let failed = |error: rustix::io::Errno| match error {
-        rustix::io::Errno::SRCH => format!("process {pid} of {shown} is gone"),
-        error => format!("process {pid} of {shown}: {error}"),
+        rustix::io::Errno::SRCH => format!("process {pid} from {shown} is not running"),
+        error => format!("cannot signal process {pid} from {shown}: {error}"),
     };
     // From here on the id cannot become another process's.
     let process = pidfd_open(pid, PidfdFlags::empty()).map_err(failed)?;
     let signal = number_of(name).ok_or_else(|| format!("{name} is not a signal"))?;
     if matches!(signal, Signal::HUP | Signal::USR1 | Signal::USR2) && !handles(pid, signal) {
         return Err(format!(
-            "process {pid} of {shown} does not handle SIG{name}, which would end it: not sent"
+            "process {pid} from {shown} does not handle SIG{name}, which would terminate it; signal not sent"
         ));
     }
     pidfd_send_signal(process, signal).map_err(failed)
@@ -119,7 +120,8 @@ async fn run(words: &[String], timeout: Duration, path: &Path) -> Result<(), Str
         tracing::warn!(
             command = shown,
             processes = ran.left,
-            "the command left processes running, and systemd ends them with this service: reload the reader's own service instead, as with `systemctl reload haproxy`"
+            "the command left processes running, which systemd will kill when this service stops; reload \
+             the reader's own service instead, for example with `systemctl reload haproxy`"
         );
     }
     ran.result.map_err(|how| format!("`{shown}` {how}"))
@@ -144,7 +146,7 @@ mod tests {
         assert!(send(&path, "HUP").unwrap_err().contains("is empty"));
         for text in ["x", "0", "-1", "99999999999"] {
             std::fs::write(&path, text).unwrap();
-            assert!(send(&path, "HUP").unwrap_err().contains("holds no process id"), "{text}");
+            assert!(send(&path, "HUP").unwrap_err().contains("contains no process id"), "{text}");
         }
         std::fs::write(&path, format!("{}\n", std::process::id())).unwrap();
         assert!(send(&path, "HUP").unwrap_err().contains("of this agent"));
@@ -160,7 +162,7 @@ mod tests {
         assert!(child.try_wait().unwrap().is_none(), "it lives");
         send(&path, "TERM").unwrap();
         child.wait().unwrap();
-        assert!(send(&path, "HUP").unwrap_err().contains("is gone"));
+        assert!(send(&path, "HUP").unwrap_err().contains("is not running"));
         // One line for each process.
         let mut other = std::process::Command::new("sleep").arg("60").spawn().unwrap();
         std::fs::write(&path, format!("{}\n{}\n", child.id(), other.id())).unwrap();

@@ -136,7 +136,7 @@ impl FileTask {
         let bytes = match self.text(snapshot).await {
             Ok(text) => text.into_bytes(),
             Err(error) => {
-                self.failed(format!("its template cannot be rendered: {error}"));
+                self.failed(format!("cannot render the template: {error}"));
                 return RenderOutcome::Refused;
             }
         };
@@ -155,7 +155,12 @@ impl FileTask {
             let emptied = self.schedule.emptied();
             if !emptied.is_empty() {
                 let services = some(&emptied);
-                tracing::warn!(%path, count = emptied.len(), services, "services have no instances left, and the file is without them");
+                tracing::warn!(
+                    %path,
+                    count = emptied.len(),
+                    services,
+                    "services have no instances left; the file now lists none for them"
+                );
             }
         }
         self.metrics.up_to_date();
@@ -168,7 +173,7 @@ impl FileTask {
 
     /// Checks and writes the file. Returns false if it was the same already.
     async fn write(&self, bytes: &[u8]) -> Result<bool, String> {
-        let failed = |error: io::Error| format!("it cannot be written: {error}");
+        let failed = |error: io::Error| format!("cannot write the file: {error}");
         let (target, content, notifies) =
             (self.target.clone(), bytes.to_vec(), self.spec.on_change != OnChange::None);
         let has_to_be_new = self.spec.check.is_some() || !self.spec.in_place;
@@ -192,7 +197,11 @@ impl FileTask {
         put.await.map_err(failed)?;
         if let Some(lost) = lost.filter(|_| !in_place) {
             let path = self.spec.path.display();
-            tracing::warn!(%path, "the file's readers may not be able to read it any more: {lost}. Run the agent as root or as that owner, or set in_place = true");
+            tracing::warn!(
+                %path,
+                "the file's readers may have lost access: {lost}. Run the agent as root or as the previous \
+                 owner, or set in_place = true"
+            );
         }
         Ok(true)
     }
@@ -216,7 +225,11 @@ impl FileTask {
         }
         let (target, lists) = (self.target.clone(), snapshot.clone());
         if let Err(error) = blocking(move || target.remember(&saved_lists::encode(&lists))).await {
-            tracing::debug!(path = %self.spec.path.display(), %error, "the lists cannot be kept for the next start");
+            tracing::debug!(
+                path = %self.spec.path.display(),
+                %error,
+                "cannot save the lists for the next start"
+            );
         }
         self.remembered = Some(snapshot.clone());
     }
@@ -249,7 +262,7 @@ impl FileTask {
         match notified {
             Err(problem) => {
                 self.metrics.set_problem(Some(&format!("its readers were not notified: {problem}")));
-                tracing::warn!(%path, "the file's command failed, retrying: {problem}");
+                tracing::warn!(%path, "cannot notify the file's readers, retrying: {problem}");
                 false
             }
             Ok(()) if notifies => {
@@ -257,7 +270,11 @@ impl FileTask {
                 tracing::info!(%path, "the readers were notified");
                 let target = self.target.clone();
                 if let Err(error) = blocking(move || target.clear_pending()).await {
-                    tracing::warn!(%path, "cannot remove the marker file of a notification, the next start notifies the readers again: {error}");
+                    tracing::warn!(
+                        %path,
+                        "cannot remove the pending-notification marker; the next start will notify the \
+                         readers again: {error}"
+                    );
                 }
                 true
             }
@@ -289,7 +306,7 @@ impl FileTask {
             }
             Err(error) if !self.look_failed => {
                 self.look_failed = true;
-                tracing::warn!(%path, "the file cannot be read: {error}");
+                tracing::warn!(%path, "cannot read the file: {error}");
             }
             Err(_) => {}
         }
@@ -327,20 +344,25 @@ fn log_held(spec: &RenderSpec, why: HoldReason, names: &[String]) {
     let (path, count) = (spec.path.display(), names.len());
     let services = some(names);
     if names.is_empty() {
-        tracing::info!(%path, why = why.word(), "using the newest lists again");
+        tracing::info!(%path, why = why.word(), "using the latest lists again");
         return;
     }
     match why {
         HoldReason::Unconfirmed => {
-            tracing::warn!(%path, count, services, "the lists are uncertain: keeping the last good ones");
+            tracing::warn!(
+                %path,
+                count,
+                services,
+                "lists are stale or unreadable; keeping the last good ones"
+            );
         }
         HoldReason::Empty => tracing::warn!(
             %path, count, services, grace_ms = spec.rule.held.empty_grace.as_millis() as u64,
-            "lists are empty: the last good ones stay until they were empty for the grace"
+            "lists are empty; keeping the last good ones until empty_grace has passed"
         ),
         HoldReason::Few => tracing::warn!(
             %path, count, services, min_instances = spec.rule.held.min_instances,
-            "lists have too few instances: the last good ones stay"
+            "lists have too few instances; keeping the last good ones"
         ),
     }
 }

@@ -35,8 +35,8 @@ pub fn specs(values: &Values, problems: &mut Problems) -> Option<Vec<RenderSpec>
         let spec = spec(row, problems).filter(|spec| {
             let (path, shown) = (input_files::canonical(&spec.path), spec.path.display());
             let problem = match read.get(&path) {
-                Some(what) => format!("{shown} is {what}, which the agent reads: name another file"),
-                None if !paths.insert(path) => format!("{shown} is kept by another [[render]] already"),
+                Some(what) => format!("{shown} is {what}, which the agent reads: choose another file"),
+                None if !paths.insert(path) => format!("{shown} is already written by another [[render]]"),
                 None => return true,
             };
             problems.report(row, key!("path"), problem);
@@ -53,9 +53,9 @@ pub fn specs(values: &Values, problems: &mut Problems) -> Option<Vec<RenderSpec>
 fn spec(row: &Values, problems: &mut Problems) -> Option<RenderSpec> {
     let path = row.opt_path(key!("path"));
     match &path {
-        None => problems.report(row, key!("path"), "'path' is needed: the file to keep"),
+        None => problems.report(row, key!("path"), "'path' is required: the file to write"),
         Some(path) if path.file_name().is_none() => {
-            problems.report(row, key!("path"), format!("{} names no file", path.display()));
+            problems.report(row, key!("path"), format!("{} has no file name", path.display()));
         }
         Some(_) => {}
     }
@@ -77,7 +77,7 @@ fn check_line(row: &Values, problems: &mut Problems) -> Option<Option<Check>> {
         problems.report(
             row,
             key!("check"),
-            "write %s where the path of the new file belongs, as in \"haproxy -c -f %s\"",
+            "must contain %s for the path of the new file, as in \"haproxy -c -f %s\"",
         );
         return None;
     }
@@ -95,7 +95,7 @@ pub(crate) fn held_rule(row: &Values) -> Option<last_good_list::Rule> {
 fn selection(row: &Values, problems: &mut Problems) -> Option<ServiceSelection> {
     let names = row.texts(key!("services"));
     if names.is_empty() {
-        problems.report(row, key!("services"), "'services' is needed: a list of names, or [\"*\"] for all");
+        problems.report(row, key!("services"), "'services' is required: a list of names, or [\"*\"] for all");
         return None;
     }
     if names == [ALL] {
@@ -105,9 +105,9 @@ fn selection(row: &Values, problems: &mut Problems) -> Option<ServiceSelection> 
     let mut unique = BTreeSet::new();
     for name in &names {
         let problem = match Name::new(name) {
-            _ if name == ALL => Some("\"*\" means all services: it stands alone".to_owned()),
+            _ if name == ALL => Some("\"*\" means all services and cannot be combined with names".to_owned()),
             Err(error) => Some(error.to_string()),
-            Ok(_) if !unique.insert(name) => Some(format!("{name:?} is there twice")),
+            Ok(_) if !unique.insert(name) => Some(format!("{name:?} is listed twice")),
             Ok(_) => None,
         };
         if let Some(problem) = problem {
@@ -133,15 +133,15 @@ fn format(row: &Values, problems: &mut Problems) -> Option<Format> {
             }
         },
         (Some(_), Some(_)) => {
-            problems.report(row, key!("template"), "the file has a 'format' already: keep one of the two");
+            problems.report(
+                row,
+                key!("template"),
+                "'format' is also set: use 'format' or 'template', not both",
+            );
             None
         }
         (None, None) => {
-            problems.report(
-                row,
-                key!("format"),
-                "'format' or 'template' is needed: what the file looks like",
-            );
+            problems.report(row, key!("format"), "'format' or 'template' is required");
             None
         }
     }
@@ -153,7 +153,7 @@ fn debounce(row: &Values, problems: &mut Problems) -> Option<(Duration, Duration
         return Some((quiet, longest));
     }
     if row.is_set(key!("debounce_max")) {
-        problems.report(row, key!("debounce_max"), "is shorter than 'debounce': give it at least as long");
+        problems.report(row, key!("debounce_max"), "must not be shorter than 'debounce'");
         return None;
     }
     // A debounce longer than the default maximum raises the maximum.
@@ -171,11 +171,7 @@ fn on_change(row: &Values, problems: &mut Problems) -> Option<OnChange> {
     ] {
         let checks = key == key!("command_timeout") && row.is_set(key!("check"));
         if row.is_set(key) && chosen != of && !checks {
-            problems.report(
-                row,
-                key,
-                format!("'{key}' goes with on_change = \"{of}\", and that is \"{chosen}\""),
-            );
+            problems.report(row, key, format!("'{key}' requires on_change = \"{of}\", not \"{chosen}\""));
             good = false;
         }
     }
@@ -183,7 +179,7 @@ fn on_change(row: &Values, problems: &mut Problems) -> Option<OnChange> {
         "signal" => {
             let pid_file = row.opt_path(key!("pid_file"));
             if pid_file.is_none() {
-                problems.report(row, key!("pid_file"), "'pid_file' is needed for on_change = \"signal\"");
+                problems.report(row, key!("pid_file"), "'pid_file' is required for on_change = \"signal\"");
             }
             let name = row.opt_choice(key!("signal"))?;
             let signal = SIGNALS.iter().copied().find(|known| *known == name)?;
@@ -195,7 +191,7 @@ fn on_change(row: &Values, problems: &mut Problems) -> Option<OnChange> {
                 problems.report(
                     row,
                     key!("command"),
-                    "'command' is needed for on_change = \"command\": [\"PROGRAM\", \"ARGUMENT\"]",
+                    "'command' is required for on_change = \"command\": [\"PROGRAM\", \"ARGUMENT\"]",
                 );
                 return None;
             }
@@ -214,7 +210,7 @@ pub fn check(values: &Values, problems: &mut Problems) {
         for key in [key!("path"), key!("pid_file")] {
             let folder = row.opt_path(key).and_then(|path| path.parent().map(Path::to_owned));
             if let Some(folder) = folder.filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
-                let message = format!("there is no directory {}", folder.display());
+                let message = format!("directory {} does not exist", folder.display());
                 // A service's directory there is gone while the service is stopped.
                 if folder.starts_with("/run") {
                     problems.warn(row, key, message);
@@ -225,7 +221,7 @@ pub fn check(values: &Values, problems: &mut Problems) {
         }
         check_template(row, problems);
         if let Some(program) = row.texts(key!("command")).first().filter(|program| !is_there(program)) {
-            problems.report(row, key!("command"), format!("there is no program {program:?}"));
+            problems.report(row, key!("command"), format!("program {program:?} not found"));
         }
     }
 }

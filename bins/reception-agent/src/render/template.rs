@@ -66,7 +66,7 @@ impl Template {
         let wrong = |what: String| TemplateError { file: file.to_string(), line: 0, what };
         let size = std::fs::metadata(path).map_err(|error| wrong(error.to_string()))?.len();
         if size > LARGEST {
-            return Err(wrong(format!("it has {size} bytes, {LARGEST} are the most")));
+            return Err(wrong(format!("the template is {size} bytes; the limit is {LARGEST}")));
         }
         let source = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
         let template = Self::of(&file, &source);
@@ -216,7 +216,7 @@ mod tests {
         assert!(error.to_string().contains("/t:3: "), "{error}");
         assert_eq!(Template::read(&dir.path().join("none")).unwrap_err().line, 0);
         std::fs::write(&path, vec![b'x'; (LARGEST + 1) as usize]).unwrap();
-        assert!(Template::read(&path).unwrap_err().what.contains("1048576 are the most"));
+        assert!(Template::read(&path).unwrap_err().what.contains("the limit is 1048576"));
     }
 
     #[test]

@@ -53,7 +53,7 @@ pub fn check(template: &Template, selection: &ServiceSelection) -> Result<(), Ch
     let mut unknown = compiled.undeclared_variables(true).into_iter().collect::<Vec<_>>();
     unknown.retain(|name| is_unknown(name, selection, &globals));
     unknown.sort_unstable();
-    let nothing = format!("there is no {}", unknown.join(", "));
+    let nothing = format!("undefined variable: {}", unknown.join(", "));
     let Err(error) = rendered else {
         // `is defined`, `default` and `length` accept undefined variables.
         let error =
@@ -70,7 +70,7 @@ pub fn check(template: &Template, selection: &ServiceSelection) -> Result<(), Ch
         _ => {
             let what = &failed.error.what;
             failed.error.what =
-                format!("fails with made-up instances, whose attributes are all \"1\": {what}");
+                format!("fails with sample instances, whose attributes are all \"1\": {what}");
             failed.certain = false;
         }
     }
@@ -94,7 +94,7 @@ fn no_field(name: &str) -> String {
     match near.filter(|(distance, _)| 3 * distance <= name.len()) {
         Some((_, near)) => format!("an instance has no {name:?}: did you mean {near:?}?"),
         None => format!(
-            "an instance has no {name:?}, only {}; what its owner gave it is in attributes, as in \
+            "an instance has no {name:?}, only {}; custom values are in attributes, as in \
              attributes.get('zone', '')",
             FIELDS.join(", ")
         ),
@@ -178,8 +178,8 @@ mod tests {
         let good = "{% for i in services.web %}{{ i.attributes.zone }}{{ i.attributes.get('weight', 1) | int }}{% endfor %}{{ index }}{{ range(3) }}";
         assert_eq!(tried(good), Ok(()));
         for (source, what) in [
-            ("{{ servces }}", "there is no servces"),
-            ("{% for i in services.wbe %}{% endfor %}", "there is no services.wbe"),
+            ("{{ servces }}", "undefined variable: servces"),
+            ("{% for i in services.wbe %}{% endfor %}", "undefined variable: services.wbe"),
             ("{{ index | hex }}", "hex"),
             ("{{ index is even_more }}", "even_more"),
             ("{{ now() }}", "now"),

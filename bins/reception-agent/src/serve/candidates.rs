@@ -133,7 +133,11 @@ impl CandidateTask {
                 () = ended(held.as_ref()) => {
                     if let Some(HeldCandidate { elector, .. }) = &held {
                         let service = elector.service();
-                        tracing::warn!(name = %service.name, id = service.id, "candidate not kept alive by its caller: removed from the queue");
+                        tracing::warn!(
+                            name = %service.name,
+                            id = service.id,
+                            "candidate was not renewed by its caller; removing it from the queue"
+                        );
                         self.counters.expired.inc();
                     }
                     self.leave(&mut held).await;
@@ -157,7 +161,7 @@ impl CandidateTask {
         let service = if new && brief { self.registered_service(service).await } else { service };
         let begin = Boottime::now();
         let held = held.get_or_insert_with(|| {
-            tracing::info!(name = %service.name, id = service.id, "added a candidate for a caller of the API");
+            tracing::info!(name = %service.name, id = service.id, "added a candidate for an API caller");
             HeldCandidate {
                 elector: self.client.elector(service.clone()),
                 ends: begin + ttl,
@@ -208,12 +212,19 @@ impl CandidateTask {
             let left = held.promised.since(Boottime::now());
             if !left.is_zero() {
                 let service = held.elector.service();
-                tracing::info!(name = %service.name, id = service.id, ?left, "a caller may still rely on its leadership: waiting");
+                tracing::info!(
+                    name = %service.name,
+                    id = service.id,
+                    ?left,
+                    "a caller may still rely on its leadership; delaying shutdown"
+                );
             }
             tokio::select! {
                 () = held.promised.reached() => {}
                 () = self.drain.expired() => {
-                    tracing::warn!("leadership of a caller is not given up in order: it ends by the ttl");
+                    tracing::warn!(
+                        "shutting down without releasing a caller's leadership; it will expire after its ttl"
+                    );
                     // The process ends now, and with it the renewals.
                     std::future::pending::<()>().await;
                 }

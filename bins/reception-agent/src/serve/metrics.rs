@@ -39,23 +39,27 @@ impl Counters {
     /// Registers them.
     pub fn register(&self, registry: &mut Registry) {
         let counters = [
-            ("expired", "Instances and candidates that their callers did not keep alive", &self.expired),
-            ("refused", "Requests refused because a bound was reached", &self.refused),
+            (
+                "expired",
+                "Instances and candidates that expired because their callers did not renew them",
+                &self.expired,
+            ),
+            ("refused", "Requests rejected because a limit was reached", &self.refused),
             ("unanswered", "Requests that the store did not answer in time", &self.unanswered),
             ("forbidden", "Change requests that were not allowed", &self.forbidden),
-            ("store_outages", "Times at which the store stopped answering", &self.outages),
+            ("store_outages", "Number of times the store became unreachable", &self.outages),
         ];
         for (name, help, counter) in counters {
             registry.register(name, help, counter.clone());
         }
         let gauges = [
-            ("store_reachable", "Whether the store answers", &self.reachable),
+            ("store_reachable", "Whether the store is reachable", &self.reachable),
             ("streams", "Event streams", &self.streams),
-            ("polls", "Long polls that wait", &self.polls),
+            ("polls", "Pending long polls", &self.polls),
             ("instances", "Instances held for callers", &self.instances),
-            ("candidates", "Candidates that stand for callers", &self.candidates),
-            ("watches", "Lists that are kept up to date", &self.watches),
-            ("stale_watches", "Lists that the store does not confirm now", &self.stale),
+            ("candidates", "Election candidates held for callers", &self.candidates),
+            ("watches", "Watched lists", &self.watches),
+            ("stale_watches", "Watched lists that are stale", &self.stale),
             ("unreadable_records", "Records left out of lists because they cannot be read", &self.unreadable),
         ];
         for (name, help, gauge) in gauges {

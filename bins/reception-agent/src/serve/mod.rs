@@ -50,7 +50,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// # Errors
 /// What kept it from starting.
 pub fn run(start: Start<Config>) -> anyhow::Result<()> {
-    let Some(serve) = &start.config.serve else { return Err(Failure::usage("serve is needed").into()) };
+    let Some(serve) = &start.config.serve else {
+        return Err(Failure::usage("the serve subcommand is required").into());
+    };
     // Each list that is watched over etcd or Consul has a connection, as each caller has.
     daemon::files::raise_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
@@ -169,7 +171,7 @@ async fn monitor(api: Arc<Api>, condition: ConditionHandle) {
         let detail = match &health.why {
             None if !health.reached => "the store has not answered yet".to_owned(),
             None => format!("{} lists are up to date", health.watched),
-            Some(why) => format!("{} of {} lists are not confirmed: {why}", health.stale, health.watched),
+            Some(why) => format!("{} of {} lists are stale: {why}", health.stale, health.watched),
         };
         condition.set(health.reached && health.why.is_none(), detail);
         outage_log::log(failures.update(begin.elapsed(), health.why), "reading lists");

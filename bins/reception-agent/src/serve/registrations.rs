@@ -139,7 +139,12 @@ impl RegistrationTask {
                 () = ended(held.as_ref()) => {
                     if let Some(HeldRegistration { registration, ttl, .. }) = &held {
                         let service = registration.service();
-                        tracing::warn!(name = %service.name, id = service.id, ?ttl, "registration not kept alive by its caller: removed");
+                        tracing::warn!(
+                            name = %service.name,
+                            id = service.id,
+                            ?ttl,
+                            "registration was not renewed by its caller; removing it"
+                        );
                         self.counters.expired.inc();
                     }
                     self.leave(&mut held).await;
@@ -163,11 +168,16 @@ impl RegistrationTask {
     ) -> RegistrationStatus {
         let new = held.as_ref().is_none_or(|held| *held.registration.service() != service);
         if new {
-            tracing::info!(name = %service.name, id = service.id, changes = held.is_some(), "registering for a caller of the API");
+            tracing::info!(
+                name = %service.name,
+                id = service.id,
+                changes = held.is_some(),
+                "registering an instance for an API caller"
+            );
         }
         if let Some(held) = held.as_mut().filter(|_| new) {
             let updated = held.registration.update(service.clone()).await;
-            updated.expect("a task has calls of one name and id");
+            updated.expect("all calls to a task have the same name and id");
         }
         let held = held.get_or_insert_with(|| {
             let registration = self.client.register(service);

@@ -237,7 +237,8 @@ impl Subscriptions {
         let blind = self.lists.hides_names();
         if blind && !std::mem::replace(&mut self.blind, blind) {
             tracing::warn!(
-                "the token may see none of the services in Consul: a file of all services stays as it is"
+                "the ACL token has no permission to read any service in Consul; leaving files that list all \
+                 services unchanged"
             );
         }
         self.blind = blind;

@@ -14,35 +14,35 @@ const MIN_INSTANCES: Setting = Setting::new(
 const EMPTY_GRACE: Setting = Setting::new(
     "empty_grace",
     Kind::DURATION,
-    "How long an empty list has to be confirmed before it replaces a full one",
+    "How long a list must stay empty before it replaces a non-empty one",
 )
 .default("30s");
 
 /// The keys of one `[[render]]`.
 pub(super) static RENDER: &[Setting] = &[
-    Setting::new("path", Kind::Path, "The file to keep"),
-    Setting::new("services", Kind::Texts, "Names of the services in it, or \"*\" for all"),
+    Setting::new("path", Kind::Path, "The file to write"),
+    Setting::new("services", Kind::Texts, "Names of the services to include, or \"*\" for all"),
     Setting::new(
         "format",
         Kind::Choice(&["keyrouter", "keyrouter-names"]),
-        "What it looks like: keyrouter's file of services, or the same with the instances' ids as names",
+        "Built-in format: keyrouter's services file, or the same with instance ids as node names",
     ),
-    Setting::new("template", Kind::Path, "Or a template (minijinja) for it, read again on SIGHUP"),
-    Setting::new("debounce", Kind::DURATION, "How long lists have to be quiet before the file is written")
+    Setting::new("template", Kind::Path, "Template (minijinja) to use instead of a format; reread on SIGHUP"),
+    Setting::new("debounce", Kind::DURATION, "How long lists must stay unchanged before the file is written")
         .default("100ms"),
-    Setting::new("debounce_max", Kind::DURATION, "How long lists that are never quiet can put that off")
+    Setting::new("debounce_max", Kind::DURATION, "Maximum delay of a write while lists keep changing")
         .default("2s"),
     MIN_INSTANCES,
     EMPTY_GRACE,
     Setting::new(
         "check",
         Kind::Text,
-        "Shell command that has to succeed on the new file, `%s`, before it takes the old one's place",
+        "Shell command that must succeed on the new file, `%s`, before it replaces the old one",
     ),
     Setting::new(
         "in_place",
         Kind::Switch,
-        "Write into the file instead of replacing it, as a file that is mounted by itself needs it",
+        "Overwrite the file instead of replacing it; required for single-file mounts",
     ),
     Setting::new(
         "on_change",
@@ -53,18 +53,21 @@ pub(super) static RENDER: &[Setting] = &[
     Setting::new("pid_file", Kind::Path, "File with the process id to signal"),
     Setting::new("signal", Kind::Choice(SIGNALS), "The signal to send").default("HUP").compat(without_sig),
     Setting::new("command", Kind::Texts, "Program and arguments to run, as a list of words"),
-    Setting::new("command_timeout", Kind::WAIT, "How long the command, or the check, may take")
-        .default("30s"),
+    Setting::new("command_timeout", Kind::WAIT, "Timeout for the command and for the check").default("30s"),
 ];
 
 /// The keys of one `[[spawn]]`.
 pub(super) static SPAWN: &[Setting] = &[
-    Setting::new("service", Kind::Text, "The service whose instances are nodes"),
+    Setting::new("service", Kind::Text, "The service whose instances become nodes"),
     Setting::new("api", Kind::Url, "A spawn-proxy's API: http://HOST:PORT or https://HOST:PORT"),
-    Setting::new("token_file", Kind::Path, "File with the bearer token of that API, read at each call"),
-    Setting::new("ca_file", Kind::Path, "Authorities (PEM) to trust for https, instead of the system's"),
-    Setting::new("cert_file", Kind::Path, "Our own certificate (PEM) for https, where the API asks for one"),
-    Setting::new("key_file", Kind::Path, "Its key (PEM)"),
+    Setting::new(
+        "token_file",
+        Kind::Path,
+        "File with the bearer token for that API, reread for each request",
+    ),
+    Setting::new("ca_file", Kind::Path, "CA certificates (PEM) to trust for https, instead of the system's"),
+    Setting::new("cert_file", Kind::Path, "Client certificate (PEM) for https, if the API requires one"),
+    Setting::new("key_file", Kind::Path, "Private key (PEM) of that certificate"),
     Setting::new(
         "on_leave",
         Kind::Choice(&["maintenance", "delete"]),

@@ -22,13 +22,13 @@ const LONGEST: usize = 16 << 20;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApiError {
     /// The file with the token.
-    #[error("the token cannot be read: {0}")]
+    #[error("token file {0}")]
     Token(String),
     /// No response.
     #[error(transparent)]
     Fetch(#[from] FetchError),
     /// An error response.
-    #[error("it answered {status}: {what}")]
+    #[error("the proxy returned {status}: {what}")]
     Refused {
         /// The status.
         status: StatusCode,
@@ -36,7 +36,7 @@ pub enum ApiError {
         what: String,
     },
     /// A response that no spawn-proxy gives.
-    #[error("it gave an answer that is not understood, is it a spawn-proxy's API? {0}")]
+    #[error("unexpected response (is this a spawn-proxy API?): {0}")]
     Odd(String),
 }
 
@@ -156,7 +156,7 @@ fn token(file: &Path) -> Result<HeaderValue, ApiError> {
     let wrong = |what: String| ApiError::Token(format!("{}: {what}", file.display()));
     let text = text_file::secret::token(file).map_err(|error| ApiError::Token(error.to_string()))?;
     let mut value = HeaderValue::from_str(&format!("Bearer {}", text.as_str()))
-        .map_err(|_| wrong("it holds characters that no token has".to_owned()))?;
+        .map_err(|_| wrong("contains characters that are invalid in a token".to_owned()))?;
     value.set_sensitive(true);
     Ok(value)
 }

@@ -43,13 +43,17 @@ impl Counters {
         registry.register("spawn_changes", help, self.changes.clone());
         let help = "Removals that the proxy refused because of undelivered writes";
         registry.register("spawn_conflicts", help, self.conflicts.clone());
-        registry.register("spawn_failures", "Rounds of changes that failed", self.failures.clone());
+        registry.register(
+            "spawn_failures",
+            "Failed attempts to sync the proxy's nodes",
+            self.failures.clone(),
+        );
         registry.register("spawn_nodes", "Nodes that this agent added", self.nodes.clone());
-        let help = "Instances whose node somebody else added: they are not touched";
+        let help = "Instances whose node this agent did not add and leaves alone";
         registry.register("spawn_foreign_nodes", help, self.foreign.clone());
-        let help = "Whether the newest list of the service does not count: unconfirmed, empty or too few";
+        let help = "Whether the service's latest list is ignored: unconfirmed, empty or too few instances";
         registry.register("spawn_held", help, self.held.clone());
-        let help = "When the proxy was last found or made right, in seconds since 1970";
+        let help = "When the proxy was last known to be in sync, in Unix seconds";
         registry.register("spawn_last_success_seconds", help, self.last_success.clone());
     }
 

@@ -77,10 +77,11 @@ impl OwnedNodesFile {
         let shown = path.display();
         let damaged = |what: String| {
             format!(
-                "{shown} is damaged ({what}): restore it, or remove it, and then remove the nodes that this agent added by hand"
+                "{shown} is damaged ({what}): restore it, or delete it and manually remove the nodes that \
+                 this agent added"
             )
         };
-        let bytes = self.dir.read(&self.name).map_err(|error| format!("{shown} cannot be read: {error}"))?;
+        let bytes = self.dir.read(&self.name).map_err(|error| format!("cannot read {shown}: {error}"))?;
         let Some(bytes) = bytes else { return Ok(BTreeMap::new()) };
         let content: Content = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
         let wall = wall();
@@ -121,7 +122,7 @@ impl OwnedNodesFile {
         let written = serde_json::to_vec_pretty(&content)
             .map_err(std::io::Error::other)
             .and_then(|bytes| self.dir.write_atomic(&self.name, &bytes));
-        written.map_err(|error| format!("{} cannot be written: {error}", self.dir.file(&self.name).display()))
+        written.map_err(|error| format!("cannot write {}: {error}", self.dir.file(&self.name).display()))
     }
 }
 

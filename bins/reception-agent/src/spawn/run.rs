@@ -156,9 +156,9 @@ impl ProxyTask {
                     service,
                     api,
                     why = why.word(),
-                    "the newest list does not count: the nodes stay as they are"
+                    "ignoring the latest list; leaving the proxy's nodes unchanged"
                 ),
-                None => tracing::info!(service, api, "the newest list counts again"),
+                None => tracing::info!(service, api, "using the latest list again"),
             }
             self.logged_held = why;
         }
@@ -304,7 +304,8 @@ impl ProxyTask {
                 self.metrics.refused();
                 tracing::warn!(
                     service = self.spec.service, api = self.spec.api, %node, wait_ms = wait.as_millis() as u64,
-                    "the node has left and stays in maintenance, retrying its removal: {what}"
+                    "cannot remove the node of a departed instance; leaving it in maintenance \
+                     and retrying: {what}"
                 );
             }
         }
@@ -337,7 +338,7 @@ impl ProxyTask {
         for node in foreign.iter().filter(|node| !self.logged_foreign.contains(*node)) {
             tracing::info!(
                 service = self.spec.service, api = self.spec.api, %node,
-                "the proxy has a node of this address that this agent did not add: it is not touched"
+                "the proxy has a node with this address that this agent did not add; leaving it alone"
             );
         }
         self.logged_foreign = foreign.iter().cloned().collect();
@@ -361,7 +362,7 @@ fn nodes(instances: &[Service]) -> (DesiredNodes, BTreeSet<String>) {
                     let number = text.trim().parse();
                     if number.is_err() {
                         odd.insert(format!(
-                            "the priority {text:?} of instance {} is not a whole number",
+                            "the priority {text:?} of instance {} is not an integer",
                             service.id
                         ));
                     }

@@ -26,12 +26,16 @@ pub fn specs(values: &Values, problems: &mut Problems) -> Option<Vec<SpawnSpec>>
             good = false;
             continue;
         };
-        let message = format!("another [[spawn]] keeps {:?} at {} already", spec.service, spec.api);
+        let message = format!("another [[spawn]] already manages {:?} at {}", spec.service, spec.api);
         match specs.iter().find(|other| other.service == spec.service && other.api == spec.api) {
             None => specs.push(spec),
             // A proxy that was killed and restarted is in a store twice for a while.
             Some(other) if *other == spec => {
-                problems.warn(row, key!("api"), format!("{message}, with the same settings: it counts once"));
+                problems.warn(
+                    row,
+                    key!("api"),
+                    format!("{message}, with the same settings: ignoring the duplicate"),
+                );
             }
             Some(_) => {
                 problems.report(row, key!("api"), format!("{message}, with different settings: keep one"));
@@ -64,7 +68,11 @@ fn spec(row: &Values, problems: &mut Problems) -> Option<SpawnSpec> {
 
 fn service(row: &Values, problems: &mut Problems) -> Option<String> {
     let Some(name) = row.opt_text(key!("service")) else {
-        problems.report(row, key!("service"), "'service' is needed: the service whose instances are nodes");
+        problems.report(
+            row,
+            key!("service"),
+            "'service' is required: the service whose instances become nodes",
+        );
         return None;
     };
     Name::new(&name).map_err(|error| problems.report(row, key!("service"), error.to_string())).ok()?;
@@ -76,7 +84,7 @@ fn api(row: &Values, problems: &mut Problems) -> Option<String> {
         problems.report(
             row,
             key!("api"),
-            "'api' is needed: the address of a spawn-proxy's API, http://HOST:PORT",
+            "'api' is required: the address of a spawn-proxy's API, http://HOST:PORT",
         );
         return None;
     };
@@ -91,7 +99,7 @@ fn api(row: &Values, problems: &mut Problems) -> Option<String> {
             problems.report(
                 row,
                 key!("api"),
-                format!("'{text}' is not an address of an API: write http://HOST:PORT or https://HOST:PORT"),
+                format!("'{text}' is not a valid API address: use http://HOST:PORT or https://HOST:PORT"),
             );
             None
         }
@@ -114,7 +122,7 @@ fn tls(row: &Values, problems: &mut Problems, https: bool) -> Option<Option<Tls>
     let (ca, certificate, key) = (read(key!("ca_file")), read(key!("cert_file")), read(key!("key_file")));
     for (key, other) in [(key!("cert_file"), key!("key_file")), (key!("key_file"), key!("cert_file"))] {
         if row.is_set(key) && !row.is_set(other) {
-            problems.report(row, key, format!("goes with '{other}'"));
+            problems.report(row, key, format!("requires '{other}'"));
             good = false;
         }
     }
@@ -122,7 +130,7 @@ fn tls(row: &Values, problems: &mut Problems, https: bool) -> Option<Option<Tls>
         for key in
             [key!("ca_file"), key!("cert_file"), key!("key_file")].into_iter().filter(|key| row.is_set(*key))
         {
-            problems.report(row, key, "is for an 'api' that begins with https://");
+            problems.report(row, key, "requires an 'api' that begins with https://");
             good = false;
         }
         return good.then_some(None);
@@ -136,7 +144,7 @@ fn on_leave(row: &Values, problems: &mut Problems) -> Option<OnLeave> {
         return Some(OnLeave::Delete { after });
     }
     if row.is_set(key!("delete_after")) {
-        problems.report(row, key!("delete_after"), "goes with on_leave = \"delete\"");
+        problems.report(row, key!("delete_after"), "requires on_leave = \"delete\"");
         return None;
     }
     Some(OnLeave::Maintenance)
@@ -148,7 +156,7 @@ pub fn check(values: &Values, problems: &mut Problems) {
         let Row::Table(row) = row else { continue };
         for key in [key!("token_file"), key!("key_file")] {
             if row.opt_path(key).is_some_and(|path| is_open(&path)) {
-                problems.warn(row, key, "can be read by every user of this host: run chmod 600");
+                problems.warn(row, key, "is world-readable: run chmod 600");
             }
         }
     }

@@ -106,10 +106,10 @@ async fn an_outage_is_reported_without_requests() {
         assert_eq!(ready.status, 200, "{}", ready.text());
         ready.text()
     };
-    eventually("/readyz to tell", SOON, async || backend().await.contains("not confirmed").then_some(()))
+    eventually("/readyz to tell", SOON, async || backend().await.contains("lists are stale").then_some(()))
         .await;
     etcd.restart().await;
-    agent.logs("reading lists works again").await;
+    agent.logs("reading lists recovered").await;
     eventually("/readyz to tell", SOON, async || backend().await.contains("are up to date").then_some(()))
         .await;
 }

@@ -12,7 +12,7 @@ const WEB: &[&str] =
 /// `drained` is the last word: nothing is left of the command when it is said.
 fn assert_drained_after_the_command(log: &[String]) {
     let place = |part: &str| log.iter().position(|line| line.contains(part));
-    assert!(place("the command has ended").is_some_and(|end| place("drained") > Some(end)), "{log:#?}");
+    assert!(place("the command exited").is_some_and(|end| place("drained") > Some(end)), "{log:#?}");
 }
 
 async fn printed_id(process: &testkit::Process) -> String {
@@ -171,11 +171,14 @@ async fn questions_fail_within_the_timeout_and_name_the_store() {
         let words = [words, &["--timeout", "300ms"]].concat();
         let said = fails(1, &store, &words).await;
         assert_eq!(said.matches(&port.to_string()).count(), 1, "{said}");
-        assert!(said.contains("connection refused. Does it run there?"), "{said}");
+        assert!(said.contains("connection refused. Check that the store is running"), "{said}");
     }
     let port = testkit::free_port();
     let said = fails(1, &format!("zk://127.0.0.1:{port}"), &["list", "web", "--timeout", "300ms"]).await;
-    assert!(said.matches(&port.to_string()).count() == 1 && said.contains("Does it run there?"), "{said}");
+    assert!(
+        said.matches(&port.to_string()).count() == 1 && said.contains("Check that the store is running"),
+        "{said}"
+    );
 }
 
 #[tokio::test]
@@ -202,7 +205,7 @@ async fn all_usage_errors_are_reported_at_once() {
     assert!(said.contains("10"), "{said}");
     fails(2, "redis://h", &["services"]).await;
     let said = fails(78, &store, &["services", "--check-http", "http://h/", "--check-config"]).await;
-    assert!(said.contains("only Consul asks"), "{said}");
+    assert!(said.contains("only Consul runs health checks"), "{said}");
 }
 
 #[tokio::test]

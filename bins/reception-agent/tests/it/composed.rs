@@ -120,7 +120,10 @@ async fn proxy_and_keyrouter_follow_what_joins_leaves_and_joins_again() {
     let mut first = stage.register(a);
     stage.becomes(&[a], &[]).await;
     let log = stage.agent.log();
-    assert!(!log.iter().any(|line| line.contains("not count")), "a start is no failure: {log:#?}");
+    assert!(
+        !log.iter().any(|line| line.contains("ignoring the latest list")),
+        "a start is no failure: {log:#?}"
+    );
     let _second = stage.register(b);
     stage.becomes(&[a, b], &[]).await;
     stage.update("1").await;

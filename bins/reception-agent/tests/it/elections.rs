@@ -56,7 +56,7 @@ async fn a_stop_hands_over(store: &str, flags: &[&str]) {
     );
     let log = first.log();
     let place = |part: &str| log.iter().position(|line| line.contains(part));
-    assert!(place("the command has ended").is_some_and(|end| place("drained") > Some(end)), "{log:#?}");
+    assert!(place("the command exited").is_some_and(|end| place("drained") > Some(end)), "{log:#?}");
     assert!(second.stop().await.success());
     assert_eq!(beats.assert_one_at_a_time(), 2, "{store}");
     assert_tokens_grow(&beats);
@@ -137,7 +137,7 @@ async fn a_command_is_not_ended_between_two_renewals_however_long_its_grace() {
     let beats = Beats::new();
     let mut only = beating(&zookeeper.url(), "a", &["--ttl", "400s", "--grace", "90s"], &beats).start();
     let led = beats.after(0, SOON).await;
-    only.logs("grace is cut").await;
+    only.logs("shortening the command's grace").await;
     let later = beats.after(led.first + 1_000_000_000, SOON).await;
     assert_eq!(later.pid, led.pid);
     assert!(only.stop().await.success());

@@ -19,7 +19,7 @@ async fn an_instance_lasts_as_long_as_it_is_kept_alive() {
     send(api, "PUT", "/v1/services/web/kept", &instance(1, "6s")).await;
     send(api, "PUT", "/v1/services/web/beating", &instance(2, "6s")).await;
     send(api, "PUT", "/v1/services/web/left", &instance(3, "1s")).await;
-    agent.logs("not kept alive").await;
+    agent.logs("was not renewed").await;
     for _ in 0..7 {
         // Longer than their ttl in all.
         tokio::time::sleep(Duration::from_secs(1)).await;

@@ -23,7 +23,7 @@ async fn is_ready_with_stale_lists(api: SocketAddr) {
     eventually("/readyz to report it", SOON, async || {
         let ready = get(api, "/readyz").await;
         assert_eq!(ready.status, 200, "{}", ready.text());
-        ready.text().contains("not confirmed").then_some(())
+        ready.text().contains("lists are stale").then_some(())
     })
     .await;
 }
@@ -74,7 +74,7 @@ async fn the_last_list_stays_during_an_outage() {
     })
     .await;
     prints(&watch, "in step", |lines| lines.contains(&"= 2 instances".to_owned()).then_some(())).await;
-    serving.logs("works again").await;
+    serving.logs("recovered after").await;
 }
 
 #[tokio::test]
@@ -103,7 +103,7 @@ async fn a_lost_registration_is_logged_and_restored() {
         (done(&etcd.url(), &["list", "web"]).await == "a h:1\n").then_some(())
     })
     .await;
-    web.logs("works again").await;
+    web.logs("recovered after").await;
     assert_eq!(web.stdout(), ["a"], "the id is printed once");
     assert!(web.stop().await.success());
 }

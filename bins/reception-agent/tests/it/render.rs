@@ -132,7 +132,7 @@ async fn a_file_that_fails_its_check_stays_and_readyz_says_why() {
     assert!(behind.ends_with(" 1"), "{behind}");
     assert!(send(api, "DELETE", "/v1/services/web/b", "").await.status < 300);
     eventually("it to be well", SOON, async || {
-        get(api, "/readyz").await.text().contains("every file is as it should be").then_some(())
+        get(api, "/readyz").await.text().contains("all files are up to date").then_some(())
     })
     .await;
 }

@@ -74,20 +74,20 @@ fn all_problems_are_reported_with_their_lines() {
     )
     .unwrap_err();
     for line in [
-        "HERE/agent.toml:1: 'path' is needed",
+        "HERE/agent.toml:1: 'path' is required",
         "HERE/agent.toml:2: \"*\" means all services",
         "HERE/agent.toml:2: the name \"a/b\" cannot be used",
-        "HERE/agent.toml:1: 'format' or 'template' is needed",
-        "HERE/agent.toml:4: there is no directory HERE/none",
+        "HERE/agent.toml:1: 'format' or 'template' is required",
+        "HERE/agent.toml:4: directory HERE/none does not exist",
         "HERE/t.conf:2: ",
-        "HERE/agent.toml:8: is shorter than 'debounce'",
-        "HERE/agent.toml:11: \"a\" is there twice",
+        "HERE/agent.toml:8: must not be shorter than 'debounce'",
+        "HERE/agent.toml:11: \"a\" is listed twice",
         "HERE/agent.toml:12: ",
         "HERE/agent.toml:14: ",
-        "HERE/agent.toml:9: 'pid_file' is needed",
-        "HERE/agent.toml:19: 'command' goes with on_change = \"command\", and that is \"none\"",
-        "HERE/agent.toml:19: there is no program \"no-such-program\"",
-        "HERE/agent.toml:25: HERE/b is kept by another [[render]] already",
+        "HERE/agent.toml:9: 'pid_file' is required",
+        "HERE/agent.toml:19: 'command' requires on_change = \"command\", not \"none\"",
+        "HERE/agent.toml:19: program \"no-such-program\" not found",
+        "HERE/agent.toml:25: HERE/b is already written by another [[render]]",
         "HERE/agent.toml:28: unknown key 'paht': did you mean 'path'?",
     ] {
         assert!(problems.lines().any(|problem| problem.starts_with(line)), "{line} not in\n{problems}");
@@ -114,13 +114,13 @@ fn input_file_is_refused_as_output() {
         assert!(problems.contains(&format!("is {what}, which the agent reads")), "{path}: {problems}");
     }
     let problems = load(&format!("{}{}", render("HERE/out"), render("HERE/./out"))).unwrap_err();
-    assert!(problems.contains("is kept by another"), "{problems}");
+    assert!(problems.contains("is already written by another"), "{problems}");
 }
 
 #[test]
 fn a_check_names_the_new_file() {
     let render = "[[render]]\npath = 'HERE/a'\nservices = ['a']\nformat = 'keyrouter'\ncheck = 'nginx -t'\n";
-    assert!(load(render).unwrap_err().contains("HERE/agent.toml:5: write %s"));
+    assert!(load(render).unwrap_err().contains("HERE/agent.toml:5: must contain %s"));
     let specs = load(&render.replace("-t", "-t -c %s'\ncommand_timeout = '2s")).unwrap();
     let check = specs[0].check.clone().unwrap();
     assert_eq!((check.line.as_str(), check.timeout), ("nginx -t -c %s", Duration::from_secs(2)));
@@ -130,5 +130,5 @@ fn a_check_names_the_new_file() {
 fn a_template_is_tried_with_made_up_instances() {
     let problems =
         load("[[render]]\npath = 'HERE/a'\nservices = ['a']\ntemplate = 'HERE/unknown.conf'\n").unwrap_err();
-    assert_eq!(problems, "HERE/unknown.conf:2: there is no services.wbe");
+    assert_eq!(problems, "HERE/unknown.conf:2: undefined variable: services.wbe");
 }

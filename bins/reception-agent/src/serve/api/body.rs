@@ -46,7 +46,9 @@ pub fn put(key: &InstanceKey, body: &[u8], default: Duration) -> Result<(Service
         .and_then(|service| service.with_attributes(body.attributes.unwrap_or_default()))
         .map_err(|error| Refusal::bad(error.to_string()))?;
     if service.address.is_empty() {
-        return Err(Refusal::bad("the address is empty: give the host by which others reach the instance"));
+        return Err(Refusal::bad(
+            "the address is empty: set it to the host at which clients reach the instance",
+        ));
     }
     Ok((service, ttl(body.ttl.as_deref(), default)?))
 }
@@ -78,12 +80,11 @@ fn ttl(text: Option<&str>, default: Duration) -> Result<Duration, Refusal> {
     if (SHORTEST..=LONGEST).contains(&ttl) {
         return Ok(ttl);
     }
-    Err(Refusal::bad(format!("the ttl {ttl:?} cannot be used: from 1s to 24h")))
+    Err(Refusal::bad(format!("the ttl {ttl:?} is out of range: it must be from 1s to 24h")))
 }
 
 fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(body)
-        .map_err(|error| Refusal::bad(format!("the body is not the JSON that belongs here: {error}")))
+    serde_json::from_slice(body).map_err(|error| Refusal::bad(format!("invalid JSON body: {error}")))
 }
 
 #[cfg(test)]

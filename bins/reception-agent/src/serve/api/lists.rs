@@ -54,7 +54,7 @@ impl Query {
                 ("wait", value) => query.wait = time("wait", value)?.min(longest),
                 (other, _) => {
                     return Err(Refusal::bad(format!(
-                        "'{other}' is not known in the query: there are wait and index"
+                        "unknown query parameter '{other}': expected wait or index"
                     )));
                 }
             }

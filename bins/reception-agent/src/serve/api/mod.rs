@@ -153,7 +153,9 @@ impl Api {
         query: Query,
     ) -> Result<Response<Content>, Refusal> {
         let handle = self.lists.open(name).map_err(|TooManyLists { most }| {
-            Refusal::unavailable(format!("{most} lists are watched already (--max-watches): ask again when one has been idle for --watch-idle"))
+            Refusal::unavailable(format!(
+                "already watching {most} lists (--max-watches): retry when one has been idle for --watch-idle"
+            ))
         })?;
         let of = name.clone();
         let index = |list: &reception::Snapshot| list.index;
@@ -181,18 +183,18 @@ impl Api {
 
     /// What one stream takes until it ends.
     fn stream_permit(&self) -> Result<impl Send + 'static, Refusal> {
-        let permit = self.streams.clone().try_acquire_owned().map_err(|_| {
-            Refusal::unavailable("there are as many event streams as may be (--max-streams): poll instead")
-        })?;
+        let permit = self
+            .streams
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| Refusal::unavailable("too many event streams (--max-streams): poll instead"))?;
         Ok((permit, Counted::new(&self.counters.streams), self.drain.guard()))
     }
 
     /// What one long poll takes while it waits.
     fn poll_permit(&self) -> Result<impl Send + 'static, Refusal> {
         let permit = self.polls.clone().try_acquire_owned().map_err(|_| {
-            Refusal::unavailable(
-                "as many long polls wait as may (--max-polls): ask again later, or without wait",
-            )
+            Refusal::unavailable("too many long polls (--max-polls): retry later, or without wait")
         })?;
         Ok((permit, Counted::new(&self.counters.polls)))
     }
@@ -229,7 +231,7 @@ impl Api {
         let status = self.registrations.heartbeat(key).await;
         status.map(|status| status_answer(key, &status)).ok_or_else(|| {
             Refusal::not_found(
-                "this agent does not hold this instance, or no more: register it again with PUT",
+                "this instance is not registered with this agent, or has expired: register it again with PUT",
             )
         })
     }
@@ -239,14 +241,15 @@ impl Api {
             return Ok(answer::done());
         }
         Err(Refusal::not_found(
-            "this agent does not hold this instance: only the agent that registered it can remove it",
+            "this instance is not registered with this agent: only the agent that registered it \
+             can remove it",
         ))
     }
 
     async fn leader(&self, name: &Name) -> Result<Response<Content>, Refusal> {
         let leader = self.client.leader(name).await;
         let leader =
-            leader.map_err(|error| Refusal::unanswered(format!("the leader cannot be read: {error}")))?;
+            leader.map_err(|error| Refusal::unanswered(format!("cannot read the leader: {error}")))?;
         Ok(answer::ok(&output::leader(name, leader.as_ref())))
     }
 
@@ -254,8 +257,8 @@ impl Api {
         let (service, brief, ttl) = body::candidate(name.as_str(), body, self.ttl)?;
         let status = self.candidates.enter(service, brief, ttl).await.map_err(|LimitReached| self.full())?;
         let Some(status) = status else {
-            let sentence =
-                "this id stands with another address, port or attributes: DELETE it first, or leave them out";
+            let sentence = "this id is already a candidate with a different address, port or attributes: \
+                DELETE it first, or omit them";
             return Err(Refusal::new(StatusCode::CONFLICT, sentence));
         };
         if let (None, Some(why)) = (status.leads, status.error) {
@@ -273,15 +276,15 @@ impl Api {
         if self.candidates.resign(key).await {
             return Ok(answer::done());
         }
-        Err(Refusal::not_found("this id does not stand for election by this agent"))
+        Err(Refusal::not_found("this id is not a candidate on this agent"))
     }
 
     fn full(&self) -> Refusal {
         if self.drain.is_draining() {
-            return Refusal::unavailable("this agent is ending");
+            return Refusal::unavailable("this agent is shutting down");
         }
         Refusal::unavailable(format!(
-            "this agent holds {} instances and candidates already (--max-registrations)",
+            "this agent already holds {} instances and candidates (--max-registrations)",
             self.bounds.registrations
         ))
     }
@@ -308,14 +311,16 @@ fn wants_events(headers: &HeaderMap) -> bool {
 fn explain(forbidden: &Forbidden) -> Refusal {
     match forbidden {
         Forbidden::OpenAddress(local) => Refusal::forbidden(format!(
-            "changes are not allowed on {local}: set --api-token-file or --tls-client-ca to know who calls, listen on 127.0.0.1 (--api), or let everybody change things with --insecure-api"
+            "changes are not allowed on {local}: authenticate callers with --api-token-file or \
+             --tls-client-ca, listen on 127.0.0.1 (--api), or allow unauthenticated changes \
+             with --insecure-api"
         )),
         Forbidden::NoCertificate => Refusal::no_certificate(),
         Forbidden::NoToken => {
-            Refusal::unauthorized("a token is needed: send Authorization: Bearer TOKEN (--api-token-file)")
+            Refusal::unauthorized("a token is required: send Authorization: Bearer TOKEN (--api-token-file)")
         }
-        Forbidden::ForeignOrigin(origin) => Refusal::forbidden(format!(
-            "changes are not allowed from pages of another origin, such as {origin}"
-        )),
+        Forbidden::ForeignOrigin(origin) => {
+            Refusal::forbidden(format!("cross-origin changes are not allowed (origin: {origin})"))
+        }
     }
 }

@@ -39,7 +39,8 @@ impl Route {
             ["v1", "leader", name] => Ok(Self::Leader(named(name)?)),
             ["v1", "leader", name, id] => Ok(Self::Candidate(key(name, id)?)),
             _ => Err(Refusal::not_found(
-                "there are /v1/services, /v1/services/NAME, /v1/services/NAME/ID and /v1/leader/NAME, beside the admin routes",
+                "no such route: use /v1/services, /v1/services/NAME, /v1/services/NAME/ID, /v1/leader/NAME \
+                 or an admin route",
             )),
         }
     }

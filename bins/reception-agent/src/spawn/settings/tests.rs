@@ -50,7 +50,7 @@ fn every_setting_is_parsed() {
     .unwrap();
     assert_eq!(specs[0].on_leave, OnLeave::Delete { after: Duration::from_secs(300) });
     assert!(specs[0].tls.as_ref().is_some_and(|tls| tls.ca.is_some()) && specs[0].token_file.is_some());
-    assert!(warnings.iter().any(|warning| warning.contains("every user of this host")), "{warnings:?}");
+    assert!(warnings.iter().any(|warning| warning.contains("world-readable")), "{warnings:?}");
 }
 
 #[test]
@@ -71,17 +71,17 @@ fn all_problems_are_reported_with_their_lines() {
     )
     .unwrap_err();
     for line in [
-        "HERE/agent.toml:1: 'service' is needed",
-        "HERE/agent.toml:1: 'api' is needed",
-        "HERE/agent.toml:2: goes with on_leave",
+        "HERE/agent.toml:1: 'service' is required",
+        "HERE/agent.toml:1: 'api' is required",
+        "HERE/agent.toml:2: requires on_leave",
         "HERE/agent.toml:4: the name \"a/b\" cannot be used",
-        "HERE/agent.toml:5: 'ftp://h:1' is not an address of an API",
+        "HERE/agent.toml:5: 'ftp://h:1' is not a valid API address",
         "HERE/agent.toml:6: HERE/short: a token has at least 16 characters",
-        "HERE/agent.toml:9: 'http://u:p@h:1' is not an address of an API",
+        "HERE/agent.toml:9: 'http://u:p@h:1' is not a valid API address",
         "HERE/agent.toml:10: HERE/none: No such file",
-        "HERE/agent.toml:11: goes with 'key_file'",
+        "HERE/agent.toml:11: requires 'key_file'",
         "HERE/agent.toml:14: TLS: no certificate",
-        "HERE/agent.toml:21: another [[spawn]] keeps \"a\" at http://h:1 already",
+        "HERE/agent.toml:21: another [[spawn]] already manages \"a\" at http://h:1",
     ] {
         assert!(problems.lines().any(|problem| problem.starts_with(line)), "{line} not in\n{problems}");
     }
