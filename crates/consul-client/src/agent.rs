@@ -25,15 +25,15 @@ pub enum Status {
 /// How a service's health is checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Probe {
-    /// A client reports it at least this often: [`Consul::check_update`].
+    /// A client must call [`Consul::check_update`] at least this often.
     Ttl(Duration),
     /// The agent sends requests: 2xx is passing, 429 warning, all else critical.
     Http {
-        /// The URL.
+        /// The URL to poll.
         url: String,
-        /// The interval.
+        /// Time between requests.
         interval: Duration,
-        /// The time-out.
+        /// Timeout for each request.
         timeout: Duration,
     },
 }
@@ -41,35 +41,35 @@ pub enum Probe {
 /// A check of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
-    /// Unique on the agent; Consul makes one (`service:ID`) when it is empty.
+    /// Unique on the agent. If empty, Consul generates `service:ID`.
     pub id: String,
-    /// For people; Consul makes one when it is empty.
+    /// Display name. If empty, Consul generates one.
     pub name: String,
     /// The kind of check.
     pub probe: Probe,
-    /// Until the first result; critical if there is none.
+    /// The initial status; `None` means critical.
     pub status: Option<Status>,
-    /// The service is removed when this check was critical for this long: a minute at least, and checked
-    /// every 30 s.
+    /// Consul deregisters the service once this check has been critical for this long. The minimum is a
+    /// minute, and Consul checks every 30 s.
     pub deregister_after: Option<Duration>,
 }
 
 /// A service to be registered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Service {
-    /// Unique on the agent; another one under it is replaced.
+    /// Unique on the agent; replaces any service with the same id.
     pub id: String,
-    /// The name by which it is found.
+    /// The service name that clients look up.
     pub name: String,
-    /// Its host; the agent's own when it is empty.
+    /// The host; empty means the agent's own.
     pub address: String,
     /// Its port.
     pub port: u16,
-    /// In order.
+    /// Tags, in order.
     pub tags: Vec<String>,
-    /// Beside the tags: names of letters, digits, `-` and `_`.
+    /// Metadata. Keys may contain letters, digits, `-` and `_`.
     pub meta: BTreeMap<String, String>,
-    /// All have to pass.
+    /// Health checks, all of which must pass.
     pub checks: Vec<Check>,
 }
 
@@ -153,7 +153,7 @@ impl<'a> CheckBody<'a> {
 }
 
 impl Consul {
-    /// Registers a service with the agent, replacing one of the same id with all its checks.
+    /// Registers a service with the agent. Replaces any service with the same id, including its checks.
     ///
     /// # Errors
     /// [`ConsulError`].
@@ -163,20 +163,20 @@ impl Consul {
         let checks = checks.iter().map(CheckBody::of).collect();
         let body = ServiceBody { id, name, address, port: *port, tags, meta, checks };
         let body = serde_json::to_vec(&body).map_err(|error| ConsulError::Config(error.to_string()))?;
-        // What a restarted agent reads from its disk and the file no longer says would otherwise stay.
+        // Otherwise, old checks that a restarted agent restored from disk would remain.
         let call = self.call(Method::PUT, doing, "/v1/agent/service/register");
         let call = call.parameter("replace-existing-checks", "true").body(body);
         self.send_found(call).await.map(drop)
     }
 
-    /// Takes a service off the agent; one that it does not have is no error.
+    /// Deregisters a service from the agent. An unknown id is not an error.
     ///
     /// # Errors
     /// [`ConsulError`].
     pub async fn deregister_service(&self, id: &str) -> Result<(), ConsulError> {
         let path = format!("/v1/agent/service/deregister/{}", part(id)?);
         let call = self.call(Method::PUT, "deregistering a service", path);
-        // Later servers say so by a 404, which is as good.
+        // Newer versions answer 404 for an unknown id, which is fine too.
         self.send(call).await.map(drop)
     }
 
@@ -188,7 +188,7 @@ impl Consul {
         self.read(self.call(Method::GET, "listing the agent's services", "/v1/agent/services")).await
     }
 
-    /// A service of the agent; none when it has none of this id.
+    /// Looks up one of the agent's services; `None` if the id is unknown.
     ///
     /// # Errors
     /// [`ConsulError`].
@@ -203,8 +203,8 @@ impl Consul {
         }
     }
 
-    /// Reports the status of a TTL check. The note is for people. False when the agent does not have
-    /// the check (any more): the service has to be registered again.
+    /// Reports the status of a TTL check, with a human-readable note. Returns false if the agent does not
+    /// have the check, in which case the service must be registered again.
     ///
     /// # Errors
     /// [`ConsulError`].
@@ -226,7 +226,8 @@ impl Consul {
         }
         match self.send(call).await {
             Ok(response) => Ok(response.status.is_success()),
-            // Consul 1.8 says by a 500 what later ones say by a 404, and with access lists in other words.
+            // Consul 1.8 answers 500 where later versions answer 404, and words it differently when ACLs are
+            // on.
             Err(ConsulError::Refused { what, .. })
                 if what.contains("does not have associated TTL") || what.contains("Unknown check") =>
             {

@@ -1,25 +1,25 @@
-//! The index of a blocking query, by Consul's rules.
+//! Tracks the index of blocking queries by Consul's rules.
 
 use std::time::Duration;
 
 use crate::query::{Consistency, Query};
 
-/// The pause after an index that is of no use, so that a server which gives no other is not queried without end.
+/// Pause after an unusable index, so that a server that keeps returning one is not polled in a tight loop.
 const AFTER_RESET: Duration = Duration::from_secs(1);
 
 /// Whether the index of a response shows a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IndexChange {
-    /// There may be something new; the first response always counts as new.
+    /// The data may have changed. The first response always has this result.
     Changed,
-    /// The wait is over and nothing has changed.
+    /// The wait timed out without a change.
     Same,
 }
 
 /// The position of a series of blocking queries.
 ///
-/// An index that goes backwards or is zero (a restored or fresh server) restarts the series; its response
-/// counts as changed.
+/// An index that goes backwards or is zero (a restored or fresh server) restarts the series, and its response
+/// is reported as a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     index: u64,
@@ -29,29 +29,29 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// A series whose responses come after `wait` at the latest; Consul takes no more than ten minutes.
+    /// Starts a series in which each query blocks for at most `wait`. Consul's limit is ten minutes.
     pub fn new(wait: Duration) -> Self {
         Self { index: 0, wait, consistency: Consistency::Default, reset: false }
     }
 
-    /// The same by another consistency.
+    /// Sets the consistency mode.
     pub fn consistency(self, consistency: Consistency) -> Self {
         Self { consistency, ..self }
     }
 
-    /// Goes on from an index that a reply of the same list showed.
+    /// Resumes from the index of an earlier reply for the same list.
     pub fn after(self, index: u64) -> Self {
         Self { index, ..self }
     }
 
-    /// The next query. `chance` from 0 to 1 takes up to a sixteenth off the wait, so that many clients that began together
-    /// do not ask together; the server adds as much on its side.
+    /// The next query. `chance`, from 0 to 1, shortens the wait by up to a sixteenth, so that clients that
+    /// started together do not stay synchronized. The server adds as much jitter of its own.
     pub fn query(&self, chance: f64) -> Query {
         let wait = self.wait - (self.wait / 16).mul_f64(chance.clamp(0.0, 1.0));
         Query { consistency: self.consistency, wait: (self.index > 0).then_some((self.index, wait)) }
     }
 
-    /// Takes the index of a response; tells whether the data may have changed.
+    /// Records a response's index, and returns whether the data may have changed.
     pub fn update(&mut self, index: u64) -> IndexChange {
         if index == 0 || index < self.index {
             (self.index, self.reset) = (0, true);
@@ -65,12 +65,12 @@ impl Cursor {
         IndexChange::Changed
     }
 
-    /// How long to wait before the next query: nothing, but after a reset.
+    /// How long to wait before the next query: zero, except after a reset.
     pub fn pause(&self) -> Duration {
         if self.reset { AFTER_RESET } else { Duration::ZERO }
     }
 
-    /// The index that the next query names; zero: none, it is answered at once.
+    /// The index that the next query sends. Zero means none, so the query returns immediately.
     pub fn index(&self) -> u64 {
         self.index
     }

@@ -1,4 +1,4 @@
-//! Services of the whole datacenter.
+//! The catalog: services across the datacenter.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::error::ConsulError;
 use crate::query::{Query, Reply};
 
 impl Consul {
-    /// The names of all services, each with every tag that an instance of it has.
+    /// The names of all services, each with the union of its instances' tags.
     ///
     /// # Errors
     /// [`ConsulError`].
@@ -22,7 +22,7 @@ impl Consul {
     }
 }
 
-/// Go writes null for a list or map that was never filled.
+/// Go encodes a nil slice or map as null.
 pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     from: D,
 ) -> Result<T, D::Error> {

@@ -1,4 +1,4 @@
-//! The client: configuration, requests, and errors of the server.
+//! The client: configuration, requests and error handling.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -23,14 +23,15 @@ const TOKEN_VARIABLE: &str = "CONSUL_HTTP_TOKEN";
 /// Where the ACL token comes from.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub enum Token {
-    /// The environment's `CONSUL_HTTP_TOKEN`; none when that is not set.
+    /// The `CONSUL_HTTP_TOKEN` environment variable; no token if it is unset.
     #[default]
     Environment,
-    /// This file, without the white space at its end. It is read when the client is made, and again after each refusal.
+    /// This file, without trailing whitespace. It is read when the client is created, and again after each
+    /// denied request.
     File(PathBuf),
-    /// This text.
+    /// A literal token.
     Text(String),
-    /// None: what the agent allows to everybody.
+    /// No token: anonymous access.
     None,
 }
 
@@ -46,7 +47,7 @@ impl fmt::Debug for Token {
 }
 
 impl Token {
-    /// The header as its source has it now; none without a token.
+    /// Reads the token from its source as a header value; `None` if there is no token.
     fn read(&self) -> Result<Option<http::HeaderValue>, String> {
         let text = match self {
             Self::None => None,
@@ -77,20 +78,20 @@ impl Token {
 pub struct Config {
     /// `HOST:PORT`, IPv6 in brackets.
     pub address: String,
-    /// With TLS.
+    /// `None` for plain HTTP.
     pub tls: Option<Tls>,
     /// The ACL token.
     pub token: Token,
-    /// Another datacenter than the agent's own.
+    /// The datacenter to query; `None` means the agent's own.
     pub datacenter: Option<String>,
-    /// The time of one request, to which a blocking query adds its wait.
+    /// Timeout for each request. A blocking query adds its wait to this.
     pub timeout: Duration,
-    /// The sizes of responses.
+    /// Limits on response size.
     pub limits: Limits,
 }
 
 impl Config {
-    /// Plain HTTP to this `HOST:PORT`, 5 s a request.
+    /// Plain HTTP to this `HOST:PORT`, with a 5 s timeout.
     pub fn at(address: impl Into<String>) -> Self {
         Self {
             address: address.into(),
@@ -131,7 +132,7 @@ pub(crate) struct Call {
 }
 
 impl Consul {
-    /// Checks the configuration; nothing is connected yet.
+    /// Validates the configuration without connecting.
     ///
     /// # Errors
     /// [`ConsulError::Config`].
@@ -152,7 +153,7 @@ impl Consul {
         &self.base
     }
 
-    /// The address of the servers' leader; none while they have none.
+    /// The address of the Raft leader; `None` while there is none.
     ///
     /// # Errors
     /// [`ConsulError`].
@@ -168,7 +169,7 @@ impl Consul {
         Call { method, doing, path, parameters, body: Bytes::new(), timeout }
     }
 
-    /// Sends it; any status but those of success, and 404 and 409, is an error.
+    /// Sends the request. Any status other than 2xx, 404 and 409 is an error.
     pub(crate) async fn send(&self, call: Call) -> Result<Response, ConsulError> {
         let Call { method, doing, path, parameters, body, timeout } = call;
         let mut address = format!("{}{path}", self.base);
@@ -200,14 +201,14 @@ impl Consul {
         }
     }
 
-    /// Sends it and reads its JSON; 404 is an error as well.
+    /// Sends the request and parses the JSON response. 404 and 409 are errors too.
     pub(crate) async fn read<T: DeserializeOwned>(&self, call: Call) -> Result<T, ConsulError> {
         let doing = call.doing;
         let response = self.send_found(call).await?;
         self.json(doing, &response)
     }
 
-    /// Sends it; 404 and 409 are errors as well.
+    /// Sends the request. 404 and 409 are errors too.
     pub(crate) async fn send_found(&self, call: Call) -> Result<Response, ConsulError> {
         let doing = call.doing;
         let response = self.send(call).await?;
@@ -218,7 +219,7 @@ impl Consul {
         }
     }
 
-    /// Sends it and reads a list, with how fresh it is.
+    /// Sends the request and parses a list, with its freshness.
     pub(crate) async fn list<T: DeserializeOwned>(
         &self,
         call: Call,
@@ -227,7 +228,8 @@ impl Consul {
         let doing = call.doing;
         let response = self.send_found(call.query(query)).await?;
         let hidden = response.header("x-consul-results-filtered-by-acls") == Some("true");
-        // Not of the names of all services (`{}`): there is always Consul's own, which few tokens may see.
+        // This excludes the catalog (`{}`), which always contains Consul's own service that few tokens may
+        // see.
         if hidden && matches!(response.body.trim_ascii(), b"[]" | b"null") {
             let what = "all results were filtered by ACLs";
             return Err(self.denied(doing, what.to_owned()));
@@ -235,7 +237,7 @@ impl Consul {
         Ok(Reply::of(&response, self.json(doing, &response)?))
     }
 
-    /// Reads the token again for the next request: it may have been replaced. An empty file does not replace it.
+    /// Builds the error, and rereads the token in case it was rotated. An empty file keeps the old token.
     pub(crate) fn denied(&self, doing: &'static str, what: String) -> ConsulError {
         if let Ok(Some(token)) = self.token_source.read() {
             *self.token.lock().unwrap_or_else(PoisonError::into_inner) = Some(token);
@@ -280,7 +282,7 @@ impl Call {
     }
 }
 
-/// A name as one part of a path.
+/// Percent-encodes a name as one path segment.
 pub(crate) fn part(name: &str) -> Result<String, ConsulError> {
     if matches!(name, "" | "." | "..") {
         return Err(ConsulError::Name(name.to_owned()));
@@ -288,7 +290,7 @@ pub(crate) fn part(name: &str) -> Result<String, ConsulError> {
     Ok(utf8_percent_encode(name, PLAIN).to_string())
 }
 
-/// A key as parts of a path.
+/// Percent-encodes a key, keeping its slashes.
 pub(crate) fn parts(key: &str) -> Result<String, ConsulError> {
     let parts: Result<Vec<String>, _> = key.split('/').map(part).collect();
     parts.map(|parts| parts.join("/")).map_err(|_| ConsulError::Name(key.to_owned()))

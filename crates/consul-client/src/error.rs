@@ -1,56 +1,56 @@
-//! Why a request to Consul did not succeed.
+//! Errors of requests to Consul.
 
 use http_fetch::FetchError;
 
-/// Why a request to Consul did not succeed. Each says what was being done and on which server.
+/// Why a request to Consul failed. Request errors name the operation and the server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConsulError {
-    /// No response. Whether the request had its effect is not known.
+    /// No response. The request may or may not have taken effect.
     #[error("Consul at {server}: {doing}: {source}")]
     NoAnswer {
-        /// The server.
+        /// The agent's base URL.
         server: String,
-        /// What was being done.
+        /// The operation, such as "reading a key".
         doing: &'static str,
-        /// What failed.
+        /// The transport error.
         source: FetchError,
     },
-    /// 403: the token is missing, unknown, or not allowed to.
+    /// 403: the token is missing, unknown or lacks permission.
     #[error("Consul at {server}: {doing}: not allowed ({what}); check the ACL token")]
     Denied {
-        /// The server.
+        /// The agent's base URL.
         server: String,
-        /// What was being done.
+        /// The operation, such as "reading a key".
         doing: &'static str,
-        /// Consul's words.
+        /// Consul's error message.
         what: String,
     },
-    /// Any other status that is no success: the server has no leader (500), or the request is wrong (400).
+    /// Any other error status, such as 500 (no leader) or 400 (bad request).
     #[error("Consul at {server}: {doing}: {status}: {what}")]
     Refused {
-        /// The server.
+        /// The agent's base URL.
         server: String,
-        /// What was being done.
+        /// The operation, such as "reading a key".
         doing: &'static str,
-        /// The status.
+        /// The HTTP status code.
         status: u16,
-        /// Consul's words.
+        /// Consul's error message.
         what: String,
     },
-    /// A response that Consul does not give.
+    /// A response that Consul would not send.
     #[error("Consul at {server}: {doing}: unexpected response: {what}")]
     Answer {
-        /// The server.
+        /// The agent's base URL.
         server: String,
-        /// What was being done.
+        /// The operation, such as "reading a key".
         doing: &'static str,
         /// What is wrong with it.
         what: String,
     },
-    /// The client cannot be made from this configuration.
+    /// The configuration is invalid.
     #[error("{0}")]
     Config(String),
-    /// A name that Consul's routes cannot carry.
+    /// A name that cannot be expressed in a URL path.
     #[error("{0:?} cannot be used in a URL path: empty, \".\" and \"..\" segments are removed in transit")]
     Name(String),
 }

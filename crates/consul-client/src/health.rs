@@ -18,9 +18,9 @@ pub struct Instance {
     pub id: String,
     /// The service's name.
     pub name: String,
-    /// Its own address, or its node's where it has none.
+    /// The instance's address, or its node's if it has none.
     pub address: String,
-    /// Its port; Consul takes any number.
+    /// The port. Consul accepts any integer.
     pub port: i64,
     /// The tags, in order.
     pub tags: Vec<String>,
@@ -28,9 +28,9 @@ pub struct Instance {
     pub meta: BTreeMap<String, String>,
     /// The agent that it is registered with.
     pub node: String,
-    /// The worst of its checks and its node's; passing when there are none.
+    /// The worst status of its own checks and its node's; passing if there are none.
     pub status: Status,
-    /// When it was registered, in the order of the servers' log.
+    /// The Raft index at which it was registered.
     pub created: u64,
 }
 
@@ -95,8 +95,8 @@ impl From<Entry> for Instance {
 }
 
 impl Consul {
-    /// The instances of a service: all, or those of which every check passes. A name that nobody has registered
-    /// is an empty list.
+    /// Lists a service's instances: all, or only those whose checks all pass. An unknown name gives an empty
+    /// list.
     ///
     /// # Errors
     /// [`ConsulError`].
@@ -112,8 +112,9 @@ impl Consul {
             call = call.parameter("passing", "true");
         }
         if query.wait.is_some() {
-            // Since 1.10 an agent answers waiting queries from what is streamed to it, whatever consistency is requested,
-            // and says that it knows no leader. It forwards a query that is sorted by distance to the servers.
+            // Since 1.10 an agent answers blocking queries from its streaming cache, whatever consistency is
+            // requested, and reports no known leader. Sorting by distance makes it forward the query to the
+            // servers.
             call = call.parameter("near", "_agent");
         }
         let Reply { value, index, known_leader, hidden, last_contact, date } =

@@ -1,7 +1,8 @@
-//! Keys and values, locks on them, and changes that happen together.
+//! The KV store: keys, locks and transactions.
 //!
-//! Some versions, 1.21.5 among them, refuse keys on `/v1/kv` that hold a percent sign, a space or anything beyond ASCII, also those that they have. `/v1/txn`
-//! takes every key, so what the one refuses goes by the other.
+//! Some versions, including 1.21.5, reject keys on `/v1/kv` that contain a percent sign, a space or non-ASCII
+//! characters, even keys that already exist. `/v1/txn` accepts every key, so rejected requests fall back to
+//! it.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -26,57 +27,58 @@ pub struct Entry {
     pub key: String,
     /// The value.
     pub value: Vec<u8>,
-    /// The server log's index of the last change, a lock or its loss included. It only grows, but for a server
-    /// that lost its data.
+    /// The Raft index of the last change, including locking and unlocking. It only grows, unless the server
+    /// loses its data.
     pub modify_index: u64,
-    /// The index at which it was made.
+    /// The Raft index at which the key was created.
     pub create_index: u64,
-    /// How many times it was locked since it was made.
+    /// How many times the key has been locked since it was created.
     pub lock_index: u64,
     /// The session that holds its lock.
     pub session: Option<String>,
 }
 
-/// One of several changes that happen all or not at all.
+/// One operation of an atomic transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Only a check: fails unless the key was last changed at this index.
     CheckIndex {
         /// The key.
         key: String,
-        /// The index.
+        /// The expected modify index.
         index: u64,
     },
-    /// Writes the value under the session's lock; fails while another session holds it, and during a lock delay.
+    /// Writes the value under the session's lock; fails while another session holds it, and during a lock
+    /// delay.
     Lock {
         /// The key.
         key: String,
         /// The value.
         value: Vec<u8>,
-        /// The session.
+        /// The id of the session that acquires the lock.
         session: String,
     },
-    /// Writes the value and gives the session's lock back; fails when it does not hold it.
+    /// Writes the value and releases the lock; fails unless the session holds it.
     Unlock {
         /// The key.
         key: String,
         /// The value.
         value: Vec<u8>,
-        /// The session.
+        /// The id of the session that holds the lock.
         session: String,
     },
 }
 
-/// How a value is written.
+/// The condition for a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Put<'a> {
-    /// Whatever is there.
+    /// Write unconditionally.
     Always,
-    /// If the key was last changed at this index; zero: if there is none.
+    /// Write if the key was last changed at this index; zero means that it must not exist.
     Cas(u64),
-    /// Under this session's lock, if it has it or can get it.
+    /// Write and lock, if this session holds the lock or can acquire it.
     Acquire(&'a str),
-    /// Giving this session's lock back, if it has it.
+    /// Write and unlock, if this session holds the lock.
     Release(&'a str),
 }
 
@@ -140,7 +142,7 @@ struct Outcome {
 }
 
 impl Consul {
-    /// Reads a key; none when there is none, with the index to wait from all the same.
+    /// Reads a key. A missing key gives `None`, still with an index for blocking queries.
     ///
     /// # Errors
     /// [`ConsulError`].
@@ -150,7 +152,8 @@ impl Consul {
             Err(error) if refuses_key(&error) => return self.get_refused(key, query).await,
             response => response?,
         };
-        // Consul sends an index with every read. Another server's 404 does not mean that there is no such key.
+        // Consul sends an index with every read. A 404 from some other server does not mean that the key is
+        // missing.
         if response.header("x-consul-index").is_none() {
             let what = format!("{} without X-Consul-Index; check the address", response.status);
             return Err(self.not_understood(READING, what));
@@ -163,7 +166,8 @@ impl Consul {
         Ok(Reply::of(&response, entry))
     }
 
-    /// As [`Consul::kv_get`]. A transaction neither waits nor tells an index: the listing of the folder does, which moves with every key in it.
+    /// Fallback for [`Consul::kv_get`]. A transaction cannot block and returns no index, so both come from
+    /// listing the folder, whose index changes with every key in it.
     async fn get_refused(&self, key: &str, query: Query) -> Result<Reply<Option<Entry>>, ConsulError> {
         let folder = plain_folder(key);
         let call = self.call(Method::GET, READING, format!("/v1/kv/{folder}"));
@@ -173,10 +177,10 @@ impl Consul {
         Ok(Reply::of(&listed, found.and_then(|entries| entries.into_iter().next())))
     }
 
-    /// Writes a key, up to 512 KiB. False when its condition did not hold.
+    /// Writes a value of up to 512 KiB. Returns false if the condition did not hold.
     ///
     /// # Errors
-    /// [`ConsulError`]; also for a session that has ended.
+    /// [`ConsulError`], also if the session has ended.
     pub async fn kv_put(
         &self,
         key: &str,
@@ -206,7 +210,8 @@ impl Consul {
         }
     }
 
-    /// Deletes a key; with an index, only if it was last changed then. False when it was not.
+    /// Deletes a key; with `index`, only if it was last changed at that index. Returns false if that check
+    /// fails.
     ///
     /// # Errors
     /// [`ConsulError`].
@@ -225,11 +230,11 @@ impl Consul {
         }
     }
 
-    /// Makes all changes (64 at most) or none. The entries after them, without their values; none when a
-    /// condition did not hold.
+    /// Applies up to 64 changes atomically. Returns the resulting entries without their values, or `None` if
+    /// a condition did not hold.
     ///
     /// # Errors
-    /// [`ConsulError`]; also when one of them is not allowed.
+    /// [`ConsulError`], also if the token lacks permission for one of the changes.
     pub async fn change(&self, changes: &[Change]) -> Result<Option<Vec<Entry>>, ConsulError> {
         let verbs: Vec<Verb<'_>> = changes.iter().map(Verb::of).collect();
         self.transact(CHANGING, &verbs, Query::default()).await
@@ -246,7 +251,7 @@ impl Consul {
         let response = self.send(self.call(Method::PUT, doing, "/v1/txn").query(query).body(body)).await?;
         if response.status == StatusCode::CONFLICT {
             let undone: Undone = self.json(doing, &response)?;
-            // Missing rights are reported among the failed conditions.
+            // Consul reports permission errors as failed conditions.
             let denied = undone.errors.into_iter().find(|fault| fault.what.contains("ermission denied"));
             return denied.map_or(Ok(None), |fault| Err(self.denied(doing, fault.what)));
         }
@@ -270,14 +275,14 @@ impl Consul {
     }
 }
 
-/// Whether the route takes no such key. Consul 1.21 says "invalid key name", later ones "key contains ..." a character, a path or a
-/// file extension. Transactions take every key.
+/// Whether `/v1/kv` rejected the key itself. Consul 1.21 says "invalid key name"; later versions say "key
+/// contains ..." about a character, a path or a file extension. Transactions accept every key.
 fn refuses_key(error: &ConsulError) -> bool {
     let says_so = |what: &str| what.contains("invalid key name") || what.contains("key contains");
     matches!(error, ConsulError::Refused { what, .. } if says_so(what))
 }
 
-/// The nearest folder above a key that every version takes, with its slash; empty: the root.
+/// The key's nearest parent folder that every version accepts, with its trailing slash; empty for the root.
 fn plain_folder(key: &str) -> &str {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, ',' | '_' | '.' | '/' | '-');
     let end = key.find(|c| !plain(c)).unwrap_or(key.len());

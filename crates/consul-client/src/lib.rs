@@ -1,4 +1,4 @@
-//! The routes of Consul's HTTP API that Muster uses, typed, with blocking queries.
+//! A typed client for the parts of Consul's HTTP API that Muster uses, with blocking queries.
 //!
 //! | module | routes |
 //! | --- | --- |
@@ -6,10 +6,10 @@
 //! | [`health`] | `/v1/health/service/NAME` |
 //! | [`catalog`] | `/v1/catalog/services` |
 //! | [`session`] | `/v1/session/{create,renew,destroy,info}` |
-//! | [`kv`] | `/v1/kv/KEY`, and `/v1/txn` for what has to happen together |
+//! | [`kv`] | `/v1/kv/KEY`, and `/v1/txn` for transactions |
 //!
-//! **Blocking queries.** [`blocking::Cursor`] keeps the index by Consul's rules; each list takes a [`Query`]
-//! and gives a [`Reply`], which says how old it may be. A failed read is an error, never an empty list.
+//! **Blocking queries.** [`blocking::Cursor`] tracks the index by Consul's rules. Each read takes a [`Query`]
+//! and returns a [`Reply`], which says how stale it may be. A failed read is an error, never an empty list.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), consul_client::ConsulError> {
@@ -29,7 +29,7 @@
 //! # async fn tokio_sleep(_: std::time::Duration) {}
 //! ```
 //!
-//! For the open-source server from 1.8 on, which has no namespaces.
+//! Supports the open-source server, version 1.8 and later, which has no namespaces.
 
 #![forbid(unsafe_code)]
 

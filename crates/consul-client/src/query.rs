@@ -1,4 +1,4 @@
-//! Options of a read, and how fresh its result is.
+//! Read options, and the freshness of results.
 
 use std::time::{Duration, SystemTime};
 
@@ -7,7 +7,7 @@ use http_fetch::Response;
 /// Which servers may answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Consistency {
-    /// The leader, without asking the others whether it still is: in rare moments, an old one.
+    /// The leader, without confirming its leadership. In rare cases a deposed leader answers.
     #[default]
     Default,
     /// The leader, after a majority has confirmed it.
@@ -21,12 +21,12 @@ pub enum Consistency {
 pub struct Query {
     /// Which servers may answer.
     pub consistency: Consistency,
-    /// Answer when the index is above this one, or after this time.
+    /// Block until the index exceeds this one, or for this long.
     pub wait: Option<(u64, Duration)>,
 }
 
 impl Query {
-    /// Confirmed by a majority, at once.
+    /// A consistent, non-blocking read.
     pub fn consistent() -> Self {
         Self { consistency: Consistency::Consistent, wait: None }
     }
@@ -50,16 +50,16 @@ impl Query {
     }
 }
 
-/// The result of a read, with how fresh it is.
+/// The result of a read, with its freshness.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply<T> {
     /// The result.
     pub value: T,
-    /// For the next blocking query; zero if the server sent none.
+    /// The index for the next blocking query; zero if the server sent none.
     pub index: u64,
     /// The answering server knew a leader.
     pub known_leader: bool,
-    /// The token may not see all that there is. Consul tells since 1.11.
+    /// ACLs filtered out some results. Reported since Consul 1.11.
     pub hidden: bool,
     /// How long ago the answering server last heard from the leader; zero when it is the leader.
     pub last_contact: Duration,
@@ -86,7 +86,7 @@ impl<T> Reply<T> {
     }
 }
 
-/// A duration as Consul reads it.
+/// Formats a duration for Consul.
 pub(crate) fn millis(duration: Duration) -> String {
     format!("{}ms", duration.as_millis())
 }

@@ -13,21 +13,23 @@ use crate::query::{Query, Reply, millis};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Behavior {
-    /// They stay, and are unlocked.
+    /// Unlock the keys and keep them.
     #[default]
     Release,
-    /// They are deleted.
+    /// Delete the keys.
     Delete,
 }
 
-/// A session to be made. It carries no checks: only its TTL and its destruction end it, and its node's leaving.
+/// A session to create. It has no health checks: it ends only when its TTL expires, it is destroyed, or its
+/// node leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewSession {
-    /// For people.
+    /// Display name.
     pub name: String,
-    /// 10 s to 24 h. The server ends it this long after the last renewal at the earliest, and takes twice as long.
+    /// 10 s to 24 h. The server ends the session no sooner than this after the last renewal, and in practice
+    /// after twice as long.
     pub ttl: Duration,
-    /// How long nobody can lock its keys after it has ended without unlocking them: up to 60 s.
+    /// How long its keys cannot be locked after it ends without unlocking them; up to 60 s.
     pub lock_delay: Duration,
     /// What happens to its keys.
     pub behavior: Behavior,
@@ -40,17 +42,17 @@ pub struct Session {
     /// Its id.
     #[serde(rename = "ID")]
     pub id: String,
-    /// For people.
+    /// Display name.
     #[serde(default)]
     pub name: String,
-    /// The agent through which it was made.
+    /// The node through which it was created.
     pub node: String,
-    /// As it was requested, in Consul's spelling.
+    /// The requested TTL, in Consul's duration format.
     #[serde(rename = "TTL", default)]
     pub ttl: String,
     /// What happens to its keys.
     pub behavior: Behavior,
-    /// When it was made, in the order of the servers' log.
+    /// The Raft index at which it was created.
     pub create_index: u64,
 }
 
@@ -62,7 +64,7 @@ struct Body<'a> {
     ttl: String,
     lock_delay: String,
     behavior: Behavior,
-    // Left out, the node's own check would be put in; servers before 1.7 know it by the second name.
+    // If omitted, Consul adds the node's own check. Servers before 1.7 use the second field name.
     node_checks: [&'a str; 0],
     checks: [&'a str; 0],
 }
@@ -74,7 +76,7 @@ struct Made {
 }
 
 impl Consul {
-    /// Makes a session and gives its id.
+    /// Creates a session and returns its id.
     ///
     /// # Errors
     /// [`ConsulError`].
@@ -87,7 +89,7 @@ impl Consul {
         Ok(self.read::<Made>(call).await?.id)
     }
 
-    /// Makes a session last for another TTL. False when it has ended.
+    /// Renews a session for another TTL. Returns false if it has ended.
     ///
     /// # Errors
     /// [`ConsulError`].
@@ -97,7 +99,7 @@ impl Consul {
         Ok(response.status != StatusCode::NOT_FOUND)
     }
 
-    /// Ends a session; one that has ended already is no error.
+    /// Destroys a session. One that has already ended is not an error.
     ///
     /// # Errors
     /// [`ConsulError`].
@@ -106,7 +108,7 @@ impl Consul {
         self.send_found(self.call(Method::PUT, "destroying a session", path)).await.map(drop)
     }
 
-    /// A session; none when there is none of this id.
+    /// Looks up a session; `None` if the id is unknown.
     ///
     /// # Errors
     /// [`ConsulError`].

@@ -1,4 +1,4 @@
-//! `consul://HOST[:8500][/PREFIX]?OPTIONS`.
+//! Parses `consul://HOST[:8500][/PREFIX]?OPTIONS`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -11,24 +11,24 @@ use crate::client::{Config, Token};
 
 const PORT: u16 = 8500;
 
-/// A Consul agent, and where in its key-value store the caller's keys lie.
+/// The address of a Consul agent, with a prefix for the caller's keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsulUrl {
-    /// The agent.
+    /// The agent's host and port.
     pub host: (String, u16),
-    /// Of the keys, without a slash at either end; empty: none.
+    /// The key prefix, without leading or trailing slashes; may be empty.
     pub prefix: String,
-    /// The file with the ACL token; none: the environment's `CONSUL_HTTP_TOKEN`.
+    /// The file with the ACL token; `None` falls back to `CONSUL_HTTP_TOKEN`.
     pub token_file: Option<PathBuf>,
-    /// Another datacenter than the agent's own.
+    /// The datacenter to query; `None` means the agent's own.
     pub datacenter: Option<String>,
-    /// TLS, with the trusted authorities.
+    /// TLS settings, including the trusted CAs; `None` for plain HTTP.
     pub tls: Option<Tls>,
 }
 
 impl ConsulUrl {
-    /// Reads an address; `prefix` where it has no path. Files that are named are read. Options: `token-file=PATH`,
-    /// `dc=NAME`, `tls=1`, and with it `ca`, `cert` and `key`.
+    /// Parses a URL, using `prefix` if it has no path, and reads the files that it names. Options:
+    /// `token-file=PATH`, `dc=NAME`, and `tls=1` with `ca`, `cert` and `key`.
     ///
     /// # Errors
     /// [`UrlError`], which never shows a password.
@@ -58,7 +58,7 @@ impl ConsulUrl {
             let (name, value) = option?;
             match name {
                 "token-file" => {
-                    // Checked now, so that an error shows at once; clients read it again.
+                    // Read it now to fail early; clients read it again.
                     read(url, &value)?;
                     parsed.token_file = Some(PathBuf::from(value));
                 }
@@ -79,7 +79,7 @@ impl ConsulUrl {
         shown_host(&self.host)
     }
 
-    /// The client's configuration: each request within `timeout`.
+    /// The client configuration, with `timeout` for each request.
     pub fn config(&self, timeout: Duration, limits: Limits) -> Config {
         Config {
             tls: self.tls.clone(),

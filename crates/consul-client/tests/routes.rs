@@ -60,7 +60,7 @@ async fn services_and_their_checks() {
     assert_eq!((first.name.as_str(), first.port, first.node.as_str()), ("web api", 80, "one"));
     assert!(first.created < both.value[1].created && both.date.is_some());
 
-    // A check that is not well takes its instance off the list of those that pass.
+    // A check that is not passing removes its instance from the passing list.
     for (status, passing) in [(Status::Critical, 1), (Status::Warning, 1), (Status::Passing, 2)] {
         assert!(consul.check_update("web/2 check", status, "says the test").await.unwrap());
         let all = list(false).await;
@@ -137,7 +137,7 @@ async fn sessions_and_locks() {
     assert!(consul.kv_put("lock/x", "free", Put::Release(&a)).await.unwrap());
     assert!(consul.kv_put("lock/x", "by b", Put::Acquire(&b)).await.unwrap());
 
-    // Everything or nothing.
+    // Transactions are atomic.
     let held = read().await.unwrap();
     let key = || "lock/x".to_owned();
     let unlock = |index| {
@@ -151,7 +151,7 @@ async fn sessions_and_locks() {
     assert_eq!((freed.value.as_slice(), freed.session.as_ref()), (&b"together"[..], None));
     assert_eq!(done.last().unwrap().modify_index, freed.modify_index);
 
-    // What goes with a session, and what stays.
+    // What happens to a key when its session ends.
     let lock = Change::Lock { key: key(), value: b"again".to_vec(), session: b.clone() };
     assert!(consul.change(&[lock]).await.unwrap().is_some());
     consul.destroy_session(&b).await.unwrap();
@@ -159,7 +159,7 @@ async fn sessions_and_locks() {
     assert!(!consul.renew_session(&b).await.unwrap());
     assert_eq!(consul.session_info(&b, Query::default()).await.unwrap().value, None);
     consul.destroy_session(&b).await.unwrap();
-    // A delay after the end of a session that held a lock.
+    // The lock delay applies after a session that held a lock ends.
     let slow = consul.create_session(&session(Behavior::Release, Duration::from_secs(60))).await.unwrap();
     assert!(consul.kv_put("lock/y", "", Put::Acquire(&slow)).await.unwrap());
     consul.destroy_session(&slow).await.unwrap();
@@ -186,7 +186,7 @@ async fn keys_and_values() {
     assert!(consul.kv_delete("a/b c%20ü", None).await.unwrap());
     assert!(matches!(consul.kv_get("a//b", Query::default()).await, Err(ConsulError::Name(_))));
 
-    // More than is taken in is an error that says so, not a cut value.
+    // An oversized response is an explicit error, not a truncated value.
     assert!(consul.kv_put("big", vec![b'x'; 100_000], Put::Always).await.unwrap());
     let limits = Limits { body: 50_000, ..Limits::default() };
     let small = Consul::new(Config { limits, ..Config::at(server.addr().to_string()) }).unwrap();
@@ -219,12 +219,12 @@ async fn a_blocking_query_comes_back_at_once_and_lives_through_a_restart() {
         (IndexChange::Changed, b"1".to_vec())
     );
 
-    // Through a restart: an error, never an empty answer, and then on from the same index.
+    // A restart causes an error, never an empty result. The series then continues from the same index.
     let waiting = tokio::spawn({
         let (consul, query) = (consul.clone(), cursor.query(0.5));
         async move { consul.kv_get("x", query).await }
     });
-    // The question is on its way, and waits there.
+    // Give the query time to reach the server and block.
     tokio::time::sleep(Duration::from_millis(300)).await;
     server.restart().await;
     let broken = tokio::time::timeout(LIMIT, waiting).await.unwrap().unwrap();
@@ -240,7 +240,7 @@ async fn a_blocking_query_comes_back_at_once_and_lives_through_a_restart() {
         (IndexChange::Changed, b"2".to_vec())
     );
 
-    // Without its data, the index goes backwards: the series begins anew instead of waiting for the old index.
+    // After data loss the index goes backwards, and the series restarts instead of waiting for the old index.
     server.restart_empty().await;
     for big in [cursor.index() + 1000, u64::MAX - 1] {
         let mut cursor = Cursor::new(Duration::from_millis(300)).after(big);
@@ -284,7 +284,7 @@ async fn tokens_datacenters_and_unhealthy_servers() {
     let error = Consul::new(elsewhere).unwrap().kv_get("x", Query::default()).await.unwrap_err();
     assert!(matches!(&error, ConsulError::Refused { status: 500, .. }), "{error:?}");
 
-    // No answer in time is reported as such, and so is no connection.
+    // Timeouts and connection failures are each reported as such.
     let link = FaultLink::to(server.addr());
     let short = Duration::from_millis(300);
     let through = Config { address: link.addr().to_string(), timeout: short, token: token(), ..at() };
@@ -321,7 +321,7 @@ async fn keys_that_a_newer_server_refuses_go_by_transactions() {
         (cursor.update(reply.index), reply.value.unwrap().value),
         (IndexChange::Changed, b"1".to_vec())
     );
-    // The same key for who comes by a server that takes it.
+    // A client of a server that accepts the key sees the same entry.
     let session = consul.create_session(&session(Behavior::Release, Duration::ZERO)).await.unwrap();
     assert!(consul.kv_put(key, "locked", Put::Acquire(&session)).await.unwrap());
     let entry = old.kv_get(key, Query::consistent()).await.unwrap().value.unwrap();
@@ -365,7 +365,7 @@ async fn what_a_token_may_not_do_or_see_is_an_error() {
     let token = put("/v1/acl/token", "{\"Policies\":[{\"Name\":\"reader\"}]}").await.json();
     let reader = as_token(Token::Text(token["SecretID"].as_str().unwrap().to_owned()));
 
-    // Not as a condition that did not hold: who waits for that to change waits for ever.
+    // A denial must not look like a failed condition, or the caller would wait forever for it to change.
     let session = reader.create_session(&session(Behavior::Release, Duration::ZERO)).await.unwrap();
     let lock = [Change::Lock { key: "x".into(), value: b"1".to_vec(), session }];
     let denied = reader.change(&lock).await.unwrap_err();
