@@ -1,4 +1,4 @@
-//! The subcommands.
+//! Dispatches to the subcommands.
 
 use daemon::settings::key;
 use daemon::{Failure, Start};
@@ -8,10 +8,10 @@ use crate::config::Config;
 use crate::query::{self, Query};
 use crate::{dry_run, elect, register, serve, watch};
 
-/// Does what the subcommand says.
+/// Runs the selected subcommand.
 ///
 /// # Errors
-/// What kept it from being done, in one sentence, with its exit code.
+/// A one-sentence message with its exit code.
 pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     let json = start.loaded.values().knows(key!("json")) && start.loaded.values().switch(key!("json"));
     let name = start.arguments.get("name").unwrap_or_default().to_owned();

@@ -1,4 +1,4 @@
-//! The command of `register` and `elect`, as a child under its guard.
+//! Runs the command of `register` or `elect` as a child process under a guard.
 
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
@@ -12,7 +12,7 @@ use supervise::{Child, Error, Exit, Spec, Status};
 
 use crate::config::{Config, Instance};
 
-/// The variable that may name the store with its password.
+/// The environment variable for the store's URL, which may contain a password.
 const BACKEND: &str = "RECEPTION_AGENT_BACKEND";
 
 /// How the command is started.
@@ -24,7 +24,7 @@ pub struct Command {
 }
 
 impl Command {
-    /// What follows `--`, or else the file's command; none where there is neither.
+    /// The command after `--`, or else the one in the configuration file. `None` if neither is set.
     pub fn of(start: &Start<Config>, instance: &Instance, service: &Service) -> Option<Self> {
         let given = start.arguments.all("command");
         let words = if given.is_empty() { instance.command.clone() } else { given.to_vec() };
@@ -32,18 +32,19 @@ impl Command {
         (!words.is_empty()).then_some(Self { words, environment, grace: instance.grace })
     }
 
-    /// Between SIGTERM and SIGKILL.
+    /// Time between SIGTERM and SIGKILL.
     pub fn grace(&self) -> Duration {
         self.grace
     }
 
-    /// The same with a shorter grace, where it is longer than this.
+    /// Caps the grace period at `grace`.
     pub fn within(mut self, grace: Duration) -> Self {
         self.grace = self.grace.min(grace);
         self
     }
 
-    /// The command to start. `token` is that of the term; the guard holds `kept` until all processes are dead.
+    /// Builds the process spec. `token` is the term's fencing token. The guard keeps `kept` open until all
+    /// processes are dead.
     pub fn spec(&self, token: Option<u64>, kept: Option<&Arc<OwnedFd>>) -> Result<Spec, std::io::Error> {
         let (program, args) = self
             .words
@@ -63,7 +64,7 @@ impl Command {
     }
 }
 
-/// What commands and hooks know of the instance.
+/// The environment variables that describe the instance to commands and hooks.
 pub fn environment(service: &Service) -> Vec<(&'static str, String)> {
     vec![
         ("RECEPTION_NAME", service.name.to_string()),
@@ -73,7 +74,7 @@ pub fn environment(service: &Service) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Removes the agent's own variables: those of systemd, and the store's password.
+/// Removes the agent's own variables: systemd's, and the store's URL if it contains a password.
 pub fn shielded(spec: Spec) -> Spec {
     let own = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
     let spec = own.into_iter().fold(spec, Spec::env_remove);
@@ -92,7 +93,7 @@ pub fn exit_code(status: Status) -> u8 {
     }
 }
 
-/// With the code that a shell ends with for a command that it cannot start.
+/// Maps a spawn error to the exit code that a shell would use.
 pub fn not_started(error: &Error) -> Failure {
     let code = match error {
         Error::NotFound { .. } => 127,
@@ -102,7 +103,7 @@ pub fn not_started(error: &Error) -> Failure {
     Failure::code(code, error.to_string())
 }
 
-/// Waits for its end; for ever if there is none.
+/// Waits for the child to exit. Never resolves if there is no child.
 pub async fn ended(child: Option<&Child>) -> Exit {
     match child {
         Some(child) => child.wait().await,
@@ -110,10 +111,10 @@ pub async fn ended(child: Option<&Child>) -> Exit {
     }
 }
 
-/// Sends an order to the guard.
+/// Sends a request to the guard, and logs a failure.
 pub fn send_to_guard(child: Option<&Child>, what: &str, order: impl FnOnce(&Child) -> Result<(), Error>) {
     match child.map(order) {
-        // Its end is reported next.
+        // The child's exit is the next event.
         None | Some(Ok(()) | Err(Error::Gone)) => {}
         Some(Err(error)) => {
             tracing::error!(%error, "cannot send {what} to the guard; its deadline still applies")

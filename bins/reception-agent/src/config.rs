@@ -1,4 +1,4 @@
-//! From values to the typed configuration, with every problem reported at once.
+//! Builds the typed configuration from setting values, and reports all problems at once.
 
 use std::fs::Metadata;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -22,11 +22,11 @@ const GRACE: Duration = Duration::from_secs(5);
 /// The configuration from flags, environment and file.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The store.
+    /// Client for the store.
     pub client: Client,
-    /// How long a dead instance still counts as alive.
+    /// How long a dead instance can stay listed.
     pub ttl: Duration,
-    /// How long one request to the store may take.
+    /// Timeout for each request to the store.
     pub timeout: Duration,
     /// The instance or candidate; for `register` and `elect`.
     pub instance: Option<Instance>,
@@ -34,40 +34,40 @@ pub struct Config {
     pub on_disconnect: Option<OnDisconnect>,
     /// Only for `serve`.
     pub serve: Option<ServeConfig>,
-    /// The files of `serve`, for `render`.
+    /// The `[[render]]` files; only for the `render` subcommand.
     pub render: Option<Vec<RenderSpec>>,
 }
 
-/// The instance or candidate, except its name; and the command.
+/// Settings of the instance or candidate (all but its name) and of its command.
 #[derive(Clone, Debug)]
 pub struct Instance {
-    /// Its id, where one was given.
+    /// `None` selects a random id.
     pub id: Option<String>,
-    /// Its address.
+    /// The advertised host; may be empty for a candidate.
     pub address: String,
-    /// Its port.
+    /// The advertised port; 0 for a candidate without one.
     pub port: u16,
-    /// Its attributes.
+    /// The `--attr` pairs.
     pub attributes: Attributes,
-    /// The command of the file.
+    /// The command from the configuration file; may be empty.
     pub command: Vec<String>,
-    /// Between SIGTERM and SIGKILL.
+    /// Time between SIGTERM and SIGKILL.
     pub grace: Duration,
 }
 
-/// Reaction to the loss of a registration.
+/// What to do when the registration is lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OnDisconnect {
-    /// The agent ends, after the command.
+    /// Stop the command, then exit.
     Exit,
-    /// It is logged.
+    /// Log the loss.
     Log,
-    /// It is logged, and this line is run by `sh -c`.
+    /// Log the loss and run this command with `sh -c`.
     Command(String),
 }
 
 impl OnDisconnect {
-    /// Out of the flag's text.
+    /// Parses the value of `--on-disconnect`.
     pub fn of(text: &str) -> Self {
         match text {
             "exit" => Self::Exit,
@@ -77,53 +77,53 @@ impl OnDisconnect {
     }
 }
 
-/// What only `serve` has.
+/// Settings that only `serve` has.
 #[derive(Clone, Debug)]
 pub struct ServeConfig {
-    /// Where it listens.
+    /// Listen address of the API.
     pub api: Address,
-    /// What bounds connections.
+    /// Connection limits.
     pub limits: Limits,
-    /// Its certificate.
+    /// `None` for plain HTTP.
     pub tls: Option<ListenerTls>,
     /// Checks who may make changes.
     pub guard: Guard,
     /// Limits of request bodies.
     pub body: BodyLimits,
-    /// What bounds everything else.
+    /// Limits on watches, long polls, streams and registrations.
     pub bounds: Bounds,
-    /// Where proxies' nodes are remembered.
+    /// State directory that records which proxy nodes this agent added.
     pub data_dir: PathBuf,
-    /// Files to keep.
+    /// Files to keep up to date.
     pub render: Vec<RenderSpec>,
     /// Proxies whose nodes follow the instances of a service.
     pub spawn: Vec<SpawnSpec>,
 }
 
-/// What bounds the work of `serve`.
+/// Resource limits of `serve`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     /// How long an unused list is kept up to date.
     pub watch_idle: Duration,
-    /// Lists that are kept up to date for callers.
+    /// Maximum number of lists watched for callers.
     pub watches: usize,
-    /// The longest long poll.
+    /// Maximum wait of a long poll.
     pub wait: Duration,
-    /// Event streams at a time.
+    /// Maximum number of concurrent event streams.
     pub streams: usize,
-    /// Long polls that wait at a time.
+    /// Maximum number of pending long polls.
     pub polls: usize,
-    /// Between two comments in a silent stream.
+    /// Interval between keep-alive comments on an idle stream.
     pub heartbeat: Duration,
-    /// Instances and candidates held for callers.
+    /// Maximum number of instances and candidates held for callers.
     pub registrations: usize,
 }
 
 impl Instance {
-    /// With its name.
+    /// Builds the record for this instance under the service `name`.
     ///
     /// # Errors
-    /// For a name, id, address or attributes that cannot be used.
+    /// If the name, id, address or attributes are invalid.
     pub fn service(&self, name: &str) -> Result<Service, Error> {
         let service = Service::new(name, &self.address, self.port)?;
         let service = match &self.id {
@@ -135,7 +135,7 @@ impl Instance {
 }
 
 impl Config {
-    /// The time limits of a term, with this grace.
+    /// The timing of a leadership term with this grace period.
     pub fn terms(&self, grace: Duration) -> TermTimes {
         terms(Some(&self.client), self.ttl, grace)
     }
@@ -198,7 +198,7 @@ impl DaemonConfig for Config {
     }
 }
 
-/// Settings that the subcommand does not have may be missing; those that it has may not.
+/// Fails only if the subcommand has these settings and they are invalid.
 fn required<T>(value: Option<Option<T>>) -> Option<Option<T>> {
     value.map_or(Some(None), |found| found.map(Some))
 }
@@ -245,7 +245,7 @@ fn client(values: &Values, problems: &mut Problems) -> Option<Client> {
     }
 }
 
-/// A directory that all agents of this user share, and that a restart of the host empties.
+/// A directory that all agents of this user share and that a reboot empties.
 fn default_directory() -> String {
     let runtime = std::env::var("XDG_RUNTIME_DIR").ok().filter(|dir| dir.starts_with('/'));
     let user = rustix::process::getuid();
@@ -256,7 +256,8 @@ fn default_directory() -> String {
     }
 }
 
-/// Whether another user made the directory: any user can make one among the temporary files, and its owner controls its content. That of root is elsewhere.
+/// Whether the path is not a directory or belongs to another user. Anyone can create it in the temporary
+/// directory and then control its content. Root's default is not there, so its owner is not checked.
 fn is_strange(found: &Metadata, user: Uid) -> bool {
     !found.is_dir() || !user.is_root() && found.uid() != user.as_raw()
 }
@@ -298,7 +299,7 @@ fn consul(values: &Values, problems: &mut Problems) -> Option<ConsulOptions> {
     })
 }
 
-/// Where the health server has to listen to be reached by this host.
+/// The address that the health server must bind to be reachable at `host`.
 fn health_address(host: &str) -> IpAddr {
     match host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
         Ok(address) if address.is_loopback() => address,

@@ -1,4 +1,4 @@
-//! `render --dry-run`: what `serve` would write now.
+//! `render --dry-run`: prints what `serve` would write now.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -21,10 +21,10 @@ use crate::render::schedule::{Action, PreviousFile, RenderRule, RenderSchedule, 
 use crate::render::{Format, RenderSpec, input_files, keyrouter, saved_lists};
 use crate::service_views::{ServiceSelection, ServiceView, ServiceViews};
 
-/// Lists that are read at a time.
+/// Number of lists read concurrently.
 const AT_ONCE: usize = 16;
 
-/// Prints the file of the call, or all.
+/// Prints the file named on the command line, or all files.
 ///
 /// # Errors
 /// When there is no such file, its template fails, or the store does not answer.
@@ -69,7 +69,7 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
     to.flush().context("standard output")
 }
 
-/// All lists that these files need.
+/// Reads all lists that these files need.
 async fn read(client: &Client, specs: &[&RenderSpec]) -> Result<ServiceViews, Failure> {
     let failed = |query: Query| move |error| describe_failure(&query, &client.address(), error);
     let mut selected: BTreeSet<Name> = BTreeSet::new();
@@ -96,7 +96,8 @@ async fn read(client: &Client, specs: &[&RenderSpec]) -> Result<ServiceViews, Fa
     Ok(ServiceViews { names, services: lists.buffer_unordered(AT_ONCE).try_collect().await? })
 }
 
-/// Renders by the rules of `serve`, without its delays; none, if the file would stay as it is.
+/// Renders by the rules of `serve`, without its delays. `None` if the file would not change for lack of a
+/// good list.
 fn text(spec: &RenderSpec, views: &ServiceViews) -> Result<Option<String>, Failure> {
     let path = spec.path.display();
     let target = TargetFile::new(&spec.path, spec.in_place);
@@ -137,11 +138,11 @@ fn render(format: &Format, snapshot: &ServicesSnapshot) -> Result<String, String
 }
 
 fn print_note(what: &str) {
-    // On stderr: stdout has only the answer.
+    // Notes go to stderr, so that stdout carries only the result.
     let _ = writeln!(io::stderr(), "reception-agent: {what}");
 }
 
-/// As `diff -u` prints it.
+/// Runs `diff -u` on the current file and the new text.
 fn difference(path: &Path, text: &str) -> anyhow::Result<Vec<u8>> {
     let old = if path.exists() { path } else { Path::new("/dev/null") };
     let mut command = Command::new("diff");

@@ -1,8 +1,8 @@
-//! Keeps the last good list of a service while the newest one is uncertain. Pure: time is an argument.
+//! Keeps the last good list of a service while the latest one is in doubt. Pure: time is an argument.
 //!
-//! A list that could not be read, or is stale, changes nothing. An empty list after a full one may be a store that
-//! has lost its memory or its leader: it counts once the store has said so without a break for the grace. A list
-//! with fewer instances than the least that is allowed never counts.
+//! An unreadable or stale list changes nothing. An empty list after a non-empty one may mean that the store
+//! lost its data or its leader, so it is accepted only after the store has confirmed it for the whole grace
+//! period. A list with fewer than the minimum number of instances is never accepted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,28 +12,28 @@ use reception::Service;
 /// When an empty or shorter list replaces the last good one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// A list with fewer instances never counts; 0 allows all.
+    /// A list with fewer instances is never accepted; 0 allows all.
     pub min_instances: usize,
-    /// How long an empty list has to be confirmed before it replaces a full one.
+    /// How long a list must be confirmed as empty before it replaces a non-empty one.
     pub empty_grace: Duration,
 }
 
-/// Why the newest list does not count.
+/// Why the latest list is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum HoldReason {
     /// It could not be read, or is stale.
     Unconfirmed,
-    /// It is empty, and has not been for long enough.
+    /// It is empty, and the grace period has not passed yet.
     Empty,
     /// It has too few instances.
     Few,
 }
 
 impl HoldReason {
-    /// All of them.
+    /// Every variant.
     pub const ALL: [Self; 3] = [Self::Unconfirmed, Self::Empty, Self::Few];
 
-    /// In one word.
+    /// The value for metric labels and log fields.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Unconfirmed => "unconfirmed",
@@ -43,11 +43,11 @@ impl HoldReason {
     }
 }
 
-/// The list of one service that counts.
+/// The accepted list of one service.
 #[derive(Clone, Debug)]
 pub struct LastGoodList {
     rule: Rule,
-    /// There may have been a full list before the agent started.
+    /// The list may have been non-empty before the agent started.
     full_before: bool,
     list: Option<Arc<Vec<Service>>>,
     empty_since: Option<Duration>,
@@ -57,8 +57,8 @@ pub struct LastGoodList {
 }
 
 impl LastGoodList {
-    /// No list yet. `full_before` says that there may have been a full one before, so that an empty one has to
-    /// wait from the start.
+    /// Starts without a list. Set `full_before` if the list may have been non-empty earlier, so that even the
+    /// first empty list waits for the grace period.
     pub const fn new(rule: Rule, full_before: bool) -> Self {
         Self {
             rule,
@@ -70,17 +70,17 @@ impl LastGoodList {
         }
     }
 
-    /// With the list that counted when the agent ended.
+    /// Starts with the list saved by the previous run.
     pub fn remembering(rule: Rule, list: Arc<Vec<Service>>) -> Self {
         Self { list: Some(list), ..Self::new(rule, false) }
     }
 
-    /// Uses another rule from the next list on.
+    /// Applies a new rule from the next update on.
     pub const fn set_rule(&mut self, rule: Rule) {
         self.rule = rule;
     }
 
-    /// Takes the newest list; none if it could not be read or is stale. `now` never goes back.
+    /// Records the latest list, or `None` if it is unreadable or stale. `now` must be monotonic.
     pub fn update(&mut self, now: Duration, list: Option<&[Service]>) {
         let since = self.empty_since.take();
         self.answered |= list.is_some();
@@ -101,7 +101,7 @@ impl LastGoodList {
         self.tick(now);
     }
 
-    /// Lets time pass.
+    /// Accepts an empty list whose grace period has passed.
     pub fn tick(&mut self, now: Duration) {
         if self.certain_at().is_some_and(|at| at <= now) {
             self.list = Some(Arc::default());
@@ -110,27 +110,27 @@ impl LastGoodList {
         }
     }
 
-    /// When an empty list is going to count, if it stays confirmed.
+    /// When the empty list will be accepted, if it stays confirmed.
     pub fn certain_at(&self) -> Option<Duration> {
         self.empty_since.map(|since| since + self.rule.empty_grace)
     }
 
-    /// The list that counts; none before the first that did.
+    /// The accepted list; `None` until there is one.
     pub fn list(&self) -> Option<&[Service]> {
         self.list.as_ref().map(|list| list.as_slice())
     }
 
-    /// The same list, to keep a reference to it.
+    /// The accepted list as a shared pointer.
     pub const fn shared(&self) -> Option<&Arc<Vec<Service>>> {
         self.list.as_ref()
     }
 
-    /// Whether the store has said something certain since the agent began.
+    /// Whether the store has confirmed any list since the agent started.
     pub const fn has_answer(&self) -> bool {
         self.answered
     }
 
-    /// Why the newest list does not count; none when it does.
+    /// Why the latest list is ignored; `None` if it was accepted.
     pub const fn why(&self) -> Option<HoldReason> {
         self.why
     }
@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(held.certain_at(), Some(at(40)));
         held.update(at(39), Some(&[]));
         assert_eq!((count(&held), held.why()), (Some(1), Some(HoldReason::Empty)));
-        // An interruption restarts the grace.
+        // An interruption restarts the grace period.
         held.update(at(39), None);
         held.tick(at(50));
         held.update(at(50), Some(&[]));

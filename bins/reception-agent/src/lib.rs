@@ -2,18 +2,18 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`settings`], [`config`] | the table of settings; its values as types, with every problem reported |
+//! | [`settings`], [`config`] | the settings table; the typed, validated configuration |
 //! | [`app`] | the subcommands |
-//! | [`query`], [`watch`], [`output`] | `list`, `services`, `leader` and `watch`; what is printed |
+//! | [`query`], [`watch`], [`output`] | `list`, `services`, `leader` and `watch`; their output formats |
 //! | [`dry_run`] | `render --dry-run` |
 //! | [`register`], [`elect`], [`child`], [`shutdown`] | `register` and `elect`, which may run a command |
-//! | [`term_times`] | when the command of a leader has to be stopped |
-//! | [`serve`] | the agent of a host |
-//! | [`outage_log`] | logs a lasting failure at growing intervals |
-//! | [`service_views`] | the newest known instances of services |
-//! | [`last_good_list`] | keeps the last good list of a service while a worse one is uncertain |
+//! | [`term_times`] | deadlines for stopping a leader's command |
+//! | [`serve`] | the per-host agent and its HTTP API |
+//! | [`outage_log`] | logs a persistent failure at growing intervals |
+//! | [`service_views`] | the latest known instances of services |
+//! | [`last_good_list`] | keeps the last good list of a service while the latest one is in doubt |
 //! | [`unknown_service`] | reports services that are not registered, with similar names |
-//! | [`timer`] | waits for instants of both clocks |
+//! | [`timer`] | sleeps until an optional deadline |
 //! | [`task_set`] | runs one task for each entry of the configuration |
 //! | [`render`] | `[[render]]`: files with lists of services |
 //! | [`spawn`] | `[[spawn]]`: the nodes of a spawn-proxy |

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // A guard is this same program, started again: it has to be one before anything else happens.
+    // A guard is this same executable, run again. It must take that role before anything else happens.
     supervise::enter();
     daemon::main(&reception_agent::settings::PROGRAM, reception_agent::app::run)
 }

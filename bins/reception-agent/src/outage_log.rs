@@ -1,4 +1,4 @@
-//! Logs a lasting failure at once, then at growing intervals. Pure, but for the log.
+//! Logs a persistent failure immediately, then at growing intervals. Pure apart from the logging.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ const LONGEST: Duration = Duration::from_secs(300);
 /// A message to log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// The failure goes on.
+    /// The failure has begun or continues.
     Fails {
         /// How long it has lasted.
         lasting: Duration,
-        /// Why.
+        /// The latest error message.
         why: String,
     },
     /// The failure is over.
@@ -24,7 +24,7 @@ pub enum Report {
     },
 }
 
-/// Decides when to log one failure. Times are from any clock that never goes back.
+/// Throttles the log lines about one failure. Times may come from any monotonic clock.
 #[derive(Clone, Debug, Default)]
 pub struct OutageLog(Option<Lasting>);
 
@@ -37,7 +37,8 @@ struct Lasting {
 }
 
 impl OutageLog {
-    /// Takes the present state, and returns the message to log. To be called at each change, and when [`OutageLog::due`] is.
+    /// Records the current error, if any, and returns the message to log. Call it on each change and at the
+    /// time given by [`OutageLog::due`].
     pub fn update(&mut self, now: Duration, why: Option<String>) -> Option<Report> {
         match (&mut self.0, why) {
             (None, None) => None,
@@ -57,12 +58,12 @@ impl OutageLog {
         }
     }
 
-    /// When the failure is to be logged again; none while there is none.
+    /// When to log the failure again; `None` if nothing is failing.
     pub fn due(&self) -> Option<Duration> {
         self.0.as_ref().map(|lasting| lasting.next)
     }
 
-    /// Time has passed.
+    /// Returns a reminder if one is due.
     pub fn tick(&mut self, now: Duration) -> Option<Report> {
         let lasting = self.0.as_mut().filter(|lasting| lasting.next <= now)?;
         lasting.interval = (lasting.interval * 2).min(LONGEST);
@@ -71,7 +72,7 @@ impl OutageLog {
     }
 }
 
-/// Writes it to the log; `what` is what fails, as in `registering web`.
+/// Logs the report. `what` names the operation, as in `registering web`.
 pub fn log(report: Option<Report>, what: &str) {
     match report {
         None => {}

@@ -27,7 +27,7 @@ pub fn names(view: &View<Names>) -> Value {
     answer
 }
 
-/// `{"name","leader":{..}|null,"token"}`; the token is 0 where nobody leads.
+/// `{"name","leader":{..}|null,"token"}`; the token is 0 if there is no leader.
 pub fn leader(name: &Name, leader: Option<&Leader>) -> Value {
     json!({
         "name": name,
@@ -36,15 +36,15 @@ pub fn leader(name: &Name, leader: Option<&Leader>) -> Value {
     })
 }
 
-/// A view that was read just now.
+/// Wraps a value that was just read as an up-to-date view.
 pub fn fresh<T>(value: T) -> View<T> {
     View { value: std::sync::Arc::new(value), unsure_since: None, trouble: None }
 }
 
-/// `ID ADDRESS:PORT`, and the attributes as JSON where there are any. Candidates may have no address.
+/// `ID ADDRESS:PORT`, followed by any attributes as JSON. Candidates may have no address.
 pub fn line(service: &Service) -> String {
     let Service { id, address, port, attributes, .. } = service;
-    // The text of records is untrusted: it is escaped for terminals.
+    // Records are untrusted, so escape their text for terminals.
     let mut line = id.escape_debug().to_string();
     let shown = address.escape_debug();
     if address.contains(':') {
@@ -58,8 +58,8 @@ pub fn line(service: &Service) -> String {
     line
 }
 
-/// The differences between two lists, one per line: `-` gone, `+` new, `~` changed. Instances are identified by their ids, and by their
-/// addresses where several have one id.
+/// The differences between two lists, one per line: `-` removed, `+` added, `~` changed. Instances are
+/// identified by id, and also by address if several share an id.
 pub fn changes(before: &[Service], now: &[Service]) -> Vec<String> {
     let mut gone: Vec<&Service> = before.iter().collect();
     let mut take = |same: &dyn Fn(&Service) -> bool| {
@@ -79,7 +79,7 @@ pub fn changes(before: &[Service], now: &[Service]) -> Vec<String> {
     leaves.chain(added).collect()
 }
 
-/// In whole milliseconds.
+/// Whole milliseconds, saturating.
 pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

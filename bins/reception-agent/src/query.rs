@@ -11,15 +11,15 @@ use crate::{output, unknown_service};
 /// A query to the store.
 #[derive(Clone, Debug)]
 pub enum Query {
-    /// The instances of a name.
+    /// The instances of a service.
     List(Name, Scope),
-    /// The names.
+    /// The names of all services.
     Services,
-    /// The leader of a name.
+    /// The leader of an election.
     Leader(Name),
 }
 
-/// Asks once and prints the answer, as JSON or as lines.
+/// Runs the query once and prints the result as JSON or text.
 ///
 /// # Errors
 /// When the store does not answer in time, or standard output cannot be written.
@@ -29,17 +29,17 @@ pub fn run(client: &Client, query: &Query, as_json: bool, to: &mut impl Write) -
         let (text, is_empty) = answer(client, query, as_json).await?;
         Ok((text, notes(client, query, is_empty).await))
     });
-    // A driver's blocking work that hangs must not keep the answer from being printed.
+    // A driver stuck in a blocking call must not delay the output.
     runtime.shutdown_background();
     let (text, notes) = answered.map_err(|error| describe_failure(query, &client.address(), error))?;
     for what in notes {
-        // On stderr: stdout has only the answer.
+        // Notes go to stderr, so that stdout carries only the result.
         let _ = writeln!(std::io::stderr(), "reception-agent: {what}");
     }
     to.write_all(text.as_bytes()).and_then(|()| to.flush()).context("standard output")
 }
 
-/// Notes on instances that are missing in the answer. If they cannot be read, the answer is printed without them.
+/// Explains why instances are missing from the result. Best effort: a failed lookup only drops the note.
 async fn notes(client: &Client, query: &Query, is_empty: bool) -> Vec<String> {
     let Query::List(name, scope) = query else {
         let blind = matches!(query, Query::Services) && client.hides_names();
@@ -93,7 +93,7 @@ async fn answer(client: &Client, query: &Query, as_json: bool) -> Result<(String
 /// Advice for a store that cannot be reached.
 const CONNECT_ADVICE: &str = "Check that the store is running, or select another with --backend";
 
-/// The error message: the query, the store, the cause, and what to do.
+/// Builds the error message: query, store, cause and advice.
 pub(crate) fn describe_failure(query: &Query, backend: &str, error: Error) -> Failure {
     let subject = match query {
         Query::List(name, _) => format!("the instances of {name}"),
@@ -112,7 +112,7 @@ pub(crate) fn describe_failure(query: &Query, backend: &str, error: Error) -> Fa
         Error::BadResponse { what, .. } => {
             (format!("unexpected response ({what})"), "Check the store type and address in --backend")
         }
-        // It says itself what to do.
+        // The store's message already says what to do.
         Error::Refused { what, .. } => {
             return Failure::running(format!(
                 "cannot read {subject} from {backend}: request rejected: {what}"
@@ -123,7 +123,7 @@ pub(crate) fn describe_failure(query: &Query, backend: &str, error: Error) -> Fa
     Failure::running(format!("cannot read {subject} from {backend}: {cause}. {advice}"))
 }
 
-/// Without the store's address, what a library was doing, and numbers of the system.
+/// Strips the store's address, library context and OS error numbers from a message.
 fn cause(backend: &str, what: &str) -> String {
     let (_, place) = backend.split_once("://").unwrap_or_default();
     let hosts = place.split('/').next().unwrap_or_default();
@@ -138,7 +138,7 @@ fn cause(backend: &str, what: &str) -> String {
     let what = what.split(" (os error ").next().unwrap_or(what);
     let mut letters = what.chars();
     match letters.next() {
-        // An abbreviation stays as it is.
+        // Lowercase the first letter, unless it starts an acronym.
         Some(first) if letters.clone().next().is_some_and(char::is_lowercase) => {
             first.to_lowercase().chain(letters).collect()
         }
@@ -146,7 +146,7 @@ fn cause(backend: &str, what: &str) -> String {
     }
 }
 
-/// What follows `http://HOST:PORT: `, where that is there.
+/// The text after `http://HOST:PORT: `, or all of it if there is no such prefix.
 fn after_address(what: &str) -> &str {
     let address = ["http://", "https://"].iter().filter_map(|scheme| what.find(scheme)).min();
     let rest = address.and_then(|at| what[at..].split_once(": "));

@@ -1,4 +1,4 @@
-//! The newest known instances of all watched services.
+//! The latest known instances of all watched services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use reception::Service;
 use tokio::sync::watch;
 
-/// The newest known instances of one service.
+/// The latest known instances of one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceView {
     /// Its instances as last read, in the order of their creation.
@@ -16,43 +16,43 @@ pub struct ServiceView {
 }
 
 impl ServiceView {
-    /// A list that the store confirmed just now. What has no address serves nothing and is left out: a candidate, which ZooKeeper
-    /// lists among the instances.
+    /// A list that the store has just confirmed. Drops entries without an address, which cannot serve
+    /// traffic: ZooKeeper lists candidates among the instances.
     pub fn confirmed(mut instances: Vec<Service>) -> Self {
         instances.retain(|instance| !instance.address.is_empty());
         Self { instances, confirmed: true }
     }
 
-    /// The list, if it is certain.
+    /// The list, if the store confirms it.
     pub fn certain(&self) -> Option<&[Service]> {
         self.confirmed.then_some(self.instances.as_slice())
     }
 }
 
-/// The newest known instances of all watched services.
+/// The latest known instances of all watched services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceViews {
-    /// All names in the store, if it confirms them. Only watched while some file needs all services.
+    /// All service names, if the store confirms them. Only watched while a file or proxy is configured.
     pub names: Option<Arc<BTreeSet<String>>>,
-    /// By name; without services whose list was not read yet.
+    /// Views by service name. Services that have not been read yet are absent.
     pub services: BTreeMap<String, Arc<ServiceView>>,
 }
 
 impl ServiceViews {
-    /// The list of a service, if it is certain.
+    /// The list of a service, if the store confirms it.
     pub fn certain(&self, name: &str) -> Option<&[Service]> {
         self.services.get(name).and_then(|view| view.certain())
     }
 }
 
-/// Receives the newest views. Each update replaces them as a whole.
+/// Receives the latest views. Each update replaces all of them.
 pub type ServiceViewsReceiver = watch::Receiver<Arc<ServiceViews>>;
 
 /// Which services to watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServiceSelection {
-    /// All that the store knows.
+    /// Every service in the store.
     All,
-    /// These.
+    /// The services with these names.
     Named(Vec<String>),
 }

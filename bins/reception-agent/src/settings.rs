@@ -31,9 +31,10 @@ pub static PROGRAM: Program = Program {
     unit: Unit {
         subcommand: Some("serve"),
         state_flag: Some("data-dir"),
-        // systemd sends SIGTERM to the agent alone, which stops its commands in order; SIGKILL at the end goes to all processes.
-        // The files of [[render]] are for others to read. They are not in /run/reception-agent, where agents of root meet by
-        // default: systemd deletes the directory when the service stops.
+        // systemd sends SIGTERM only to the agent, which stops its commands gracefully; the final SIGKILL
+        // goes to all processes. Other users must be able to read the [[render]] files. These do not go in
+        // /run/reception-agent, the default store of root's agents, because systemd deletes a runtime
+        // directory when the service stops.
         extra: &["KillMode=mixed", "UMask=0022", "RuntimeDirectory=reception-agent-files"],
         writes: &[("render", "path")],
         ..Unit::DEFAULT
@@ -54,7 +55,7 @@ const LIMITS: &str = "Limits of serve";
 const OUTPUT: &str = "Output";
 const SYNC: &str = "Files and proxies of serve";
 
-/// A ttl: below a second, networks are too slow; above a day, dead instances would stay too long.
+/// The ttl range: below a second, networks are too slow; above a day, dead instances would linger.
 const TTL: Kind = Kind::Duration { min: Duration::from_secs(1), max: Duration::from_secs(86_400) };
 
 static SETTINGS: &[Setting] = &[

@@ -1,4 +1,4 @@
-//! Shutdown of subcommands that run a command: its grace may be longer than the usual drain.
+//! Shutdown of subcommands that run a command, whose grace period may exceed the usual drain timeout.
 
 use std::time::Duration;
 
@@ -7,19 +7,20 @@ use tokio::task::{JoinError, JoinHandle};
 
 use crate::child::Command;
 
-/// Added to the other limits of the shutdown.
+/// Slack added to the shutdown timeout.
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(1);
 
-/// How long the shutdown may take: the command's grace, and `leaving`, the time to remove the record from the store.
+/// The shutdown timeout: the command's grace period plus `leaving`, the time to remove the record from the
+/// store.
 pub fn longest(command: Option<&Command>, leaving: Duration) -> Duration {
     command.map(Command::grace).unwrap_or_default() + leaving + SHUTDOWN_MARGIN
 }
 
-/// Waits for the shutdown, unless another signal comes: then the process ends at once. The guard kills the command, and the record
-/// expires after its ttl.
+/// Waits for shutdown to finish. A second signal exits immediately: the guard then kills the command, and the
+/// record expires after its ttl.
 ///
 /// # Errors
-/// When signals cannot be caught.
+/// If signal handlers cannot be installed.
 pub async fn unless_signalled<T>(ending: JoinHandle<T>) -> anyhow::Result<Result<T, JoinError>> {
     let signals = Signals::install()?;
     tokio::select! {

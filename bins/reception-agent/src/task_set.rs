@@ -1,7 +1,7 @@
-//! Keeps one task running for each specification of the configuration.
+//! Keeps one task running for each spec in the configuration.
 //!
-//! A task that panics ends the whole process, and a supervisor restarts it: the workspace's release profile has `panic = "abort"`. So there is no check
-//! for dead tasks. Where panics unwind (in tests), the next change of the configuration starts the task again.
+//! Nothing checks for dead tasks: the release profile has `panic = "abort"`, so a panic ends the process and
+//! a supervisor restarts it. Where panics unwind (in tests), the next configuration change restarts the task.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -10,12 +10,12 @@ use std::time::Duration;
 use daemon::drain::Drain;
 use tokio::task::JoinHandle;
 
-/// How long pending work may take at the end, such as a command that notifies readers.
+/// How long shutdown waits for work in progress, such as a command that notifies readers.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A task for each specification, which goes on while its specification is the same.
+/// One task per spec. A task keeps running as long as its spec is unchanged.
 pub struct TaskSet<S> {
     start: Box<dyn Fn(S, Drain) -> Task + Send>,
     shares: fn(&S, &S) -> bool,
@@ -35,8 +35,8 @@ impl<S> std::fmt::Debug for TaskSet<S> {
 }
 
 impl<S: Clone + PartialEq> TaskSet<S> {
-    /// Starts empty. `start` makes the work of a task, which goes on until its drain begins. `shares` says whether two specifications
-    /// use the same resource, so that the new task waits for the end of the old one.
+    /// Starts empty. `start` creates a task's future, which should run until its drain begins. `shares` says
+    /// whether two specs use the same resource, in which case the new task waits for the old one to finish.
     pub fn new<F: Future<Output = ()> + Send + 'static>(
         start: impl Fn(S, Drain) -> F + Send + 'static,
         shares: fn(&S, &S) -> bool,
@@ -44,8 +44,9 @@ impl<S: Clone + PartialEq> TaskSet<S> {
         Self { start: Box::new(move |spec, stop| Box::pin(start(spec, stop))), shares, tasks: Vec::new() }
     }
 
-    /// Runs one task for each of `specs`: existing ones go on, others end, and new ones begin when
-    /// old ones with the same resource have ended. Never waits. Has to run within a tokio runtime.
+    /// Runs one task for each of `specs`: unchanged tasks continue, obsolete ones stop, and new ones start
+    /// once old ones with the same resource have finished. Never blocks. Must be called within a tokio
+    /// runtime.
     pub fn apply(&mut self, specs: Vec<S>) {
         let (mut kept, mut ending) = (Vec::new(), Vec::new());
         for running in self.tasks.drain(..) {
@@ -55,7 +56,7 @@ impl<S: Clone + PartialEq> TaskSet<S> {
                 running.stop.begin();
                 let (ended, wait) = tokio::sync::watch::channel(());
                 tokio::spawn(async move {
-                    // A panic was reported already.
+                    // A panic has already been reported.
                     let _ = running.task.await;
                     drop(ended);
                 });
@@ -72,7 +73,7 @@ impl<S: Clone + PartialEq> TaskSet<S> {
             let work = (self.start)(spec.clone(), stop.clone());
             let task = tokio::spawn(async move {
                 for mut wait in waits {
-                    // An error means that the sender was dropped, and so that the old task has ended.
+                    // An error means that the sender was dropped, so the old task has finished.
                     let _ = wait.changed().await;
                 }
                 work.await;
@@ -82,13 +83,14 @@ impl<S: Clone + PartialEq> TaskSet<S> {
         self.tasks = kept;
     }
 
-    /// Ends all, and waits until they have ended; what takes longer than 5 s, or until `drain` expires, is dropped.
+    /// Stops all tasks and waits for them. Work still in progress after 5 s, or when `drain` expires, is
+    /// cancelled.
     pub async fn end(mut self, drain: &Drain) {
         self.tasks.iter().for_each(|running| running.stop.begin());
         let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
         for RunningTask { stop, mut task, .. } in self.tasks.drain(..) {
             tokio::select! {
-                // A panic was reported already.
+                // A panic has already been reported.
                 _ = &mut task => continue,
                 () = tokio::time::sleep_until(deadline) => {}
                 () = drain.expired() => {}

@@ -1,11 +1,12 @@
-//! The time limits of a term: when the command has to be stopped before its end. Pure.
+//! Timing of a leadership term: when the command must be stopped before the term ends. Pure.
 
 use std::time::Duration;
 
 use reception::Candidate;
 use supervise::Boottime;
 
-/// The margin before the end of a term: this fraction of it, for clock drift, plus a base for ending processes.
+/// The safety margin before a term ends: this fraction of the term for clock drift, plus a fixed time for
+/// killing processes.
 const MARGIN_SHARE: u32 = 100;
 const MARGIN_BASE: Duration = Duration::from_millis(50);
 
@@ -14,27 +15,27 @@ const MARGIN_BASE: Duration = Duration::from_millis(50);
 pub struct TermTimes {
     /// How long a term lasts without a renewal.
     pub lasts: Duration,
-    /// Between SIGTERM and SIGKILL.
+    /// Time between SIGTERM and SIGKILL.
     pub grace: Duration,
-    /// Between SIGKILL and the end of the term.
+    /// Time between SIGKILL and the end of the term.
     pub margin: Duration,
 }
 
 impl TermTimes {
-    /// For terms of this length, and this grace.
+    /// Derives the margin from the term's length.
     pub fn of(lasts: Duration, grace: Duration) -> Self {
         Self { lasts, grace, margin: lasts / MARGIN_SHARE + MARGIN_BASE }
     }
 
-    /// The longest grace: a renewal has to come and, when it failed, to be tried again before SIGTERM.
+    /// The longest grace period that leaves time for a renewal and one retry before SIGTERM.
     pub fn longest_grace(&self) -> Duration {
         (self.lasts / 2).saturating_sub(self.margin)
     }
 
-    /// Whether they leave enough of a term.
+    /// Checks that the grace period and margin leave enough of the term.
     ///
     /// # Errors
-    /// The sentence that says why not.
+    /// A message that gives the longest allowed grace period.
     pub fn check(&self) -> Result<(), String> {
         let most = self.longest_grace();
         if self.grace <= most {
@@ -47,12 +48,12 @@ impl TermTimes {
         ))
     }
 
-    /// When all processes of the term have to be dead.
+    /// The deadline by which all of the term's processes must be dead.
     pub fn kill_at(&self, until: Boottime) -> Boottime {
         until.earlier(self.margin)
     }
 
-    /// The token and the deadline of a candidate that leads at this instant, as far as others may rely on it.
+    /// The token and kill deadline, if the candidate leads at `now` and is not yet within the margin.
     pub fn leads(&self, candidate: &Candidate, now: Boottime) -> Option<(u64, Boottime)> {
         match candidate {
             Candidate::Leading { token, until } => {

@@ -1,8 +1,8 @@
-//! Waits for instants of the runtime's clock, which stands still while the host is suspended.
+//! Timers on the runtime's clock, which stops while the host is suspended.
 
 use tokio::time::Instant;
 
-/// Waits until then; for ever if there is no such instant.
+/// Sleeps until `at`, or forever if it is `None`.
 pub async fn until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,

@@ -1,4 +1,4 @@
-//! Reports services that are selected and not registered: most often the name is misspelt. Pure.
+//! Reports selected services that are not registered, usually because of a typo. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +10,7 @@ const GRACE: Duration = Duration::from_secs(10);
 /// Maximum number of suggested names.
 const SUGGESTIONS: usize = 3;
 
-/// Says that there is no such service, and which names are like it.
+/// Builds the message for an unknown service, suggesting similar names.
 pub fn describe<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
     let tolerable = 1 + name.chars().count() / 4;
     let (mut near, mut others) = (Vec::new(), 0);
@@ -33,19 +33,19 @@ pub fn describe<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String 
     format!("no instance of {name:?} is registered; {hint}")
 }
 
-/// The selected services that were never registered so far.
+/// Tracks selected services that have never been registered.
 #[derive(Debug, Default)]
 pub struct MissingServices {
     found: BTreeSet<String>,
-    /// Since when, and whether it was reported.
+    /// Since when each has been missing, and whether it was reported.
     missing: BTreeMap<String, (Duration, bool)>,
 }
 
 impl MissingServices {
-    /// Returns the messages to log now; each service is reported once. `now` never goes back.
+    /// Returns the messages to log now; each service is reported once. `now` must be monotonic.
     pub fn update(&mut self, now: Duration, selected: &BTreeSet<&str>, views: &ServiceViews) -> Vec<String> {
         let Some(known) = &views.names else { return Vec::new() };
-        // ZooKeeper has instances of other tools under names that are missing in the list of names.
+        // In ZooKeeper, services registered by other tools may be absent from the list of names.
         let is_there = |name: &str| {
             known.contains(name) || views.services.get(name).is_some_and(|view| !view.instances.is_empty())
         };

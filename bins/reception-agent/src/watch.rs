@@ -1,4 +1,4 @@
-//! `watch`: a list, then each change of it.
+//! `watch`: prints a service's instances, then each change.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::output;
 /// Interval between checks whether the first list is still missing.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Prints until the shutdown, or until the reader of its output is gone.
+/// Prints until shutdown, or until the reader closes the pipe.
 ///
 /// # Errors
 /// When it cannot start, or standard output cannot be written.
@@ -42,7 +42,7 @@ pub fn run(start: Start<Config>, name: &Name, as_json: bool) -> anyhow::Result<(
     });
     runtime.shutdown_background();
     match ended? {
-        // `watch web | head` is no failure.
+        // `watch web | head` is not a failure.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         ended => ended.map_err(|error| Failure::running(format!("standard output: {error}")).into()),
     }
@@ -69,7 +69,7 @@ async fn print(mut watcher: Watcher<Snapshot>, name: Name, as_json: bool) -> io:
     }
 }
 
-/// The lines for people. `= N instances` ends a complete list that the store confirms.
+/// The text output. `= N instances` ends a complete list that the store confirms.
 fn changed_lines(before: Option<&View<Snapshot>>, view: &View<Snapshot>) -> Vec<String> {
     let services = |view: &View<Snapshot>| -> Vec<Service> { view.services().into_iter().cloned().collect() };
     let mut lines = output::changes(&before.map(services).unwrap_or_default(), &services(view));

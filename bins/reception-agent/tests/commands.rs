@@ -1,5 +1,5 @@
-//! `[[render]]` with real files, processes and commands. This program plays every part: the tests, the guards of
-//! commands, and the reader that counts its signals.
+//! `[[render]]` with real files, processes and commands. This executable runs the tests and also acts as the
+//! commands' guard.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -178,7 +178,7 @@ async fn a_reader_is_signalled() {
     let (path, signals) = (dir.join("services.toml"), dir.join("signals"));
     let agent = Agent::start(spec(&path, signal(&dir)));
     agent.sees(&[1]);
-    // Nobody is there yet: it is tried again until somebody is.
+    // No reader is running yet, so the notification is retried until one is.
     agent.counts("render_action_failures_total", 1.0).await;
     let mut first = reader(&dir, &signals);
     has_lines(&signals, 1).await;
@@ -225,7 +225,7 @@ async fn a_command_that_hangs_is_ended() {
     let agent = Agent::start(spec(&path, command(&script, Duration::from_millis(300))));
     agent.sees(&[1]);
     agent.counts("render_action_failures_total", 1.0).await;
-    // On a busy machine it may be ended before it says a word, and is tried again.
+    // On a busy machine the command may be killed before it writes anything, and is then retried.
     let pid = eventually("the command to run", SOON, async || {
         std::fs::read_to_string(&pid).ok().filter(|pid| pid.ends_with('\n'))
     })
@@ -303,7 +303,7 @@ async fn a_file_that_nginx_refuses_is_not_written() {
 async fn a_daemon_that_a_command_leaves_lives_on() {
     let dir = TempDir::new();
     let (path, pid) = (dir.join("f"), dir.join("pid"));
-    // It has the command's output, and says something later.
+    // The daemon inherits the command's stdout and writes to it later.
     let script = format!("setsid sh -c 'echo $$ >{}; while sleep 0.1; do echo on; done' &", pid.display());
     let agent = Agent::start(spec(&path, command(&script, SOON)));
     agent.sees(&[1]);

@@ -23,17 +23,17 @@ type Spawning = Pin<Box<dyn Future<Output = Result<Child, Error>> + Send>>;
 
 /// The state of the loop.
 pub struct EventLoop {
-    /// The candidate.
+    /// This agent's candidate in the election.
     pub elector: Elector,
     /// The state machine.
     pub leading: Leadership,
-    /// What to start.
+    /// The command to run while leading.
     pub command: Command,
-    /// How long leaving the queue may delay the end.
+    /// How long leaving the queue may delay shutdown.
     pub timeout: Duration,
-    /// Begins at the shutdown.
+    /// Signals shutdown.
     pub drain: Drain,
-    /// For the command.
+    /// Signals to forward to the command.
     pub forwarded: Forwarded,
 }
 
@@ -44,10 +44,11 @@ struct CommandState {
 }
 
 impl EventLoop {
-    /// Stands for election until the shutdown.
+    /// Takes part in the election until shutdown.
     ///
     /// # Errors
-    /// When the store gives smaller tokens than before. The command is dead then, and the queue left.
+    /// If the store's fencing tokens go backwards. By then the command is dead and the candidate has left the
+    /// queue.
     pub async fn run(mut self) -> Result<(), TokenRegression> {
         let what = format!("the election of {}", self.elector.service().name);
         let (mut now, mut changes) = (CommandState::default(), self.elector.changes());
@@ -83,7 +84,7 @@ impl EventLoop {
                     now.child = None;
                     Event::Ended { why }
                 }
-                // A signal that comes while the command starts is forwarded afterwards.
+                // A signal that arrives while the command is starting is forwarded afterwards.
                 number = self.forwarded.next(), if now.spawning.is_none() => {
                     child::send_to_guard(now.child.as_ref(), "a signal", |child| child.signal(number));
                     continue;
@@ -101,7 +102,7 @@ impl EventLoop {
         }
     }
 
-    /// Performs an action. Returns the result after the last one.
+    /// Performs an action. Returns the loop's result if it was the final one.
     async fn perform(&self, now: &mut CommandState, action: Action) -> Option<Result<(), TokenRegression>> {
         let child = now.child.as_ref();
         match action {
@@ -129,8 +130,8 @@ impl EventLoop {
         None
     }
 
-    /// ZooKeeper's servers may give shorter sessions than requested, which is known only now. With a longer grace, the guard would end the command
-    /// before the next renewal.
+    /// ZooKeeper may grant a shorter session than requested, which we learn only after connecting. With a
+    /// longer grace period than this, the guard would stop the command before the next renewal.
     fn longest_grace(&self) -> Duration {
         let (requested, Some(lasts)) = (self.command.grace(), self.elector.bounds().term) else {
             return Duration::MAX;
@@ -148,7 +149,7 @@ impl EventLoop {
     }
 
     fn spawn(&self, token: u64, kill_at: Boottime) -> Spawning {
-        // The locked file has to be that of this very term, or nothing may be started.
+        // Start nothing unless the lock file belongs to this exact term.
         let term =
             self.elector.elect().now_or_never().and_then(Result::ok).filter(|term| term.token == token);
         let command = self.command.clone().within(self.longest_grace());

@@ -1,4 +1,4 @@
-//! `elect`: stands for the leadership of a name, and runs the command while it leads.
+//! `elect`: joins a leader election and runs the command while this agent leads.
 
 pub mod event_loop;
 pub mod state_machine;
@@ -24,10 +24,10 @@ use crate::{shutdown, timer};
 use event_loop::EventLoop;
 use state_machine::{Leadership, TokenRegression};
 
-/// Stands for election until the shutdown.
+/// Takes part in the election until shutdown.
 ///
 /// # Errors
-/// What kept it from starting; 1 where the store gives smaller tokens than before.
+/// A startup failure, or exit code 1 if the store's fencing tokens go backwards.
 pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
     let Some(instance) = &start.config.instance else {
         return Err(Failure::usage("a name is required").into());
@@ -41,7 +41,7 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
         let mut lifecycle = Lifecycle::new(&start)?;
         let forwarded = Forwarded::install()?;
         let elector = start.config.client.elector(service);
-        // The drain is over when the command is dead and the queue left.
+        // The drain ends once the command is dead and the candidate has left the queue.
         lifecycle.own_end = shutdown::longest(command.as_ref(), timeout);
         let (drain, running) = (lifecycle.drain.clone(), lifecycle.drain.guard());
         let candidacy = tokio::spawn(async move {
@@ -69,7 +69,8 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
     Ok(ended??)
 }
 
-/// Prints whether it leads, then each change, until the shutdown. It leads no longer than others may rely on it.
+/// Prints the leadership state, then each change, until shutdown. Reports leadership only for as long as
+/// others may rely on it.
 async fn announce(elector: &Elector, terms: TermTimes, drain: &Drain) -> Result<(), Failure> {
     let Service { name, id, .. } = elector.service();
     let what = format!("the election of {name}");
@@ -90,7 +91,7 @@ async fn announce(elector: &Elector, terms: TermTimes, drain: &Drain) -> Result<
                 json!({ "name": name, "id": id, "leader": state.is_some(), "token": state.unwrap_or(0) });
             let mut to = io::stdout().lock();
             let written = writeln!(to, "{line}").and_then(|()| to.flush());
-            // At the shutdown, the reader may have ended first.
+            // During shutdown the reader may already have exited.
             if !ends {
                 written.map_err(|error| Failure::running(format!("standard output: {error}")))?;
             }
@@ -113,13 +114,13 @@ async fn announce(elector: &Elector, terms: TermTimes, drain: &Drain) -> Result<
     }
 }
 
-/// After a restart by a supervisor, it has forgotten the larger tokens.
+/// Fails the process. A supervisor's restart makes it forget the larger tokens.
 fn failed(regression: TokenRegression) -> Failure {
     tracing::error!("{regression}");
     Failure::running("the store's fencing tokens went backwards")
 }
 
-/// Leaves the queue. A store that is unreachable does not delay that for long.
+/// Leaves the queue, waiting at most `timeout` for an unreachable store.
 async fn cancel(elector: &Elector, timeout: Duration) {
     if tokio::time::timeout(timeout, elector.cancel()).await.is_err() {
         tracing::warn!(
@@ -128,7 +129,7 @@ async fn cancel(elector: &Elector, timeout: Duration) {
     }
 }
 
-/// Why it is not in the queue, if it is not.
+/// The error that keeps the candidate out of the queue, if any.
 fn failure_of(candidate: &Candidate) -> Option<String> {
     match candidate {
         Candidate::Away(Some(why)) => Some(why.to_string()),

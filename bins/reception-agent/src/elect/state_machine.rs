@@ -1,9 +1,10 @@
 //! State machine of `elect`: turns events of the candidate, the command and the agent into actions. Pure.
 //!
-//! 1. The command runs only under a term whose deadline the guard knows; under one term it is started once.
-//! 2. When a term is over, the command is killed, and nothing is started before it is dead.
-//! 3. A term is given up, and the queue is left, only when the command is dead.
-//! 4. A token smaller than that of an earlier command ends the candidate: nothing may run under it here, and nobody else can lead while it is in the queue.
+//! 1. The command runs only during a term whose deadline the guard knows, and starts once per term.
+//! 2. When a term ends, the command is killed, and nothing starts until it is dead.
+//! 3. The candidate gives up a term or leaves the queue only after the command is dead.
+//! 4. A token smaller than an earlier command's makes the candidate quit: it must not run anything under that
+//!    token, and nobody else can lead while it stays in the queue.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use crate::term_times::TermTimes;
 pub enum Event {
     /// The candidate's state changed, or its term was renewed.
     Candidate(Candidate),
-    /// The command runs.
+    /// The command has started.
     Started,
     /// The command could not be started, and left no processes.
     NotStarted,
@@ -26,42 +27,42 @@ pub enum Event {
     TooLate,
     /// The command and all its descendants are dead.
     Ended {
-        /// Why.
+        /// What ended the command.
         why: Why,
     },
-    /// The agent shuts down.
+    /// The agent is shutting down.
     Quit,
 }
 
-/// What to do, in order.
+/// An action for the event loop, which must perform them in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Start the command under a guard.
     Spawn {
-        /// Of the term.
+        /// The term's fencing token.
         token: u64,
         /// The guard's deadline.
         kill_at: Boottime,
     },
     /// Move the guard's deadline.
     Rearm {
-        /// To this instant.
+        /// The new deadline.
         kill_at: Boottime,
     },
-    /// SIGTERM, and SIGKILL after the grace.
+    /// Send SIGTERM, then SIGKILL after the grace period.
     Stop,
-    /// SIGKILL.
+    /// Send SIGKILL.
     Kill,
-    /// Give up the term, and enter the queue again after a pause.
+    /// Give up the term and rejoin the queue after a pause.
     Resign {
-        /// How long.
+        /// Time to stay out of the queue.
         pause: Duration,
     },
-    /// Leave the queue for good, and end, with the error if there is one.
+    /// Leave the queue for good and exit with this result.
     Leave(Result<(), TokenRegression>),
 }
 
-/// The store gave a smaller token than before.
+/// The store issued a smaller fencing token than before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the store's fencing tokens went backwards ({now} after {before}): it lost its data, or a different \
@@ -69,36 +70,36 @@ pub enum Action {
      every system that compares tokens"
 )]
 pub struct TokenRegression {
-    /// The largest so far.
+    /// The largest token so far.
     pub before: u64,
-    /// The one after it.
+    /// The smaller token that followed it.
     pub now: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// No command runs or starts.
+    /// No command is running or starting.
     Empty,
-    /// The command is being started for this term; `end` if the term is over already.
+    /// The command is starting for this term. `end` is set if the term has already ended.
     Starting { token: u64, end: bool },
     /// The command runs under this term.
     Running { token: u64, since: Boottime },
     /// The command is being stopped or killed.
     Ending { token: u64 },
-    /// The queue was left.
+    /// The candidate has left the queue.
     Left,
 }
 
-/// The decisions of `elect`.
+/// Decides when `elect` starts and stops its command.
 #[derive(Clone, Debug)]
 pub struct Leadership {
     terms: TermTimes,
     phase: Phase,
     backoff: Backoff,
     candidate: Candidate,
-    /// The newest term that had its command.
+    /// Token of the latest term in which a command was started.
     last_started: u64,
-    /// The newest term that was given up.
+    /// Token of the latest term that was given up.
     given_up: u64,
     quitting: bool,
     regression: Result<(), TokenRegression>,
@@ -106,7 +107,7 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// Starts for a candidate that is not in the queue yet.
+    /// Initial state: the candidate is not in the queue yet.
     pub fn new(terms: TermTimes) -> Self {
         Self {
             terms,
@@ -121,7 +122,7 @@ impl Leadership {
         }
     }
 
-    /// Takes one event at `now`; `chance` from 0 to 1 is for the length of pauses.
+    /// Handles one event at `now`. `chance`, from 0 to 1, is the jitter for pauses.
     pub fn handle(&mut self, now: Boottime, chance: f64, event: Event) -> Vec<Action> {
         match event {
             Event::Candidate(candidate) => {
@@ -153,7 +154,7 @@ impl Leadership {
         self.terms.leads(&self.candidate, now)
     }
 
-    /// Ends the candidate if the token is smaller than before. A running command is killed as at the end of any term.
+    /// Quits if the token is smaller than before. A running command is killed as at the end of any term.
     fn compare(&mut self, token: u64) {
         if self.quitting || token >= self.last_started {
             return;
@@ -181,7 +182,7 @@ impl Leadership {
                 }
             },
             Phase::Ending { token } => match still(token) {
-                // Only bounds the grace that is running.
+                // Only limits the grace period already in progress.
                 Some(kill_at) => self.actions.push(Action::Rearm { kill_at }),
                 None => self.actions.push(Action::Kill),
             },
@@ -199,13 +200,14 @@ impl Leadership {
                 self.phase = Phase::Starting { token, end: false };
                 self.actions.push(Action::Spawn { token, kill_at });
             }
-            // The guard ended the command, and a renewal came within the margin after it: a term without its command is useless.
+            // The guard stopped the command, and a renewal arrived within the margin. A term without a
+            // command is useless.
             Some((token, _)) if token == self.last_started => self.resign(Duration::ZERO),
             _ => {}
         }
     }
 
-    /// Once a term.
+    /// Resigns at most once per term.
     fn resign(&mut self, pause: Duration) {
         if self.given_up < self.last_started {
             self.given_up = self.last_started;
@@ -232,7 +234,7 @@ impl Leadership {
         }
     }
 
-    /// The command has ended. `lived` is its run time, if it ended by itself or was not started.
+    /// Handles the command's exit. `lived` is its run time if it exited on its own or failed to start.
     fn command_ended(&mut self, now: Boottime, chance: f64, lived: Option<Duration>) {
         self.phase = Phase::Empty;
         if self.quitting {

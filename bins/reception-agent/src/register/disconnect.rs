@@ -1,4 +1,4 @@
-//! The command that runs when a registration was lost.
+//! Runs the `--on-disconnect` command when a registration is lost.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use supervise::{Boottime, Spec};
 
 use crate::child;
 
-/// How long a hook may take; then it is killed with all that it started.
+/// Timeout of the hook, after which it is killed with all its descendants.
 pub const LONGEST: Duration = Duration::from_secs(30);
 
-/// Runs the line, for [`LONGEST`] at most, and logs a failure.
+/// Runs the shell command for at most [`LONGEST`], and logs a failure.
 pub async fn hook(line: String, service: Service, why: String) {
     let mut spec = child::shielded(Spec::new("/bin/sh").arg("-c").arg(&line)).grace(Duration::from_secs(1));
     for (key, value) in child::environment(&service) {

@@ -1,4 +1,4 @@
-//! The loop of `register`.
+//! The event loop of `register`.
 
 use std::future::Future;
 use std::io::{self, Write};
@@ -16,15 +16,15 @@ use crate::config::OnDisconnect;
 use crate::outage_log::{self, OutageLog};
 use crate::{child, timer};
 
-/// How long the command goes on running while the registration is removed first.
+/// How long deregistration may delay stopping the command.
 const LEAVE_FIRST: Duration = Duration::from_secs(1);
 
-/// Why a registration is over.
+/// Why the event loop ended.
 #[derive(Debug)]
 pub enum End {
     /// The agent was shut down.
     Stopped,
-    /// The command ended, with this code.
+    /// The command exited with this code.
     Command(u8),
     /// The registration was lost for this reason, and `--on-disconnect` is `exit`.
     Lost(String),
@@ -34,23 +34,23 @@ pub enum End {
 
 /// The state of the loop.
 pub struct EventLoop {
-    /// The registration.
+    /// The instance's registration in the store.
     pub registration: Registration,
-    /// The command, where there is one.
+    /// The running command, if any.
     pub child: Option<Child>,
     /// Whether the id is printed once it is registered.
     pub prints_id: bool,
-    /// The reaction to a loss.
+    /// What to do when the registration is lost.
     pub on_disconnect: OnDisconnect,
-    /// Time-out of one request to the store. Removing the registration may take twice as long.
+    /// Timeout for each request to the store. Deregistration may take twice as long.
     pub timeout: Duration,
-    /// Begins at the shutdown.
+    /// Signals shutdown.
     pub drain: Drain,
-    /// Signals that the agent passes on to the command.
+    /// Signals to forward to the command.
     pub forwarded: Forwarded,
 }
 
-/// The hook that runs, and the reason for the next run.
+/// The running hook, and the reason to pass to its next run.
 #[derive(Default)]
 struct Hooks {
     running: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
@@ -58,11 +58,11 @@ struct Hooks {
 }
 
 impl EventLoop {
-    /// Runs until the shutdown, or until the command ends or the registration is lost.
+    /// Runs until shutdown, or until the command exits or the registration is lost.
     pub async fn run(mut self) -> End {
         let end = self.run_until_end().await;
         if matches!(end, End::Lost(_)) {
-            // The record is gone already, and the store may be unreachable.
+            // The record is already gone, and the store may be unreachable.
             self.timeout = Duration::ZERO;
         }
         self.leave().await;
@@ -131,7 +131,7 @@ impl EventLoop {
         }
     }
 
-    /// Removes the registration first, then stops the command. If the store does not answer at once, both go on at the same time.
+    /// Deregisters, then stops the command. If the store is slow, the two proceed concurrently.
     async fn leave(self) {
         let Self { registration, child, timeout, mut forwarded, .. } = self;
         let end = Instant::now() + timeout * 2;
@@ -157,7 +157,7 @@ impl EventLoop {
 }
 
 impl Hooks {
-    /// Resolves when the last hook has ended and another one is due.
+    /// Resolves when the previous hook has finished and another run is pending.
     async fn done(&mut self) {
         if let Some(running) = &mut self.running {
             running.await;

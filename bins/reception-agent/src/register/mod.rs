@@ -1,4 +1,4 @@
-//! `register`: keeps an instance registered while this, or the command, runs.
+//! `register`: keeps an instance registered while the agent, or its command, runs.
 
 pub mod disconnect;
 pub mod event_loop;
@@ -16,10 +16,10 @@ use crate::shutdown;
 
 use event_loop::{End, EventLoop};
 
-/// Keeps the instance registered until the shutdown, or until the command ends.
+/// Keeps the instance registered until shutdown, or until the command exits.
 ///
 /// # Errors
-/// What kept it from starting; the command's code; 1 for a registration that was lost where that ends it.
+/// A startup failure, the command's exit code, or 1 for a lost registration with `--on-disconnect exit`.
 pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
     let (Some(instance), Some(on_disconnect)) = (&start.config.instance, start.config.on_disconnect.clone())
     else {
@@ -32,8 +32,8 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
     let ended = runtime.block_on(async {
         let mut lifecycle = Lifecycle::new(&start)?;
         let forwarded = Forwarded::install()?;
-        // First the command, then its registration: no traffic is sent to a command that does not run yet. The record ends with this process, and
-        // the guard kills the command with it.
+        // Start the command before registering, so that no traffic goes to a command that is not running yet.
+        // If this process dies, the record goes away and the guard kills the command.
         let child = match &command {
             Some(command) => {
                 let spec = command.spec(None, None)?;

@@ -1,9 +1,9 @@
-//! The address of an instance as files have it. Pure.
+//! Formats an instance's address for rendered files. Pure.
 
 use common::node::NodeId;
 use reception::Service;
 
-/// `host:port`, an IPv6 address in brackets; without a port, the address alone.
+/// `host:port`, with an IPv6 address in brackets. Just the address if the port is 0.
 pub(super) fn authority(service: &Service) -> String {
     match NodeId::new(&service.address, service.port) {
         Ok(node) => node.to_string(),

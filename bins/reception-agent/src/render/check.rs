@@ -5,23 +5,23 @@ use std::time::Duration;
 
 use super::command;
 
-/// Placeholder for the new file in the line.
+/// Placeholder for the new file's path in the command.
 pub const FILE: &str = "%s";
 
-/// A line for `sh -c` that fails when a file is bad.
+/// A shell command that fails if a file is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
-    /// With [`FILE`] where the path of the new file belongs.
+    /// The command for `sh -c`, with [`FILE`] in place of the new file's path.
     pub line: String,
-    /// How long it may take.
+    /// The check is killed and fails after this time.
     pub timeout: Duration,
 }
 
 impl Check {
-    /// Runs it on the new content of `path`, which is in the file `new`.
+    /// Checks the file `new`, which holds the new content for `path`.
     ///
     /// # Errors
-    /// Why the file is bad: how the command ended, and its output.
+    /// How the command failed, with its output.
     pub async fn run(&self, new: &Path, path: &Path) -> Result<(), String> {
         let line = self.line.replace(FILE, &word(new));
         let words = ["sh", "-c", &line].map(str::to_owned);

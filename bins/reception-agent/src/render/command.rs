@@ -1,4 +1,4 @@
-//! Runs an operator's command with a time limit: one that checks a file, or notifies its readers.
+//! Runs an operator's check or notification command with a timeout.
 
 use std::ffi::OsString;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,11 +8,12 @@ use supervise::{Boottime, Io, Spec, Why};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::JoinHandle;
 
-/// How much of a command's output is kept, in bytes of each stream.
+/// Bytes of output kept per stream.
 const MAX_OUTPUT: usize = 4096;
-/// Between SIGTERM and SIGKILL of a command that takes too long.
+/// Time between SIGTERM and SIGKILL for a command that times out.
 const GRACE: Duration = Duration::from_secs(2);
-/// How long to read a command's output after its end: processes that it left running may keep the pipes open for ever.
+/// How long to keep reading output after the command exits: processes that it left running may hold the pipes
+/// open forever.
 const OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The result of a command.
@@ -20,13 +21,13 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);
 pub struct CommandResult {
     /// An error says how it failed, as in `ended with 1`.
     pub result: Result<(), String>,
-    /// Its output on stdout and stderr, cut.
+    /// Its stdout and stderr, truncated.
     pub output: [String; 2],
     /// How many processes it left running.
     pub left: u32,
 }
 
-/// Runs a command to its end. Its child processes go on if it ends by itself, and are killed with it after the time-out.
+/// Runs a command to completion. Its descendants survive a normal exit, but are killed with it on timeout.
 /// Dropping the future kills them all.
 ///
 /// # Errors
@@ -41,12 +42,12 @@ pub async fn run(
     for (name, value) in variables {
         spec = spec.env(name, value);
     }
-    // The command must not talk to systemd for the agent. The backend may hold a password.
+    // The command must not notify systemd on the agent's behalf, and the backend URL may contain a password.
     for variable in ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "RECEPTION_AGENT_BACKEND"] {
         spec = spec.env_remove(variable);
     }
     let spec = spec.stdout(Io::Pipe).stderr(Io::Pipe).grace(GRACE);
-    // It gets SIGTERM when the grace begins.
+    // The guard sends SIGTERM one grace period before the deadline.
     let mut child = spec.spawn(Boottime::now() + timeout + GRACE).await.map_err(|error| error.to_string())?;
     let captured = [CapturedOutput::of(child.stdout()), CapturedOutput::of(child.stderr())];
     let exit = child.wait().await;
@@ -56,7 +57,8 @@ pub async fn run(
     Ok(CommandResult { result: exit.succeeded(timeout), output: [stdout, stderr], left })
 }
 
-/// The beginning of a stream, which is read to its end: so the command never blocks on a full pipe, nor dies of a closed one.
+/// Keeps the start of a stream and drains the rest, so that the command neither blocks on a full pipe nor
+/// dies from a closed one.
 struct CapturedOutput {
     kept: Arc<Mutex<(Vec<u8>, usize)>>,
     reads: JoinHandle<()>,

@@ -1,5 +1,5 @@
-//! The file on disk, which is replaced atomically, or written in place; and two hidden files beside it. One exists while the readers
-//! still have to be notified, the other holds the lists that are in the file.
+//! Writes the rendered file, atomically or in place, and manages two hidden files next to it: a marker for a
+//! pending notification, and a copy of the rendered lists.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, XattrFlags, access, fremovexattr, fsetxattr, getxattr};
 
-/// Of a file that was not there before, less what the umask takes.
+/// Mode of a newly created file, before the umask.
 const MODE: u32 = 0o644;
-/// Where Linux keeps an access control list, and the longest value that it has.
+/// The extended attribute that holds a Linux access control list, and its maximum size.
 const ACL: &str = "system.posix_acl_access";
 const LONGEST_ACL: usize = 65_536;
 
@@ -23,40 +23,40 @@ pub struct TargetFile {
     in_place: bool,
 }
 
-/// New content in a file beside the old one, which it has not replaced yet. Dropped, it is removed.
+/// A temporary file with the new content, which has not replaced the target yet. Deleted on drop.
 #[derive(Debug)]
 pub struct PreparedFile {
     path: PathBuf,
     target: PathBuf,
-    /// What readers may miss: the owner or the access control list that could not be kept.
+    /// Describes the owner or access control list that could not be preserved, which may lock readers out.
     pub lost: Option<String>,
 }
 
 impl Drop for PreparedFile {
     fn drop(&mut self) {
-        // Best effort: the next one removes it anyway.
+        // Best effort: the next write removes it anyway.
         let _ = fs::remove_file(&self.path);
     }
 }
 
 impl PreparedFile {
-    /// Its path, for the check.
+    /// The temporary file's path, for the check.
     pub fn path(&self) -> &Path {
         &self.path
     }
 }
 
 impl TargetFile {
-    /// The file at `path`, wherever that leads: a link stays a link. `in_place` says that it stays the same file,
-    /// as one that is mounted by itself has to; a reader may then see half of it.
+    /// Targets `path`, following symlinks without replacing them. `in_place` keeps the inode, as a
+    /// single-file mount requires; a reader may then see a partial write.
     pub fn new(path: &Path, in_place: bool) -> Self {
         Self { path: path.to_owned(), in_place }
     }
 
-    /// Its content; none when there is no file.
+    /// Reads the content; `None` if the file does not exist.
     ///
     /// # Errors
-    /// What the system says.
+    /// Any other I/O error.
     pub fn read(&self) -> io::Result<Option<Vec<u8>>> {
         match fs::read(&self.path) {
             Ok(bytes) => Ok(Some(bytes)),
@@ -65,17 +65,17 @@ impl TargetFile {
         }
     }
 
-    /// Writes new content beside the file, with its mode, owner and access control list as far as this process may
-    /// give them.
+    /// Writes new content to a temporary file, with the target's mode, owner and access control list as far
+    /// as permissions allow.
     ///
     /// # Errors
-    /// What the system says.
+    /// Any I/O error.
     pub fn prepare(&self, bytes: &[u8]) -> io::Result<PreparedFile> {
         let target = self.real();
         let beside = hidden(&target, "new");
         let made = write_new(&beside, &target, bytes);
-        // The folder of a file that is mounted by itself may be one that nobody can write to. The hash tells files of one name in
-        // several such folders apart.
+        // The directory of a single-file mount may be read-only, so fall back to the temporary directory. The
+        // hash separates files with the same name in different directories.
         let mut hasher = DefaultHasher::new();
         target.hash(&mut hasher);
         let name = hidden(&target, &format!("{:x}.new", hasher.finish()));
@@ -91,7 +91,7 @@ impl TargetFile {
     /// With `notifies`, [`Self::is_pending`] is true from just before that until [`Self::clear_pending`].
     ///
     /// # Errors
-    /// What the system says; the old content stands then.
+    /// Any I/O error. The old content remains unless the rename succeeded.
     pub fn put(&self, new: PreparedFile, notifies: bool) -> io::Result<()> {
         if notifies {
             self.set_pending()?;
@@ -106,10 +106,10 @@ impl TargetFile {
         File::open(folder(&new.target))?.sync_all()
     }
 
-    /// Writes into the file itself.
+    /// Overwrites the file in place.
     ///
     /// # Errors
-    /// What the system says; the file may hold part of the new content then.
+    /// Any I/O error. The file may then hold part of the new content.
     pub fn overwrite(&self, bytes: &[u8], notifies: bool) -> io::Result<()> {
         if notifies && let Err(error) = self.set_pending() {
             tracing::debug!(path = %self.path.display(), %error, "cannot create the marker file for a pending notification");
@@ -121,10 +121,10 @@ impl TargetFile {
         file.sync_all()
     }
 
-    /// Keeps the lists that are in the file, for the next start. Only its owner can read them.
+    /// Saves the rendered lists for the next start, readable only by the owner.
     ///
     /// # Errors
-    /// What the system says.
+    /// Any I/O error.
     pub fn remember(&self, lists: &[u8]) -> io::Result<()> {
         let (path, new) = (hidden(&self.path, "lists"), hidden(&self.path, "lists.new"));
         let _ = fs::remove_file(&new);
@@ -138,7 +138,7 @@ impl TargetFile {
         fs::read(hidden(&self.path, "lists")).ok()
     }
 
-    /// The file that is written: a link that leads nowhere yet is followed as well.
+    /// Resolves the path to write to, following even a dangling symlink.
     fn real(&self) -> PathBuf {
         let beside = |link: PathBuf| folder(&self.path).join(link);
         let path = fs::canonicalize(&self.path).or_else(|_| fs::read_link(&self.path).map(beside));
@@ -150,8 +150,8 @@ impl TargetFile {
         File::open(folder(&self.path))?.sync_all()
     }
 
-    /// Whether the readers still have to be notified of the file's content, or may have to be: there is no marker file in a folder
-    /// that this process cannot write to.
+    /// Whether the readers may still need a notification. Always true for an in-place file in a read-only
+    /// directory, where no marker file can be created.
     pub fn is_pending(&self) -> bool {
         let can_create_marker = || access(folder(&self.path), Access::WRITE_OK).is_ok();
         self.pending_marker().exists() || (self.in_place && !can_create_marker())
@@ -160,7 +160,7 @@ impl TargetFile {
     /// Removes the marker file, after the readers were notified.
     ///
     /// # Errors
-    /// What the system says. The readers will be notified again at the next start.
+    /// Any I/O error. The readers will then be notified again at the next start.
     pub fn clear_pending(&self) -> io::Result<()> {
         match fs::remove_file(self.pending_marker()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -189,9 +189,9 @@ fn hidden(path: &Path, suffix: &str) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// Writes a new file with the rights of the old one. Returns which rights could not be kept.
+/// Writes a new file with the old one's owner and permissions. Returns what could not be preserved.
 fn write_new(path: &Path, old: &Path, bytes: &[u8]) -> io::Result<Option<String>> {
-    // Left by a crash, or a link that somebody put there.
+    // Remove a leftover from a crash, or a planted symlink.
     let _ = fs::remove_file(path);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(path)?;
     let written = keep_rights(old, &file).and_then(|lost| {
@@ -212,7 +212,7 @@ fn keep_rights(old: &Path, new: &File) -> io::Result<Option<String>> {
         Err(error) => return Err(error),
     };
     let own = new.metadata()?;
-    // Only root can give files to other users: the new content is more important.
+    // Only root can change the owner. Ignore a failure: the new content matters more.
     if own.uid() != found.uid() {
         let _ = fchown(new, Some(found.uid()), None);
     }
@@ -222,7 +222,7 @@ fn keep_rights(old: &Path, new: &File) -> io::Result<Option<String>> {
     let mut list = vec![0; LONGEST_ACL];
     let kept = match getxattr(old, ACL, &mut list) {
         Ok(length) => fsetxattr(new, ACL, &list[..length], XattrFlags::empty()).is_ok(),
-        // Remove the list that a new file inherits from its folder.
+        // Remove the ACL that a new file inherits from its directory.
         Err(_) => {
             let _ = fremovexattr(new, ACL);
             true
@@ -291,7 +291,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         fs::write(&path, "x").unwrap();
-        // Only root can try this.
+        // Only root can run this part.
         if std::os::unix::fs::chown(&path, Some(12), Some(34)).is_ok() {
             assert_eq!(write(&path, b"y", false).unwrap(), None);
             let meta = fs::metadata(&path).unwrap();
@@ -334,7 +334,7 @@ mod tests {
     fn failed_write_keeps_the_old_file() {
         let dir = tempfile::tempdir().unwrap();
         assert!(write(&dir.path().join("none/f"), b"x", false).is_err());
-        // A folder stands where the file should be.
+        // A directory is in the file's place.
         fs::create_dir(dir.path().join("g")).unwrap();
         assert!(write(&dir.path().join("g"), b"x", false).is_err());
         assert_eq!(names(dir.path()), ["g"]);
@@ -357,7 +357,7 @@ mod tests {
     #[test]
     fn files_of_one_name_are_prepared_apart() {
         let dir = tempfile::tempdir().unwrap();
-        // There are no such folders: both go to the temporary one.
+        // These directories do not exist, so both files go to the temporary directory.
         let prepared = ["a/f", "b/f"].map(|path| {
             let target = TargetFile::new(&dir.path().join(path), true);
             target.prepare(path.as_bytes()).unwrap()
@@ -378,7 +378,7 @@ mod tests {
             list.extend([tag.to_le_bytes(), rights.to_le_bytes()].concat());
             list.extend(id.to_le_bytes());
         }
-        // Some file systems have none.
+        // Some file systems do not support ACLs.
         if rustix::fs::setxattr(&path, ACL, &list, XattrFlags::empty()).is_ok() {
             assert_eq!(write(&path, b"y", false).unwrap(), None);
             let mut found = vec![0; LONGEST_ACL];

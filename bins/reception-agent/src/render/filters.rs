@@ -1,14 +1,15 @@
-//! Filters that write an attribute as one value, escaped for the file's format. Pure.
+//! Template filters that escape an attribute as a single value of the file's format. Pure.
 //!
-//! Attributes are untrusted: anyone who can register an instance chooses them. An attribute must not break out of its
-//! value, and must not make the whole file invalid, so characters that a format cannot hold are dropped.
+//! Attributes are untrusted: anyone who can register an instance chooses them. An attribute must not break
+//! out of its value, and must not make the whole file invalid, so characters that a format cannot hold are
+//! dropped.
 
 use minijinja::Environment;
 use minijinja::value::Value;
 
 use super::keyrouter;
 
-/// Adds them to the built-in filters.
+/// Registers the filters alongside the built-in ones.
 pub fn add(environment: &mut Environment<'_>) {
     environment.add_filter("nginx", |text: &Value| nginx(&text.to_string()));
     environment.add_filter("haproxy", |text: &Value| haproxy(&text.to_string()));
@@ -18,19 +19,19 @@ pub fn add(environment: &mut Environment<'_>) {
     environment.add_filter("weight", |text: &Value, most: u32| weight(&text.to_string(), most));
 }
 
-/// In double quotes. Nothing escapes a `$` there, which begins a variable.
+/// Double-quotes the text. Drops `$`, which starts a variable and cannot be escaped.
 fn nginx(text: &str) -> String {
     let kept = text.chars().filter(|c| *c != '$' && !c.is_control());
     quoted(kept, "\\\"")
 }
 
-/// In single quotes, where only they mean something.
+/// Single-quotes the text; inside, only single quotes are special.
 fn haproxy(text: &str) -> String {
     let kept: String = text.chars().filter(|c| !c.is_control()).collect();
     format!("'{}'", kept.replace('\'', r"'\''"))
 }
 
-/// In double quotes, as shells, systemd's `EnvironmentFile` and readers of `.env` files take it.
+/// Double-quotes the text for shells, systemd's `EnvironmentFile` and `.env` readers.
 fn shell(text: &str) -> String {
     quoted(text.chars().filter(|c| !c.is_control()), "\\\"$`")
 }
@@ -47,17 +48,17 @@ fn quoted(text: impl Iterator<Item = char>, escaped: &str) -> String {
     quoted
 }
 
-/// A name that needs no quotes anywhere.
+/// Turns the text into a name that never needs quotes.
 fn word(text: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || "-_.:".contains(c) { c } else { '_' };
     text.chars().map(plain).collect()
 }
 
-/// A weight as a whole number from 1 to `most`, 1 for what is not a number. 0 stays 0: that instance is drained.
+/// Converts a weight to an integer from 1 to `most`; anything invalid becomes 1. 0 stays 0 and means drained.
 fn weight(text: &str, most: u32) -> u32 {
     match text.trim().parse::<f64>() {
         Ok(0.0) => 0,
-        // The cast ends at the largest number.
+        // The cast saturates.
         Ok(number) if number > 0.0 => (number.round() as u32).min(most).max(1),
         _ => 1,
     }

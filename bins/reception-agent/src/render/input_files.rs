@@ -1,11 +1,11 @@
-//! Files that the agent itself reads: no `[[render]]` may write over them.
+//! Lists the agent's own input files, which no `[[render]]` may overwrite.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use daemon::settings::{Key, Row, Values, key};
 
-/// Keys of the configuration, and of the rows of its tables, that name such files.
+/// The top-level keys and table keys that name input files.
 const KEYS: &[Key] = &[key!("api.token-file"), key!("tls.cert"), key!("tls.key"), key!("tls.client-ca")];
 const OF_ROWS: &[(Key, &[Key])] = &[
     (key!("render"), &[key!("template"), key!("pid_file")]),
@@ -33,7 +33,7 @@ pub fn files(values: &Values) -> BTreeMap<PathBuf, String> {
     files
 }
 
-/// One path for a file, however it is written.
+/// Normalizes a path for comparison, even if the file does not exist yet.
 pub fn canonical(path: &Path) -> PathBuf {
     let in_folder = || {
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));

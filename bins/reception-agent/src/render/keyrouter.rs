@@ -1,7 +1,7 @@
-//! Renders keyrouter's file of services. Pure.
+//! Renders keyrouter's services file. Pure.
 //!
-//! Sorted by node, so that the order in which instances registered does not count, and a node that stands there
-//! twice is one: keyrouter would warn of it.
+//! Nodes are sorted, so that registration order does not matter, and deduplicated, because keyrouter warns
+//! about duplicates.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -12,23 +12,24 @@ use reception::Service;
 use super::address::authority;
 use super::schedule::ServicesSnapshot;
 
-/// Routers that know no names refuse a file with a greater weight.
+/// keyrouter versions without node names reject a file with a greater weight.
 const MAX_WEIGHT_WITHOUT_NAMES: f64 = 1000.0;
 
-/// The attribute that says how many keys an instance owns, in shares.
+/// The attribute with an instance's relative share of the keys.
 const WEIGHT: &str = "weight";
 
-/// The attribute with Consul's node, of an instance that another tool registered: its id is unique there only.
+/// The attribute with the Consul node of an instance that another tool registered. Its id is unique only on
+/// that node.
 const NODE: &str = "node";
 
-/// The content of the file, and problems of the snapshot. With `names` a node is named after the id of its instance,
-/// and one of weight 0 stays in the list; without, it is left out, because routers of the release before refuse that
-/// weight.
+/// Returns the file's content and warnings about the snapshot. With `names`, each node is named after its
+/// instance's id, and nodes of weight 0 are listed. Without, they are omitted, because older keyrouter
+/// versions reject that weight.
 pub fn render(snapshot: &ServicesSnapshot, names: bool) -> (String, Vec<String>) {
     let mut odd = Vec::new();
     let mut text = "# Written by reception-agent: what is edited here is lost.\n".to_owned();
     for (name, instances) in snapshot {
-        // Writing to a text cannot fail.
+        // Writing to a string cannot fail.
         let _ = write!(text, "\n[[Services]]\nName = {}\nNodes = [", quoted(name));
         let mut nodes: BTreeMap<String, f64> = BTreeMap::new();
         let mut ids: BTreeMap<String, String> = BTreeMap::new();
@@ -94,7 +95,7 @@ fn weight(service: &Service, names: bool) -> Result<f64, String> {
     })
 }
 
-/// As a text of TOML: what JSON escapes, TOML reads in the same way, and it wants one more escaped.
+/// Quotes a TOML string. JSON's escapes are valid in TOML, which also requires DEL to be escaped.
 pub(super) fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007f")
 }

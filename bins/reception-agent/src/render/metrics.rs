@@ -26,7 +26,7 @@ struct Reason {
     why: &'static str,
 }
 
-/// Counters of all files. Cheap to clone.
+/// Metrics of all files. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
     written: Family<File, Counter>,
@@ -39,7 +39,7 @@ pub struct Counters {
     problems: Arc<Mutex<FileProblems>>,
 }
 
-/// Problems of files, for `/readyz`.
+/// Current errors by file, for `/readyz`.
 #[derive(Debug, Default)]
 struct FileProblems {
     condition: Option<ConditionHandle>,
@@ -56,14 +56,14 @@ impl FileProblems {
 }
 
 impl Counters {
-    /// Reports problems of files on `/readyz`.
+    /// Reports file errors through this `/readyz` condition.
     pub fn report_to(&self, condition: ConditionHandle) {
         let mut problems = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
         problems.condition = Some(condition);
         problems.publish();
     }
 
-    /// Registers them.
+    /// Adds the metrics to `registry`.
     pub fn register(&self, registry: &mut Registry) {
         let counters = [
             ("render_written", "Files written because their content changed", &self.written),
@@ -82,7 +82,7 @@ impl Counters {
         registry.register("render_last_success_seconds", help, self.last_success.clone());
     }
 
-    /// Those of one file. They begin at 0, so that a rate includes the first event.
+    /// The metrics of one file. Counters start at 0, so that a rate includes the first event.
     pub fn of(&self, path: &Path) -> FileMetrics {
         let file = File { path: path.display().to_string() };
         for counter in [&self.written, &self.failures, &self.notified, &self.notify_failures] {
@@ -100,29 +100,29 @@ pub struct FileMetrics {
 }
 
 impl FileMetrics {
-    /// It was written.
+    /// Counts a write.
     pub fn written(&self) {
         self.counters.written.get_or_create(&self.file).inc();
     }
 
-    /// It is up to date.
+    /// Records that the file is up to date now.
     pub fn up_to_date(&self) {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
         self.counters.last_success.get_or_create(&self.file).set(i64::try_from(now).unwrap_or(i64::MAX));
     }
 
-    /// It could not be rendered or written.
+    /// Counts a failure to render or write.
     pub fn failed(&self) {
         self.counters.failures.get_or_create(&self.file).inc();
     }
 
-    /// Its readers were notified, or not.
+    /// Counts a successful or failed notification.
     pub fn notified(&self, worked: bool) {
         let family = if worked { &self.counters.notified } else { &self.counters.notify_failures };
         family.get_or_create(&self.file).inc();
     }
 
-    /// Sets the number of services that are held back, by reason; and whether the file is behind.
+    /// Sets the number of held-back services by reason, and whether the file is out of date.
     pub fn set_status(&self, held: impl Iterator<Item = HoldReason> + Clone, behind: bool) {
         for why in HoldReason::ALL {
             let reason = Reason { path: self.file.path.clone(), why: why.word() };
@@ -132,7 +132,7 @@ impl FileMetrics {
         self.counters.behind.get_or_create(&self.file).set(i64::from(behind));
     }
 
-    /// Why the file or its readers do not have what they should, as far as that is a failure.
+    /// Sets or clears the error that keeps the file or its readers out of date.
     pub fn set_problem(&self, why: Option<&str>) {
         let mut problems = self.counters.problems.lock().unwrap_or_else(PoisonError::into_inner);
         if problems.by_path.get(&self.file.path).map(String::as_str) != why {
@@ -144,7 +144,7 @@ impl FileMetrics {
         }
     }
 
-    /// The file is not kept any more: removes its gauges.
+    /// Removes the gauges of a file that is no longer managed.
     pub fn remove(&self) {
         self.set_problem(None);
         for why in HoldReason::ALL {

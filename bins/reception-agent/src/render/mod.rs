@@ -2,15 +2,15 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`settings`], [`input_files`] | its rows as [`RenderSpec`]; files that the agent reads |
+//! | [`settings`], [`input_files`] | parses the tables into [`RenderSpec`]; files that the agent reads |
 //! | [`schedule`] | when to render what; pure |
-//! | [`keyrouter`], [`template`], `address` | the two forms, and the addresses in them; pure |
-//! | [`template_newlines`], [`filters`] | which newlines of a template count; attributes as values of other formats; pure |
-//! | [`template_check`] | a template tried with made-up instances |
-//! | [`file`], [`saved_lists`] | the file, replaced as a whole; the lists in it, for the next start |
-//! | [`check`], [`notify`], [`command`] | a check before that, signal or command after it |
-//! | [`run`] | the task that keeps one file |
-//! | [`metrics`] | what is counted |
+//! | [`keyrouter`], [`template`], `address` | the two output formats, and address formatting; pure |
+//! | [`template_newlines`], [`filters`] | whitespace control; escaping of attributes; pure |
+//! | [`template_check`] | tests a template with sample instances |
+//! | [`file`], [`saved_lists`] | atomic file replacement; lists saved for the next start |
+//! | [`check`], [`notify`], [`command`] | the check before a write, the signal or command after it |
+//! | [`run`] | the task that keeps one file up to date |
+//! | [`metrics`] | counters and gauges |
 
 mod address;
 pub mod check;
@@ -38,15 +38,15 @@ pub use settings::{check, specs};
 /// One `[[render]]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RenderSpec {
-    /// The file.
+    /// The output file.
     pub path: PathBuf,
     /// Which services are in it, and when it is written.
     pub rule: schedule::RenderRule,
-    /// Its format.
+    /// Built-in format or template.
     pub format: Format,
     /// The command that checks new content.
     pub check: Option<check::Check>,
-    /// Written in place instead of being replaced.
+    /// Overwrite the file instead of replacing it.
     pub in_place: bool,
     /// How its readers are notified.
     pub on_change: notify::OnChange,
@@ -55,11 +55,11 @@ pub struct RenderSpec {
 /// The format of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// keyrouter's file of services.
+    /// keyrouter's services file.
     Keyrouter {
         /// Whether nodes are named after the ids of their instances.
         names: bool,
     },
-    /// A template of the operator's, as it was when the configuration was read.
+    /// An operator's template, as read when the configuration was loaded.
     Template(template::Template),
 }

@@ -10,26 +10,26 @@ use super::command;
 /// How the readers of a file are notified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OnChange {
-    /// Not at all: they check the file themselves.
+    /// No notification: they watch the file themselves.
     None,
-    /// By a signal.
+    /// Send a signal.
     Signal {
         /// The file in which the reader writes its process id.
         pid_file: PathBuf,
         /// One of [`SIGNALS`](crate::settings::SIGNALS).
         signal: &'static str,
     },
-    /// By a command.
+    /// Run a command.
     Command {
         /// The program and its arguments.
         words: Vec<String>,
-        /// How long it may take.
+        /// The command is killed after this time.
         timeout: Duration,
     },
 }
 
 impl OnChange {
-    /// Notifies them. A future that is dropped kills the command.
+    /// Notifies the readers. Dropping the future kills the command.
     ///
     /// # Errors
     /// Why they may not have been notified.
@@ -42,7 +42,7 @@ impl OnChange {
     }
 }
 
-/// Sends the signal to each process of the pid file. One that is gone is no failure if another one got it.
+/// Signals each process in the pid file. Succeeds if at least one received the signal.
 fn send(pid_file: &Path, name: &str) -> Result<(), String> {
     let shown = pid_file.display();
     let text = std::fs::read_to_string(pid_file)
@@ -58,8 +58,8 @@ fn send(pid_file: &Path, name: &str) -> Result<(), String> {
     results.into_iter().next().unwrap_or_else(|| Err(format!("the pid file {shown} is empty")))
 }
 
-/// Sends the signal only to a process that handles it: a pid file may be older than its process, and a process that is
-/// just starting would die of it.
+/// Sends HUP, USR1 and USR2 only to a process that handles them: the pid file may be stale, and they would
+/// kill a process that is still starting.
 fn send_one(line: &str, shown: &str, name: &str) -> Result<(), String> {
     let number = line.parse().ok().filter(|number| *number > 0).and_then(Pid::from_raw);
     let Some(pid) = number else {
@@ -73,7 +73,7 @@ fn send_one(line: &str, shown: &str, name: &str) -> Result<(), String> {
         rustix::io::Errno::SRCH => format!("process {pid} from {shown} is not running"),
         error => format!("cannot signal process {pid} from {shown}: {error}"),
     };
-    // From here on the id cannot become another process's.
+    // The pidfd protects against pid reuse from here on.
     let process = pidfd_open(pid, PidfdFlags::empty()).map_err(failed)?;
     let signal = number_of(name).ok_or_else(|| format!("{name} is not a signal"))?;
     if matches!(signal, Signal::HUP | Signal::USR1 | Signal::USR2) && !handles(pid, signal) {
@@ -97,7 +97,7 @@ fn number_of(name: &str) -> Option<Signal> {
     })
 }
 
-/// Whether a process has a handler for it, or blocks it to wait for it. True if that cannot be read.
+/// Whether the process catches the signal, or blocks it in order to wait for it. True if unknown.
 fn handles(pid: Pid, signal: Signal) -> bool {
     let Ok(status) = std::fs::read_to_string(format!("/proc/{pid}/status")) else { return true };
     let mask = |key: &str| {

@@ -16,16 +16,17 @@ use crate::last_good_list::HoldReason;
 use crate::service_views::ServiceViewsReceiver;
 use crate::timer;
 
-/// Interval between checks of the file: somebody may have removed or changed it.
+/// Interval between checks for external changes to the file.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Interval at which the log repeats a lasting failure.
+/// Interval at which the log repeats a persistent failure.
 const LOG_INTERVAL: Duration = Duration::from_secs(300);
 
-/// How many services a line of the log names.
+/// Maximum number of services named in a log line.
 const NAMED: usize = 5;
 
-/// Keeps the file of `spec` up to date until `stop` drains. A notification that is under way then is finished, unless `stop` expires.
+/// Keeps the file of `spec` up to date until `stop` drains. A notification in progress may finish until
+/// `stop` expires.
 pub async fn run(spec: RenderSpec, mut views: ServiceViewsReceiver, counters: Counters, stop: Drain) {
     let start = Instant::now();
     let mut task = FileTask::new(spec, &counters).await;
@@ -87,9 +88,9 @@ struct FileTask {
     logged_held: BTreeMap<HoldReason, Vec<String>>,
     logged_problems: Vec<String>,
     logged_failure: Option<(String, Instant)>,
-    /// A failure to read or restore the file was logged, and it still fails.
+    /// Reading or restoring the file is still failing, and this was already logged.
     look_failed: bool,
-    /// The lists that the next start would find.
+    /// The lists last saved for the next start.
     remembered: Option<ServicesSnapshot>,
 }
 
@@ -103,7 +104,7 @@ impl FileTask {
             let snapshot = found.remembered().and_then(|bytes| saved_lists::decode(&bytes));
             Ok(PreviousFile { full, unnotified: notifies && found.is_pending(), snapshot })
         });
-        // A file that cannot be read may have content.
+        // Assume that an unreadable file has content.
         let before = before.await.unwrap_or(PreviousFile { full: true, ..PreviousFile::default() });
         Self {
             schedule: RenderSchedule::new(spec.rule.clone(), before, Duration::ZERO),
@@ -171,7 +172,7 @@ impl FileTask {
         if written { RenderOutcome::Written } else { RenderOutcome::Same }
     }
 
-    /// Checks and writes the file. Returns false if it was the same already.
+    /// Checks and writes the file. Returns false if it already had this content.
     async fn write(&self, bytes: &[u8]) -> Result<bool, String> {
         let failed = |error: io::Error| format!("cannot write the file: {error}");
         let (target, content, notifies) =
@@ -206,7 +207,7 @@ impl FileTask {
         Ok(true)
     }
 
-    /// Logs why the old file stays, at once and then at intervals.
+    /// Logs why the file was not updated, immediately and then at intervals.
     fn failed(&mut self, why: String) {
         self.metrics.failed();
         let now = Instant::now();
@@ -218,7 +219,8 @@ impl FileTask {
         self.metrics.set_problem(Some(&why));
     }
 
-    /// Keeps the lists for the next start. Without them it waits for every service, so a failure does no harm yet.
+    /// Saves the lists for the next start. A failure is harmless for now: that start would just wait for
+    /// every service.
     async fn remember(&mut self, snapshot: &ServicesSnapshot) {
         if self.remembered.as_ref() == Some(snapshot) {
             return;
@@ -282,8 +284,8 @@ impl FileTask {
         }
     }
 
-    /// Checks whether the file still has the written content, and writes that again if not: the newest lists may be some that
-    /// cannot be rendered.
+    /// Restores the last written content if the file was changed externally. It does not render again,
+    /// because the latest lists may fail to render.
     async fn check_file(&mut self, now: Duration) {
         let Some(held) = &self.held else { return };
         let target = self.target.clone();
@@ -312,21 +314,21 @@ impl FileTask {
         }
     }
 
-    /// Updates the metrics, and logs which services' lists are held back since the last call.
+    /// Updates the metrics, and logs changes in which lists are held back.
     fn report_status(&mut self) {
         let held = self.schedule.held();
         let begun = self.schedule.has_begun();
         let behind = self.schedule.is_behind();
         self.metrics.set_status(held.values().copied(), behind || !begun);
         if !behind && self.logged_failure.take().is_some() {
-            // The lists are the same as in the file again.
+            // The lists match the file again.
             self.metrics.set_problem(None);
         }
         for why in HoldReason::ALL {
             let of_this = held.iter().filter(|(_, other)| **other == why);
             let names: Vec<String> = of_this.map(|(name, _)| (*name).to_owned()).collect();
             let logged = self.logged_held.entry(why).or_default();
-            // If the store is unreachable, all lists become unconfirmed one after the other: that is logged once.
+            // When the store is unreachable, the lists become unconfirmed one by one. Log that only once.
             let is_new = if why == HoldReason::Unconfirmed {
                 begun && logged.is_empty() != names.is_empty()
             } else {
@@ -371,7 +373,7 @@ fn some(names: &[impl AsRef<str>]) -> String {
     names.iter().take(NAMED).map(AsRef::as_ref).collect::<Vec<_>>().join(" ")
 }
 
-/// Work with files, off the runtime's threads.
+/// Runs file I/O on the blocking thread pool.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
 }

@@ -1,4 +1,5 @@
-//! The lists of the last snapshot, as JSON beside the file: a restarted agent goes on from them. Pure.
+//! Encodes the last snapshot as JSON. It is saved next to the file, so that a restarted agent can resume from
+//! it. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,15 +17,15 @@ struct Instance {
     attributes: Attributes,
 }
 
-/// The same for the same lists.
+/// Deterministic: equal lists give equal bytes.
 pub fn encode(snapshot: &ServicesSnapshot) -> Vec<u8> {
     let lists: BTreeMap<&str, &[Service]> =
         snapshot.iter().map(|(name, list)| (name.as_str(), list.as_slice())).collect();
-    // Maps of texts to lists of texts and numbers: there is nothing in them that JSON lacks.
+    // Strings, numbers, lists and string-keyed maps always serialize.
     serde_json::to_vec(&lists).unwrap_or_default()
 }
 
-/// None, if the bytes are invalid: then nothing is remembered.
+/// Returns `None` for invalid input, which is treated as no saved lists.
 pub fn decode(bytes: &[u8]) -> Option<ServicesSnapshot> {
     let lists: BTreeMap<String, Vec<Instance>> = serde_json::from_slice(bytes).ok()?;
     let list = |(name, list): (String, Vec<Instance>)| {

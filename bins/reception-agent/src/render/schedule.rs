@@ -1,10 +1,10 @@
 //! Decides when to render a file and when to notify its readers. Pure: time is an argument.
 //!
-//! A file is rendered from a snapshot: for each service its [`LastGoodList`]. The first snapshot needs a list of every
-//! service, from the store or from the last snapshot before this start; if all services are selected, one that appears
-//! later, or never had enough instances, is added once its list counts. A change of the snapshot waits until there was
-//! no other one for the debounce, but no longer than its maximum; then the file is written, and if that changed it, its
-//! readers are notified. Both are retried with a back-off.
+//! A file is rendered from a snapshot, which holds the [`LastGoodList`] of each service. The first snapshot
+//! needs a list for every service, from the store or saved by the previous run. If all services are selected,
+//! one that appears later, or never had enough instances, is added once its list is accepted. Changes are
+//! debounced, up to a maximum delay. Then the file is written and, if it changed, its readers are notified.
+//! Both steps are retried with a back-off.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,14 +22,14 @@ const LONGEST_WAIT: Duration = Duration::from_secs(30);
 /// The data of a file: the instances of each service.
 pub type ServicesSnapshot = BTreeMap<String, Arc<Vec<Service>>>;
 
-/// How one file is kept.
+/// Which services a file contains, and when it is rendered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RenderRule {
-    /// The services in it.
+    /// The services to include.
     pub selection: ServiceSelection,
     /// When an empty or shorter list replaces the last good one.
     pub held: last_good_list::Rule,
-    /// How long the snapshot has to be unchanged before it is rendered.
+    /// How long the snapshot must stay unchanged before it is rendered.
     pub debounce: Duration,
     /// How long rendering can be delayed by further changes.
     pub debounce_max: Duration,
@@ -38,20 +38,20 @@ pub struct RenderRule {
 /// State of the file when the agent started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PreviousFile {
-    /// There is a file with something in it.
+    /// The file exists and is not empty.
     pub full: bool,
     /// It was written, and its readers were not notified.
     pub unnotified: bool,
-    /// Its last data; none if that is not known.
+    /// The saved lists, if any.
     pub snapshot: Option<ServicesSnapshot>,
 }
 
 /// An action that is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Render this, and write it if it is not what the file holds; then [`RenderSchedule::rendered`].
+    /// Render this snapshot, write the file if it differs, then call [`RenderSchedule::rendered`].
     Render(ServicesSnapshot),
-    /// Notify the readers of the file; then [`RenderSchedule::notified`].
+    /// Notify the file's readers, then call [`RenderSchedule::notified`].
     Notify,
 }
 
@@ -60,7 +60,7 @@ pub enum Action {
 pub enum RenderOutcome {
     /// The file was written.
     Written,
-    /// It was the same already.
+    /// The file already had this content.
     Same,
     /// This snapshot cannot be rendered: wait for another one.
     Refused,
@@ -74,18 +74,18 @@ pub struct RenderSchedule {
     rule: RenderRule,
     before: PreviousFile,
     services: BTreeMap<String, LastGoodList>,
-    /// The names that the store knows.
+    /// The service names that the store lists.
     listed: BTreeSet<String>,
     names_known: bool,
-    /// After the start: since when the store has reported that there is no service at all.
+    /// Since when the store has reported no services at all. Only used for the first snapshot.
     none_since: Option<Duration>,
-    /// Until when to wait for lists from the store, before remembered ones are used instead.
+    /// Deadline for lists from the store, after which saved ones are used instead.
     reads_until: Option<Duration>,
     /// The last snapshot could not be rendered.
     refused: bool,
     /// The first snapshot was complete.
     begun: bool,
-    /// The newest snapshot.
+    /// The latest snapshot.
     snapshot: Option<ServicesSnapshot>,
     /// The snapshot that is in the file, or that could not be rendered.
     applied: Option<ServicesSnapshot>,
@@ -104,7 +104,7 @@ impl RenderSchedule {
             Some(list) => LastGoodList::remembering(rule.held, list.clone()),
             None => LastGoodList::new(rule.held, before.full),
         };
-        // If all services are selected, one that the store does not list any more is removed after the grace.
+        // If all services are selected, one that the store no longer lists is removed after the grace period.
         let gone = last_good_list::Rule { min_instances: 0, ..rule.held };
         let services = match &rule.selection {
             ServiceSelection::All => before
@@ -135,7 +135,7 @@ impl RenderSchedule {
         }
     }
 
-    /// Takes the newest views. `now` never goes back.
+    /// Records the latest views. `now` must be monotonic.
     pub fn update(&mut self, now: Duration, views: &ServiceViews) {
         if self.rule.selection == ServiceSelection::All {
             self.update_names(now, views);
@@ -168,12 +168,12 @@ impl RenderSchedule {
         }
     }
 
-    /// Whether the file may have instances of services that no snapshot names.
+    /// Whether the existing file may contain services for which there are no saved lists.
     fn has_unknown_lists(&self) -> bool {
         self.before.full && self.before.snapshot.is_none() && !self.begun
     }
 
-    /// Lets time pass.
+    /// Applies expired deadlines and rebuilds the snapshot.
     pub fn tick(&mut self, now: Duration) {
         self.services.values_mut().for_each(|held| held.tick(now));
         if self.rule.selection == ServiceSelection::All {
@@ -193,14 +193,14 @@ impl RenderSchedule {
         if self.applied.as_ref() == Some(&snapshot) {
             self.changed = None;
         } else if self.snapshot.as_ref() != Some(&snapshot) || self.changed.is_none() {
-            // The failure of the last one may not concern this one.
+            // The previous snapshot's failure may not apply to this one, so skip the back-off.
             self.write_again = None;
             self.changed = Some((self.changed.map_or(now, |(first, _)| first), now));
         }
         self.snapshot = Some(snapshot);
     }
 
-    /// Whether there is a list of every service that the first snapshot has to have.
+    /// Whether every service that the first snapshot needs has a list.
     fn is_whole(&self, now: Duration) -> bool {
         let named = match self.rule.selection {
             ServiceSelection::Named(_) => true,
@@ -228,14 +228,14 @@ impl RenderSchedule {
         Some(self.write_again.map_or(quiet, |again| again.max(quiet)))
     }
 
-    /// When to call [`Self::tick`] and [`Self::act`] again at the latest.
+    /// The deadline for the next call of [`Self::tick`] and [`Self::due_action`].
     pub fn next(&self) -> Option<Duration> {
         let graces = self.services.values().filter_map(LastGoodList::certain_at);
         let others = [self.none_at(), self.reads_until, self.render_at(), self.notify_at];
         graces.chain(others.into_iter().flatten()).min()
     }
 
-    /// The action that is due. It has to be performed, and its result reported, before the next call.
+    /// The action that is due. Perform it and report its result before calling this again.
     pub fn due_action(&self, now: Duration) -> Option<Action> {
         if self.render_at().is_some_and(|at| at <= now) {
             return self.snapshot.clone().map(Action::Render);
@@ -259,7 +259,7 @@ impl RenderSchedule {
         }
     }
 
-    /// The file was written: its readers have to be notified.
+    /// Schedules a notification after the file was written.
     pub fn file_written(&mut self, now: Duration) {
         self.notify_backoff.reset();
         self.notify_at = Some(now);
@@ -270,13 +270,13 @@ impl RenderSchedule {
         self.notify_at = if worked { None } else { Some(now + self.notify_backoff.next(1.0)) };
     }
 
-    /// Somebody removed or changed the file, and it could not be restored: it has to be rendered again.
+    /// Schedules a new rendering after an external change that could not be undone.
     pub fn file_changed(&mut self, now: Duration) {
         self.applied = None;
         self.tick(now);
     }
 
-    /// The services whose newest list does not count.
+    /// The services whose latest list is ignored.
     pub fn held(&self) -> BTreeMap<&str, HoldReason> {
         self.services.iter().filter_map(|(name, held)| Some((name.as_str(), held.why()?))).collect()
     }
@@ -291,7 +291,7 @@ impl RenderSchedule {
             .collect()
     }
 
-    /// Whether the first snapshot was complete: before, nothing is rendered.
+    /// Whether the first snapshot was complete. Nothing is rendered until then.
     pub const fn has_begun(&self) -> bool {
         self.begun
     }

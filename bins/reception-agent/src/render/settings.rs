@@ -1,4 +1,4 @@
-//! The rows of `[[render]]`, with everything that is wrong with them.
+//! Parses and validates the `[[render]]` tables.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,10 +16,10 @@ use crate::last_good_list;
 use crate::service_views::ServiceSelection;
 use crate::settings::SIGNALS;
 
-/// Every service.
+/// The wildcard that selects all services.
 const ALL: &str = "*";
 
-/// The files to keep; none when `problems` says why.
+/// Parses the files to render. Returns `None` after reporting to `problems`.
 pub fn specs(values: &Values, problems: &mut Problems) -> Option<Vec<RenderSpec>> {
     let (mut paths, read) = (BTreeSet::new(), input_files::files(values));
     let mut specs = Some(Vec::new());
@@ -70,7 +70,7 @@ fn spec(row: &Values, problems: &mut Problems) -> Option<RenderSpec> {
     Some(RenderSpec { path: path?, rule, format: format?, check, in_place, on_change: on_change? })
 }
 
-/// None, if it is no good one.
+/// `None` if the check is invalid; `Some(None)` if there is no check.
 fn check_line(row: &Values, problems: &mut Problems) -> Option<Option<Check>> {
     let Some(line) = row.opt_text(key!("check")) else { return Some(None) };
     if !line.contains(check::FILE) {
@@ -84,7 +84,7 @@ fn check_line(row: &Values, problems: &mut Problems) -> Option<Option<Check>> {
     Some(Some(Check { line, timeout: row.opt_duration(key!("command_timeout"))? }))
 }
 
-/// `min_instances` and `empty_grace`, which `[[spawn]]` has as well.
+/// Parses `min_instances` and `empty_grace`, which `[[spawn]]` shares.
 pub(crate) fn held_rule(row: &Values) -> Option<last_good_list::Rule> {
     Some(last_good_list::Rule {
         min_instances: row.opt_integer(key!("min_instances"))?,
@@ -202,8 +202,8 @@ fn on_change(row: &Values, problems: &mut Problems) -> Option<OnChange> {
     good.then_some(on_change)
 }
 
-/// Additional checks of `--check-config`: directories and programs, which may come later for a running daemon; and
-/// templates, with made-up instances.
+/// Extra checks for `--check-config`: that directories and programs exist (for a running daemon they may
+/// appear later), and that templates render with sample instances.
 pub fn check(values: &Values, problems: &mut Problems) {
     for row in values.tables(key!("render")) {
         let Row::Table(row) = row else { continue };
@@ -211,7 +211,7 @@ pub fn check(values: &Values, problems: &mut Problems) {
             let folder = row.opt_path(key).and_then(|path| path.parent().map(Path::to_owned));
             if let Some(folder) = folder.filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
                 let message = format!("directory {} does not exist", folder.display());
-                // A service's directory there is gone while the service is stopped.
+                // A service's runtime directory is absent while the service is stopped.
                 if folder.starts_with("/run") {
                     problems.warn(row, key, message);
                 } else {

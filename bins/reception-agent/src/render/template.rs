@@ -15,24 +15,24 @@ use super::address::authority;
 use super::schedule::ServicesSnapshot;
 use super::{filters, template_newlines};
 
-/// The largest template, in bytes.
+/// Maximum template size, in bytes.
 const LARGEST: u64 = 1 << 20;
-/// The steps that a template may take: 10,000 instances in 10 loops of 100 steps each.
+/// Maximum number of evaluation steps: 10,000 instances in 10 loops of 100 steps each.
 const STEPS: u64 = 10_000_000;
 
-/// What is wrong with a template.
+/// An error in a template, with its location.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{file}{}: {what}", if *line == 0 { String::new() } else { format!(":{line}") })]
 pub struct TemplateError {
     /// The template's file.
     pub file: String,
-    /// Counted from 1; 0 stands for the file as a whole.
+    /// Starts at 1; 0 means the file as a whole.
     pub line: usize,
-    /// What is wrong.
+    /// The error message.
     pub what: String,
 }
 
-/// A template whose syntax is right.
+/// A template with valid syntax.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Template {
     file: Arc<str>,
@@ -51,7 +51,7 @@ struct Instance<'a> {
     id: &'a str,
     address: &'a str,
     port: u16,
-    /// Address and port as a URL has them.
+    /// Address and port in URL form.
     authority: String,
     attributes: &'a BTreeMap<String, String>,
 }
@@ -74,15 +74,15 @@ impl Template {
         Ok(template)
     }
 
-    /// A template of this source.
+    /// Creates a template from source text without checking it.
     pub(super) fn of(file: &str, source: &str) -> Self {
         Self { file: file.into(), source: template_newlines::keep_lines(source).into() }
     }
 
-    /// The file's content.
+    /// Renders the file's content.
     ///
     /// # Errors
-    /// [`TemplateError`], as for a field that does not exist.
+    /// [`TemplateError`], for example for an undefined field.
     pub fn render(&self, snapshot: &ServicesSnapshot) -> Result<String, TemplateError> {
         let environment = self.environment()?;
         let template = self.compiled(&environment)?;
@@ -105,12 +105,12 @@ impl Template {
     pub(super) fn environment(&self) -> Result<Environment<'_>, TemplateError> {
         let mut environment = Environment::new();
         environment.set_undefined_behavior(UndefinedBehavior::Strict);
-        // The output is never HTML, whatever its name.
+        // The output is never HTML, whatever the file extension.
         environment.set_auto_escape_callback(|_| AutoEscape::None);
-        // What Python's texts, lists and maps can do, as Jinja's users write it.
+        // Support Python's string, list and dict methods, which Jinja users expect.
         environment.set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
         filters::add(&mut environment);
-        // A line that only holds a tag leaves nothing behind. `template_newlines` handles the others.
+        // A line with only a tag produces no output. `template_newlines` handles the other lines.
         let syntax = SyntaxConfig::builder()
             .trim_blocks(true)
             .lstrip_blocks(true)
@@ -142,7 +142,7 @@ fn instance(service: &Service) -> Instance<'_> {
     }
 }
 
-/// A hash of the snapshot, below 2^48, so that any reader's numbers can hold it.
+/// A hash of the snapshot, below 2^48 so that it fits any reader's number type.
 fn index(snapshot: &ServicesSnapshot) -> u64 {
     Sha256::digest(super::saved_lists::encode(snapshot))[..6]
         .iter()

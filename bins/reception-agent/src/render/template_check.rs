@@ -1,6 +1,6 @@
-//! Tests a template with made-up instances, before there are real ones.
+//! Tests a template with sample instances, for `--check-config`.
 //!
-//! Each service has two, and each of these has every attribute that the template uses, with the value `1`.
+//! Each service has two instances. Every attribute that the template reads has the value `1`.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,22 +13,22 @@ use crate::service_views::ServiceSelection;
 
 /// The methods of every map.
 const METHODS: [&str; 4] = ["get", "items", "keys", "values"];
-/// What an instance has.
+/// The fields of an instance.
 const FIELDS: [&str; 5] = ["id", "address", "port", "authority", "attributes"];
 
-/// Why a template could not be rendered with made-up instances.
+/// Why a template could not be rendered with sample instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckFailure {
     /// What is wrong, and where.
     pub error: TemplateError,
-    /// It will fail with any instances. Otherwise it may work with real attributes.
+    /// The template fails with any instances. If false, it may work with real attributes.
     pub certain: bool,
 }
 
-/// Renders it once.
+/// Renders the template once with sample instances.
 ///
 /// # Errors
-/// The error that `serve` would have later, with the line.
+/// The error that `serve` would hit later, with its line.
 pub fn check(template: &Template, selection: &ServiceSelection) -> Result<(), CheckFailure> {
     let environment = template.environment().map_err(|error| CheckFailure { error, certain: true })?;
     let unknown_fields = UnknownFields::default();
@@ -77,7 +77,7 @@ pub fn check(template: &Template, selection: &ServiceSelection) -> Result<(), Ch
     Err(failed)
 }
 
-/// Whether this variable, as in `services.web`, is none that a template has.
+/// Whether a variable such as `services.web` is undefined in templates.
 fn is_unknown(name: &str, selection: &ServiceSelection, globals: &HashSet<&str>) -> bool {
     let mut parts = name.split('.');
     match (parts.next().unwrap_or_default(), parts.next(), selection) {
@@ -126,10 +126,10 @@ impl UnknownFields {
     }
 }
 
-/// A made-up instance.
+/// A sample instance.
 #[derive(Debug)]
 struct Example {
-    /// As [`FIELDS`] names them.
+    /// Values in the order of [`FIELDS`].
     fields: [Value; FIELDS.len()],
     unknown_fields: UnknownFields,
 }
@@ -149,7 +149,7 @@ impl Object for Example {
     }
 }
 
-/// A map that has this under every key.
+/// A map that returns the same value for every key.
 #[derive(Debug)]
 struct Anything(Value);
 

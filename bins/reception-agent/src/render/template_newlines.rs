@@ -1,17 +1,19 @@
-//! Controls which newlines of a template are kept: a line that holds only tags leaves nothing behind, every other line
-//! keeps its end. Pure.
+//! Whitespace control for templates: a line with only tags produces no output, and every other line keeps its
+//! newline. Pure.
 //!
-//! The engine can only drop the newline behind every tag, or behind none. So the tags at either end of a line that
-//! also holds something else are marked with `+`, which keeps the white space there. A line that holds only tags loses
-//! the blanks between and behind them, which the engine would keep. Lines keep their numbers.
+//! The engine can only drop the newline after every tag or after none. So on a line that also has content,
+//! the tags at either end are marked with `+`, which preserves the whitespace there. On a line with only
+//! tags, the blanks between and after them are removed, because the engine would keep them. Line numbers do
+//! not change.
 
 use std::borrow::Cow;
 use std::ops::Range;
 
-/// A part of the source, and what takes its place.
+/// A range of the source and its replacement.
 type Edit = (Range<usize>, &'static str);
 
-/// The source with these changes. One with an unclosed tag is returned unchanged: the engine reports the error.
+/// Applies these edits. A source with an unclosed tag is returned unchanged, and the engine reports the
+/// error.
 pub fn keep_lines(source: &str) -> Cow<'_, str> {
     let mut edits = Vec::new();
     if find_edits(source, &mut edits).is_none() || edits.is_empty() {
@@ -27,23 +29,23 @@ pub fn keep_lines(source: &str) -> Cow<'_, str> {
     text.into()
 }
 
-/// A line of the output, which may have tags of several lines in it.
+/// One output line. Its tags may span several source lines.
 #[derive(Default)]
 struct OutputLine {
     has_content: bool,
     has_tag: bool,
-    /// What stands beside its tags: blanks, unless it has content.
+    /// The text around its tags: only blanks, unless the line has content.
     texts: Vec<Range<usize>>,
-    /// They are meant: a tag is marked with `+` already, or a block has nothing else in it.
+    /// The blanks are intentional: a tag is already marked with `+`, or they are a block's only content.
     keeps_blanks: bool,
-    /// Where the tag at its beginning takes a mark.
+    /// Where to insert `+` in the leading tag.
     first: Option<usize>,
-    /// Where the tag at its end takes one, if the newline follows at once.
+    /// Where to insert `+` in the trailing tag, if the newline directly follows it.
     last: Option<usize>,
 }
 
 impl OutputLine {
-    /// Takes a text that begins `at` there.
+    /// Consumes literal text that starts at offset `at`.
     fn text(&mut self, text: &str, mut at: usize, edits: &mut Vec<Edit>) {
         for (index, line) in text.split('\n').enumerate() {
             if index > 0 {
@@ -93,7 +95,7 @@ fn find_edits(source: &str, edits: &mut Vec<Edit>) -> Option<()> {
             (line.has_content, line.last) = (true, None);
         } else {
             let word = word(source, start);
-            // `{% if b %} {% endif %}` is for the blank.
+            // In `{% if b %} {% endif %}` the blank is the intended output.
             line.keeps_blanks |= line.has_tag && word.strip_prefix("end") == Some(opened);
             opened = word;
             line.tag(source, start, end);
@@ -112,7 +114,7 @@ fn word(source: &str, start: usize) -> &str {
     rest.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default()
 }
 
-/// The next tag; within `raw`, only `endraw` is one.
+/// Finds the next tag. Within `raw`, only `endraw` is a tag.
 fn next_tag(source: &str, from: usize, raw: bool) -> Option<usize> {
     let opens = source[from..].match_indices('{').map(|(at, _)| from + at);
     let mut tags = opens.filter(|at| matches!(source.as_bytes().get(at + 1), Some(b'%' | b'{' | b'#')));
@@ -123,7 +125,7 @@ fn next_tag(source: &str, from: usize, raw: bool) -> Option<usize> {
     }
 }
 
-/// Behind `%}` or `}}`, whichever ends the tag: not the one in a text or within brackets.
+/// The offset after the closing `%}` or `}}`, skipping any inside strings or brackets.
 fn tag_end(source: &str, start: usize) -> Option<usize> {
     let close = if source.as_bytes()[start + 1] == b'{' { b'}' } else { b'%' };
     let (mut quote, mut depth, mut escaped) = (None, 0_usize, false);

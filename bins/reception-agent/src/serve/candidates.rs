@@ -1,7 +1,8 @@
-//! Candidates that callers of the API have entered. Each stays until its caller stops renewing it.
+//! Election candidates held for API callers. Each stays until its caller stops renewing it.
 //!
-//! A caller that leads may rely on that for a time ([`CandidateStatus::leads`]): until the term could end, or until the caller's own ttl is
-//! over. The agent keeps the candidate in the queue for that time, unless the caller resigns.
+//! A leader may rely on its leadership for a limited time ([`CandidateStatus::leads`]): until the term could
+//! end or the caller's own ttl expires. The agent keeps the candidate in the queue for that long, unless the
+//! caller resigns.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use crate::term_times::TermTimes;
 /// A call to one candidate's task.
 #[derive(Debug)]
 pub enum Call {
-    /// Enter the queue, or stay in it.
+    /// Join the queue, or renew the candidacy.
     Enter {
         /// The candidate.
         service: Service,
@@ -26,7 +27,7 @@ pub enum Call {
         brief: bool,
         /// The candidate is removed after this time, unless the call is repeated.
         ttl: Duration,
-        /// The answer; `None` if the candidate is in the queue with other values.
+        /// Receives the status; `None` if the candidate is already queued with different values.
         reply: oneshot::Sender<Option<CandidateStatus>>,
     },
     /// Leave the queue; returns whether the candidate was in it.
@@ -36,7 +37,7 @@ pub enum Call {
 /// Status of a candidate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CandidateStatus {
-    /// If the candidate leads: the token, and for how long from now its caller may rely on that.
+    /// If the candidate leads: its token, and how long from now the caller may rely on it.
     pub leads: Option<(u64, Duration)>,
     /// Why the candidate is not in the queue.
     pub error: Option<String>,
@@ -62,13 +63,13 @@ struct CandidateTask {
 struct HeldCandidate {
     elector: Elector,
     ends: Boottime,
-    /// Until when its caller may rely on leading.
+    /// Until when the caller may rely on its leadership.
     promised: Boottime,
 }
 
 impl Candidates {
-    /// Starts without candidates. `drain` removes them all. If a caller gives only the id of a candidate, the other values come from the
-    /// registration with the same name and id, if this agent has one.
+    /// Starts empty; `drain` removes all candidates. If a caller gives only an id, the other values come from
+    /// this agent's registration with the same name and id, if any.
     pub fn new(
         tasks: KeyedTasks<Call>,
         client: Client,
@@ -81,7 +82,8 @@ impl Candidates {
         Self { tasks, task: CandidateTask { client, registrations, terms, timeout, drain, counters } }
     }
 
-    /// Puts a candidate into the queue for `ttl`, or renews it. Returns `None` if the candidate is there with other values, unless `brief`.
+    /// Queues a candidate for `ttl`, or renews it. Returns `None` if it is already queued with different
+    /// values and `brief` is false.
     ///
     /// # Errors
     /// [`LimitReached`], if this agent can take no more candidates.
@@ -101,7 +103,7 @@ impl Candidates {
         self.tasks.call_existing(key, Call::Resign).await.unwrap_or(false)
     }
 
-    /// How many there are.
+    /// Number of candidates.
     pub fn count(&self) -> usize {
         self.tasks.count()
     }
@@ -109,7 +111,7 @@ impl Candidates {
 
 impl CandidateTask {
     async fn run(self, mut inbox: TaskInbox<Call>) {
-        // The shutdown waits until it has left the queue.
+        // Shutdown waits until the candidate has left the queue.
         let _guard = self.drain.guard();
         let mut held: Option<HeldCandidate> = None;
         loop {
@@ -122,7 +124,7 @@ impl CandidateTask {
                     Call::Resign(reply) => {
                         let was_in_queue = held.is_some();
                         self.leave(&mut held).await;
-                        // First free the permit, then answer.
+                        // Release the permit before replying.
                         let ends = inbox.try_end();
                         let _ = reply.send(was_in_queue);
                         if ends {
@@ -183,7 +185,7 @@ impl CandidateTask {
         let leads =
             self.terms.leads(&candidate, now).map(|(token, kill_at)| (token, kill_at.since(now).min(ttl)));
         if let Some((_, time)) = leads {
-            // An earlier answer may have promised a later end, and be the one that the caller relies on.
+            // The caller may be relying on an earlier response that promised a later end.
             held.promised = held.promised.max(now + time);
         }
         let error = match candidate {
@@ -193,7 +195,8 @@ impl CandidateTask {
         Some(CandidateStatus { leads, error })
     }
 
-    /// The registration with this name and id, if this agent holds one; otherwise the candidate as it was given.
+    /// The registration with this name and id, if this agent holds one; otherwise the candidate as it was
+    /// given.
     async fn registered_service(&self, service: Service) -> Service {
         let key = (service.name.clone(), service.id.clone());
         self.registrations.service(&key).await.unwrap_or(service)
@@ -205,8 +208,8 @@ impl CandidateTask {
         }
     }
 
-    /// Leaves the queue at the shutdown, but only when the caller may no longer rely on leading. If `drain` expires before, the
-    /// candidate stays in the queue, and its record expires.
+    /// Leaves the queue at shutdown, but only once the caller can no longer rely on its leadership. If
+    /// `drain` expires first, the candidate stays queued until its record expires.
     async fn end(&self, mut held: Option<HeldCandidate>) {
         if let Some(held) = &held {
             let left = held.promised.since(Boottime::now());
@@ -225,7 +228,7 @@ impl CandidateTask {
                     tracing::warn!(
                         "shutting down without releasing a caller's leadership; it will expire after its ttl"
                     );
-                    // The process ends now, and with it the renewals.
+                    // The process is about to exit, which stops the renewals.
                     std::future::pending::<()>().await;
                 }
             }
@@ -239,7 +242,7 @@ async fn first_status(elector: &Elector) {
     let mut changes = elector.changes();
     while let Some(candidate) = changes.next().await {
         if matches!(candidate, Candidate::Waiting) {
-            // In the queue; whether it leads is known soon after.
+            // Queued. Wait briefly to see whether it becomes the leader.
             let _ = tokio::time::timeout(Duration::from_millis(200), changes.next()).await;
             return;
         }

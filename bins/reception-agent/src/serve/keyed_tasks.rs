@@ -1,4 +1,4 @@
-//! One task for each registration or candidate that is held for callers, found by its name and id.
+//! Runs one task per registration or candidate held for callers, keyed by name and id.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,17 +7,17 @@ use daemon::drain::Drain;
 use reception::Name;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-/// Maximum number of calls that wait for one task; further callers wait for a free place.
+/// Maximum number of queued calls per task; further callers wait.
 const MAX_WAITING: usize = 16;
 
 /// The name of a service, and the id of an instance or candidate.
 pub type InstanceKey = (Name, String);
 
-/// The maximum number is held already, or the shutdown has begun.
+/// The maximum number of tasks is running, or shutdown has begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LimitReached;
 
-/// The tasks that take calls of kind `C`.
+/// The tasks that handle calls of type `C`.
 #[derive(Debug)]
 pub struct KeyedTasks<C> {
     tasks: Arc<Mutex<Tasks<C>>>,
@@ -37,7 +37,7 @@ impl<C> Clone for KeyedTasks<C> {
     }
 }
 
-/// The calls to one task, for that task.
+/// The receiving end of one task's calls.
 #[derive(Debug)]
 pub struct TaskInbox<C> {
     key: InstanceKey,
@@ -54,7 +54,7 @@ impl<C> KeyedTasks<C> {
 }
 
 impl<C: Send + 'static> KeyedTasks<C> {
-    /// Starts without tasks. Each takes one of `permits`. No task is started once `drain` has begun.
+    /// Starts empty. Each task holds one of `permits`. No task starts once `drain` has begun.
     pub fn new(permits: Arc<Semaphore>, drain: Drain) -> Self {
         Self { tasks: Arc::new(Mutex::new(Tasks { by_key: BTreeMap::new(), begun: 0 })), permits, drain }
     }
@@ -64,7 +64,7 @@ impl<C: Send + 'static> KeyedTasks<C> {
         self.tasks().by_key.len()
     }
 
-    /// Sends a call to the task of this key, which `start` starts if there is none. Returns the answer.
+    /// Sends a call to this key's task, starting it with `start` if necessary. Returns the reply.
     ///
     /// # Errors
     /// [`LimitReached`], if there is no such task and none can be started.
@@ -79,7 +79,7 @@ impl<C: Send + 'static> KeyedTasks<C> {
             if let Some(answer) = send_call(&to, &call).await {
                 return Ok(answer);
             }
-            // That task was just ending. Try again with a new one.
+            // That task was exiting. Retry with a new one.
         }
     }
 
@@ -128,12 +128,13 @@ impl<C: Send + 'static> TaskInbox<C> {
     pub async fn next(&mut self) -> C {
         match self.calls.recv().await {
             Some(call) => call,
-            // The table holds a sender for as long as this is in it.
+            // Cannot happen: the table holds a sender for as long as this task is in it.
             None => std::future::pending().await,
         }
     }
 
-    /// Whether the task may end. If so, new calls start another task, and its permit is free.
+    /// Unregisters the task and releases its permit, unless calls are queued. Returns whether the task may
+    /// exit; new calls then start another one.
     pub fn try_end(&mut self) -> bool {
         let mut tasks = self.all_tasks.tasks();
         let idle = self.calls.is_empty();
@@ -148,7 +149,7 @@ impl<C: Send + 'static> TaskInbox<C> {
 impl<C> Drop for TaskInbox<C> {
     fn drop(&mut self) {
         let mut tasks = self.all_tasks.tasks();
-        // After an irregular end; the key may belong to another task already.
+        // Clean up after an abnormal exit. The key may already belong to another task.
         if tasks.by_key.get(&self.key).is_some_and(|(number, _)| *number == self.number) {
             tasks.by_key.remove(&self.key);
         }
@@ -163,16 +164,16 @@ mod tests {
         Arc::new(Semaphore::new(count))
     }
 
-    /// Counts its calls, and ends at every third.
+    /// Counts its calls and exits after the third.
     fn count(mut inbox: TaskInbox<oneshot::Sender<u32>>) {
         tokio::spawn(async move {
             for number in 1_u32.. {
                 let reply = inbox.next().await;
                 let ends = number >= 3 && inbox.try_end();
-                // One that is gone does not wait for its answer.
+                // The caller may be gone.
                 let _ = reply.send(number);
                 if ends {
-                    // It is still there when the next call comes.
+                    // Stay alive until the next call arrives.
                     return tokio::task::yield_now().await;
                 }
             }

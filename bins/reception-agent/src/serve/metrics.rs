@@ -7,36 +7,36 @@ use prometheus_client::registry::Registry;
 /// The counters of `serve`. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
-    /// Instances and candidates that were not kept alive by their callers.
+    /// Instances and candidates that their callers did not renew.
     pub expired: Counter,
     /// Requests that were refused because a limit was reached.
     pub refused: Counter,
     /// Requests that the store could not answer in time.
     pub unanswered: Counter,
-    /// Changes that were requested and not allowed.
+    /// Change requests that were not allowed.
     pub forbidden: Counter,
-    /// Times at which the store stopped answering.
+    /// Number of times the store became unreachable.
     pub outages: Counter,
-    /// 1 while it answers.
+    /// 1 while the store is reachable.
     pub reachable: Gauge,
-    /// Event streams now.
+    /// Open event streams.
     pub streams: Gauge,
-    /// Long polls that wait now.
+    /// Pending long polls.
     pub polls: Gauge,
-    /// Instances held now.
+    /// Instances held for callers.
     pub instances: Gauge,
-    /// Candidates held now.
+    /// Candidates held for callers.
     pub candidates: Gauge,
-    /// Lists watched now.
+    /// Watched lists.
     pub watches: Gauge,
-    /// Of those, not confirmed by the store.
+    /// Watched lists that are stale.
     pub stale: Gauge,
     /// Records in lists that cannot be read as instances.
     pub unreadable: Gauge,
 }
 
 impl Counters {
-    /// Registers them.
+    /// Adds the metrics to `registry`.
     pub fn register(&self, registry: &mut Registry) {
         let counters = [
             (
@@ -68,12 +68,12 @@ impl Counters {
     }
 }
 
-/// Counts in a gauge until it is dropped.
+/// Adds 1 to a gauge until dropped.
 #[derive(Debug)]
 pub struct Counted(Gauge);
 
 impl Counted {
-    /// Counts.
+    /// Increments `gauge`.
     pub fn new(gauge: &Gauge) -> Self {
         gauge.inc();
         Self(gauge.clone())

@@ -1,10 +1,10 @@
-//! `serve`: the agent of a host, for its programs.
+//! `serve`: the per-host agent that local programs use over HTTP.
 //!
 //! | module | what it does |
 //! | --- | --- |
 //! | [`api`] | the HTTP API |
 //! | [`watched_lists`] | lists that are kept up to date |
-//! | [`registrations`], [`candidates`] | instances and candidates that are held for callers; [`keyed_tasks`]: one task for each |
+//! | [`registrations`], [`candidates`] | records held for callers; [`keyed_tasks`]: one task for each |
 //! | [`sync_tasks`] | the tasks of `[[render]]` and `[[spawn]]`, and their lists |
 
 pub mod api;
@@ -45,15 +45,15 @@ use watched_lists::WatchedLists;
 /// Interval between checks for idle and stale lists.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Serves until the shutdown.
+/// Serves until shutdown.
 ///
 /// # Errors
-/// What kept it from starting.
+/// A startup failure.
 pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     let Some(serve) = &start.config.serve else {
         return Err(Failure::usage("the serve subcommand is required").into());
     };
-    // Each list that is watched over etcd or Consul has a connection, as each caller has.
+    // Each caller needs a connection, and so does each list watched in etcd or Consul.
     daemon::files::raise_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let ended = runtime.block_on(async {
@@ -143,7 +143,7 @@ fn listen(listener: Listener, serve: &ServeConfig, api: &Arc<Api>, lifecycle: &L
     });
 }
 
-/// Ends the tasks of files and proxies at the shutdown. Its guard makes the shutdown wait for them.
+/// Stops the file and proxy tasks at shutdown. The guard makes shutdown wait for them.
 async fn end(sync_tasks: Arc<Mutex<Option<SyncTasks>>>, drain: Drain, _guard: drain::Guard) {
     drain.draining().await;
     let sync_tasks = sync_tasks.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -183,12 +183,12 @@ async fn monitor(api: Arc<Api>, condition: ConditionHandle) {
 struct ReloadTargets {
     guard: watch::Sender<Guard>,
     tls: Option<Tls>,
-    /// None once the shutdown has begun.
+    /// `None` once shutdown has begun.
     sync_tasks: Arc<Mutex<Option<SyncTasks>>>,
 }
 
 impl ReloadTargets {
-    /// What can fail comes first, so that a refusal leaves everything as it was.
+    /// Fallible steps come first, so that a rejected reload changes nothing.
     fn apply(&self, new: Config) -> Result<(), String> {
         let Some(serve) = new.serve else { return Ok(()) };
         Tls::can_become(self.tls.as_ref(), serve.tls.as_ref())?;

@@ -1,4 +1,4 @@
-//! Instances that callers of the API have registered. Each stays until its caller stops renewing it.
+//! Instances registered for API callers. Each stays until its caller stops renewing it.
 
 use std::time::Duration;
 
@@ -19,12 +19,12 @@ pub enum Call {
         service: Service,
         /// The instance is removed after this time, unless the call is repeated.
         ttl: Duration,
-        /// The answer.
+        /// Receives the status.
         reply: oneshot::Sender<RegistrationStatus>,
     },
     /// Renew the registration.
     Heartbeat(oneshot::Sender<Option<RegistrationStatus>>),
-    /// Return the instance's present values.
+    /// Return the instance's current values.
     Get(oneshot::Sender<Option<Service>>),
     /// Remove the instance; returns whether it was registered.
     Delete(oneshot::Sender<bool>),
@@ -65,7 +65,7 @@ struct HeldRegistration {
 }
 
 impl Registrations {
-    /// Starts without instances. `drain` removes them all.
+    /// Starts empty; `drain` removes all instances.
     pub fn new(
         tasks: KeyedTasks<Call>,
         client: Client,
@@ -76,7 +76,7 @@ impl Registrations {
         Self { tasks, task: RegistrationTask { client, timeout, drain, counters } }
     }
 
-    /// Registers an instance for `ttl`. If it is registered already, it is renewed, and gets these values.
+    /// Registers an instance for `ttl`. An existing registration is renewed and updated.
     ///
     /// # Errors
     /// [`LimitReached`], if this agent can take no more instances.
@@ -91,7 +91,7 @@ impl Registrations {
         self.tasks.call_existing(key, Call::Heartbeat).await.flatten()
     }
 
-    /// The present values of an instance; `None` if this agent has not registered it.
+    /// The current values of an instance; `None` if this agent has not registered it.
     pub async fn service(&self, key: &InstanceKey) -> Option<Service> {
         self.tasks.call_existing(key, Call::Get).await.flatten()
     }
@@ -101,7 +101,7 @@ impl Registrations {
         self.tasks.call_existing(key, Call::Delete).await.unwrap_or(false)
     }
 
-    /// How many there are.
+    /// Number of instances.
     pub fn count(&self) -> usize {
         self.tasks.count()
     }
@@ -109,7 +109,7 @@ impl Registrations {
 
 impl RegistrationTask {
     async fn run(self, mut inbox: TaskInbox<Call>) {
-        // The shutdown waits until it is removed.
+        // Shutdown waits until the instance is deregistered.
         let _guard = self.drain.guard();
         let mut held: Option<HeldRegistration> = None;
         loop {
@@ -128,7 +128,7 @@ impl RegistrationTask {
                     Call::Delete(reply) => {
                         let was_there = held.is_some();
                         self.leave(&mut held).await;
-                        // First free the permit, then answer.
+                        // Release the permit before replying.
                         let ends = inbox.try_end();
                         let _ = reply.send(was_there);
                         if ends {
@@ -194,7 +194,8 @@ impl RegistrationTask {
         RegistrationStatus { new, ..held.keep_alive() }
     }
 
-    /// The time-out bounds the wait for an unreachable store; the library goes on trying.
+    /// Deregisters, waiting at most the timeout for an unreachable store. The library keeps retrying after
+    /// that.
     async fn leave(&self, held: &mut Option<HeldRegistration>) {
         if let Some(held) = held.take() {
             let _ = tokio::time::timeout(self.timeout, held.registration.leave()).await;

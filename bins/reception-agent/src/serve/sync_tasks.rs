@@ -22,11 +22,11 @@ use crate::spawn::{self, SpawnSpec};
 use crate::task_set::TaskSet;
 use crate::unknown_service::MissingServices;
 
-/// Lists that are read for the first time at once: all at once would time out together.
+/// Maximum number of concurrent initial reads. Without a limit they would all time out together.
 const FIRST_READS: usize = 32;
-/// How long one of them keeps its permit.
+/// How long an initial read may hold its permit.
 const FIRST_READ: Duration = Duration::from_secs(10);
-/// How long to wait for further updates after one.
+/// How long to wait for more updates, to publish them as one batch.
 const GATHER: Duration = Duration::from_millis(20);
 
 /// The tasks that keep files and proxies up to date.
@@ -40,7 +40,7 @@ pub struct SyncTasks {
     counters: render::Counters,
 }
 
-/// The directory that remembers the nodes of proxies. There is only one.
+/// The state directory for proxy nodes. There is only one, so all values compare equal.
 #[derive(Clone, Debug)]
 struct SharedStateDir(Arc<StateDir>);
 
@@ -51,7 +51,7 @@ impl PartialEq for SharedStateDir {
 }
 
 impl SyncTasks {
-    /// None yet. Has to run within a tokio runtime.
+    /// Starts without file or proxy tasks. Must be called within a tokio runtime.
     pub fn start(lists: &WatchedLists, dir: PathBuf, lifecycle: &Lifecycle) -> Self {
         let (selections, selected) = watch::channel(Vec::new());
         let (publisher, views) = watch::channel(Arc::default());
@@ -79,10 +79,10 @@ impl SyncTasks {
         }
     }
 
-    /// Runs exactly the tasks for these.
+    /// Starts and stops tasks to match these specs.
     ///
     /// # Errors
-    /// When the state directory cannot be opened; nothing has changed then.
+    /// If the state directory cannot be opened. Nothing is changed in that case.
     pub fn apply(&mut self, files: Vec<RenderSpec>, proxies: Vec<SpawnSpec>) -> Result<(), StateDirError> {
         if !proxies.is_empty() && self.state_dir.is_none() {
             let dir = StateDir::open(&self.dir)?;
@@ -101,7 +101,7 @@ impl SyncTasks {
         Ok(())
     }
 
-    /// Ends all, and waits until they have ended, or until `drain` expires.
+    /// Stops all tasks and waits for them, or until `drain` expires.
     pub async fn end(self, drain: &Drain) {
         tokio::join!(self.files.end(drain), self.proxies.end(drain));
     }
@@ -151,7 +151,7 @@ async fn follow(
             () = tokio::time::sleep_until(look.unwrap_or(begin)), if look.is_some() && subscriptions.now.names.is_some() => {}
             Some(update) = subscriptions.updates.join_next() => {
                 subscriptions.apply(update);
-                // An event that concerns all lists comes as one update for each: they are published together.
+                // An event that affects all lists arrives as one update per list. Publish them together.
                 tokio::time::sleep(GATHER).await;
                 while let Some(update) = subscriptions.updates.try_join_next() {
                     subscriptions.apply(update);
@@ -167,17 +167,17 @@ struct Subscriptions {
     by_name: BTreeMap<Name, Subscription>,
     updates: JoinSet<ListUpdate>,
     generation: u64,
-    /// The store hides its names, which was logged.
+    /// ACLs hide all service names, and this was already logged.
     blind: bool,
-    /// For lists that were never read.
+    /// Permits for initial reads.
     first_reads: Arc<Semaphore>,
 }
 
 /// A list that is watched, or is about to be.
 struct Subscription {
-    /// Identifies its updates.
+    /// Generation number that identifies this subscription's updates.
     number: u64,
-    /// Waits for its updates.
+    /// The task that waits for the next update.
     task: AbortHandle,
 }
 
@@ -255,7 +255,7 @@ impl Subscriptions {
     }
 
     fn apply(&mut self, update: Result<ListUpdate, JoinError>) {
-        // An update of a list that is not watched any more.
+        // Ignore updates for lists that are no longer watched.
         let Ok(ListUpdate { name, number, mut handle, view: Some(view) }) = update else { return };
         let Some(pin) = self.by_name.get_mut(&name).filter(|pin| pin.number == number) else { return };
         let instances = view.services().into_iter().cloned().collect();
@@ -292,7 +292,7 @@ fn selected_names(selections: &[ServiceSelection], known: Option<&ListView<Names
             ServiceSelection::All => {
                 names.extend(known.iter().flat_map(|known| known.value.names.iter().cloned()))
             }
-            // The configuration has checked them.
+            // The names were validated with the configuration.
             ServiceSelection::Named(named) => {
                 names.extend(named.iter().filter_map(|name| Name::new(name).ok()))
             }

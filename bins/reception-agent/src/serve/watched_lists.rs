@@ -1,5 +1,5 @@
-//! The lists that are kept up to date: the names always, the others on demand for callers and for as long as they
-//! are pinned.
+//! Cache of watched lists. Service names are always watched; instance lists are watched on demand for
+//! callers, or while pinned.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use reception::{Client, Name, Snapshot, View, Watcher};
 use serde_json::Value;
 use tokio::time::Instant;
 
-/// For how long the rendered age of a stale list is near enough.
+/// How long the cached JSON of a stale list, which includes its age, may be reused.
 const SAME_AGE: Duration = Duration::from_millis(100);
 
 /// All lists that are watched. Cheap to clone.
@@ -36,12 +36,12 @@ struct WatchedList<T> {
     used: Instant,
     /// Held by each caller that uses it.
     users: Arc<()>,
-    /// Held by users for which the list does not count towards the limit.
+    /// Held by internal users. A pinned list does not count towards the limit.
     pins: Arc<()>,
     rendered: RenderedText<T>,
 }
 
-/// The newest rendered text of a list, shared by all callers.
+/// The cached JSON of a list, shared by all callers.
 type RenderedText<T> = Arc<Mutex<Option<Text<T>>>>;
 
 #[derive(Debug)]
@@ -51,32 +51,32 @@ struct Text<T> {
     text: Bytes,
 }
 
-/// A list in use; it is kept up to date for a while after that.
+/// Keeps a list watched while held, and for the idle time afterwards.
 #[derive(Debug)]
 pub struct ListHandle<T> {
-    /// The list.
+    /// Yields the list and its changes.
     pub watcher: Watcher<T>,
     rendered: RenderedText<T>,
     _user: Arc<()>,
 }
 
-/// The maximum number of lists is watched already.
+/// The limit on watched lists has been reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooManyLists {
-    /// The maximum.
+    /// The value of `--max-watches`.
     pub most: usize,
 }
 
 /// State of the lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Watched.
+    /// Number of watched lists, including the list of names.
     pub watched: usize,
-    /// Of those, not confirmed by the store now.
+    /// How many of them are stale or unreadable.
     pub stale: usize,
-    /// Why one of them is not.
+    /// The error of one such list.
     pub why: Option<String>,
-    /// The store has answered once.
+    /// The store has answered at least once.
     pub reached: bool,
 }
 
@@ -102,7 +102,7 @@ impl<T: Clone + PartialEq + Send + Sync + 'static> WatchedList<T> {
         Arc::strong_count(&self.pins) > 1
     }
 
-    /// Whether it is still of use; `idle` after its last use it is not.
+    /// Whether the list is in use, or was used within `idle`.
     fn is_in_use(&mut self, now: Instant, idle: Duration) -> bool {
         if self.is_pinned() || Arc::strong_count(&self.users) > 1 {
             self.used = now;
@@ -148,8 +148,8 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl WatchedLists {
-    /// The names alone. At most `most` others are watched for callers, each for `idle` after its last use. Has to run within a
-    /// tokio runtime.
+    /// Starts by watching only the service names. Up to `most` lists are watched for callers, each until
+    /// `idle` after its last use. Must be called within a tokio runtime.
     pub fn new(client: Client, idle: Duration, most: usize) -> Self {
         let names = WatchedList::new(client.names_watcher(), Instant::now());
         let lists = ListTable { names, services: BTreeMap::new() };
@@ -160,15 +160,15 @@ impl WatchedLists {
         locked(&self.lists)
     }
 
-    /// The names that have instances.
+    /// The names of services that have instances.
     pub fn names(&self) -> ListHandle<Names> {
         self.lists().names.take(Instant::now())
     }
 
-    /// The instances of a name, for a caller.
+    /// Watches a service's instances for a caller.
     ///
     /// # Errors
-    /// [`TooManyLists`], where it is not watched yet.
+    /// [`TooManyLists`], if the list is not watched yet and the limit has been reached.
     pub fn open(&self, name: &Name) -> Result<ListHandle<Snapshot>, TooManyLists> {
         let now = Instant::now();
         let mut lists = self.lists();
@@ -184,14 +184,14 @@ impl WatchedLists {
         Ok(used)
     }
 
-    /// The instances of a name, watched without a bound for as long as the result is held.
+    /// Watches a service's instances while the handle is held, regardless of the limit.
     pub fn pin(&self, name: &Name) -> ListHandle<Snapshot> {
         let mut lists = self.lists();
         let new = || WatchedList::new(self.client.watcher(name), Instant::now());
         lists.services.entry(name.clone()).or_insert_with(new).pin()
     }
 
-    /// The instances of a name where they are watched; this is no use of them.
+    /// The service's watcher, if it is already watched. Does not reset the idle time.
     pub fn peek(&self, name: &Name) -> Option<Watcher<Snapshot>> {
         self.lists().services.get(name).map(|watched| watched.watcher.clone())
     }
@@ -204,7 +204,7 @@ impl WatchedLists {
         lists.names.is_in_use(now, self.idle);
     }
 
-    /// Whether there may be names although none is listed.
+    /// Whether ACLs may be hiding services behind an empty list of names.
     pub fn hides_names(&self) -> bool {
         self.client.hides_names()
     }

@@ -1,4 +1,4 @@
-//! The columns of `[[render]]` and `[[spawn]]`.
+//! The keys of the `[[render]]` and `[[spawn]]` tables.
 
 use daemon::settings::{Kind, Setting};
 

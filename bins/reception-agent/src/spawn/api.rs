@@ -1,4 +1,4 @@
-//! The calls of a spawn-proxy's API that are needed here.
+//! Client for the node routes of a spawn-proxy's API.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,15 +13,15 @@ use serde_json::Value;
 
 use super::plan::ListedNode;
 
-/// How long one call may take.
+/// Timeout for each request.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest response, in bytes: 10,000 nodes are a tenth of that.
+/// Maximum response size, in bytes. 10,000 nodes take a tenth of it.
 const LONGEST: usize = 16 << 20;
 
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApiError {
-    /// The file with the token.
+    /// The token file is unreadable or invalid.
     #[error("token file {0}")]
     Token(String),
     /// No response.
@@ -30,12 +30,12 @@ pub enum ApiError {
     /// An error response.
     #[error("the proxy returned {status}: {what}")]
     Refused {
-        /// The status.
+        /// The HTTP status.
         status: StatusCode,
-        /// The error message, and what to do.
+        /// The proxy's error message and advice.
         what: String,
     },
-    /// A response that no spawn-proxy gives.
+    /// A response that a spawn-proxy would not send.
     #[error("unexpected response (is this a spawn-proxy API?): {0}")]
     Odd(String),
 }
@@ -84,7 +84,8 @@ struct Record {
 }
 
 impl Api {
-    /// The API at `base`, without a slash at its end. The token is read at each call, so that it can be changed.
+    /// A client for the API at `base`, which has no trailing slash. The token is reread for each request, so
+    /// that it can be rotated.
     ///
     /// # Errors
     /// [`FetchError::Tls`].
@@ -93,7 +94,7 @@ impl Api {
         Ok(Self { fetch: Fetch::new(tls, limits)?, base: base.to_owned(), token_file })
     }
 
-    /// All nodes.
+    /// Lists all nodes.
     ///
     /// # Errors
     /// [`ApiError`].
@@ -161,7 +162,7 @@ fn token(file: &Path) -> Result<HeaderValue, ApiError> {
     Ok(value)
 }
 
-/// An IPv6 address in brackets, which a path has escaped.
+/// The node's URL path. An IPv6 address goes in percent-encoded brackets.
 fn path(node: &NodeId) -> String {
     let host = node.host();
     if host.contains(':') {
@@ -174,7 +175,7 @@ fn refused(response: &Response) -> ApiError {
     ApiError::Refused { status: response.status, what: error_text(response) }
 }
 
-/// `message` and `info` of an error, which stand in an envelope or not.
+/// Extracts `message` and `info` from an error response, with or without an envelope.
 fn error_text(response: &Response) -> String {
     let Ok(body) = serde_json::from_slice::<Value>(&response.body) else { return response.excerpt() };
     let error = body.get("data").unwrap_or(&body);

@@ -1,14 +1,14 @@
-//! A clock for plans, with times before its start.
+//! A monotonic clock for plans that can represent times before the agent started.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The time that the clock shows at the start of the agent. It is longer than the time since 1970, so that the clock also has every
-/// earlier time that a wall clock can show.
+/// The clock's reading when it starts. It exceeds the time since 1970, so that every past wall-clock time can
+/// be represented.
 const BEGIN: Duration = Duration::from_secs(1 << 33);
 
-/// A clock that never goes back. It also has times before the start of the agent, for instances that left then.
+/// A monotonic clock. Times before its start are for instances that left during an earlier run.
 #[derive(Clone, Copy, Debug)]
 pub struct PlanClock(Instant);
 
@@ -18,12 +18,12 @@ impl PlanClock {
         Self(Instant::now())
     }
 
-    /// The present time.
+    /// The current time.
     pub fn now(&self) -> Duration {
         BEGIN + self.0.elapsed()
     }
 
-    /// Converts a time to an instant; an earlier time than the start gives the start.
+    /// Converts a time to an instant. Earlier times are clamped to the clock's start.
     pub fn instant(&self, at: Duration) -> Instant {
         self.0 + at.saturating_sub(BEGIN)
     }

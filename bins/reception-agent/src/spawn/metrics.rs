@@ -24,7 +24,7 @@ struct Change {
     change: &'static str,
 }
 
-/// Counters of all `[[spawn]]`. Cheap to clone.
+/// Metrics of all `[[spawn]]` tables. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
     changes: Family<Change, Counter>,
@@ -37,7 +37,7 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Registers them.
+    /// Adds the metrics to `registry`.
     pub fn register(&self, registry: &mut Registry) {
         let help = "Changes made at a spawn-proxy: add, activate, prioritize, rest, remove";
         registry.register("spawn_changes", help, self.changes.clone());
@@ -57,7 +57,7 @@ impl Counters {
         registry.register("spawn_last_success_seconds", help, self.last_success.clone());
     }
 
-    /// Those of one service at one proxy. They begin at 0, so that a rate includes the first event.
+    /// The metrics of one service at one proxy. Counters start at 0, so that a rate includes the first event.
     pub fn of(&self, service: &str, api: &str) -> ProxyMetrics {
         let proxy = Proxy { service: service.to_owned(), api: api.to_owned() };
         for counter in [&self.conflicts, &self.failures] {
@@ -75,23 +75,23 @@ pub struct ProxyMetrics {
 }
 
 impl ProxyMetrics {
-    /// A change was made.
+    /// Counts a change.
     pub fn changed(&self, action: Action) {
         let Proxy { service, api } = self.proxy.clone();
         self.counters.changes.get_or_create(&Change { service, api, change: action.word() }).inc();
     }
 
-    /// A removal was refused.
+    /// Counts a removal that the proxy refused.
     pub fn refused(&self) {
         self.counters.conflicts.get_or_create(&self.proxy).inc();
     }
 
-    /// A round failed.
+    /// Counts a failed round.
     pub fn failed(&self) {
         self.counters.failures.get_or_create(&self.proxy).inc();
     }
 
-    /// A round was successful. Sets how many nodes are ours, and how many desired ones others added.
+    /// Records a successful round, with the number of owned nodes and of desired nodes that others added.
     pub fn up_to_date(&self, nodes: usize, foreign: usize) {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         self.counters.nodes.get_or_create(&self.proxy).set(number(nodes));
@@ -100,12 +100,12 @@ impl ProxyMetrics {
         self.counters.last_success.get_or_create(&self.proxy).set(i64::try_from(now).unwrap_or(i64::MAX));
     }
 
-    /// Whether the newest list counts.
+    /// Records whether the latest list is ignored.
     pub fn held(&self, why: Option<HoldReason>) {
         self.counters.held.get_or_create(&self.proxy).set(i64::from(why.is_some()));
     }
 
-    /// The proxy is not kept any more: removes its gauges.
+    /// Removes the gauges of a proxy that is no longer managed.
     pub fn remove(&self) {
         for gauge in [&self.counters.nodes, &self.counters.foreign, &self.counters.held] {
             gauge.remove(&self.proxy);

@@ -2,13 +2,13 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`settings`] | its rows as [`SpawnSpec`] |
+//! | [`settings`] | parses the tables into [`SpawnSpec`] |
 //! | [`plan`] | what to change; pure |
 //! | [`api`] | the proxy's API |
-//! | [`clock`] | the time that plans are made in |
-//! | [`owned_nodes`] | which nodes are ours, over a restart |
-//! | [`run`] | the task that keeps one service at one proxy |
-//! | [`metrics`] | what is counted |
+//! | [`clock`] | the monotonic clock for plans |
+//! | [`owned_nodes`] | persists which nodes this agent added |
+//! | [`run`] | the task that reconciles one service at one proxy |
+//! | [`metrics`] | counters and gauges |
 
 pub mod api;
 pub mod clock;
@@ -32,13 +32,13 @@ pub use settings::{check, specs};
 /// One `[[spawn]]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpawnSpec {
-    /// The service whose instances are nodes.
+    /// The service whose instances become nodes.
     pub service: String,
-    /// The proxy's API: `http://H:P` or `https://H:P`, without a slash at its end.
+    /// The proxy's API: `http://H:P` or `https://H:P`, without a trailing slash.
     pub api: String,
     /// The file with the API's token.
     pub token_file: Option<PathBuf>,
-    /// How `https` is made.
+    /// TLS settings; `None` for plain HTTP.
     pub tls: Option<Tls>,
     /// How to treat nodes whose instance has left.
     pub on_leave: plan::OnLeave,

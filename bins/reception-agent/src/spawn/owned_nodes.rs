@@ -1,4 +1,4 @@
-//! Remembers over a restart which nodes this agent added. A spawn-proxy's nodes carry no such mark.
+//! Persists which nodes this agent added, because spawn-proxy does not record a node's owner.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use sha2::{Digest, Sha256};
 
 use super::plan::{NodeStatus, OwnedNode};
 
-/// The format of the files.
+/// Version of the file format.
 const FORMAT: u32 = 1;
 
-/// Our nodes of one service at one proxy, in a file of the state directory.
+/// The state file that lists our nodes for one service at one proxy.
 #[derive(Clone, Debug)]
 pub struct OwnedNodesFile {
     dir: Arc<StateDir>,
@@ -23,8 +23,8 @@ pub struct OwnedNodesFile {
     api: String,
 }
 
-/// The file's content. The times are of the wall clock: they tell how long a node has been gone over a restart, and
-/// a wrong one removes a node that has left too early or too late.
+/// The file's content. Times are wall-clock times, so that a node's absence can be measured across restarts.
+/// A wrong clock removes a departed node too early or too late.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Content {
@@ -52,7 +52,7 @@ enum NodeState {
     Left,
 }
 
-/// Checks the state directory for [`OwnedNodesFile`]; once, at the start.
+/// Checks the state directory's format for [`OwnedNodesFile`]. Call it once, before first use.
 ///
 /// # Errors
 /// When a later version wrote it, or it cannot be read.
@@ -61,17 +61,17 @@ pub fn check_format(dir: &StateDir) -> Result<(), StateDirError> {
 }
 
 impl OwnedNodesFile {
-    /// Of one `[[spawn]]`.
+    /// The file for one `[[spawn]]`.
     pub fn new(dir: Arc<StateDir>, service: &str, api: &str) -> Self {
         let digest = Sha256::digest(format!("{service}\n{api}"));
         let hash: String = digest[..8].iter().map(|byte| format!("{byte:02x}")).collect();
         Self { dir, name: format!("spawn-{hash}.json"), service: service.to_owned(), api: api.to_owned() }
     }
 
-    /// Our nodes. `now` stands for this moment in the plan's time, which has to have begun long before.
+    /// Loads our nodes. `now` is the current plan time, whose origin must lie far in the past.
     ///
     /// # Errors
-    /// The sentence that names the file, and says what to do.
+    /// A message that names the file and says what to do.
     pub fn load(&self, now: Duration) -> Result<BTreeMap<NodeId, OwnedNode>, String> {
         let path = self.dir.file(&self.name);
         let shown = path.display();
@@ -101,10 +101,10 @@ impl OwnedNodesFile {
         nodes.collect()
     }
 
-    /// Keeps them.
+    /// Saves our nodes atomically.
     ///
     /// # Errors
-    /// The sentence that names the file.
+    /// A message that names the file.
     pub fn save(&self, owned: &BTreeMap<NodeId, OwnedNode>, now: Duration) -> Result<(), String> {
         let wall = wall();
         let entries = owned.iter().map(|(id, owned)| {
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!(found[&id(2)].priority, Some(-3));
         let NodeStatus::Left { since } = found[&id(3)].status else { panic!() };
         assert!(since <= at(940) && since > at(900), "{since:?}");
-        // Another service, another proxy: another file.
+        // A different service or proxy has its own file.
         assert!(OwnedNodesFile::new(dir.clone(), "api", "http://h:1").load(at(0)).unwrap().is_empty());
         assert!(OwnedNodesFile::new(dir, "web", "http://h:2").load(at(0)).unwrap().is_empty());
     }
@@ -173,7 +173,7 @@ mod tests {
         let earlier = PlanClock::start().now();
         let gone = NodeStatus::Left { since: earlier - at(3600) };
         owned_file.save(&BTreeMap::from([(id.clone(), OwnedNode::new(gone, None))]), earlier).unwrap();
-        // Over two restarts: each run's clock has just started.
+        // Across two restarts, each with a fresh clock.
         for _ in 0..2 {
             let now = PlanClock::start().now();
             let found = owned_file.load(now).unwrap();

@@ -1,8 +1,9 @@
-//! What to change at a spawn-proxy. Pure: time comes as an argument.
+//! Plans the changes that reconcile a spawn-proxy's nodes with a service. Pure: time is an argument.
 //!
-//! Only nodes that this agent added are touched. A node that the proxy lists and that we did not add belongs to somebody else,
-//! also when an instance has its address. On our own nodes we undo only our own changes: a node in maintenance because its instance
-//! left comes back with it, and an operator's changes to a node whose instance is here stay.
+//! Only nodes that this agent added are touched. Any other node belongs to somebody else, even if an instance
+//! has its address. On our own nodes we undo only our own changes: a node in maintenance because its instance
+//! left is reactivated when it returns, but an operator's changes to a node whose instance is registered are
+//! kept.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use common::Backoff;
 use common::node::NodeId;
 
-/// The longest wait before a removal is tried again.
+/// Maximum back-off before a removal is retried.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
 /// How long the proxy may still be working on a request that this agent has abandoned.
@@ -19,11 +20,11 @@ const ABANDONED_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How to treat a node whose instance has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnLeave {
-    /// It goes into maintenance: no reads, and its writes wait.
+    /// Put it into maintenance: it gets no reads, and its writes are queued.
     Maintenance,
-    /// It goes into maintenance, and is removed after this time, unless writes wait for it.
+    /// Put it into maintenance, then remove it unless it has pending writes.
     Delete {
-        /// Zero: at once.
+        /// Time in maintenance before removal; zero removes it immediately.
         after: Duration,
     },
 }
@@ -31,9 +32,9 @@ pub enum OnLeave {
 /// A node as the proxy lists it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListedNode {
-    /// It is active.
+    /// The node's `active` flag.
     pub active: bool,
-    /// It is in maintenance.
+    /// The node's `maintenance` flag.
     pub maintenance: bool,
 }
 
@@ -43,14 +44,14 @@ const UP: ListedNode = ListedNode { active: true, maintenance: false };
 /// Status of one of our nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeStatus {
-    /// This agent is adding it, activating it or putting it into maintenance, or was interrupted at that. Saved before the request is
-    /// sent to the proxy.
+    /// The agent is adding the node, activating it or putting it into maintenance, or was interrupted while
+    /// doing so. Saved before the request is sent to the proxy.
     Changing,
-    /// Added, and its instance is here.
+    /// Added, and its instance is registered.
     Here,
     /// Its instance has left, and it was put into maintenance.
     Left {
-        /// When.
+        /// When it was put into maintenance, in plan time.
         since: Duration,
     },
 }
@@ -58,11 +59,12 @@ pub enum NodeStatus {
 /// A node that we added.
 #[derive(Clone, Debug)]
 pub struct OwnedNode {
-    /// Its status.
+    /// What this agent last did with the node.
     pub status: NodeStatus,
     /// The priority that we gave it.
     pub priority: Option<i64>,
-    /// The earliest time to retry a removal that the proxy refused, or to forget a node whose change was interrupted.
+    /// The earliest time to retry a removal that the proxy refused, or to forget a node whose change was
+    /// interrupted.
     pub not_before: Duration,
     backoff: Backoff,
 }
@@ -78,7 +80,7 @@ impl OwnedNode {
         Self { not_before: now + ABANDONED_CALL_TIMEOUT, ..Self::new(NodeStatus::Changing, priority) }
     }
 
-    /// The proxy refused to remove the node. Returns the wait until the next attempt.
+    /// Records that the proxy refused to remove the node. Returns the wait until the next attempt.
     pub fn refused(&mut self, now: Duration) -> Duration {
         let wait = self.backoff.next(1.0);
         self.not_before = now + wait;
@@ -91,13 +93,14 @@ impl OwnedNode {
 pub enum Action {
     /// Forget a node that the proxy no longer lists.
     Forget,
-    /// The agent was interrupted while it added or activated a node, and the proxy lists that node as active: record the change as done.
+    /// The agent was interrupted while it added or activated a node, and the proxy lists that node as active:
+    /// record the change as done.
     Adopt,
     /// Add it as an active node.
     Add,
     /// Its instance is back: end its maintenance.
     Activate,
-    /// Give it its new priority.
+    /// Update its priority.
     Prioritize,
     /// Its instance has left: put it into maintenance.
     Rest,
@@ -106,13 +109,13 @@ pub enum Action {
 }
 
 impl Action {
-    /// Whether the change is saved before the request is sent to the proxy. Otherwise a crash in between could leave a node that this agent
-    /// does not know, or make its change look like an operator's.
+    /// Whether the intent must be saved before the request is sent to the proxy. Otherwise a crash in between
+    /// could leave an untracked node, or make our change look like an operator's.
     pub const fn is_announced(self) -> bool {
         matches!(self, Self::Add | Self::Activate | Self::Rest)
     }
 
-    /// In one word.
+    /// The value for metric labels and log fields.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Forget => "forget",
@@ -129,7 +132,7 @@ impl Action {
 /// The desired nodes, with the priorities of their instances, if they have one.
 pub type DesiredNodes = BTreeMap<NodeId, Option<i64>>;
 
-/// What to do, in this order.
+/// The changes to make, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// Nodes are added before others are removed.
@@ -140,7 +143,7 @@ pub struct Plan {
     pub next: Option<Duration>,
 }
 
-/// Works out the plan.
+/// Computes the plan.
 pub fn plan(
     desired: &DesiredNodes,
     owned: &BTreeMap<NodeId, OwnedNode>,
@@ -175,7 +178,7 @@ pub fn plan(
             }
             (None, ..) => Some(Action::Forget),
             (Some(_), NodeStatus::Changing | NodeStatus::Here, _) => Some(Action::Rest),
-            // An operator ended its maintenance: it stays.
+            // An operator took it out of maintenance, so leave it.
             (Some(listed), NodeStatus::Left { .. }, _) if !listed.maintenance => None,
             (Some(_), NodeStatus::Left { .. }, OnLeave::Maintenance) => None,
             (Some(_), NodeStatus::Left { since }, OnLeave::Delete { after }) => {

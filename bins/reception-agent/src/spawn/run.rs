@@ -21,14 +21,14 @@ use super::plan::{Action, DesiredNodes, NodeStatus, OnLeave, OwnedNode, Plan, pl
 use crate::last_good_list::{HoldReason, LastGoodList};
 use crate::service_views::{ServiceViews, ServiceViewsReceiver};
 
-/// Interval at which the proxy is checked although nothing changed: it may have lost its nodes.
+/// Interval between checks of the proxy when nothing has changed, in case it lost its nodes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
-/// The longest wait after a round that failed.
+/// Maximum back-off after a failed round.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
 /// The attribute with a node's priority.
 const PRIORITY: &str = "priority";
 
-/// Keeps the nodes of `spec` until `stop` drains. Its state directory remembers which nodes are ours.
+/// Keeps the nodes of `spec` in sync until `stop` drains. `dir` records which nodes are ours.
 pub async fn run(
     spec: SpawnSpec,
     mut views: ServiceViewsReceiver,
@@ -69,9 +69,9 @@ struct ProxyTask {
     metrics: ProxyMetrics,
     held: LastGoodList,
     owned: BTreeMap<NodeId, OwnedNode>,
-    /// The nodes after the last successful round.
+    /// The desired nodes as of the last successful round.
     applied: Option<DesiredNodes>,
-    /// When the next round is due, whatever happens.
+    /// When the next round is due even if the list does not change.
     next: Duration,
     /// After a failure: the earliest time of the next round.
     not_before: Duration,
@@ -88,7 +88,7 @@ struct ProxyTask {
 }
 
 impl ProxyTask {
-    /// None when it is stopped before it could begin.
+    /// Returns `None` if stopped before initialization succeeds.
     async fn new(
         spec: SpawnSpec,
         dir: Arc<StateDir>,
@@ -147,7 +147,7 @@ impl ProxyTask {
         self.held.update(self.now(), views.certain(&self.spec.service));
         let why = self.held.why();
         self.metrics.held(why);
-        // Before the first list, this is not logged: an unreachable store is reported by its reader.
+        // Log nothing before the first list: the watcher already reports an unreachable store.
         self.begun |= why != Some(HoldReason::Unconfirmed);
         if self.begun && why != self.logged_held {
             let (service, api) = (&self.spec.service, &self.spec.api);
@@ -178,11 +178,11 @@ impl ProxyTask {
         desired.is_some() && now >= self.not_before && (now >= self.next || self.applied != desired)
     }
 
-    /// When to look again at the latest.
+    /// The deadline for the next wake-up.
     fn next(&self) -> Instant {
         let due = match self.held.list() {
             Some(_) => self.next.max(self.not_before),
-            // There is nothing to be done before a list counts.
+            // There is nothing to do until a list is accepted.
             None => self.now() + CHECK_INTERVAL,
         };
         self.clock.instant(self.held.certain_at().map_or(due, |at| at.min(due)))
@@ -266,7 +266,7 @@ impl ProxyTask {
                 if new || known {
                     self.set_status(node, NodeStatus::Here);
                 } else {
-                    // The node was added in the meantime, and not by an earlier request of this agent: leave it alone from now on.
+                    // Somebody else added the node in the meantime, so leave it alone from now on.
                     self.owned.remove(node);
                 }
             }
@@ -352,7 +352,7 @@ fn with_priority(mut change: Value, priority: Option<i64>) -> Value {
     change
 }
 
-/// The nodes of these instances, and problems of them. Two instances at one address are one node.
+/// Maps instances to desired nodes, and returns warnings. Instances with the same address become one node.
 fn nodes(instances: &[Service]) -> (DesiredNodes, BTreeSet<String>) {
     let (mut desired, mut odd) = (DesiredNodes::new(), BTreeSet::new());
     for service in instances {

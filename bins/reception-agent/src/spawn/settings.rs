@@ -1,4 +1,4 @@
-//! The rows of `[[spawn]]`, with everything that is wrong with them.
+//! Parses and validates the `[[spawn]]` tables.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use super::api::Api;
 use super::plan::OnLeave;
 use crate::render::settings::held_rule;
 
-/// The proxies to keep in step; none when `problems` says why.
+/// Parses the proxies to keep in sync. Returns `None` after reporting to `problems`.
 pub fn specs(values: &Values, problems: &mut Problems) -> Option<Vec<SpawnSpec>> {
     let (mut specs, mut good) = (Vec::<SpawnSpec>::new(), true);
     for row in values.tables(key!("spawn")) {
@@ -29,7 +29,8 @@ pub fn specs(values: &Values, problems: &mut Problems) -> Option<Vec<SpawnSpec>>
         let message = format!("another [[spawn]] already manages {:?} at {}", spec.service, spec.api);
         match specs.iter().find(|other| other.service == spec.service && other.api == spec.api) {
             None => specs.push(spec),
-            // A proxy that was killed and restarted is in a store twice for a while.
+            // A killed and restarted proxy is listed twice in the store for a while, so a generated
+            // configuration can repeat it.
             Some(other) if *other == spec => {
                 problems.warn(
                     row,
@@ -106,7 +107,7 @@ fn api(row: &Values, problems: &mut Problems) -> Option<String> {
     }
 }
 
-/// None when there is a problem; `Some(None)` for plain HTTP.
+/// `None` if the settings are invalid; `Some(None)` for plain HTTP.
 #[expect(clippy::option_option, reason = "the outer one says whether the configuration is usable")]
 fn tls(row: &Values, problems: &mut Problems, https: bool) -> Option<Option<Tls>> {
     let mut good = true;
@@ -150,7 +151,7 @@ fn on_leave(row: &Values, problems: &mut Problems) -> Option<OnLeave> {
     Some(OnLeave::Maintenance)
 }
 
-/// Additional checks of `--check-config`: tokens that everybody on the host can read.
+/// Extra checks for `--check-config`: warns about world-readable token and key files.
 pub fn check(values: &Values, problems: &mut Problems) {
     for row in values.tables(key!("spawn")) {
         let Row::Table(row) = row else { continue };

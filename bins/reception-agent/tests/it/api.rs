@@ -1,4 +1,4 @@
-//! The API of `serve`: lists, long polls, events, and who may change things.
+//! The API of `serve`: lists, long polls, events and access control.
 
 use std::time::{Duration, Instant};
 
@@ -42,7 +42,7 @@ async fn a_long_poll_answers_when_the_list_changes_or_after_its_wait() {
     let same = get(api, &format!("/v1/services/web?wait=300ms&index={index}")).await;
     assert!(begin.elapsed() >= Duration::from_millis(300));
     assert_eq!(same.json()["index"], index);
-    // Another index: at once.
+    // A different index is answered immediately.
     let begin = Instant::now();
     get(api, "/v1/services/web?wait=60s&index=1").await;
     assert!(begin.elapsed() < SOON);

@@ -1,4 +1,4 @@
-//! What many callers, and slow ones, may take of `serve`.
+//! Resource limits of `serve` with many callers and slow callers.
 
 use std::time::{Duration, Instant};
 
@@ -83,7 +83,7 @@ async fn a_reader_that_takes_nothing_is_cut_off() {
     let text = "x".repeat(60_000);
     let mut port = 0;
     eventually("it to be cut off", SOON * 2, async || {
-        // More than the sockets hold, after a while.
+        // Eventually this overflows the socket buffers.
         for id in 0..8 {
             port += 1;
             let body = json!({"address": "h", "port": port, "attributes": {"k": text}, "ttl": "60s"});
@@ -114,14 +114,14 @@ async fn an_outage_is_reported_without_requests() {
         .await;
 }
 
-/// Each caller finds what it has put, in a list that is watched and in one that is not.
+/// Callers read their own writes, whether or not the list is already watched.
 async fn register_then_list(store: &str) {
     let timeout = Duration::from_secs(20);
     let (_agent, api) = serve(store, &["--timeout", "20s", "--ttl", "10s"]).await;
     assert_eq!(ids(&get(api, "/v1/services/web").await.json()).len(), 0);
     for port in 1..=8 {
         let body = json!({"address": "10.0.0.7", "port": port, "attributes": {"k": "ä"}, "ttl": "60s"});
-        // On Consul ids are those of the whole agent.
+        // In Consul, ids must be unique across the whole agent.
         for name in ["web".to_owned(), format!("other{port}")] {
             let begin = Instant::now();
             let put = send(api, "PUT", &format!("/v1/services/{name}/{name}-a"), &body.to_string()).await;

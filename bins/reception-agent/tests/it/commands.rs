@@ -1,4 +1,4 @@
-//! `register`, `list`, `watch`, `services`, `leader`: what they print, and how they end.
+//! `register`, `list`, `watch`, `services`, `leader`: output and exit codes.
 
 use rustix::process::Signal;
 use serde_json::json;
@@ -9,7 +9,7 @@ use crate::harness::{EXE, Folder, SOON, TICK, agent, call, done, fails, ids, is_
 const WEB: &[&str] =
     &["register", "web", "--id", "a", "--address", "10.0.0.7", "--port", "80", "--attr", "k=v=w"];
 
-/// `drained` is the last word: nothing is left of the command when it is said.
+/// `drained` must be logged only after the command has exited.
 fn assert_drained_after_the_command(log: &[String]) {
     let place = |part: &str| log.iter().position(|line| line.contains(part));
     assert!(place("the command exited").is_some_and(|end| place("drained") > Some(end)), "{log:#?}");
@@ -194,7 +194,7 @@ async fn all_usage_errors_are_reported_at_once() {
     let long = ["elect", "job", "--grace", "6s", "--check-config"];
     let said = fails(78, "etcd://h", &long).await;
     assert!(said.contains("4.85s is the longest"), "{said}");
-    // Terms have no end there.
+    // Terms in a directory store never expire.
     done(&store, &long).await;
     fails(2, &store, &["list", "a/b"]).await;
     fails(2, &store, &["register", "a/b", "--address", "h", "--port", "1"]).await;

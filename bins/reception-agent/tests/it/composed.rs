@@ -1,4 +1,4 @@
-//! `serve` between a spawn-proxy and a keyrouter, all of them as processes: both follow what is registered.
+//! `serve`, spawn-proxy and keyrouter as real processes: the latter two follow the registered instances.
 
 use std::net::SocketAddr;
 
@@ -24,7 +24,7 @@ impl Stage {
             .arg("--data-dir")
             .arg(dir.join("proxy"))
             .start();
-        // It knows of changes by SIGHUP alone, and has no file yet.
+        // keyrouter reloads only on SIGHUP, and its file does not exist yet.
         let mut keyrouter = Program::new(testkit::binary("keyrouter", "keyrouter"))
             .args(["--address", "127.0.0.1:0", "--services"])
             .arg(dir.join("services.toml"))
@@ -52,13 +52,13 @@ impl Stage {
         Self { store, agent: serving, _others: others, proxy, proxy_api: api, keyrouter }
     }
 
-    /// An instance at a node's address, for as long as the process lives.
+    /// Registers an instance at the node's address for as long as the returned process lives.
     fn register(&self, node: &RecorderNode) -> Process {
         let (host, port) = (node.addr().ip().to_string(), node.addr().port().to_string());
         agent(&self.store.url(), &["register", "web", "--address", &host, "--port", &port]).start()
     }
 
-    /// The proxy's nodes: those that serve, and those that rest.
+    /// The proxy's nodes: those in service, and those in maintenance.
     async fn nodes(&self) -> (Vec<String>, Vec<String>) {
         let list = get(self.proxy_api, "/nodes").await.json();
         let nodes = list["data"]["results"].as_array().unwrap().iter();
@@ -74,7 +74,7 @@ impl Stage {
         (of(false), of(true))
     }
 
-    /// The nodes of any key, by keyrouter.
+    /// The nodes that keyrouter returns for an arbitrary key.
     async fn owners(&self) -> Vec<String> {
         let answer = get(self.keyrouter, "/service/web?key=k&min=1&max=9").await;
         let mut owners: Vec<String> = serde_json::from_slice(&answer.body).unwrap_or_default();
@@ -130,7 +130,7 @@ async fn proxy_and_keyrouter_follow_what_joins_leaves_and_joins_again() {
     has(a, 1).await;
     has(b, 1).await;
 
-    // It leaves in order, and gets what it missed when it is back.
+    // The instance leaves gracefully, and its node catches up when it returns.
     assert!(first.stop().await.success());
     stage.becomes(&[b], &[a]).await;
     stage.update("2").await;
@@ -140,7 +140,7 @@ async fn proxy_and_keyrouter_follow_what_joins_leaves_and_joins_again() {
     stage.becomes(&[a, b], &[]).await;
     has(a, 2).await;
 
-    // It dies.
+    // The instance crashes.
     first.kill9();
     stage.becomes(&[b], &[a]).await;
     let _first = stage.register(a);

@@ -1,4 +1,4 @@
-//! Consul's own checks of what runs: `--check-http` and `--check-host`.
+//! Health checks run by Consul: `--check-http` and `--check-host`.
 
 use testkit::http::get;
 use testkit::{ConsulServer, Program, RecorderNode, eventually};

@@ -14,7 +14,7 @@ fn assert_tokens_grow(beats: &Beats) {
     }
 }
 
-/// The stores that take a short ttl.
+/// Runs the test on each store that accepts a short ttl.
 async fn each_store(test: impl AsyncFn(&str, &[&str]), flags: &[&str]) {
     test(&Folder::new().url(), flags).await;
     let etcd = EtcdServer::start().await;
@@ -23,13 +23,13 @@ async fn each_store(test: impl AsyncFn(&str, &[&str]), flags: &[&str]) {
     test(&zookeeper.url(), flags).await;
 }
 
-/// Short, for it is waited for, and longer than a busy machine stands still.
+/// A ttl short enough to wait for, but longer than a busy machine stalls.
 const FLAGS: &[&str] = &["--ttl", "6s", "--grace", "100ms"];
 /// Longer than any test waits.
 const LONG: &[&str] = &["--ttl", "40s", "--grace", "100ms"];
-/// The shortest ttl of Consul.
+/// Consul's minimum ttl.
 const CONSUL: &[&str] = &["--ttl", "10s", "--grace", "100ms"];
-/// More than twice that and the lock delay.
+/// More than twice that ttl plus the lock delay.
 const REPLACED: Duration = Duration::from_secs(60);
 
 async fn a_stop_hands_over(store: &str, flags: &[&str]) {
@@ -67,7 +67,7 @@ async fn the_killed_are_replaced(store: &str, flags: &[&str]) {
     let mut first = beating(store, "a", flags, &beats).start();
     let led = beats.after(0, SOON).await;
     let mut second = beating(store, "b", flags, &beats).start();
-    // In the queue before the fault: otherwise the test would have to wait for that as well.
+    // Join the queue before the fault, so that the test does not have to wait for that as well.
     second.logs("in the candidate queue").await;
     first.kill9();
     eventually("the command to be gone", SOON, async || is_gone(led.pid).then_some(())).await;
@@ -103,7 +103,7 @@ async fn a_killed_leader_is_replaced_in_consul() {
 async fn a_stopped_leaders_command_dies_at_its_deadline() {
     let etcd = EtcdServer::start().await;
     let beats = Beats::new();
-    // With SIGTERM so early that a guard which wakes up late is still in time.
+    // SIGTERM comes early enough that a guard that wakes up late is still in time.
     let flags = ["--ttl", "7s", "--grace", "2200ms"];
     let mut first = beating(&etcd.url(), "a", &flags, &beats).start();
     let led = beats.after(0, SOON).await;
@@ -114,7 +114,7 @@ async fn a_stopped_leaders_command_dies_at_its_deadline() {
     let successor = beats.next(stopped).await;
     let old = beats.lives()[0].clone();
     assert!(old.pid == led.pid && old.last < successor.first, "{old:?}, then {successor:?}");
-    // Resumed, it is in the queue again, and runs no command.
+    // Once resumed, it rejoins the queue and runs no command.
     let in_queue = || first.log().iter().filter(|line| line.contains("in the candidate queue")).count();
     let before = in_queue();
     first.sigcont();
@@ -132,7 +132,7 @@ async fn a_command_is_not_ended_between_two_renewals_however_long_its_grace() {
     let said =
         fails(78, "zk://127.0.0.1:1", &["elect", "job", "--ttl", "10s", "--grace", "4s", "--check-config"]);
     assert!(said.await.contains("2.89s is the longest grace"));
-    // Sessions last a minute at most there: less than the requested grace.
+    // This server caps sessions at a minute, less than the requested grace period.
     let zookeeper = ZooKeeperServer::with_tick(TICK).await;
     let beats = Beats::new();
     let mut only = beating(&zookeeper.url(), "a", &["--ttl", "400s", "--grace", "90s"], &beats).start();
@@ -154,7 +154,7 @@ async fn guard_keeps_the_file_lock_of_a_leader() {
     let beats = Beats::new();
     let _candidate = beating(&store.url(), "a", FLAGS, &beats).start();
     let led = beats.after(0, SOON).await;
-    // Its descriptor is closed last, when the command is dead: nobody can lead before.
+    // The guard closes the lock file only after the command is dead, so nobody else can lead before that.
     let open = std::fs::read_dir(format!("/proc/{}/fd", guard_of(led.pid))).unwrap();
     let files: Vec<_> = open.filter_map(|fd| std::fs::read_link(fd.ok()?.path()).ok()).collect();
     assert!(files.iter().any(|file| file.starts_with(store.dir().join("store"))), "{files:?}");
@@ -193,7 +193,7 @@ async fn a_command_that_ends_resigns_and_another_candidate_leads() {
         (runs.len() >= 3).then_some(runs)
     })
     .await;
-    // The first one rests for a second at least, and the other does not wait for it.
+    // The first candidate pauses for at least a second, and the other does not wait for it.
     assert_ne!(runs[0].1, runs[1].1, "{runs:?}");
 }
 
@@ -240,7 +240,7 @@ async fn the_end_stops_the_command_with_its_grace_and_a_second_signal_does_not_w
     prints(&candidate, "up", |lines| lines.contains(&"up".to_owned()).then_some(())).await;
     candidate.signal(Signal::TERM);
     prints(&candidate, "term", |lines| lines.contains(&"term".to_owned()).then_some(())).await;
-    // Within a moment it would be the same signal.
+    // A repeat within a moment would be treated as the same signal.
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
     candidate.signal(Signal::TERM);
     assert_eq!(candidate.ended(SOON).await.code(), Some(1));
@@ -273,7 +273,7 @@ async fn a_store_that_lost_its_data_ends_candidates_that_know_larger_tokens() {
     }
     assert!(is_gone(led.pid));
     assert_eq!(state(&announcer.stdout()).unwrap()["leader"], false);
-    // It has left the queue. Started again, it leads.
+    // It has left the queue. After a restart it leads again.
     first.restart();
     let next = beats.next(lost).await;
     assert!(next.token < led.token, "{led:?}, then {next:?}: else nothing was tested");

@@ -1,7 +1,7 @@
-//! Three candidates and three instances on broken links, random faults: never two commands at a time, always one again, and all
-//! instances listed again.
+//! Random faults with three candidates and three instances: two commands never run at once, one always runs
+//! again, and all instances are listed again.
 //!
-//! `MUSTER_KILLS` is the number of faults, `SEED` plays a run again.
+//! `MUSTER_KILLS` is the number of faults; `SEED` replays a run.
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +10,12 @@ use testkit::{Beats, EtcdServer, FaultLink, Process, Rng, eventually};
 
 use crate::harness::{agent, beating, ids, json};
 
-/// The shortest ttl that etcd keeps.
+/// etcd's minimum ttl.
 const TTL: Duration = Duration::from_secs(2);
-/// From the end of a fault until somebody leads, by the contract, with much timeout for a shared machine.
+/// The promised time from the end of a fault to a new leader, with ample slack for a shared machine.
 const BOUND: Duration = Duration::from_millis(2500 * 10);
-/// A cut of this length ends every lease behind it: the ttl, and the time that etcd takes to notice.
+/// A cut of this many milliseconds expires every lease on the link: the ttl plus the time that etcd takes to
+/// notice.
 const COSTLY: u64 = 2600;
 /// The longest fault, in milliseconds.
 const LONGEST: u64 = 4000;
@@ -24,7 +25,7 @@ struct Field {
     candidates: Vec<Process>,
     _instances: Vec<Process>,
     beats: Beats,
-    /// Cuts that cost leases.
+    /// Number of cuts long enough to expire leases.
     costly: u32,
     rng: Rng,
 }
@@ -36,7 +37,7 @@ impl Field {
         let start = |(index, link): (usize, &FaultLink)| {
             let store = format!("etcd://{}", link.addr());
             let ttl = format!("{}s", TTL.as_secs());
-            // With SIGTERM so early that a guard which wakes up late is still in time.
+            // SIGTERM comes early enough that a guard that wakes up late is still in time.
             beating(&store, &format!("c{index}"), &["--ttl", &ttl, "--grace", "900ms"], &beats).start()
         };
         let candidates = links.iter().enumerate().map(start).collect();
@@ -49,7 +50,7 @@ impl Field {
         Self { links, candidates, _instances: instances, beats, costly: 0, rng }
     }
 
-    /// The candidate whose command beats now, if one does; else any.
+    /// The candidate whose command is sending heartbeats, or else a random one.
     fn leader(&mut self) -> usize {
         let recent = now() - 50_000_000;
         let pid = self.beats.lives().into_iter().find(|life| life.last > recent).map(|life| life.pid);
@@ -66,7 +67,7 @@ impl Field {
         tokio::time::sleep(Duration::from_millis(self.rng.within(5..most_ms))).await;
     }
 
-    /// Mostly longer than leases last.
+    /// Waits for the duration of a cut, usually longer than a lease.
     async fn a_cut(&mut self) {
         if self.rng.within(0..4) == 0 {
             return self.a_while(LONGEST).await;
@@ -75,7 +76,7 @@ impl Field {
         tokio::time::sleep(Duration::from_millis(self.rng.within(COSTLY..LONGEST))).await;
     }
 
-    /// One fault from its begin to its end; its name.
+    /// Injects one fault, heals it, and returns its name.
     async fn fault(&mut self) -> &'static str {
         let victim = if self.rng.within(0..4) == 0 { self.any() } else { self.leader() };
         match self.rng.within(0..8) {
@@ -113,7 +114,7 @@ impl Field {
     }
 }
 
-/// Waits until all instances are listed; how long that took.
+/// Waits until all instances are listed, and returns how long that took.
 async fn all_listed(store: &str) -> Duration {
     let begin = Instant::now();
     eventually("all instances to be listed", BOUND, async || {

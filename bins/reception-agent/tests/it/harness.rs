@@ -1,4 +1,4 @@
-//! Agents, and what can be seen of them.
+//! Helpers that start agents and observe them.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,12 +14,12 @@ use crate::role;
 /// Long enough for anything that is not stuck.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
 
-/// A fast ZooKeeper's: its sessions may be as short as 400 ms.
+/// Tick of a fast ZooKeeper, which allows sessions as short as 400 ms.
 pub(crate) const TICK: Duration = Duration::from_millis(200);
 
 pub(crate) const EXE: &str = env!("CARGO_BIN_EXE_reception-agent");
 
-/// A store in a folder of this host.
+/// A store in a local directory.
 pub(crate) struct Folder(TempDir);
 
 impl Folder {
@@ -36,18 +36,18 @@ impl Folder {
     }
 }
 
-/// An agent with these words over this store.
+/// An agent with these arguments and this store.
 pub(crate) fn agent(store: &str, words: &[&str]) -> Program {
     Program::new(EXE).args(words).args(["--backend", store])
 }
 
-/// A candidate for `job` whose command beats. The command's words stand last.
+/// A candidate for `job` whose command records heartbeats. The command must stay last in the arguments.
 pub(crate) fn beating(store: &str, id: &str, flags: &[&str], beats: &Beats) -> Program {
     let program = agent(store, &["elect", "job", "--id", id]).name(id).args(flags);
     program.env(testkit::beats::FOLDER, beats.folder()).arg("--").args(role::words())
 }
 
-/// Runs to its end, on a thread that may wait.
+/// Runs the agent to completion on a blocking thread.
 pub(crate) async fn call(store: &str, words: &[&str]) -> Output {
     let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
     let store = store.to_owned();
@@ -59,21 +59,21 @@ pub(crate) async fn call(store: &str, words: &[&str]) -> Output {
     tokio::task::spawn_blocking(run).await.unwrap()
 }
 
-/// As [`call`], for a call that has to work; gives its stdout.
+/// Like [`call`], but expects success and returns stdout.
 pub(crate) async fn done(store: &str, words: &[&str]) -> String {
     let output = call(store, words).await;
     assert!(output.status.success(), "{words:?}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// As [`call`], for a call that has to fail with this code; gives its stderr.
+/// Like [`call`], but expects this exit code and returns stderr.
 pub(crate) async fn fails(code: i32, store: &str, words: &[&str]) -> String {
     let output = call(store, words).await;
     assert_eq!(output.status.code(), Some(code), "{words:?}: {output:?}");
     String::from_utf8(output.stderr).unwrap()
 }
 
-/// What a call prints as JSON.
+/// Parses a call's output as JSON.
 pub(crate) async fn json(store: &str, words: &[&str]) -> Value {
     serde_json::from_str(&done(store, words).await).unwrap()
 }
@@ -83,7 +83,7 @@ pub(crate) async fn prints<T>(process: &Process, what: &str, find: impl Fn(&[Str
     eventually(format!("{what} on stdout"), SOON, async || find(&process.stdout())).await
 }
 
-/// `serve`, and where it answers.
+/// Starts `serve`, and returns it with its API address.
 pub(crate) async fn serve(store: &str, flags: &[&str]) -> (Process, SocketAddr) {
     let mut agent = agent(store, &["serve", "--api", "127.0.0.1:0"]).args(flags).name("serve").start();
     let api = agent.listening("api").await;
@@ -100,7 +100,7 @@ pub(crate) fn ids(list: &Value) -> Vec<&str> {
 }
 
 pub(crate) fn signal(pid: i32, signal: rustix::process::Signal) {
-    // It may have ended since.
+    // The process may already have exited.
     let _ = rustix::process::kill_process(rustix::process::Pid::from_raw(pid).unwrap(), signal);
 }
 

@@ -21,7 +21,7 @@ async fn an_instance_lasts_as_long_as_it_is_kept_alive() {
     send(api, "PUT", "/v1/services/web/left", &instance(3, "1s")).await;
     agent.logs("was not renewed").await;
     for _ in 0..7 {
-        // Longer than their ttl in all.
+        // In total, longer than their ttl.
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(send(api, "PUT", "/v1/services/web/kept", &instance(1, "6s")).await.status, 200);
         let beat = send(api, "POST", "/v1/services/web/beating/heartbeat", "").await;
@@ -48,7 +48,7 @@ async fn other_values_change_an_instance() {
     }
 }
 
-/// Puts one instance with other values again and again, and watches its list elsewhere.
+/// Repeatedly updates one instance while another agent watches its list.
 async fn values_change_and_no_list_is_without(store: &str) {
     let (_agent, api) = serve(store, &[]).await;
     let (_other, elsewhere) = serve(store, &[]).await;
@@ -117,16 +117,16 @@ async fn leadership_goes_from_one_to_the_other(store: &str) {
     assert_eq!(stand(second, "b", 60).await["leader"], false);
     let leader = get(second, "/v1/leader/job").await.json();
     assert_eq!((&leader["leader"]["id"], &leader["token"]), (&json!("a"), &json!(token)));
-    // Other values do not go with a term that runs.
+    // A candidate's values cannot change during its term.
     let other = send(first, "POST", "/v1/leader/job", r#"{"id":"a","port":5}"#).await;
     assert_eq!(other.status, 409, "{}", other.text());
     assert_eq!(send(first, "DELETE", "/v1/leader/job/a", "").await.status, 204);
     let next = leads(second, "b", 2).await;
     assert!(next > token);
-    // A candidate that is not repeated is removed from the queue.
+    // A candidate that is not renewed is removed from the queue.
     let last = leads(first, "a", 3).await;
     assert!(last > next);
-    // The end waits for what was promised, and only then gives it up.
+    // Shutdown waits out the promised time before giving up leadership.
     let sent = Instant::now();
     let promise = send(first, "POST", "/v1/leader/job", r#"{"id":"a","ttl":"3s"}"#).await;
     let promised = Duration::from_millis(promise.header("leader-for-ms").unwrap().parse().unwrap());
@@ -166,11 +166,12 @@ async fn a_candidate_that_is_registered_too_is_where_its_instance_is() {
     let leader = get(api, "/v1/leader/web").await.json();
     let placed = json!({"id": "a", "address": "10.0.0.7", "port": 8080, "attributes": {"zone": "b"}});
     assert_eq!(leader["leader"], placed);
-    // The same said in full is no other candidate; and what is said counts before what is registered.
+    // Spelling out the same values is the same candidate. Explicit values take precedence over the
+    // registration.
     let full = r#"{"id":"a","ttl":"60s","address":"10.0.0.7","port":8080,"attributes":{"zone":"b"}}"#;
     assert_eq!(stand(full).await.status, 200);
     assert_eq!(stand(r#"{"id":"a","ttl":"60s","address":"h","port":1}"#).await.status, 409);
-    // Of another name, or gone before: not known.
+    // Without a registration, the candidate has no address.
     assert_eq!(send(api, "DELETE", "/v1/leader/web/a", "").await.status, 204);
     assert_eq!(send(api, "DELETE", "/v1/services/web/a", "").await.status, 204);
     eventually("it to lead again", SOON, async || {

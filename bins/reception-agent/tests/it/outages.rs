@@ -18,7 +18,7 @@ fn register(store: &str, more: &[&str]) -> testkit::Program {
         .name("web")
 }
 
-/// The agent is ready, and reports lists that are not confirmed.
+/// Waits until the agent reports stale lists, and checks that it stays ready.
 async fn is_ready_with_stale_lists(api: SocketAddr) {
     eventually("/readyz to report it", SOON, async || {
         let ready = get(api, "/readyz").await;
@@ -35,7 +35,7 @@ async fn the_last_list_stays_during_an_outage() {
     let (mut serving, api) = serve(&format!("etcd://{}", link.addr()), FLAGS).await;
     let watch =
         agent(&format!("etcd://{}", link.addr()), &["watch", "web"]).args(FLAGS).name("watch").start();
-    // Both stay where they are in the list.
+    // The long ttl keeps both instances in their order in the list.
     let first = register(&etcd.url(), &["--ttl", "60s"]).start();
     prints(&first, "the id", |lines| lines.first().cloned()).await;
     let list = async || get(api, "/v1/services/web").await.json();
@@ -60,7 +60,7 @@ async fn the_last_list_stays_during_an_outage() {
     is_ready_with_stale_lists(api).await;
     prints(&watch, "the outage", |lines| lines.last().filter(|line| line.starts_with("! stale: ")).cloned())
         .await;
-    // A name that was never read: no answer is better than a wrong one.
+    // For a name that was never read, an error is better than a wrong answer.
     let unknown = get(api, "/v1/services/other").await;
     assert_eq!((unknown.status, unknown.header("retry-after")), (503, Some("1")), "{}", unknown.text());
     assert_eq!(get(api, "/v1/leader/web").await.status, 503);
@@ -152,7 +152,7 @@ async fn what_begins_without_its_store_waits_for_it_and_does_not_fill_the_log() 
     let mut web = register(&etcd.url(), &[]).start();
     let watch = agent(&etcd.url(), &["watch", "web"]).args(FLAGS).name("watch").start();
     web.logs("failed, retrying").await;
-    // Several tries later.
+    // Wait for several retries.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let logged = web.log().iter().filter(|line| line.contains("failed, retrying")).count();
     assert_eq!(logged, 1, "{:?}", web.log());
@@ -208,12 +208,12 @@ macro_rules! servers {
 
 servers!(EtcdServer, ConsulServer, ZooKeeperServer);
 
-/// How old what is known may get here.
+/// How stale the list gets in this test, in milliseconds.
 const OLD: u64 = 3000;
-/// The contract's second, with much timeout for a shared machine.
+/// The promised one second to catch up, with ample slack for a shared machine.
 const IN_STEP: Duration = Duration::from_secs(10);
 
-/// Gives how long after the server all was in step.
+/// Returns how long everything took to catch up after the server restarted.
 async fn lists_and_files_stay_while_the_server_is_dead(server: &mut impl Server) -> Duration {
     let (dir, store) = (TempDir::new(), server.store());
     let file = dir.join("services.toml");
@@ -252,7 +252,7 @@ async fn lists_and_files_stay_while_the_server_is_dead(server: &mut impl Server)
     eventually("the file's list to be marked as well", SOON, async || unconfirmed().await.then_some(()))
         .await;
     is_ready_with_stale_lists(api).await;
-    // It waits for the store.
+    // This registration waits for the store.
     let mut b = instance("b", "2").start();
     b.logs("failed, retrying").await;
 

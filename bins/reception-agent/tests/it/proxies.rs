@@ -49,7 +49,7 @@ impl Proxy {
         self.api = self.process.listening("api").await;
     }
 
-    /// Each node: `host:port`, with what is not usual of it.
+    /// Each node as `host:port`, followed by any non-default state.
     async fn nodes(&self) -> Vec<String> {
         let body = get(self.api, "/nodes").await.json();
         let nodes = body["data"]["results"].as_array().expect("a list").iter();
@@ -84,7 +84,7 @@ impl Proxy {
     }
 }
 
-/// The task, with what it stands on.
+/// The sync task with its inputs and metrics.
 struct Agent {
     views: watch::Sender<Arc<ServiceViews>>,
     stop: Drain,
@@ -113,7 +113,7 @@ impl Agent {
         Self { views, stop, task, counters }
     }
 
-    /// What the store says now.
+    /// Publishes a confirmed list, as the store would.
     fn sees(&self, instances: &[Service]) {
         self.tells(ServiceView::confirmed(instances.to_vec()));
     }
@@ -128,7 +128,7 @@ impl Agent {
         self.task.await.expect("it ends in order");
     }
 
-    /// As a crash ends it.
+    /// Aborts the task, simulating a crash.
     async fn kill(self) {
         self.task.abort();
         let _ = self.task.await;
@@ -169,7 +169,7 @@ async fn nodes_join_leave_and_join_again() {
     let [a, b, c] = &nodes[..] else { panic!() };
     agent.sees(&[instance(a), instance(b), instance(a)]);
     proxy.becomes(&[name(a), name(b)]).await;
-    // They serve.
+    // The nodes receive writes.
     let answer = ask("PUT", "/x").body("1").of(proxy.addr).await;
     assert_eq!(answer.status, 200, "{answer:?}");
     eventually("both to have the update", SOON, async || (a.applied() + b.applied() == 2).then_some(()))
@@ -208,11 +208,11 @@ async fn foreign_nodes_and_operator_changes_stay() {
     agent.sees(&[instance(a), instance(b)]);
     proxy.becomes(&[name(a), name(b)]).await;
     agent.counts("spawn_foreign_nodes", 1.0).await;
-    // An operator puts ours to rest, and the other one has left: it is not ours.
+    // An operator puts our node into maintenance. The other instance leaves, but its node is not ours.
     proxy.put(&name(b), r#"{"maintenance":true}"#).await;
     agent.sees(&[instance(b), instance(c)]);
     proxy.becomes(&[name(a), resting(b), name(c)]).await;
-    // All of it also over a restart.
+    // Ownership survives a restart.
     agent.end().await;
     let agent = Agent::start(spec(&proxy, OnLeave::Delete { after: Duration::ZERO }), &proxy.dir);
     agent.sees(&[instance(c)]);
@@ -239,12 +239,12 @@ async fn node_with_pending_writes_is_kept_until_they_are_delivered() {
         nodes.sort();
         nodes
     });
-    // It comes back, and gets what it missed.
+    // The node returns and catches up.
     nodes[0].restart();
     agent.sees(&both);
     proxy.becomes(&[name(&nodes[0]), name(&nodes[1])]).await;
     eventually("the node to have all updates", SOON, async || (nodes[0].applied() == 2).then_some(())).await;
-    // Now nothing waits.
+    // No writes are pending now.
     agent.sees(&both[1..]);
     proxy.becomes(&[name(&nodes[1])]).await;
     agent.end().await;
@@ -261,7 +261,7 @@ async fn the_time_after_which_a_proxys_node_is_deleted_goes_on_over_restarts() {
     agent.sees(&[instance(b)]);
     proxy.becomes(&[resting(a), name(b)]).await;
     agent.end().await;
-    // As if the time had passed since.
+    // Backdate the departure, as if the time had passed.
     let files = std::fs::read_dir(proxy.dir.join("agent")).expect("a state directory");
     let notes = files.map(|file| file.expect("a file").path());
     let notes = notes.filter(|path| path.extension().is_some_and(|extension| extension == "json"));
@@ -295,7 +295,7 @@ async fn a_restarted_or_empty_proxy_gets_its_nodes_again() {
     proxy.process.restart();
     proxy.listening().await;
     proxy.becomes(&[resting(a), name(b)]).await;
-    // A new proxy at the same place.
+    // A fresh proxy at the same address.
     proxy.process.kill9();
     std::fs::remove_dir_all(proxy.dir.join("data")).expect("removed");
     proxy.process.restart();
@@ -338,7 +338,7 @@ async fn a_token_opens_the_api_and_a_wrong_one_is_a_failure() {
     agent.sees(&[service]);
     agent.counts("spawn_failures_total", 1.0).await;
     assert!(proxy.nodes().await.is_empty());
-    // It is read again each time.
+    // The token file is reread for each request.
     std::fs::write(wrong, TOKEN).expect("written");
     proxy.becomes(&[format!("{} 7", node.addr())]).await;
     agent.end().await;

@@ -1,4 +1,4 @@
-//! `[[render]]` and `[[spawn]]` are wired: lists reach them, and a reload changes them.
+//! `[[render]]` and `[[spawn]]` in `serve`: they receive lists, and a reload reconfigures them.
 
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ async fn a_file_of_all_services_has_more_of_them_than_are_read_at_once() {
     for number in 0..SERVICES {
         assert!(text.contains(&format!("10.0.0.7:{}", 1000 + number)), "the first file is whole: {number}");
     }
-    // One that is not registered any more is not watched any more: the names, and all but this one.
+    // A deregistered service is no longer watched. That leaves the list of names and all other services.
     assert_eq!(send(api, "DELETE", "/v1/services/service7/a", "").await.status, 204);
     eventually("its watch to end", SOON, async || {
         let expected = format!("reception_agent_watches {SERVICES}\n");
@@ -122,7 +122,7 @@ async fn the_shutdown_waits_for_what_was_under_way_for_a_file() {
     eventually("the command to run", SOON, async || begun.exists().then_some(())).await;
     serving.signal(rustix::process::Signal::TERM);
     serving.logs("draining").await;
-    // Time enough to end, for one that does not wait.
+    // Enough time to exit if shutdown did not wait.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let log = serving.log();
     assert!(

@@ -5,7 +5,7 @@ use testkit::http::get;
 
 use crate::harness::{Folder, SOON, agent, call, done, fails, send, serve};
 
-/// A configuration with one file; `HERE` is the folder of the test.
+/// Writes a configuration file, replacing `HERE` with the test's directory.
 fn config(store: &Folder, text: &str) -> String {
     let here = store.dir().join("").display().to_string();
     let text = text.replace("HERE", here.trim_end_matches('/'));

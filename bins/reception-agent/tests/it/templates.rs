@@ -1,4 +1,4 @@
-//! The guide's templates, read by the programs that they are for, with attributes that try to leave their places.
+//! Feeds the guide's templates to the programs that they are for, with attributes that attempt injection.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -13,7 +13,7 @@ use testkit::{Program, Raw, Rng, TempDir, eventually, free_port};
 
 use crate::harness::SOON;
 
-/// The fenced blocks of the page.
+/// The page's fenced code blocks in this language.
 fn blocks(language: &str) -> Vec<String> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guide/reception-agent-templates.md");
     let text = std::fs::read_to_string(page).unwrap();
@@ -25,7 +25,7 @@ fn template(mark: &str) -> String {
     blocks("jinja").into_iter().find(|block| block.contains(mark)).unwrap()
 }
 
-/// Two plain instances, and one whose owner means ill.
+/// Two ordinary instances and a malicious one.
 fn services(name: &str) -> Vec<Service> {
     let evil = "1;\n    server 192.0.2.9:80;\n server x 192.0.2.9:80 \"'$(touch evil)`\\";
     let attributes = [
@@ -44,8 +44,8 @@ fn services(name: &str) -> Vec<Service> {
         .collect()
 }
 
-/// The same, with a drained one, one without a port, and one at the address of the first, as when a program was killed and
-/// started anew. `word` makes the same of the last one's id as of the third's.
+/// Adds a drained instance, one without a port, and one at the first one's address, as after a kill and
+/// restart. The `word` filter maps the last id and the third to the same name.
 fn services_with_odd_ones(name: &str) -> Vec<Service> {
     let one = |id: &str, address: &str, port, weight: &str| {
         let service = Service::new(name, address, port).unwrap().with_id(id).unwrap();
@@ -56,7 +56,7 @@ fn services_with_odd_ones(name: &str) -> Vec<Service> {
     services(name).into_iter().chain(odd).collect()
 }
 
-/// The path and the text of the file.
+/// Renders a file, and returns its path and content.
 fn render(dir: &TempDir, source: &str, name: &str, services: Vec<Service>) -> (String, String) {
     let template = Template::read(&dir.write("source.j2", source)).unwrap();
     let text = template.render(&[(name.to_owned(), Arc::new(services))].into()).unwrap();
@@ -95,10 +95,10 @@ fn nginx_takes_its_file() {
     assert!(!refused.status.success(), "the check finds what is wrong: {refused:?}");
 }
 
-/// The user of an agent that owns nothing.
+/// The uid of an unprivileged agent.
 const NOBODY: u32 = 65534;
 
-/// Debian keeps servers where only root looks.
+/// Debian installs servers in directories that are only on root's `PATH`.
 fn path_of_root() -> String {
     format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default())
 }
@@ -115,7 +115,7 @@ fn haproxy_takes_its_file() {
         assert!(text.contains(&format!("    server {server}\n")), "{text}");
     }
     succeeds(Command::new("haproxy").args(["-c", "-q", "-f", &path]).env("PATH", path_of_root()));
-    // Each filter holds what it is for.
+    // The filter keeps a malicious attribute inside its quotes.
     let quoted = "frontend f\n    mode http\n    bind 127.0.0.1:8080\n    http-request set-header x {{ services.web[2].attributes.zone | haproxy }}\n";
     let (path, text) = render(&dir, quoted, "web", services("web"));
     assert_eq!(text.lines().count(), 4, "{text}");

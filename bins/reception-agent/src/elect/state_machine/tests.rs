@@ -23,7 +23,7 @@ fn kill_at(until: u64) -> Boottime {
     at(until).earlier(MARGIN)
 }
 
-/// One whose command runs under token 5 until 10 s, since 1 s.
+/// A state whose command has run since 1 s, under token 5, in a term that ends at 10 s.
 fn running() -> Leadership {
     let mut leading = leading();
     assert_eq!(leading.handle(at(0), 0.0, Event::Candidate(Candidate::Waiting)), []);
@@ -45,7 +45,7 @@ fn a_renewal_moves_the_deadline() {
 fn a_lost_term_kills_at_once_and_the_next_waits_for_the_death() {
     let mut leading = running();
     assert_eq!(leading.handle(at(2000), 0.0, lost()), [Action::Kill]);
-    // Led again while the old command is dying.
+    // Elected again before the old command has exited.
     assert_eq!(leading.handle(at(2001), 0.0, led(6, 12_000)), [Action::Kill]);
     let dead = Event::Ended { why: Why::Stopped };
     assert_eq!(leading.handle(at(2002), 0.0, dead), [Action::Spawn { token: 6, kill_at: kill_at(12_000) }]);
@@ -66,7 +66,7 @@ fn a_command_that_ends_gives_the_term_up_with_a_pause_and_is_not_started_under_i
     assert_eq!(leading.handle(at(2002), 0.0, lost()), []);
     let again = leading.handle(at(4000), 0.0, led(9, 14_000));
     assert_eq!(again, [Action::Spawn { token: 9, kill_at: kill_at(14_000) }]);
-    // It cannot be started: the pause grows.
+    // The command fails to start, so the pause grows.
     let failed = leading.handle(at(4001), 0.0, Event::NotStarted);
     assert_eq!(failed, [Action::Resign { pause: Duration::from_secs(2) }]);
 }
@@ -137,12 +137,12 @@ fn a_smaller_token_ends_the_candidate_when_the_command_is_dead() {
     let mut leading = running();
     assert_eq!(leading.handle(at(2000), 0.0, lost()), [Action::Kill]);
     assert_eq!(leading.handle(at(2001), 0.0, led(3, 12_000)), [Action::Kill]);
-    // Nothing takes it back.
+    // A larger token does not undo the decision.
     assert_eq!(leading.handle(at(2002), 0.0, led(9, 12_000)), [Action::Kill]);
     assert_eq!(leading.handle(at(2003), 0.0, Event::Ended { why: Why::Stopped }), [regression]);
     assert_eq!(leading.handle(at(2004), 0.0, led(3, 13_000)), []);
 
-    // Without a word of the loss, too.
+    // The same without a loss event.
     let mut leading = running();
     assert_eq!(leading.handle(at(2000), 0.0, led(3, 12_000)), [Action::Kill]);
     assert_eq!(leading.handle(at(2001), 0.0, Event::Ended { why: Why::Stopped }), [regression]);
@@ -154,13 +154,13 @@ fn a_smaller_token_ends_the_candidate_when_the_command_is_dead() {
     assert_eq!(leading.handle(at(1002), 0.0, Event::Started), [Action::Kill]);
     assert_eq!(leading.handle(at(1003), 0.0, Event::Ended { why: Why::Stopped }), [regression]);
 
-    // With none: at once, also within the margin of the term.
+    // Without a command it leaves immediately, even within the term's margin.
     let mut leading = running();
     leading.handle(at(2000), 0.0, lost());
     leading.handle(at(2001), 0.0, Event::Ended { why: Why::Stopped });
     assert_eq!(leading.handle(at(3000), 0.0, led(3, 3001)), [regression]);
 
-    // A candidate that is ending already ends without an error.
+    // A candidate that is already quitting exits without an error.
     let mut leading = running();
     assert_eq!(leading.handle(at(2000), 0.0, Event::Quit), [Action::Stop]);
     assert_eq!(leading.handle(at(2001), 0.0, led(3, 12_000)), [Action::Kill]);
@@ -171,7 +171,8 @@ fn a_smaller_token_ends_the_candidate_when_the_command_is_dead() {
 #[test]
 fn a_term_that_is_renewed_after_its_command_was_ended_is_given_up_once() {
     let mut leading = running();
-    // The guard was faster than the store: within the margin nobody knows yet whether the term goes on.
+    // The guard acted before the store answered: within the margin it is still unknown whether the term
+    // continues.
     let dead = Event::Ended { why: Why::DeadlineReached };
     assert_eq!(leading.handle(at(9900), 0.0, dead), []);
     let resign = [Action::Resign { pause: Duration::ZERO }];

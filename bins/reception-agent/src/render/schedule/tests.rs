@@ -70,7 +70,7 @@ fn the_first_snapshot_waits_for_every_service() {
 fn a_service_that_was_certain_once_counts_for_the_first_snapshot() {
     let mut schedule = RenderSchedule::new(rule(ServiceSelection::All), PreviousFile::default(), at(0));
     let both = views(&[("a", &[1]), ("b", &[2])]);
-    // Never both at a time.
+    // The two lists are never confirmed at the same time.
     for (time, unsure) in [(0, "b"), (10, "a")] {
         let mut one = both.clone();
         Arc::make_mut(one.services.get_mut(unsure).unwrap()).confirmed = false;
@@ -175,7 +175,7 @@ fn failures_are_retried_with_a_bounded_back_off() {
     assert!(schedule.due_action(now + at(300)).is_some());
 }
 
-/// What the file showed when the agent ended.
+/// A file with these lists saved by the previous run.
 fn remembered(all: &[(&str, &[u16])]) -> PreviousFile {
     let snapshot =
         all.iter().map(|(name, ports)| ((*name).to_owned(), Arc::new(instances(name, ports)))).collect();
@@ -202,7 +202,7 @@ fn a_list_that_cannot_be_read_after_a_restart_is_waited_for_a_while() {
     assert_eq!(schedule.next(), Some(at(30_000)));
     schedule.tick(at(30_000));
     assert_eq!(ports(schedule.due_action(at(30_100)), "b"), Some(vec![2]));
-    // There is no remembered list of a service that is new in the file.
+    // A service that is new in the file has no saved list.
     let mut other = RenderSchedule::new(named(&["a", "c"]), remembered(&[("a", &[1])]), at(0));
     other.update(at(0), &views(&[("a", &[3])]));
     other.tick(at(90_000));
@@ -238,7 +238,7 @@ fn of_all_services_one_without_instances_does_not_hold_up_the_others() {
             assert_eq!(ports(schedule.due_action(at(300)), "b"), Some(vec![2]), "it joins");
         }
     }
-    // Without the lists of a full file, it may be in there.
+    // Without saved lists, the service may be in the existing file.
     let full = PreviousFile { full: true, ..PreviousFile::default() };
     let mut schedule = RenderSchedule::new(rule, full, at(0));
     schedule.update(at(0), &both);
@@ -272,21 +272,21 @@ fn externally_changed_file_is_rewritten() {
     assert_eq!(schedule.due_action(at(9000)), Some(Action::Notify), "it was restored");
 }
 
-/// A store with random changes, faults and lies, and a schedule that is driven as the task drives it.
+/// A store with random changes, faults and wrong answers, and a schedule driven the way the task drives it.
 struct World {
     rng: Rng,
     rule: RenderRule,
     schedule: RenderSchedule,
     now: Duration,
     views: ServiceViews,
-    /// Per service: since when the store has confirmed that it is empty, without a break.
+    /// Per service: since when the store has continuously confirmed it as empty.
     empty_since: BTreeMap<String, Duration>,
-    /// Services for which that lasted for the grace, and which were not seen with instances since.
+    /// Services that stayed empty for the grace period and have had no instances since.
     certainly_empty: BTreeSet<String>,
-    /// What the file shows.
+    /// The snapshot in the file.
     file: Option<ServicesSnapshot>,
     wrote_at: Option<Duration>,
-    /// Since when every selected service has been confirmed and the same.
+    /// Since when every selected service has been confirmed and unchanged.
     calm_since: Duration,
     notifications_since_write: u32,
 }
@@ -319,7 +319,7 @@ impl World {
     fn change(&mut self, calm: bool) {
         self.note_empty();
         for name in Self::NAMES {
-            // A store that is not confirmed may say anything.
+            // An unconfirmed list may contain anything.
             let confirmed = calm || self.rng.percent(80);
             let count = if self.rng.percent(40) { 0 } else { self.rng.within(1..4) };
             let ports: Vec<u16> = (1..=count).map(|_| self.rng.within(1..9) as u16).collect();
@@ -390,7 +390,7 @@ impl World {
             return;
         }
         self.note_empty();
-        // Never empty after full unless the store has said so, without a break, for the grace.
+        // A list is never emptied unless the store confirmed that for the whole grace period.
         let before = self.file.clone().unwrap_or_default();
         for (name, list) in before.iter().filter(|(_, list)| !list.is_empty()) {
             if snapshot.get(name).is_none_or(|list| list.is_empty()) {
@@ -408,7 +408,7 @@ impl World {
         self.schedule.rendered(self.now, RenderOutcome::Written);
     }
 
-    /// Lets time pass up to `end`, waking when the schedule says so.
+    /// Advances time to `end`, waking whenever the schedule asks to.
     fn pass(&mut self, end: Duration, faults: bool) {
         loop {
             self.act(faults);
@@ -442,7 +442,7 @@ fn random_faults_never_empty_a_file_and_it_converges() {
         }
         world.change(true);
         let bound = world.rule.held.empty_grace + world.rule.debounce_max;
-        // What failed before may be in its wait.
+        // An earlier failure may still be in its back-off.
         let retry = if world.schedule.write_again.is_some() { LONGEST_WAIT } else { Duration::ZERO };
         world.pass(world.calm_since + bound + retry, false);
         assert_eq!(world.file, Some(world.truth()), "seed {seed}, round {round}");

@@ -10,7 +10,7 @@ use http_body::Frame;
 use http_body_util::{Either, Full, StreamBody};
 use serde_json::{Value, json};
 
-/// The body of an answer: all of it, or events, which are made when the connection can take them.
+/// A response body: complete, or a stream of events that are produced as the connection accepts them.
 pub type Content = Either<Full<Bytes>, StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>>;
 
 /// 200 with JSON.
@@ -37,7 +37,7 @@ pub fn done() -> Response<Content> {
     response
 }
 
-/// 200 with events.
+/// 200 with server-sent events.
 pub fn events(pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response<Content> {
     let frames = pieces.map(|piece| Ok(Frame::data(piece)));
     uncached("text/event-stream", Either::Right(StreamBody::new(frames.boxed())))

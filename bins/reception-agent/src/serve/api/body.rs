@@ -10,9 +10,9 @@ use serde::de::DeserializeOwned;
 
 use crate::serve::keyed_tasks::InstanceKey;
 
-/// The shortest ttl of registrations and candidates.
+/// Minimum ttl of registrations and candidates.
 const SHORTEST: Duration = Duration::from_secs(1);
-/// The longest one.
+/// Maximum ttl.
 const LONGEST: Duration = Duration::from_secs(86_400);
 
 #[derive(Deserialize)]
@@ -34,10 +34,10 @@ struct CandidateBody {
     attributes: Option<Attributes>,
 }
 
-/// An instance, and the ttl after which it is removed unless the request is repeated.
+/// Parses an instance and its ttl, after which it is removed unless renewed.
 ///
 /// # Errors
-/// 400.
+/// 400 for an invalid body.
 pub fn put(key: &InstanceKey, body: &[u8], default: Duration) -> Result<(Service, Duration), Refusal> {
     let body: PutBody = json(body)?;
     let (name, id) = key;
@@ -53,10 +53,11 @@ pub fn put(key: &InstanceKey, body: &[u8], default: Duration) -> Result<(Service
     Ok((service, ttl(body.ttl.as_deref(), default)?))
 }
 
-/// A candidate, whether only its id was given, and the ttl after which it is removed unless the request is repeated.
+/// Parses a candidate. Also returns whether only its id was given, and its ttl, after which it is removed
+/// unless renewed.
 ///
 /// # Errors
-/// 400.
+/// 400 for an invalid body.
 pub fn candidate(name: &str, body: &[u8], default: Duration) -> Result<(Service, bool, Duration), Refusal> {
     let body: CandidateBody = json(body)?;
     let brief = body.address.is_none() && body.port.is_none() && body.attributes.is_none();
@@ -67,10 +68,10 @@ pub fn candidate(name: &str, body: &[u8], default: Duration) -> Result<(Service,
     Ok((service, brief, ttl(body.ttl.as_deref(), default)?))
 }
 
-/// A time of a query or body, such as `10s`.
+/// Parses a duration from a query or body, such as `10s`.
 ///
 /// # Errors
-/// 400.
+/// 400 for an invalid duration.
 pub fn time(what: &str, text: &str) -> Result<Duration, Refusal> {
     parse_duration(text, None).map_err(|error| Refusal::bad(format!("{what}: {error}")))
 }

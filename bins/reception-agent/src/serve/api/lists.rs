@@ -1,4 +1,4 @@
-//! Serves lists: at once, by long poll, or as a stream of events.
+//! Serves lists: immediately, by long poll, or as server-sent events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,31 +16,31 @@ use super::answer::{Content, events, text};
 use super::body::time;
 use crate::serve::watched_lists::ListHandle;
 
-/// A list as JSON.
+/// Renders a list as JSON.
 type Render<T> = Arc<dyn Fn(&View<T>) -> Value + Send + Sync>;
 
 /// How a list is rendered as a response.
 pub struct ListFormat<T> {
-    /// The index of the list.
+    /// Returns the list's index.
     pub index: fn(&T) -> u64,
-    /// The answer.
+    /// Builds the response body.
     pub render: Render<T>,
 }
 
 /// The parameters of a query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Query {
-    /// The index that the caller has.
+    /// The index of the list that the caller already has.
     pub index: Option<u64>,
-    /// For how long to wait for another one.
+    /// How long to wait for a different index.
     pub wait: Duration,
 }
 
 impl Query {
-    /// Out of a URL's query; a wait is cut to `longest`.
+    /// Parses a query string, capping the wait at `longest`.
     ///
     /// # Errors
-    /// 400.
+    /// 400 for an unknown or invalid parameter.
     pub fn parse(text: Option<&str>, longest: Duration) -> Result<Self, Refusal> {
         let mut query = Self::default();
         for pair in text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
@@ -63,7 +63,7 @@ impl Query {
     }
 }
 
-/// The first view of a list, which is waited for.
+/// Returns the current view of a list, waiting for the first one if necessary.
 ///
 /// # Errors
 /// 503 with the reason when there is none within `timeout`.
@@ -84,7 +84,7 @@ where
     }
 }
 
-/// Answers once: when the list differs from the caller's, or after its wait, which needs a permit.
+/// Responds once: when the list differs from the caller's, or when the wait ends. Waiting needs a permit.
 ///
 /// # Errors
 /// 503 when there is no list, or no permit.
@@ -120,8 +120,8 @@ where
     Ok(text(handle.text(&view, &*list_format.render)))
 }
 
-/// Answers with an event for the present list, and one for each change, until the caller disconnects or the agent shuts down. Events
-/// are not queued for a slow caller: it skips changes, and gets the newest list.
+/// Streams an event for the current list and one for each change, until the caller disconnects or the agent
+/// shuts down. Events are not queued: a slow caller skips changes and gets the latest list.
 ///
 /// # Errors
 /// 503 when there is no list.
@@ -137,7 +137,7 @@ where
     T: Clone + PartialEq + Send + Sync + 'static,
 {
     first(&mut handle.watcher, timeout).await?;
-    // A clone returns the present list first.
+    // A cloned watcher yields the current list first.
     let watcher = handle.watcher.clone();
     let updates =
         futures_util::stream::unfold((watcher, handle, permit), move |(mut watcher, handle, permit)| {
@@ -157,7 +157,7 @@ where
     Ok(events(updates.flatten()))
 }
 
-/// An event in pieces, of which the largest is shared: a line is the data, an empty one ends it.
+/// Builds an event in chunks, so that all streams share the JSON line. An empty line ends the event.
 fn event(line: Bytes, index: u64) -> Vec<Bytes> {
     let head = Bytes::from(format!("event: services\nid: {index}\ndata: "));
     vec![head, line, Bytes::from_static(b"\n")]

@@ -3,7 +3,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | [`route`], [`body`] | paths and bodies of requests; pure |
-//! | [`lists`] | lists: at once, by long poll, as events |
+//! | [`lists`] | lists: immediate, long poll or event stream |
 //! | [`answer`] | responses and errors |
 
 pub mod answer;
@@ -37,40 +37,41 @@ use answer::Content;
 use lists::{ListFormat, Query};
 use route::Route;
 
-/// Memory for the bodies of all requests.
+/// Memory budget for all request bodies, in bytes.
 const MAX_BUFFER: u64 = 64 * 1024 * 1024;
-/// For how long a caller may rely on leading, in milliseconds from when it sent its request.
+/// Response header: how long a caller may rely on its leadership, in milliseconds from when it sent the
+/// request.
 const LEADER_FOR: &str = "leader-for-ms";
 
 /// State of the API.
 pub struct Api {
-    /// The store.
+    /// Client for the store.
     pub client: Client,
-    /// Lists.
+    /// The watched lists.
     pub lists: WatchedLists,
-    /// Instances of callers.
+    /// Instances held for callers.
     pub registrations: Registrations,
-    /// Candidates of callers.
+    /// Candidates held for callers.
     pub candidates: Candidates,
     /// Checks who may make changes.
     pub guard: watch::Receiver<Guard>,
     /// Limits of request bodies.
     pub body: BodyLimits,
-    /// Memory for them.
+    /// Tracks the memory used by request bodies.
     pub buffer: Buffer,
     /// Limits of lists and waits.
     pub bounds: Bounds,
     /// Permits for event streams.
     pub streams: Arc<Semaphore>,
-    /// Permits for long polls that wait.
+    /// Permits for pending long polls.
     pub polls: Arc<Semaphore>,
-    /// The ttl of registrations and candidates for which the caller gives none.
+    /// Default ttl of registrations and candidates.
     pub ttl: Duration,
-    /// How long the store may take.
+    /// How long to wait for the store.
     pub timeout: Duration,
     /// The metrics.
     pub counters: Counters,
-    /// Begins at the shutdown.
+    /// Signals shutdown.
     pub drain: Drain,
 }
 
@@ -181,7 +182,7 @@ impl Api {
         lists::once(handle, list_format, query, self.timeout, &self.drain, || self.poll_permit()).await
     }
 
-    /// What one stream takes until it ends.
+    /// The resources that a stream holds until it ends.
     fn stream_permit(&self) -> Result<impl Send + 'static, Refusal> {
         let permit = self
             .streams
@@ -191,7 +192,7 @@ impl Api {
         Ok((permit, Counted::new(&self.counters.streams), self.drain.guard()))
     }
 
-    /// What one long poll takes while it waits.
+    /// The resources that a long poll holds while it waits.
     fn poll_permit(&self) -> Result<impl Send + 'static, Refusal> {
         let permit = self.polls.clone().try_acquire_owned().map_err(|_| {
             Refusal::unavailable("too many long polls (--max-polls): retry later, or without wait")
@@ -209,8 +210,8 @@ impl Api {
         Ok(status_answer(key, &status))
     }
 
-    /// Waits until the list of the service has the instance, if this agent watches that list: so a caller finds its own registration.
-    /// The wait ends after the time-out if the store is unreachable, or does not list the instance yet.
+    /// If this agent watches the service, waits until its list contains the instance, so that callers read
+    /// their own writes. Gives up if the list is stale, or after the timeout.
     async fn wait_until_listed(&self, service: &Service) {
         let Some(mut watcher) = self.lists.peek(&service.name) else { return };
         let shown = async {
@@ -290,7 +291,7 @@ impl Api {
     }
 }
 
-/// 200 if the store has the instance; 202 while the agent still tries to register it.
+/// 200 if the store has the instance; 202 while the agent is still trying to register it.
 fn status_answer(key: &InstanceKey, status: &RegistrationStatus) -> Response<Content> {
     let (name, id) = key;
     let mut value =

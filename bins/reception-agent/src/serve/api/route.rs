@@ -1,4 +1,4 @@
-//! What a path means, and which methods it takes. Pure.
+//! Maps request paths to routes and their allowed methods. Pure.
 
 use daemon::http::Refusal;
 use http::Method;
@@ -7,7 +7,7 @@ use reception::Name;
 
 use crate::serve::keyed_tasks::InstanceKey;
 
-/// What a path means.
+/// A route of the API, with its path parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Route {
     /// `/v1/services`.
@@ -25,10 +25,10 @@ pub enum Route {
 }
 
 impl Route {
-    /// Out of a request's path.
+    /// Parses a request path.
     ///
     /// # Errors
-    /// 404 for another path, 400 for a name or id that cannot be used.
+    /// 404 for an unknown path, 400 for an invalid name or id.
     pub fn parse(path: &str) -> Result<Self, Refusal> {
         let segments: Vec<&str> = path.split('/').skip(1).collect();
         match segments.as_slice() {
@@ -45,7 +45,7 @@ impl Route {
         }
     }
 
-    /// The methods that it takes.
+    /// The allowed methods, as in an `Allow` header.
     pub const fn allow(&self) -> &'static str {
         match self {
             Self::Services | Self::Service(_) => "GET, HEAD",
@@ -66,7 +66,7 @@ fn named(segment: &str) -> Result<Name, Refusal> {
     Name::new(&decoded(segment)?).map_err(|error| Refusal::bad(error.to_string()))
 }
 
-/// The rules of ids are those of names.
+/// Ids follow the same rules as names.
 fn key(name: &str, id: &str) -> Result<InstanceKey, Refusal> {
     Ok((named(name)?, named(id)?.as_str().to_owned()))
 }

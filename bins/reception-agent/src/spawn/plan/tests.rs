@@ -108,7 +108,7 @@ fn a_priority_that_changes_is_given_and_one_that_goes_stays() {
     assert_eq!((ask(Some(1)), ask(None)), (vec![], vec![]));
 }
 
-/// A proxy with nodes of ours and of others, and an agent that crashes between any two steps.
+/// A proxy with owned and foreign nodes, and an agent that may crash between any two steps.
 #[test]
 fn proxy_converges_and_foreign_nodes_stay() {
     let seed = testkit::seed();
@@ -133,7 +133,7 @@ fn proxy_converges_and_foreign_nodes_stay() {
             for (node, action) in actions {
                 apply(&mut proxy, &mut memory, &node, action, now, rng.percent(30) && step < 30);
                 if step < 30 && rng.percent(20) {
-                    // It crashes: what was not on disk is forgotten.
+                    // Simulate a crash: unsaved state is lost.
                     memory.clone_from(&disk);
                     break;
                 }
