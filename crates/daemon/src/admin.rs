@@ -35,7 +35,7 @@ impl Admin {
     /// Its body is empty for HEAD, and the length is that of the GET.
     pub fn respond(&self, method: &Method, path: &str) -> Option<Response<Bytes>> {
         if method == Method::CONNECT {
-            let body = error("CONNECT is for proxies, which this is not");
+            let body = error("CONNECT is not supported: this API is not a proxy");
             return Some(answer(StatusCode::NOT_IMPLEMENTED, JSON, body.into(), false));
         }
         let (status, content_type, body) = match path {
@@ -47,7 +47,7 @@ impl Admin {
             }
             "/metrics" => match self.metrics.encode() {
                 Ok(text) => (StatusCode::OK, PROMETHEUS, text),
-                Err(_) => (StatusCode::INTERNAL_SERVER_ERROR, JSON, error("the metrics cannot be shown")),
+                Err(_) => (StatusCode::INTERNAL_SERVER_ERROR, JSON, error("cannot encode the metrics")),
             },
             "/version" => {
                 (StatusCode::OK, JSON, json!({ "name": self.name, "version": self.version }).to_string())

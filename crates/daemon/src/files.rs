@@ -8,7 +8,7 @@ pub fn raise_limit() -> Option<usize> {
     let limit = getrlimit(Resource::Nofile);
     let most = Rlimit { current: limit.maximum, maximum: limit.maximum };
     if let Err(error) = setrlimit(Resource::Nofile, most) {
-        tracing::warn!(%error, "cannot raise the limit of open files");
+        tracing::warn!(%error, "cannot raise the open file limit");
     }
     usize::try_from(getrlimit(Resource::Nofile).current?).ok()
 }

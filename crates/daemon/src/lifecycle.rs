@@ -140,13 +140,13 @@ impl Lifecycle {
                     tracing::info!("reloaded");
                 } else {
                     tracing::warn!(
-                        "settings reloaded, but a file that they name was refused: see the error above"
+                        "settings reloaded, but a referenced file was rejected: see the error above"
                     );
                 }
             }
             Err(problem) => {
                 self.reloads.failed(&problem);
-                tracing::error!("reload failed, the configuration before it stays in force: {problem}");
+                tracing::error!("reload failed, keeping the previous configuration: {problem}");
             }
         }
         self.notifier.ready();
@@ -160,7 +160,7 @@ impl Lifecycle {
             self.loaded.reload::<C>().map_err(|problems| problems.to_string().replace('\n', "; "))?;
         apply(config, loaded.values())?;
         for key in changed_at_start(self.loaded.values(), loaded.values()) {
-            tracing::warn!("'{key}' was changed: that takes effect at the next start");
+            tracing::warn!("'{key}' was changed: it takes effect after a restart");
         }
         self.log.apply(loaded.values());
         for warning in loaded.warnings() {
@@ -184,7 +184,10 @@ impl Lifecycle {
         }
         self.drain.begin();
         if !self.drain.wait_idle(timeout).await {
-            tracing::warn!(in_flight = self.drain.in_flight(), "drain timed out: dropping what is left");
+            tracing::warn!(
+                in_flight = self.drain.in_flight(),
+                "drain timed out: dropping the remaining work"
+            );
         }
         self.drain.expire();
         // Work that notices the expiry only has to be dropped; this is not a second deadline.

@@ -152,7 +152,7 @@ impl Writer {
                 }
                 let lost = counted.swap(0, Ordering::Relaxed);
                 if lost > 0 {
-                    drop(writeln!(to, "{lost} lines of the log were dropped: its reader was too slow"));
+                    drop(writeln!(to, "{lost} log lines were dropped: the reader of stderr is too slow"));
                 }
             }
         })?;

@@ -92,7 +92,7 @@ impl ReloadState {
             condition: readiness.condition("configuration", false),
         };
         state.last_ok.set(1);
-        state.condition.set(true, "as loaded at the start");
+        state.condition.set(true, "loaded at startup");
         metrics.register(|registry| {
             let last_ok = state.last_ok.clone();
             registry.register("config_last_reload_ok", "Whether the last reload was applied", last_ok);
@@ -115,7 +115,8 @@ impl ReloadState {
         self.reloads.inc();
         self.failures.inc();
         self.last_ok.set(0);
-        self.condition.set(false, format!("the last reload failed, the configuration before it runs: {why}"));
+        self.condition
+            .set(false, format!("the last reload failed, keeping the previous configuration: {why}"));
     }
 }
 
@@ -138,18 +139,22 @@ impl Collector for Process {
             let gauge = ConstGauge::new(value);
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)
         };
-        put("process_start_time_seconds", "Start of the process, in seconds since 1970", self.started)?;
+        put(
+            "process_start_time_seconds",
+            "Start time of the process, in seconds since the Unix epoch",
+            self.started,
+        )?;
         if let Some(bytes) = resident_bytes() {
-            put("process_resident_memory_bytes", "Memory in use", bytes as f64)?;
+            put("process_resident_memory_bytes", "Resident memory, in bytes", bytes as f64)?;
         }
         if let Some(count) = open_files() {
             put("process_open_fds", "Open file descriptors", count as f64)?;
         }
         if let Some(limit) = rustix::process::getrlimit(rustix::process::Resource::Nofile).current {
-            put("process_max_fds", "Most file descriptors that may be open", limit as f64)?;
+            put("process_max_fds", "Maximum number of open file descriptors", limit as f64)?;
         }
         if let Some(seconds) = cpu_seconds() {
-            let (used, help) = (ConstCounter::new(seconds), "Processor time used, user and system");
+            let (used, help) = (ConstCounter::new(seconds), "User and system CPU time, in seconds");
             used.encode(encoder.encode_descriptor("process_cpu_seconds", help, None, used.metric_type())?)?;
         }
         Ok(())

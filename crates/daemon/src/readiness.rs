@@ -83,7 +83,7 @@ impl Readiness {
         match state.stage {
             Stage::Serving => {}
             Stage::Starting => conditions.push(stage_json("started", "still starting")),
-            Stage::Draining => conditions.push(stage_json("not-draining", "finishing what is in flight")),
+            Stage::Draining => conditions.push(stage_json("not-draining", "finishing in-flight work")),
         }
         conditions.extend(state.conditions.iter().map(|condition| {
             json!({

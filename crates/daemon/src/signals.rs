@@ -47,7 +47,7 @@ impl Signals {
                 }
                 let begun = *first.get_or_insert_with(Instant::now);
                 if noted.drain() && begun.elapsed() > SIGNAL_MERGE_WINDOW {
-                    tracing::warn!("second signal: ending at once");
+                    tracing::warn!("second signal: exiting immediately");
                     crate::log::flush();
                     std::process::exit(exit::FAILED.into());
                 }

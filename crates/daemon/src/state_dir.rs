@@ -29,7 +29,10 @@ pub enum StateDirError {
         pid: Option<u32>,
     },
     /// A later version wrote it.
-    #[error("{} is of format {found}, and this version knows formats up to {known}: use a newer version", path.display())]
+    #[error(
+        "{} has format {found}, but this version supports formats up to {known}: use a newer version",
+        path.display()
+    )]
     Newer {
         /// The file that says so.
         path: PathBuf,
@@ -39,7 +42,10 @@ pub enum StateDirError {
         known: u32,
     },
     /// The file that should name the format does not.
-    #[error("{} does not name a format: restore it from a copy, or move the directory away to begin anew", path.display())]
+    #[error(
+        "{} has no valid format number: restore it from a backup, or move the directory away to start fresh",
+        path.display()
+    )]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -75,7 +81,7 @@ impl StateDir {
     /// made or written.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, StateDirError> {
         let path = path.into();
-        fs::create_dir_all(&path).map_err(StateDirError::io("make", &path))?;
+        fs::create_dir_all(&path).map_err(StateDirError::io("create", &path))?;
         let lock = lock(&path)?;
         let dir = Self { path, _lock: lock };
         dir.write_atomic("writable", b"").map_err(StateDirError::io("write to", &dir.path))?;
@@ -205,7 +211,7 @@ mod tests {
         assert_eq!(dir.check_format("queue", 3).unwrap(), 2);
         let error = dir.check_format("queue", 1).unwrap_err();
         assert_eq!(error.exit_code(), 78);
-        assert!(error.to_string().contains("queue.format is of format 2"), "{error}");
+        assert!(error.to_string().contains("queue.format has format 2"), "{error}");
         dir.write_atomic("queue.format", b"\xff").unwrap();
         assert!(matches!(dir.check_format("queue", 1), Err(StateDirError::Damaged { .. })));
     }
@@ -227,6 +233,6 @@ mod tests {
         fs::write(temp.path().join("file"), "").unwrap();
         let error = StateDir::open(temp.path().join("file/dir")).unwrap_err();
         assert_eq!(error.exit_code(), 1);
-        assert!(error.to_string().starts_with("cannot make "), "{error}");
+        assert!(error.to_string().starts_with("cannot create "), "{error}");
     }
 }

@@ -34,7 +34,8 @@ pub fn command(program: &'static Program) -> Command {
         .subcommand(Command::new("reference").about("Print the table of settings").hide(true))
         .subcommand(Command::new("routes").about("Print the routes of the API").hide(true))
         .subcommand(
-            Command::new("healthcheck").about("Ask the running daemon's /readyz and exit with 0 or 1"),
+            Command::new("healthcheck")
+                .about("Check the running daemon's /readyz; exit 0 if ready, 1 if not"),
         );
     if program.bare_service_words {
         root = root
@@ -134,7 +135,7 @@ fn common_args(program: &Program) -> [Arg; 5] {
             .short('t')
             .alias("test")
             .overrides_with("check-config"),
-        switch("print-config", "Print the values in force and where each comes from, start nothing")
+        switch("print-config", "Print the effective values and their sources, start nothing")
             .overrides_with("print-config"),
         Arg::new("help")
             .short('h')
@@ -183,9 +184,7 @@ pub fn parse(
             "routes" => Action::Routes,
             "healthcheck" => Action::Healthcheck,
             _ if call.action != Action::Run => {
-                let message = format!(
-                    "'{word}' cannot be combined with --check-config or --print-config: leave out one of the two\n"
-                );
+                let message = format!("'{word}' cannot be combined with --check-config or --print-config\n");
                 return Err(tree.error(ErrorKind::ArgumentConflict, message));
             }
             _ => Action::Service(service::request(word, inner)?),
@@ -205,7 +204,7 @@ fn with_hint(mut error: clap::Error, tree: &Command, arguments: &[OsString]) -> 
     let flags = called.get_arguments().filter_map(|arg| Some((arg.get_id().as_str(), arg.get_long()?)));
     let hint = match nearest(name, flags.flat_map(|(key, flag)| [(key, flag), (flag, flag)])) {
         None => return error,
-        Some(flag) if flag == name => format!("write it behind '{}'", called.get_name()),
+        Some(flag) if flag == name => format!("put it after '{}'", called.get_name()),
         Some(flag) => format!("did you mean --{flag}?"),
     };
     error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
@@ -214,7 +213,7 @@ fn with_hint(mut error: clap::Error, tree: &Command, arguments: &[OsString]) -> 
 
 fn missing_subcommand(program: &'static Program) -> clap::Error {
     let words: Vec<&str> = program.subcommands.iter().map(|known| known.name).collect();
-    let message = format!("one of the subcommands {} is needed\n", words.join(", "));
+    let message = format!("a subcommand is required: {}\n", words.join(", "));
     command(program).error(ErrorKind::MissingSubcommand, message)
 }
 
@@ -248,7 +247,7 @@ fn collect(program: &'static Program, own: Option<&'static Subcommand>, matches:
 pub(super) fn sentence(error: &clap::Error) -> String {
     let text = error.to_string();
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-    let mut sentence = lines.next().unwrap_or("the call is wrong").trim_start_matches("error: ").to_owned();
+    let mut sentence = lines.next().unwrap_or("invalid arguments").trim_start_matches("error: ").to_owned();
     let details = lines.take_while(|line| !line.starts_with("Usage:") && !line.starts_with("For more"));
     for detail in details {
         sentence.push_str(if sentence.ends_with(':') { " " } else { "; " });

@@ -99,7 +99,8 @@ fn write_stdout(text: &str) -> anyhow::Result<()> {
     match std::io::stdout().write_all(text.as_bytes()) {
         // `daemon --print-config | head` is no failure.
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-        result => result.map_err(|error| Failure::running(format!("standard output: {error}")).into()),
+        result => result
+            .map_err(|error| Failure::running(format!("cannot write to standard output: {error}")).into()),
     }
 }
 

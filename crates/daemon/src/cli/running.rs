@@ -37,10 +37,12 @@ pub fn ask_running(
 /// Where the API is, and whether it is within TLS.
 pub(super) fn api(program: &Program, values: &Values) -> Result<(Address, bool), Failure> {
     let (address, certificates) = match program.api {
-        Api::None => return Err(Failure::usage(format!("{} has no API to ask", program.name))),
+        Api::None => return Err(Failure::usage(format!("{} has no API to query", program.name))),
         Api::Address { address, certificates } => match values.opt_address(Key(address)) {
             Some(address) => (address, certificates),
-            None => return Err(Failure::usage(format!("'{address}' is not set, so there is no API to ask"))),
+            None => {
+                return Err(Failure::usage(format!("'{address}' is not set, so there is no API to query")));
+            }
         },
         Api::HostPort { host, port, certificates } => {
             (Address::new(&values.text(Key(host)), values.integer(Key(port))), certificates)
@@ -79,7 +81,7 @@ fn connect(address: &Address) -> std::io::Result<TcpStream> {
         None => vec![(Ipv4Addr::LOCALHOST, address.port()).into()],
         Some(host) => (host, address.port()).to_socket_addrs()?.map(reachable).collect(),
     };
-    let mut last = std::io::Error::other("the name has no address");
+    let mut last = std::io::Error::other("the host name resolves to no address");
     for candidate in candidates {
         match TcpStream::connect_timeout(&candidate, TIMEOUT) {
             Ok(stream) => {

@@ -34,7 +34,7 @@ const VERBS: &[(&str, Verb, &str)] = &[
     ("remove", Verb::Remove, "Stop the service and delete its unit"),
     ("start", Verb::Start, "Start the service"),
     ("stop", Verb::Stop, "Stop the service"),
-    ("status", Verb::Status, "Show how the service fares"),
+    ("status", Verb::Status, "Show the status of the service"),
 ];
 
 /// Not `name`, which is a setting of some daemons.
@@ -46,10 +46,10 @@ pub(super) fn subcommand(program: &Program) -> Command {
         .long("root")
         .value_name("DIR")
         .default_value("/")
-        .help("Work on the system that lies in this directory, without starting or stopping anything");
+        .help("Use this directory as the file system root; start and stop nothing");
     let name = program.unit.job.map(|_| {
         Arg::new(NAME).long("name").value_name("NAME").help(
-            "Call the unit PROGRAM-NAME, where a host has several [default: PROGRAM]"
+            "Name the unit PROGRAM-NAME, to run several on one host [default: PROGRAM]"
                 .replace("PROGRAM", program.name),
         )
     });
@@ -61,16 +61,16 @@ pub(super) fn subcommand(program: &Program) -> Command {
                     Arg::new("user")
                         .long("user")
                         .value_name("NAME")
-                        .help("Run as this user [default: one made for the service]"),
+                        .help("Run as this user [default: a dynamic user]"),
                 )
                 .arg(Arg::new("executable").long("executable").value_name("FILE").help(
-                    "Where the program will lie, for a package or an image [default: where it lies now]",
+                    "Installed path of the program, for a package or an image [default: its current path]",
                 )),
             _ => command,
         }
     });
     Command::new("service")
-        .about("Install and drive the systemd service")
+        .about("Install and control the systemd service")
         .disable_help_subcommand(true)
         .subcommand_required(true)
         .subcommands(verbs)
@@ -108,7 +108,8 @@ pub(super) fn perform(
         Some(name)
             if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c)) =>
         {
-            let what = format!("--name {name:?} cannot name a unit: use letters, digits, '_', '.' and '-'");
+            let what =
+                format!("--name {name:?} is not a valid unit name: use letters, digits, '_', '.' and '-'");
             return Err(Failure::usage(what));
         }
         Some(name) => format!("{}-{name}", program.name),
@@ -131,9 +132,9 @@ pub(super) fn perform(
 fn no_systemctl(error: std::io::Error) -> Failure {
     Failure::running(match error.kind() {
         std::io::ErrorKind::NotFound => {
-            "systemctl is not installed; run the daemon under what starts services here".to_owned()
+            "systemctl is not installed; run the daemon under this host's service manager".to_owned()
         }
-        _ => format!("systemctl cannot be run: {error}"),
+        _ => format!("cannot run systemctl: {error}"),
     })
 }
 
@@ -185,7 +186,8 @@ fn shared_folders(program: &Program, values: &Values) -> Result<Vec<PathBuf>, Fa
         } else if program.unit.job.is_some() {
             // Two jobs that do not see each other's lock would both run.
             return Err(Failure::usage(format!(
-                "file:{folder}: each service has a place of its own there, so no other would see its lock; name a directory such as /var/lib/{}",
+                "file:{folder}: this path is private to each service, so no other would see its lock; \
+                 use a directory such as /var/lib/{}",
                 program.name
             )));
         }
@@ -232,7 +234,7 @@ impl Service {
             Some(path) => path.clone(),
             None => std::env::current_exe()
                 .map_err(|error| {
-                    Failure::running(format!("the path of {} cannot be found: {error}", self.name))
+                    Failure::running(format!("cannot find the executable of {}: {error}", self.name))
                 })?
                 .display()
                 .to_string(),
@@ -294,7 +296,7 @@ impl Service {
         }
         let other = old_job.or(installed.config).unwrap_or_default();
         Err(Failure::usage(format!(
-            "{} runs {other}: give this one a unit of its own by --name NAME, or remove the other first",
+            "{} runs {other}: install a separate unit with --name NAME, or remove the existing one first",
             self.unit.display()
         )))
     }
@@ -307,7 +309,8 @@ impl Service {
         for path in paths.filter(|_| self.live) {
             if let Some(top) = HIDDEN.iter().find(|top| Path::new(path).starts_with(top)) {
                 return Err(Failure::running(format!(
-                    "{path}: the service would not see it, since {top} is hidden from it; put the program into /usr/local/bin and its files into /etc/{}, and install from there",
+                    "{path}: the service would not see it, because {top} is hidden by the unit's sandbox; \
+                     put the program in /usr/local/bin and its files in /etc/{}, and install from there",
                     self.name
                 )));
             }

@@ -76,7 +76,7 @@ pub(super) fn advice(folders: &BTreeSet<PathBuf>, user: Option<&str>) -> String 
     }
     let folders: Vec<String> = folders.iter().map(|folder| folder.display().to_string()).collect();
     format!(
-        "it may write in {}, if that belongs to its user: install it with --user and the owner's name\n",
+        "the service can write to {} only as the owner: install it with --user OWNER\n",
         folders.join(", ")
     )
 }

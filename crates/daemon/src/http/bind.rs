@@ -25,7 +25,9 @@ pub struct BindError {
 impl BindError {
     fn new(address: &Address, cause: &io::Error) -> Self {
         let reason = match cause.kind() {
-            io::ErrorKind::AddrInUse => "another process has this port; choose another one or stop it".into(),
+            io::ErrorKind::AddrInUse => {
+                "address already in use; choose another port or stop the other process".into()
+            }
             io::ErrorKind::PermissionDenied => "ports below 1024 need CAP_NET_BIND_SERVICE".into(),
             io::ErrorKind::AddrNotAvailable => "this host does not have the address".into(),
             _ => {
@@ -85,7 +87,7 @@ fn bind_with(address: &Address, reuse_port: bool) -> Result<Listener, BindError>
         Some(host) => match (host, port).to_socket_addrs() {
             Ok(found) => found.collect(),
             Err(_) => {
-                let reason = format!("the name '{host}' cannot be resolved");
+                let reason = format!("the host name '{host}' cannot be resolved");
                 return Err(BindError { address: address.to_string(), reason });
             }
         },
@@ -105,7 +107,7 @@ fn bind_with(address: &Address, reuse_port: bool) -> Result<Listener, BindError>
             Err(error) => last = Some(error),
         }
     }
-    let none = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let none = || io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
     Err(BindError::new(address, &last.unwrap_or_else(none)))
 }
 
@@ -152,7 +154,7 @@ mod tests {
         let first = bind_per_core(&address("127.0.0.1:0"), 2).unwrap();
         let same = format!("127.0.0.1:{}", first[0].addr().port());
         let error = bind_per_core(&address(&same), 2).unwrap_err();
-        assert!(error.to_string().contains("another process has this port"), "{error}");
+        assert!(error.to_string().contains("address already in use"), "{error}");
         drop(first);
         bind_per_core(&address(&same), 2).unwrap();
     }
@@ -168,8 +170,9 @@ mod tests {
         let first = bind(&address("127.0.0.1:0")).unwrap();
         let text = format!("127.0.0.1:{}", first.addr().port());
         let error = bind(&address(&text)).unwrap_err();
-        let expected =
-            format!("cannot listen on {text}: another process has this port; choose another one or stop it");
+        let expected = format!(
+            "cannot listen on {text}: address already in use; choose another port or stop the other process"
+        );
         assert_eq!(error.to_string(), expected);
     }
 

@@ -17,7 +17,7 @@ pub enum BodyFault {
     },
     /// It paused for too long: 408.
     #[error(
-        "the body came too slowly: it may pause for {timeout:?} and has to make {BYTES_PER_SECOND} bytes \
+        "the body arrived too slowly: it may pause for {timeout:?} and must average {BYTES_PER_SECOND} bytes \
          a second (body-timeout)"
     )]
     TooSlow {
@@ -28,7 +28,7 @@ pub enum BodyFault {
     #[error("the request's body ended early: {0}")]
     EndedEarly(String),
     /// The bodies of all requests together would take too much memory: 503.
-    #[error("the requests that are being served fill the memory for them, {limit} bytes (max-buffer)")]
+    #[error("the request buffer is full: requests in flight may use {limit} bytes (max-buffer)")]
     BufferFull {
         /// The limit.
         limit: u64,

@@ -6,7 +6,7 @@ use http::Uri;
 pub fn origin_problem(text: &str) -> Option<String> {
     (text != "*" && !is_origin(text)).then(|| {
         format!(
-            "{text:?} is not an origin: write * or what a browser sends, scheme, host and any port but the default one, as in \
+            "{text:?} is not an origin: write * or scheme://host[:port] without the default port, as in \
              https://app.example or http://localhost:3000"
         )
     })

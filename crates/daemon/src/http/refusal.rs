@@ -65,7 +65,7 @@ impl Refusal {
     /// 403 for a client without a certificate. It closes the connection, because only a new handshake asks for a
     /// certificate, and this connection may be older than the setting.
     pub fn no_certificate() -> Self {
-        Self { close: true, ..Self::forbidden("a client certificate is needed") }
+        Self { close: true, ..Self::forbidden("a client certificate is required") }
     }
 
     /// 404.
@@ -91,7 +91,7 @@ impl Refusal {
         if allow.split(", ").any(|allowed| allowed == method.as_str()) {
             return Ok(());
         }
-        let refusal = Self::new(StatusCode::METHOD_NOT_ALLOWED, format!("only {allow} can be done here"));
+        let refusal = Self::new(StatusCode::METHOD_NOT_ALLOWED, format!("method not allowed; use {allow}"));
         Err(Self { allow: Some(allow), ..refusal })
     }
 
@@ -137,7 +137,7 @@ mod tests {
         };
         assert!(Refusal::check_method(&Method::HEAD, "GET, HEAD").is_ok());
         let other = Refusal::check_method(&Method::POST, "GET, HEAD").unwrap_err();
-        assert_eq!(other.sentence, "only GET, HEAD can be done here");
+        assert_eq!(other.sentence, "method not allowed; use GET, HEAD");
         assert_eq!(headers(other), ["allow: GET, HEAD"]);
         assert_eq!(headers(Refusal::unauthorized("")), ["www-authenticate: Bearer"]);
         assert_eq!(

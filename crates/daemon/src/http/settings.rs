@@ -7,7 +7,7 @@ pub static LISTENER_SETTINGS: &[Setting] = &[
     Setting::new(
         "max-connections",
         Kind::Integer { min: 1, max: 10_000_000 },
-        "Connections of clients at once; others wait",
+        "Maximum concurrent client connections; others wait",
     )
     .flag("max-connections")
     .group("Limits")
@@ -16,13 +16,13 @@ pub static LISTENER_SETTINGS: &[Setting] = &[
     Setting::new(
         "max-header",
         Kind::Size { min: 8192, max: 16 << 20 },
-        "Largest head of a request; more is 431",
+        "Maximum request header size; larger gets 431",
     )
     .flag("max-header")
     .group("Limits")
     .default("64KiB")
     .at_start(),
-    Setting::new("header-timeout", Kind::WAIT, "How long the head of a request may take")
+    Setting::new("header-timeout", Kind::WAIT, "Timeout for receiving request headers")
         .flag("header-timeout")
         .group("Limits")
         .default("10s")

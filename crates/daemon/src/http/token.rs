@@ -26,7 +26,7 @@ impl Token {
     pub fn read(path: &Path) -> Result<Self, String> {
         let text = text_file::secret::token(path).map_err(|error| error.to_string())?;
         if text.len() < MIN_LENGTH {
-            return Err(format!("{}: a token has at least {MIN_LENGTH} characters", path.display()));
+            return Err(format!("{}: the token must have at least {MIN_LENGTH} characters", path.display()));
         }
         Ok(Self::new(&text))
     }

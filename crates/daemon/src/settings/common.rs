@@ -7,18 +7,18 @@ pub(crate) const LEVELS: &[&str] =
 
 /// Settings that are added to every daemon's own.
 pub(super) const COMMON: &[Setting] = &[
-    Setting::new("log-level", Kind::Choice(LEVELS), "Least level that is logged; changes with a reload")
+    Setting::new("log-level", Kind::Choice(LEVELS), "Minimum log level; changes with a reload")
         .flag("log-level")
         .default("info")
         .value_name("LEVEL")
         .group("Common options"),
-    Setting::new("log-format", Kind::Choice(&["text", "json"]), "Form of the log on stderr")
+    Setting::new("log-format", Kind::Choice(&["text", "json"]), "Log format on stderr")
         .flag("log-format")
         .default("text")
         .value_name("FORMAT")
         .at_start()
         .group("Common options"),
-    Setting::new("drain-timeout", Kind::DURATION, "Longest wait for work in flight before the end")
+    Setting::new("drain-timeout", Kind::DURATION, "Maximum wait for in-flight work at shutdown")
         .flag("drain-timeout")
         .default("10s")
         .group("Common options"),

@@ -16,7 +16,7 @@ pub(super) fn fill_defaults(values: &mut Values) {
         };
         match value {
             Ok(value) => values.entries.insert(setting.key, Entry { value, source: Source::Default }),
-            Err(message) => panic!("the default of setting '{}' is wrong: {message}", setting.key),
+            Err(message) => panic!("the default of setting '{}' is invalid: {message}", setting.key),
         };
     }
 }

@@ -7,16 +7,16 @@ use super::setting::BareUnit;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     /// Nothing there.
-    #[error("is empty; write a time such as 500ms, 10s or 1m30s")]
+    #[error("is empty; write a duration such as 500ms, 10s or 1m30s")]
     Empty,
     /// A number that does not say of what.
     #[error("'{0}' has no unit; write {0}s, {0}ms, {0}m or {0}h")]
     NoUnit(String),
     /// Something else.
-    #[error("'{0}' is not a time; write one such as 500ms, 10s or 1m30s")]
+    #[error("'{0}' is not a duration; write one such as 500ms, 10s or 1m30s")]
     Malformed(String),
     /// More than can be counted.
-    #[error("'{0}' is too long a time")]
+    #[error("'{0}' is too long")]
     TooLong(String),
 }
 

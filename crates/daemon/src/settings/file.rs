@@ -151,7 +151,7 @@ impl Reader<'_> {
             Ok(Some(ast::Value::Object(object))) => self.json_table(&object),
             Ok(_) => Vec::new(),
             Err(error) => {
-                let message = format!("this is not JSON: {}", lower_first(&error.kind().to_string()));
+                let message = format!("invalid JSON: {}", lower_first(&error.kind().to_string()));
                 self.syntax(error.range().start, &message);
                 Vec::new()
             }

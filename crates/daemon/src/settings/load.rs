@@ -79,7 +79,7 @@ impl Loaded {
         let Some(config) = config.filter(|_| problems.is_empty()) else {
             if problems.is_empty() {
                 let place = Place::named(program.name);
-                problems.at(&place, "the configuration was refused without a reason");
+                problems.at(&place, "the configuration was rejected, but no reason was reported");
             }
             return Err(problems);
         };
@@ -224,11 +224,11 @@ fn take_env(
     let place = Place::named(&name);
     if matches!(setting.kind, Kind::Integer { .. }) && text.starts_with("tcp://") {
         // Kubernetes sets NAME_PORT like this in every pod beside a service of that name.
-        problems.warn_at(&place, "looks like what Kubernetes sets for a service of this name; ignored");
+        problems.warn_at(&place, "looks like a Kubernetes service link variable; ignored");
         return;
     }
     let texts = match setting.kind {
-        _ if text.contains(char::REPLACEMENT_CHARACTER) => Err("has to be UTF-8 text".to_owned()),
+        _ if text.contains(char::REPLACEMENT_CHARACTER) => Err("must be UTF-8 text".to_owned()),
         kind if kind.is_list() => list(text),
         _ => Ok(vec![text.clone()]),
     };
@@ -249,7 +249,7 @@ fn take_flag(setting: &'static Setting, flags: &Flags, values: &mut Values, prob
     if matches!(setting.kind, Kind::Url) && texts.iter().any(with_password) {
         let env = setting.env_name(values.program);
         let message = format!(
-            "has a password in it, which every user of this host could read; give it in {env} or in the file"
+            "contains a password, which every user of this host could read; set it in {env} or in the file"
         );
         problems.refuse_secret(place, message);
         values.broken.insert(setting.key);
@@ -296,7 +296,7 @@ fn list(text: &str) -> Result<Vec<String>, String> {
     match serde_json::from_str(text) {
         Ok(texts) => Ok(texts),
         Err(error) if is_json => {
-            Err(format!("has to be a JSON list of texts, such as [\"sleep\", \"60\"]: {error}"))
+            Err(format!("must be a JSON list of strings, such as [\"sleep\", \"60\"]: {error}"))
         }
         Err(_) => Ok(text.split_whitespace().map(str::to_owned).collect()),
     }

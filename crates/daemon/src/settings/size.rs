@@ -10,7 +10,7 @@ pub enum SizeError {
     #[error("'{0}' is not a size; write one such as 64KiB, 8GiB or 1048576")]
     Malformed(String),
     /// More than can be counted.
-    #[error("'{0}' is too large a size")]
+    #[error("'{0}' is too large")]
     TooLarge(String),
 }
 

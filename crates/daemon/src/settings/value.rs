@@ -74,13 +74,13 @@ pub(crate) fn wrong_kind(setting: &Setting, content: &Content) -> String {
         Kind::Switch => "true or false",
         Kind::Integer { .. } => "a whole number",
         Kind::Number => "a number",
-        Kind::Duration { .. } => "a time such as \"10s\"",
+        Kind::Duration { .. } => "a duration such as \"10s\"",
         Kind::Size { .. } => "a size such as \"64MiB\"",
-        Kind::Texts => "a list of texts",
+        Kind::Texts => "a list of strings",
         Kind::Tables(_) => "an array of tables",
         _ => "a string in quotes",
     };
-    format!("'{}' has to be {expected}, not {}", setting.key, content.noun())
+    format!("'{}' must be {expected}, not {}", setting.key, content.noun())
 }
 
 fn switch(text: &str) -> Result<bool, String> {
@@ -110,10 +110,10 @@ fn checked_duration(setting: &Setting, duration: Duration) -> Result<Value, Stri
     let Kind::Duration { min, max } = setting.kind else { return Ok(Value::Duration(duration)) };
     let given = format_duration(duration);
     if duration < min {
-        return Err(format!("{given} is too short, the least is {}", format_duration(min)));
+        return Err(format!("{given} is too short, the minimum is {}", format_duration(min)));
     }
     if duration > max {
-        return Err(format!("{given} is too long, the most is {}", format_duration(max)));
+        return Err(format!("{given} is too long, the maximum is {}", format_duration(max)));
     }
     Ok(Value::Duration(duration))
 }
@@ -122,10 +122,10 @@ fn checked_size(setting: &Setting, bytes: u64) -> Result<Value, String> {
     let Kind::Size { min, max } = setting.kind else { return Ok(Value::Size(bytes)) };
     let given = format_size(bytes);
     if bytes < min {
-        return Err(format!("{given} is too small, the least is {}", format_size(min)));
+        return Err(format!("{given} is too small, the minimum is {}", format_size(min)));
     }
     if bytes > max {
-        return Err(format!("{given} is too large, the most is {}", format_size(max)));
+        return Err(format!("{given} is too large, the maximum is {}", format_size(max)));
     }
     Ok(Value::Size(bytes))
 }
@@ -134,7 +134,7 @@ fn choice(words: &[&str], text: &str) -> Result<Value, String> {
     let found = words.iter().find(|word| word.eq_ignore_ascii_case(text.trim()));
     match found {
         Some(word) => Ok(Value::Text((*word).to_owned())),
-        None => Err(format!("'{text}' is none of {}", words.join(", "))),
+        None => Err(format!("'{text}' is not one of {}", words.join(", "))),
     }
 }
 
@@ -175,8 +175,8 @@ mod tests {
     fn messages_name_value_and_bounds() {
         assert_eq!(error(Kind::PORT, "70000"), "70000 is not a whole number between 0 and 65535");
         assert_eq!(error(Kind::COUNT, "x"), "'x' is not a whole number of at least 1");
-        assert_eq!(error(Kind::WAIT, "0s"), "0s is too short, the least is 1ms");
-        assert_eq!(error(Kind::Choice(&["first", "all"]), "most"), "'most' is none of first, all");
+        assert_eq!(error(Kind::WAIT, "0s"), "0s is too short, the minimum is 1ms");
+        assert_eq!(error(Kind::Choice(&["first", "all"]), "most"), "'most' is not one of first, all");
         assert_eq!(error(Kind::Host, "ho st"), "'ho st' is not a host name or an IP address");
         assert!(error(Kind::Regex, "(").starts_with("'(' is not a regular expression: "));
         assert!(error(Kind::Url, "host:port/ x").contains("not a URL"));

@@ -61,7 +61,7 @@ impl Walk<'_> {
         match &member.node.content {
             Content::Table(members) if is_table => self.members(members, &inner),
             content if is_table => {
-                let message = format!("'{key}' has to be a table, not {}", content.noun());
+                let message = format!("'{key}' must be a table, not {}", content.noun());
                 self.at_line(member.line, message);
             }
             _ => self.unknown(member, key, prefix),
@@ -115,7 +115,7 @@ impl Walk<'_> {
         }
         let what = match array {
             Some(array) => {
-                format!("'{name}' stands below [[{array}]], so TOML takes it for a key of that table")
+                format!("'{name}' comes after [[{array}]], so TOML treats it as a key of that table")
             }
             None => format!("unknown key '{prefix}{name}', but there is '{name}'"),
         };
@@ -164,7 +164,8 @@ impl Walk<'_> {
             match &item.content {
                 Content::Text(text) => texts.push(text.clone()),
                 content => {
-                    let message = format!("'{}' holds texts, not {}", setting.key, content.noun());
+                    let message =
+                        format!("the items of '{}' must be strings, not {}", setting.key, content.noun());
                     self.at_line(item.line, message);
                 }
             }
@@ -188,7 +189,8 @@ impl Walk<'_> {
                     rows.push(Row::Text(TextRow { text: text.clone(), place }));
                 }
                 content => {
-                    let message = format!("'{}' holds tables, not {}", setting.key, content.noun());
+                    let message =
+                        format!("the items of '{}' must be tables, not {}", setting.key, content.noun());
                     self.at_line(item.line, message);
                 }
             }

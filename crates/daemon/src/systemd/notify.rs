@@ -28,7 +28,7 @@ impl Notifier {
     /// Uses this socket: a path, or a name in the abstract namespace that starts with `@`.
     pub fn connect(name: &OsStr, watchdog_usec: Option<&str>) -> Self {
         let socket = open(name)
-            .inspect_err(|error| tracing::warn!("cannot reach the notification socket of systemd: {error}"));
+            .inspect_err(|error| tracing::warn!("cannot connect to systemd's notification socket: {error}"));
         let micros = watchdog_usec.and_then(|text| text.parse().ok()).filter(|micros| *micros > 0);
         Self { socket: socket.ok().map(Arc::new), watchdog: micros.map(Duration::from_micros) }
     }

@@ -70,7 +70,8 @@ impl UnitOptions {
         let user = self.user.as_deref();
         if user.is_some_and(str::is_empty) {
             return Some(
-                "--user is empty, and the service would run as root: name a user, or leave the flag out to have one made"
+                "--user is empty, so the service would run as root: name a user, \
+                 or omit the flag to get a dynamic user"
                     .to_owned(),
             );
         }
@@ -86,13 +87,14 @@ impl UnitOptions {
             || !program.contains('/') && program.starts_with(|c: char| c.is_ascii_alphanumeric());
         if !placed || program.contains(|c: char| c.is_control() || "\"'\\".contains(c)) {
             return Some(format!(
-                "{program:?} cannot be started by systemd: --executable needs an absolute path without quotes, backslashes and control characters"
+                "{program:?} cannot be started by systemd: --executable needs an absolute path \
+                 without quotes, backslashes or control characters"
             ));
         }
         let mut directories =
             self.state_dir.iter().chain(&self.writable).map(|dir| dir.display().to_string());
         let broken = directories.find(|dir| dir.contains(char::is_control))?;
-        Some(format!("the directory {broken:?} cannot stand in a unit: its name has control characters"))
+        Some(format!("the directory {broken:?} cannot be used in a unit: its name has control characters"))
     }
 }
 
@@ -148,7 +150,7 @@ pub fn unit_text(program: &Program, options: &UnitOptions) -> Result<String, Str
 Description={about}
 After=network-online.target
 Wants=network-online.target
-# What it needs may be unavailable for long: systemd would give up after five starts.
+# Dependencies may be down for a long time; by default systemd gives up after five starts.
 StartLimitIntervalSec=0
 
 [Service]
@@ -160,15 +162,15 @@ StateDirectoryMode=0700
 ConfigurationDirectory={program}
 Restart=on-failure
 RestartSec=1s
-# A configuration that is wrong, or state of a newer version, stays wrong: wait for a person.
+# A restart cannot fix an invalid configuration, or state written by a newer version.
 RestartPreventExitStatus=2 78
-# Longer than the daemon's own end may take by its settings when this was written.
+# Longer than the daemon's own shutdown timeouts, as configured at install time.
 TimeoutStopSec={stop}s
 WatchdogSec=30s
 LimitNOFILE=1048576
 AmbientCapabilities={capability}
 CapabilityBoundingSet={capability}
-# Secrets out of /etc/credstore, where they are there: /run/credentials/{name}.service has them while it runs.
+# Optional secrets from /etc/credstore. The running service finds them in /run/credentials/{name}.service.
 {credentials}{SANDBOX}{writable}",
         program = program.name,
     );

@@ -68,7 +68,7 @@ fn system_roots() -> Result<RootCertStore, TlsError> {
     if added == 0 {
         return Err(TlsError::new(
             Path::new("the system's certificates"),
-            "hold no authority: install ca-certificates",
+            "no CA certificate found; install ca-certificates",
         ));
     }
     Ok(roots)

@@ -65,7 +65,7 @@ impl ListenerTls {
             if !asks {
                 return Some(None);
             }
-            let sentence = "clients are asked for certificates within TLS only: set";
+            let sentence = "client certificates require TLS: set";
             let message = format!("{sentence} {} and {} too", keys.certificate, keys.key);
             problems.report_combination(values, keys.client_ca, message);
             return None;

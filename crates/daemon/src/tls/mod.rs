@@ -124,7 +124,8 @@ impl Tls {
         if own.is_some() == configured.is_some() {
             return Ok(());
         }
-        Err("certificates of a listener were added or removed: TLS begins and ends with a restart".to_owned())
+        Err("a listener's certificate was added or removed: turning TLS on or off requires a restart"
+            .to_owned())
     }
 
     /// Uses another configuration from the next handshake on.
@@ -148,7 +149,7 @@ fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(file)?).collect();
     match chain {
-        Ok(chain) if chain.is_empty() => Err(TlsError::new(file, "holds no PEM certificate")),
+        Ok(chain) if chain.is_empty() => Err(TlsError::new(file, "contains no PEM certificate")),
         Ok(chain) => Ok(chain),
         Err(error) => Err(TlsError::new(file, format!("is not PEM: {error}"))),
     }

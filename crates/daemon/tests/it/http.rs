@@ -360,7 +360,7 @@ fn tls_file_errors_name_the_file() {
     let error = |files: TlsFiles| files.load().unwrap_err().to_string();
     let mut files = certificates.files();
     files.key = certificates.folder.path().join("cert");
-    assert!(error(files.clone()).ends_with("cert: holds no PEM private key without a passphrase"));
+    assert!(error(files.clone()).ends_with("cert: contains no PEM private key without a passphrase"));
     let other = Certificates::new();
     files.key = other.files().key;
     assert!(error(files.clone()).contains("is not the key of the certificate in "), "{}", error(files));

@@ -222,7 +222,7 @@ fn a_variable_that_is_not_utf_8_is_refused() {
     let mut command = Command::new(PROGRAM);
     let (code, _, error) =
         outcome(&command.arg("-t").env("DAEMON_EXAMPLE_GREETING", greeting).output().unwrap());
-    assert_eq!((code, error.as_str()), (78, "DAEMON_EXAMPLE_GREETING: has to be UTF-8 text\n"));
+    assert_eq!((code, error.as_str()), (78, "DAEMON_EXAMPLE_GREETING: must be UTF-8 text\n"));
 }
 
 #[test]
@@ -287,7 +287,7 @@ fn sighup_applies_a_good_file_and_survives_a_bad_one() {
     });
     std::fs::write(&path, "greeting = \"four\"\nlisten = \":1\"\n").unwrap();
     daemon.signal(Signal::HUP);
-    daemon.logged("'listen' was changed: that takes effect at the next start");
+    daemon.logged("'listen' was changed: it takes effect after a restart");
 }
 
 /// A configuration that is a pipe holds the start up where nothing can be reloaded yet.
@@ -381,7 +381,7 @@ fn a_second_signal_ends_at_once() {
     std::thread::sleep(Duration::from_millis(300));
     daemon.signal(Signal::INT);
     assert_eq!(daemon.ended(), 1);
-    daemon.logged("second signal: ending at once");
+    daemon.logged("second signal: exiting immediately");
 }
 
 fn received(socket: &UnixDatagram) -> String {

@@ -155,15 +155,15 @@ port = "x"
     assert_eq!(
         Given::new(&[]).file(file).bad(),
         [
-            "F:1: 'host' has to be a string in quotes, not a whole number",
+            "F:1: 'host' must be a string in quotes, not a whole number",
             "F:2: unknown key 'helth-check': did you mean 'health-check'?",
             "F:3: port: 70000 is not a whole number between 0 and 65535",
-            "F:4: ack: 'most' is none of first, all",
-            "F:5: 'methods' holds texts, not a whole number",
-            "F:8: health-check.seconds: 0s is too short, the least is 1ms",
+            "F:4: ack: 'most' is not one of first, all",
+            "F:5: the items of 'methods' must be strings, not a whole number",
+            "F:8: health-check.seconds: 0s is too short, the minimum is 1ms",
             "F:9: unknown key 'health-check.secnds': did you mean 'health-check.seconds'?",
             "F:14: a node needs a host",
-            "F:15: 'port' has to be a whole number, not a string",
+            "F:15: 'port' must be a whole number, not a string",
         ]
     );
 }
@@ -171,7 +171,7 @@ port = "x"
 #[test]
 fn a_setting_below_a_table_is_explained() {
     let file = "[[nodes]]\nhost = \"a\"\nport = 1\nack = \"all\"\nhealth-check.seconds = 5\nwieght = 1\n\n[health-check]\nack = \"all\"\n";
-    let below = "stands below [[nodes]], so TOML takes it for a key of that table: write it above the first line in [brackets]";
+    let below = "comes after [[nodes]], so TOML treats it as a key of that table: write it above the first line in [brackets]";
     assert_eq!(
         Given::new(&[]).file(file).bad(),
         [
@@ -200,7 +200,7 @@ fn a_json_file_has_lines_and_warns_of_unknown_keys() {
     assert!(loaded.warnings()[0].ends_with("conf:4: unknown key 'testMode'"), "{:?}", loaded.warnings());
 
     let bad = Given::new(&[]).file("{\n\"port\": \"x\",\n\"nodes\": [\n{\"port\": 1}]\n}").bad();
-    assert_eq!(bad, ["F:2: 'port' has to be a whole number, not a string", "F:4: a node needs a host"]);
+    assert_eq!(bad, ["F:2: 'port' must be a whole number, not a string", "F:4: a node needs a host"]);
     let broken = Given::new(&[]).file("{\n\"port\": 1,\n}").bad();
     assert!(broken.len() == 1 && broken[0].starts_with("F:"), "{broken:?}");
 }
@@ -215,7 +215,7 @@ fn problems_of_flags_environment_and_file_come_together() {
         bad,
         [
             "--port: 'x' is not a whole number between 0 and 65535",
-            "F:1: 'ack' has to be a string in quotes, not a whole number",
+            "F:1: 'ack' must be a string in quotes, not a whole number",
             "SPAWN_PROXY_MAX_BODY: 'lots' is not a size; write one such as 64KiB, 8GiB or 1048576",
         ]
     );
@@ -249,7 +249,7 @@ fn a_file_that_cannot_be_read_is_a_problem() {
 fn passwords_and_secrets_stay_out_of_flags_and_prints() {
     let bad = Given::new(&["--log", "redis://:pw@h/0"]).bad();
     assert!(
-        bad[0].starts_with("--log: has a password in it") && bad[0].contains("SPAWN_PROXY_LOG"),
+        bad[0].starts_with("--log: contains a password") && bad[0].contains("SPAWN_PROXY_LOG"),
         "{bad:?}"
     );
     assert!(parse(&PROGRAM, ["spawn-proxy".into(), "--token=x".into()]).is_err());
@@ -305,7 +305,7 @@ fn lists_in_the_environment_are_separated_by_spaces() {
 fn a_broken_json_list_in_the_environment_is_refused() {
     for text in [r#"["GET", 1]"#, r#"["GET", "PUT""#, "[ 'GET' ]"] {
         let bad = Given::new(&[]).env("SPAWN_PROXY_METHOD", text).bad();
-        assert!(bad.len() == 1 && bad[0].starts_with("SPAWN_PROXY_METHOD: has to be a JSON list"), "{bad:?}");
+        assert!(bad.len() == 1 && bad[0].starts_with("SPAWN_PROXY_METHOD: must be a JSON list"), "{bad:?}");
     }
 }
 

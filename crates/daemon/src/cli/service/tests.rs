@@ -123,7 +123,7 @@ fn unusable_values_are_refused_before_anything_is_written() {
         (no_user, Flags::default(), "would run as root"),
         (no_root, Flags::default(), "--root is empty"),
         (good(), no_file, "is not a path"),
-        (good(), bad, "--on: 'maybe' is neither true nor false; --store: has a password in it"),
+        (good(), bad, "--on: 'maybe' is neither true nor false; --store: contains a password"),
     ] {
         let refused = perform(&PROGRAM, &install, &flags).unwrap_err();
         assert!(refused.exit_code() == 2 && refused.to_string().contains(said), "{refused}");
@@ -165,7 +165,10 @@ fn each_job_of_a_host_has_a_unit_of_its_own() {
     assert_eq!(std::fs::read_dir(&units).unwrap().count(), 2);
     for name in ["", "a/b", "a b"] {
         assert!(
-            install(Some(name), "/etc/demo/b.toml", &[]).unwrap_err().to_string().contains("cannot name")
+            install(Some(name), "/etc/demo/b.toml", &[])
+                .unwrap_err()
+                .to_string()
+                .contains("not a valid unit name")
         );
     }
     for lock in ["file:/tmp/locks", "file:locks"] {
