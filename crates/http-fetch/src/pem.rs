@@ -26,11 +26,11 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
 /// What is wrong, to be said behind the file's name.
 pub fn private_key(content: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     let key = PrivateKeyDer::from_pem_slice(content).map_err(|error| match error {
-        Error::NoItemsFound => "holds no PEM private key without a passphrase".to_owned(),
+        Error::NoItemsFound => "contains no PEM private key without a passphrase".to_owned(),
         error => format!("is not PEM: {error}"),
     })?;
-    let kinds = "RSA from 2048 bits, P-256, P-384, P-521 or Ed25519";
-    any_supported_type(&key).map_err(|_| format!("holds no key of a supported kind: use {kinds}"))?;
+    let kinds = "RSA with at least 2048 bits, P-256, P-384, P-521 or Ed25519";
+    any_supported_type(&key).map_err(|_| format!("contains no key of a supported type: use {kinds}"))?;
     Ok(key)
 }
 

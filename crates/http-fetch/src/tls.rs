@@ -37,14 +37,14 @@ pub(crate) fn client_config(tls: Option<&Tls>) -> Result<ClientConfig, FetchErro
         None => {}
         Some(Tls { ca: Some(pem), .. }) => {
             for certificate in certificates(pem)? {
-                roots.add(certificate).map_err(|error| wrong(format!("the CA: {error}")))?;
+                roots.add(certificate).map_err(|error| wrong(format!("invalid CA certificate: {error}")))?;
             }
         }
         Some(Tls { ca: None, .. }) => {
             let found = rustls_native_certs::load_native_certs();
             let (added, _) = roots.add_parsable_certificates(found.certs);
             if added == 0 {
-                return Err(wrong("the system trusts no authority; name a CA".into()));
+                return Err(wrong("the system has no CA certificates; specify a CA".into()));
             }
         }
     }
@@ -58,7 +58,7 @@ pub(crate) fn client_config(tls: Option<&Tls>) -> Result<ClientConfig, FetchErro
             let key = pem::private_key(key).map_err(|what| wrong(format!("the key's file {what}")))?;
             builder
                 .with_client_auth_cert(certificates(chain)?, key)
-                .map_err(|error| wrong(format!("the certificate: {error}")))
+                .map_err(|error| wrong(format!("cannot use the client certificate: {error}")))
         }
     }
 }
@@ -68,6 +68,6 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, FetchError> 
     match read {
         Ok(found) if !found.is_empty() => Ok(found),
         Ok(_) => Err(FetchError::Tls { what: "no certificate in the PEM text".into() }),
-        Err(error) => Err(FetchError::Tls { what: format!("a certificate: {error}") }),
+        Err(error) => Err(FetchError::Tls { what: format!("invalid PEM certificate: {error}") }),
     }
 }

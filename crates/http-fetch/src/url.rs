@@ -92,7 +92,7 @@ impl<'a> Parts<'a> {
     /// When no `//` follows the kind.
     pub fn of(url: &'a str) -> Result<Self, UrlError> {
         let rest = url.split_once(':').and_then(|(_, rest)| rest.strip_prefix("//"));
-        let rest = rest.ok_or_else(|| UrlError::new(url, "after the kind comes //HOST:PORT"))?;
+        let rest = rest.ok_or_else(|| UrlError::new(url, "expected //HOST:PORT after the scheme"))?;
         let hosts_at = user_info(url).map_or(0, |info| info.len() + 1);
         let end = rest[hosts_at..].find(['/', '?']).map_or(rest.len(), |at| hosts_at + at);
         let (path, query) = rest[end..].split_once('?').unwrap_or((&rest[end..], ""));
@@ -127,7 +127,7 @@ impl<'a> Parts<'a> {
             return Ok(default.to_owned());
         }
         if path.split('/').any(|part| matches!(part, "" | "." | "..")) {
-            let what = format!("the prefix {path:?} has an empty part, or one of dots");
+            let what = format!("the prefix {path:?} has an empty part, or a '.' or '..' part");
             return Err(UrlError::new(self.url, what));
         }
         Ok(path)
@@ -135,7 +135,7 @@ impl<'a> Parts<'a> {
 
     /// The error for an unknown option, with the known ones.
     pub fn unknown(&self, option: &str, known: &str) -> UrlError {
-        UrlError::new(self.url, format!("the option {option:?} is none of {known}"))
+        UrlError::new(self.url, format!("the option {option:?} is not one of {known}"))
     }
 }
 
@@ -145,7 +145,7 @@ impl<'a> Parts<'a> {
 /// When it is not UTF-8.
 pub fn decoded(url: &str, text: &str) -> Result<String, UrlError> {
     let decoded = percent_decode_str(text).decode_utf8();
-    Ok(decoded.map_err(|_| UrlError::new(url, "a part of it is not UTF-8 after decoding"))?.into_owned())
+    Ok(decoded.map_err(|_| UrlError::new(url, "not UTF-8 after percent-decoding"))?.into_owned())
 }
 
 /// A PEM file that an address names, as [`crate::pem::read`] gives it.
@@ -204,7 +204,7 @@ impl TlsOptions {
     pub fn take(&mut self, url: &str, name: &str, value: &str) -> Result<bool, UrlError> {
         match name {
             "tls" if value == "1" => self.on = true,
-            "tls" => return Err(UrlError::new(url, "TLS is turned on by tls=1")),
+            "tls" => return Err(UrlError::new(url, "invalid value for tls; use tls=1 to turn on TLS")),
             "ca" => self.ca = Some(read(url, value)?),
             "cert" => self.cert = Some(read(url, value)?),
             "key" => self.key = Some(read(url, value)?),
@@ -244,7 +244,10 @@ mod tests {
         let options: Vec<_> = parts.options().map(Result::unwrap).collect();
         assert_eq!(options, [("x", "1+".to_owned()), ("y", String::new())]);
         assert_eq!(Parts::of("etcd://a").unwrap().prefix("d").unwrap(), "d");
-        assert_eq!(Parts::of("etcd:a").unwrap_err().to_string(), "etcd:a: after the kind comes //HOST:PORT");
+        assert_eq!(
+            Parts::of("etcd:a").unwrap_err().to_string(),
+            "etcd:a: expected //HOST:PORT after the scheme"
+        );
         for bad in ["etcd://a/x//y", "etcd://a/../y", "etcd://a/%FF"] {
             assert!(Parts::of(bad).unwrap().prefix("").is_err(), "{bad}");
         }
