@@ -99,13 +99,13 @@ impl Chunks {
                     return Ok((!trailers.is_empty()).then(|| Piece::Trailers(trailers.to_map())));
                 }
                 Self::Done => return Ok(None),
-                Self::Broken => return Err(BadChunks("the chunks before were broken")),
+                Self::Broken => return Err(BadChunks("an earlier chunk was malformed")),
             }
         }
     }
 }
 
-const NO_CR: BadChunks = BadChunks("a line of the chunks ends without a CR");
+const NO_CR: BadChunks = BadChunks("a line of the chunked body ends without a CR");
 
 /// Takes a line out, without its end. Only CR LF ends one.
 fn line(input: &mut BytesMut, most: usize, too_long: &'static str) -> Result<Option<BytesMut>, BadChunks> {
@@ -124,7 +124,7 @@ fn line(input: &mut BytesMut, most: usize, too_long: &'static str) -> Result<Opt
 
 /// The size that a line begins with: hex digits alone, then perhaps extensions.
 fn size(line: &[u8]) -> Result<u64, BadChunks> {
-    const BAD: BadChunks = BadChunks("a chunk's size is not a number in hex digits");
+    const BAD: BadChunks = BadChunks("a chunk's size is not a hexadecimal number");
     let digits = line.iter().position(|byte| !byte.is_ascii_hexdigit()).unwrap_or(line.len());
     let extension = line[digits..].iter().find(|byte| !b" \t".contains(byte));
     if extension.is_some_and(|first| *first != b';') || memchr::memchr(b'\r', line).is_some() {

@@ -27,7 +27,7 @@ const LIMITS: HeadLimits = HeadLimits { bytes: 256 * 1024, fields: MOST_FIELDS }
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The connection was closed before the head of an answer had come.
-    #[error("the connection was closed before an answer came")]
+    #[error("the connection was closed before an answer arrived")]
     Closed,
     /// The connection broke.
     #[error(transparent)]

@@ -28,13 +28,13 @@ pub enum Unclear {
     #[error("Content-Length and Transfer-Encoding were both sent")]
     Both,
     /// No single number.
-    #[error("Content-Length is not one number")]
+    #[error("Content-Length is not a single number")]
     Length,
     /// HTTP/1.0 has none.
-    #[error("HTTP/1.0 has no transfer codings")]
+    #[error("Transfer-Encoding is not allowed in HTTP/1.0")]
     Version,
     /// A coding beside `chunked`.
-    #[error("the transfer coding is not known: the only one is chunked, once")]
+    #[error("unsupported Transfer-Encoding: only a single chunked is allowed")]
     Coding,
 }
 

@@ -185,7 +185,8 @@ impl Sending {
     fn push<S>(&mut self, connection: &mut Connection<S>, data: Bytes) -> io::Result<()> {
         if let Some(left) = &mut self.left {
             let rest = left.checked_sub(data.len() as u64);
-            *left = rest.ok_or_else(|| io::Error::other("an answer is longer than it says"))?;
+            *left =
+                rest.ok_or_else(|| io::Error::other("the response body is longer than its Content-Length"))?;
         }
         connection.out.push(data, self.chunked);
         Ok(())
@@ -193,7 +194,7 @@ impl Sending {
 
     fn end<S>(&self, connection: &mut Connection<S>, trailers: Option<&HeaderMap>) -> io::Result<()> {
         if self.left.is_some_and(|left| left > 0) {
-            return Err(io::Error::other("an answer is shorter than it says"));
+            return Err(io::Error::other("the response body is shorter than its Content-Length"));
         }
         if self.chunked {
             chunks::end(trailers, &mut connection.out.joined);

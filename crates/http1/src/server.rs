@@ -52,7 +52,7 @@ pub enum BadRequest {
     #[error(transparent)]
     Body(#[from] Unclear),
     /// HTTP/1.1 names the host.
-    #[error("the request names no single host: HTTP/1.1 asks for one Host header")]
+    #[error("missing or repeated Host header: HTTP/1.1 requires exactly one")]
     Host,
     /// The target is invalid, or too long.
     #[error("the target is not a URI, or has more than 65534 bytes: send long arguments in a body")]
