@@ -57,8 +57,8 @@ pub fn is_utf16(bytes: &[u8]) -> bool {
 /// explains an error of syntax that nobody can see.
 pub fn look_alike(line: &str) -> Option<&'static str> {
     line.chars().find_map(|c| match c {
-        '\u{2018}'..='\u{201f}' => Some("a curly quote, which is no \" or '"),
-        '\u{2010}'..='\u{2015}' | '\u{2212}' => Some("a dash that is no -"),
+        '\u{2018}'..='\u{201f}' => Some("a curly quote instead of \" or '"),
+        '\u{2010}'..='\u{2015}' | '\u{2212}' => Some("a typographic dash instead of -"),
         _ => unseen_character(c),
     })
 }

@@ -44,7 +44,7 @@ fn slip(token: &str) -> Option<&'static str> {
         return Some("the quotes around the token would be part of it: leave them out");
     }
     let has_comment = token.split_whitespace().skip(1).any(|word| word.starts_with('#'));
-    has_comment.then_some("the comment behind the token would be part of it: give it a line of its own")
+    has_comment.then_some("the comment after the token would be part of it: move it to its own line")
 }
 
 /// The whole text of a file that nobody but its owner can read or change, for [`all`].
@@ -81,7 +81,8 @@ pub fn only(text: &str) -> Result<&str, &'static str> {
     };
     match lines().find(|line| !is_comment(line)) {
         Some(line) if line.starts_with('#') && !is_alone => Err(
-            "a line begins with # and may be a comment or the secret: put a space behind the # of a comment; such a secret has to be the only line",
+            "a line begins with # and may be a comment or the secret: put a space after the # of a comment; \
+             a secret that begins with # must be the only line",
         ),
         found => Ok(found.unwrap_or_default()),
     }
@@ -148,10 +149,7 @@ mod tests {
         let dir = testkit::TempDir::new();
         for unclear in ["#9x2!\nnew\n", "#9x2!\n# of Redis\n", "# one\n#two\n"] {
             let said = read(&dir.write("secret", unclear)).unwrap_err().to_string();
-            assert!(
-                said.contains("put a space behind the #") && !said.contains("9x2"),
-                "{unclear:?}: {said}"
-            );
+            assert!(said.contains("put a space after the #") && !said.contains("9x2"), "{unclear:?}: {said}");
         }
         for ring in ["#9x2!\n", "#9x2!\nnew\n"] {
             assert!(all(ring).all(|(_, secret)| secret == "new"), "lines are added to a ring: {ring:?}");
