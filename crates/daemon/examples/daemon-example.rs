@@ -1,5 +1,5 @@
-//! The smallest daemon with everything in it: an app listener on a thread of its own, an API
-//! listener with the admin routes, reload, drain, TLS.
+//! A minimal daemon that uses every feature: an app listener on its own thread, an API listener with the
+//! admin routes, reload, drain and TLS.
 use std::convert::Infallible;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -149,7 +149,7 @@ fn run(start: Start<Settings>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The data path: one thread, one runtime, services that never leave it.
+/// Serves the data path on one thread with its own runtime, so services need not be `Send`.
 fn serve_app(
     listener: Listener,
     life: &Lifecycle,

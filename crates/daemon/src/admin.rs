@@ -15,7 +15,7 @@ const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Answers the admin routes; a daemon's router asks here first. Cheap to clone.
+/// Handler for the admin routes. A daemon's router tries it first. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Admin {
     name: &'static str,
@@ -25,14 +25,13 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// The routes of this program.
+    /// Creates the handler. `/version` reports the name and version of `program`.
     pub fn new(program: &Program, readiness: Readiness, metrics: Metrics) -> Self {
         Self { name: program.name, version: program.version, readiness, metrics }
     }
 
-    /// The answer for this method and path (without query), or `None` where the path is not ours. To CONNECT it is
-    /// 501 whatever the path.
-    /// Its body is empty for HEAD, and the length is that of the GET.
+    /// The response for this method and path (without the query), or `None` if the path is not an admin
+    /// route. CONNECT gets 501 on any path. HEAD gets an empty body and the `Content-Length` of the GET.
     pub fn respond(&self, method: &Method, path: &str) -> Option<Response<Bytes>> {
         if method == Method::CONNECT {
             let body = error("CONNECT is not supported: this API is not a proxy");
@@ -75,7 +74,7 @@ fn answer(status: StatusCode, content_type: &'static str, body: Bytes, head: boo
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     headers.insert(CONTENT_LENGTH, length);
-    // A cached readiness is worse than none.
+    // A cached readiness result would be misleading.
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }

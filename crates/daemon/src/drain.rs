@@ -56,14 +56,14 @@ impl Inner {
     }
 }
 
-/// The token of a shutdown. Cheap to clone.
+/// The shutdown token. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Drain {
     inner: Arc<Inner>,
 }
 
 impl Drain {
-    /// A token before the shutdown.
+    /// Creates a token in the running phase.
     pub fn new() -> Self {
         Self::default()
     }
@@ -73,7 +73,7 @@ impl Drain {
         self.inner.advance(Phase::Draining);
     }
 
-    /// Ends the wait: work still in flight is dropped.
+    /// Ends the grace period: work still in flight is dropped.
     pub fn expire(&self) {
         self.inner.advance(Phase::Expired);
     }
@@ -93,7 +93,7 @@ impl Drain {
         self.reached(Phase::Draining)
     }
 
-    /// Resolves when work in flight has to be dropped.
+    /// Resolves when the deadline has passed and work in flight must be dropped.
     pub fn expired(&self) -> Reached {
         self.reached(Phase::Expired)
     }
@@ -109,22 +109,22 @@ impl Drain {
         Guard { inner: self.inner.clone() }
     }
 
-    /// The number of guards, that is, of work in flight.
+    /// The number of live guards, that is, of units of work in flight.
     pub fn in_flight(&self) -> usize {
         self.inner.guards.load(Ordering::Acquire)
     }
 
-    /// Waits until no work is in flight, at most for `timeout`. Returns whether that was reached. It cannot be before
-    /// the shutdown has begun, because new work may begin until then.
+    /// Waits up to `timeout` until no work is in flight, and returns whether that happened. It never succeeds
+    /// before the shutdown has begun, because new work may start until then.
     ///
-    /// Has to run within a tokio runtime with time enabled.
+    /// Requires a tokio runtime with time enabled.
     pub async fn wait_idle(&self, timeout: Duration) -> bool {
         let idle = Reached { inner: self.inner.clone(), target: Target::Idle, registered: None };
         tokio::time::timeout(timeout, idle).await.is_ok()
     }
 }
 
-/// Work in flight. It counts as finished when this is dropped.
+/// A unit of work in flight. Dropping the guard marks it as finished.
 #[derive(Debug)]
 pub struct Guard {
     inner: Arc<Inner>,
@@ -139,7 +139,7 @@ impl Clone for Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        // Nobody waits for the last guard before the shutdown has begun.
+        // No task needs waking before the shutdown has begun.
         if self.inner.guards.fetch_sub(1, Ordering::AcqRel) == 1 && self.inner.phase() > Phase::Running {
             self.inner.wake();
         }
@@ -154,7 +154,7 @@ enum Target {
 
 /// Resolves when the drain has reached its target.
 ///
-/// A poll that finds nothing new costs one atomic load: connections poll it each time they wake.
+/// A poll without a state change costs one atomic load, so connections can poll it on every wake-up.
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
 pub struct Reached {
@@ -202,7 +202,7 @@ impl Future for Reached {
             return Poll::Pending;
         }
         self.register(context.waker());
-        // A change between the first check and the registration did not wake this task.
+        // Check again: a change between the first check and the registration did not wake this task.
         if self.is_reached() { Poll::Ready(()) } else { Poll::Pending }
     }
 }

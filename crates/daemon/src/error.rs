@@ -1,24 +1,24 @@
-//! Errors that end a daemon, with their exit codes.
+//! Fatal errors and their exit codes.
 
 use crate::state_dir::StateDirError;
 use crate::tls::TlsError;
 
 /// Exit codes of every daemon.
 pub mod exit {
-    /// Done.
+    /// Success.
     pub const DONE: u8 = 0;
     /// Failed while running.
     pub const FAILED: u8 = 1;
-    /// Called with wrong arguments.
+    /// Invalid command line.
     pub const USAGE: u8 = 2;
-    /// The configuration or the state has to be corrected first (EX_CONFIG of sysexits). This tells supervisors that a
-    /// restart does not help.
+    /// The configuration or the state must be fixed first (`EX_CONFIG` of sysexits). Tells supervisors that a
+    /// restart will not help.
     pub const CONFIG: u8 = 78;
 }
 
 /// A failure with its exit code and one sentence that names what failed, on what, and what to do.
 ///
-/// Any other error that leaves a daemon's `run` counts as [`exit::FAILED`].
+/// Any other error that a daemon's `run` returns maps to [`exit::FAILED`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
@@ -32,17 +32,17 @@ impl Failure {
         Self { code: exit::FAILED, message: message.into() }
     }
 
-    /// Called wrongly: exit 2.
+    /// Invalid command line: exit 2.
     pub fn usage(message: impl Into<String>) -> Self {
         Self { code: exit::USAGE, message: message.into() }
     }
 
-    /// Configuration, or state of a newer format: exit 78.
+    /// Invalid configuration, or state in a newer format: exit 78.
     pub fn configuration(message: impl Into<String>) -> Self {
         Self { code: exit::CONFIG, message: message.into() }
     }
 
-    /// Another code, such as that of a child which ended.
+    /// Any other exit code, such as that of a child process.
     pub fn code(code: u8, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
@@ -58,7 +58,7 @@ pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
     if let Some(failure) = error.downcast_ref::<Failure>() {
         return failure.exit_code();
     }
-    // Supervisors have to know that a restart would fail in the same way.
+    // Tell supervisors that a restart would fail in the same way.
     let newer = matches!(error.downcast_ref(), Some(StateDirError::Newer { .. }));
     if newer || error.is::<TlsError>() { exit::CONFIG } else { exit::FAILED }
 }

@@ -1,9 +1,9 @@
-//! How many files a daemon may have open.
+//! The open file limit (`RLIMIT_NOFILE`).
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the limit as far as the system allows, for daemons with many connections: shells and most service managers
-/// start with 1024. Returns the new limit; `None` if there is none.
+/// Raises the soft limit to the hard limit, for daemons with many connections: shells and most service
+/// managers default to 1024. Returns the new limit; `None` if unlimited.
 pub fn raise_limit() -> Option<usize> {
     let limit = getrlimit(Resource::Nofile);
     let most = Rlimit { current: limit.maximum, maximum: limit.maximum };

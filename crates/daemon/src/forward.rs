@@ -1,15 +1,15 @@
-//! Signals that are for a child: a daemon that runs a command catches them and passes them on.
+//! Signal forwarding: a daemon that runs a command catches these signals and passes them to the child.
 
 use signal_hook::consts::{SIGQUIT, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::{Handle, Signals};
 use tokio::sync::mpsc;
 
-/// Passed on as they are. SIGTERM and SIGINT end the daemon, SIGHUP makes it reload.
+/// Forwarded unchanged. SIGTERM and SIGINT stop the daemon, and SIGHUP makes it reload.
 const FORWARDED: [i32; 4] = [SIGUSR1, SIGUSR2, SIGQUIT, SIGWINCH];
-/// More signals than a child can take at once; what exceeds it is dropped, as the kernel does with a pending signal.
+/// Capacity of the queue. Further signals are dropped, much as the kernel merges pending ones.
 const WAITING: usize = 64;
 
-/// The signals that came.
+/// The queue of caught signals to forward.
 #[derive(Debug)]
 pub struct Forwarded {
     numbers: mpsc::Receiver<i32>,
@@ -17,10 +17,10 @@ pub struct Forwarded {
 }
 
 impl Forwarded {
-    /// Catches them from here on.
+    /// Installs the signal handlers.
     ///
     /// # Errors
-    /// When the system gives no handler or no thread.
+    /// If a handler cannot be installed or the thread cannot be spawned.
     pub fn install() -> std::io::Result<Self> {
         let mut caught = Signals::new(FORWARDED)?;
         let handle = caught.handle();
@@ -33,7 +33,7 @@ impl Forwarded {
         Ok(Self { numbers, handle })
     }
 
-    /// The next one.
+    /// Waits for the next signal and returns its number.
     pub async fn next(&mut self) -> i32 {
         match self.numbers.recv().await {
             Some(number) => number,

@@ -1,17 +1,17 @@
-//! SIGHUP between the first line of `main` and the moment when there is something to reload.
+//! Defers SIGHUP from the start of `main` until there is something to reload.
 //!
-//! It is blocked, not ignored: the kernel keeps one that comes, and delivers it once there is a handler. Ignored, it
-//! would be lost, and jobs would inherit that.
+//! The signal is blocked, not ignored: the kernel keeps it pending and delivers it once a handler is
+//! installed. An ignored signal would be lost, and jobs would inherit that disposition.
 #![expect(unsafe_code, reason = "neither std nor rustix changes the signal mask")]
 
 use libc::{SIG_BLOCK, SIG_UNBLOCK, SIGHUP};
 
-/// Has SIGHUP wait until [`deliver`].
+/// Blocks SIGHUP until [`deliver`].
 pub(crate) fn defer() {
     change_mask(SIG_BLOCK);
 }
 
-/// Lets SIGHUP reach this thread, and the threads that it starts from here on.
+/// Unblocks SIGHUP for this thread and the threads that it spawns from now on.
 pub(crate) fn deliver() {
     change_mask(SIG_UNBLOCK);
 }

@@ -1,17 +1,17 @@
-//! Being a daemon: everything that five daemons share around what each of them is for.
+//! The framework that all five daemons share: settings, command line, lifecycle, logging and listeners.
 //!
 //! | module | concern |
 //! | --- | --- |
 //! | [`settings`] | one table per daemon for flags, environment, file, help and docs |
 //! | [`cli`] | the command line, common subcommands, exit codes; [`main`] |
-//! | [`lifecycle`] | from ready to drained: signals, reloads, the orderly end |
-//! | [`log`], [`signals`], [`drain`], [`readiness`] | the parts of that |
-//! | [`forward`] | signals that are for a child |
-//! | [`admin`], [`metrics`] | the routes and numbers that every daemon shows |
+//! | [`lifecycle`] | from ready to drained: signals, reloads, graceful shutdown |
+//! | [`log`], [`signals`], [`drain`], [`readiness`] | the building blocks of the lifecycle |
+//! | [`forward`] | signal forwarding to a child process |
+//! | [`admin`], [`metrics`] | the routes and metrics that every daemon exposes |
 //! | [`http`], [`tls`] | listeners |
 //! | [`systemd`] | notifications and the unit file |
-//! | [`files`] | how many files a daemon may have open |
-//! | [`state_dir`] | the directory that a daemon keeps its state in |
+//! | [`files`] | the open file limit |
+//! | [`state_dir`] | the locked state directory |
 pub mod admin;
 pub mod cli;
 pub mod drain;
@@ -31,8 +31,8 @@ pub mod state_dir;
 pub mod systemd;
 pub mod tls;
 
-/// Daemons of several threads hand memory from one to another all the time; the system's allocator
-/// pays for that with locks and with pages given back and taken again (docs/adr/0018).
+/// Multi-threaded daemons constantly pass memory between threads. With the system allocator that costs lock
+/// contention, and pages that are released and faulted in again (docs/adr/0018).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

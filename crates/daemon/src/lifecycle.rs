@@ -18,7 +18,7 @@ const LONGEST_RELOAD: Duration = Duration::from_secs(300);
 /// Everything that exists as long as the daemon runs. Created once, before the listeners are opened.
 #[derive(Debug)]
 pub struct Lifecycle {
-    /// Says when no new work may begin, and counts work in flight.
+    /// Signals the shutdown, and counts work in flight.
     pub drain: Drain,
     /// The conditions behind `/readyz`.
     pub readiness: Readiness,
@@ -26,7 +26,7 @@ pub struct Lifecycle {
     pub metrics: Metrics,
     /// The admin routes.
     pub admin: Admin,
-    /// Maximum time of the daemon's own shutdown, in addition to `--drain-timeout`. Zero at first.
+    /// Time allowed for the daemon's own shutdown steps, in addition to `--drain-timeout`. Zero by default.
     pub own_end: Duration,
     loaded: Loaded,
     log: LogControl,
@@ -37,7 +37,7 @@ pub struct Lifecycle {
 }
 
 impl Lifecycle {
-    /// Handles signals from here on: SIGTERM drains the daemon and does not kill it.
+    /// Installs the signal handlers: from now on SIGTERM drains the daemon instead of killing it.
     pub fn new<C>(start: &Start<C>) -> std::io::Result<Self> {
         let program = start.loaded.program();
         let (drain, readiness, metrics) = (Drain::new(), Readiness::new(), Metrics::new(program));
@@ -56,8 +56,8 @@ impl Lifecycle {
         })
     }
 
-    /// Does what has to be done before the daemon can serve, unless a shutdown is requested first:
-    /// then `None`. For starts that wait for something outside, such as a database.
+    /// Runs startup work that waits for something external, such as a database. Returns `None` if a shutdown
+    /// is requested first.
     pub async fn start<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = std::pin::pin!(work);
         loop {
@@ -73,19 +73,18 @@ impl Lifecycle {
         }
     }
 
-    /// Says that the start is over, to `/readyz` and to the service manager, then serves signals
-    /// until the daemon has drained. `apply` puts a reloaded configuration in force, or refuses it
-    /// with a sentence, in which case it must have changed nothing. It may block: signals are still
-    /// noted (any number of SIGHUPs meanwhile are one more reload, SIGTERM goes before that), and the
-    /// watchdog of the service manager is fed for 5 minutes.
+    /// Reports readiness to `/readyz` and the service manager, then handles signals until the daemon has
+    /// drained. `apply` applies a reloaded configuration, or returns an error message and must then have
+    /// changed nothing. It may block: the watchdog is fed for 5 minutes, and signals are still recorded. Any
+    /// number of SIGHUPs meanwhile cause one more reload, and SIGTERM takes priority.
     ///
     /// Runs in any tokio runtime with time enabled.
     pub async fn run<C: Config>(self, apply: impl FnMut(C, &Values) -> Result<(), String>) {
         self.run_and(apply, || true).await;
     }
 
-    /// The same for a daemon that reads something beside its configuration: each reload does `also` in the end, whether
-    /// the configuration was put in force or refused, and says whether what it read is in force.
+    /// Like `run`, for a daemon that reloads more than its configuration. Each reload ends by calling `also`,
+    /// even if the configuration was rejected. `also` returns whether what it read was applied.
     pub async fn run_and<C: Config>(
         mut self,
         mut apply: impl FnMut(C, &Values) -> Result<(), String>,
@@ -190,7 +189,7 @@ impl Lifecycle {
             );
         }
         self.drain.expire();
-        // Work that notices the expiry only has to be dropped; this is not a second deadline.
+        // Give tasks that see the expiry a moment to be dropped. This is not a second deadline.
         self.drain.wait_idle(Duration::from_millis(200)).await;
         tracing::info!("drained");
     }

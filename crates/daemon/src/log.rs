@@ -28,7 +28,7 @@ impl LogControl {
         Self { level: None }
     }
 
-    /// Logs only errors, unless `log-level` is set: for subcommands that do one thing and end.
+    /// Logs only errors, unless `log-level` is set. For one-shot subcommands.
     pub fn quiet(&self, values: &Values) {
         if let Some(handle) = self.level.as_ref().filter(|_| !values.is_set(key!("log-level"))) {
             drop(handle.modify(|level| *level = LevelFilter::ERROR));
@@ -44,7 +44,7 @@ impl LogControl {
     }
 }
 
-/// Starts the log as configured. If the process has a log already, that one stays.
+/// Initializes logging as configured. An existing global subscriber is left in place.
 pub fn init(values: &Values) -> LogControl {
     let Ok(writer) = Writer::start(std::io::stderr()) else {
         return LogControl::none();
@@ -79,7 +79,7 @@ where
     }
 }
 
-/// Writes a field as the default format does, but escapes control characters in its value: they may come from anybody.
+/// Writes a field like the default format, but escapes control characters, because values may be untrusted.
 fn field(
     writer: &mut fmt::format::Writer<'_>,
     field: &Field,
@@ -96,15 +96,15 @@ fn field(
     }
 }
 
-/// Waits until all log lines are written, at most for a second. To be called before the process exits.
+/// Waits up to a second for all log lines to be written. Call it before the process exits.
 pub fn flush() {
     if let Some(writer) = WRITER.get() {
         writer.flush(Duration::from_secs(1));
     }
 }
 
-/// Writes a line to stderr, in order with the log if that was started. A reader of stderr that hangs delays the exit
-/// only by some seconds.
+/// Writes a line to stderr, in order with the log if that has been started. A stalled reader of stderr delays
+/// the exit by only a few seconds.
 pub(crate) fn write_line(line: &str) {
     match WRITER.get() {
         Some(writer) => {
@@ -119,8 +119,8 @@ pub(crate) fn write_line(line: &str) {
 /// The process has one log. It is global because any code that ends the process has to flush it.
 static WRITER: OnceLock<Writer> = OnceLock::new();
 
-/// Maximum number of lines that wait to be written. A reader of stderr that hangs costs the daemon memory for these,
-/// but never blocks it.
+/// Maximum number of queued lines. A stalled reader of stderr costs this much memory, but never blocks the
+/// daemon.
 const WAITING: usize = 4096;
 
 enum Message {
@@ -167,7 +167,7 @@ impl Writer {
     }
 }
 
-/// The subscriber writes each event at once and whole.
+/// The subscriber writes each event in a single call.
 impl Write for Writer {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
         if self.lines.try_send(Message::Line(printable_line(line).into_owned())).is_err() {
@@ -195,19 +195,20 @@ fn level_of(name: &str) -> LevelFilter {
     }
 }
 
-/// Libraries whose log lines are left out: they help only their authors, and we log their errors ourselves.
+/// Noisy libraries, logged only at debug and trace level. Their lines help only their authors, and we log
+/// their errors ourselves.
 const CHATTY: [&str; 1] = ["zookeeper_client"];
 
 fn is_of_interest(event: &Metadata<'_>) -> bool {
     is_shown(event.target(), LevelFilter::current())
 }
 
-/// Whether events of this module are logged at all, at the level that is logged.
+/// Whether events of this target are logged when the log level is `level`.
 fn is_shown(target: &str, level: LevelFilter) -> bool {
     level >= LevelFilter::DEBUG || !CHATTY.iter().any(|chatty| target.starts_with(chatty))
 }
 
-/// Logs that a listener is open, in the one form that scripts wait for.
+/// Logs that a listener is open. Scripts wait for exactly this line.
 pub fn log_listening(role: &str, addr: std::net::SocketAddr) {
     tracing::info!(role, %addr, "listening");
 }

@@ -1,4 +1,4 @@
-//! The registry of a daemon's metrics, with those of the process and of reloads.
+//! The Prometheus registry, with the process and reload metrics that every daemon has.
 use std::fmt;
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -35,7 +35,7 @@ impl Metrics {
         add(&mut self.registry.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// The text form that Prometheus reads.
+    /// Encodes all metrics in the Prometheus text format.
     pub fn encode(&self) -> Result<String, fmt::Error> {
         let mut text = String::new();
         let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
@@ -44,8 +44,8 @@ impl Metrics {
     }
 }
 
-/// Prometheus' own text format out of OpenMetrics, which fewer programs read and browsers do not show. It calls
-/// counters as their samples are called, and has no units.
+/// Converts OpenMetrics to the classic Prometheus text format, which more tools read and browsers display. In
+/// that format a counter is named like its samples, and there are no units.
 fn classic(text: &str) -> String {
     let mut classic = String::with_capacity(text.len());
     let mut lines = text.lines().peekable();
@@ -55,7 +55,7 @@ fn classic(text: &str) -> String {
             classic.extend([line, "\n"]);
             continue;
         };
-        // The type stands on the line behind the help.
+        // The TYPE line follows the HELP line.
         let typed = if word == "HELP" { lines.peek().copied().unwrap_or_default() } else { line };
         let (kind, ending) = match typed.rsplit(' ').next().unwrap_or_default() {
             "counter" => ("counter", "_total"),
@@ -73,7 +73,7 @@ fn classic(text: &str) -> String {
     classic
 }
 
-/// How reloads went: as metrics, and as a condition of readiness that never blocks.
+/// Reports reload results as metrics, and as a non-blocking readiness condition.
 #[derive(Debug, Clone)]
 pub struct ReloadState {
     last_ok: Gauge<i64, AtomicI64>,
@@ -103,14 +103,14 @@ impl ReloadState {
         state
     }
 
-    /// Notes a reload that was applied.
+    /// Records a successful reload.
     pub fn succeeded(&self) {
         self.reloads.inc();
         self.last_ok.set(1);
         self.condition.set(true, "the last reload was applied");
     }
 
-    /// Notes a reload that changed nothing, and why.
+    /// Records a failed reload and its reason.
     pub fn failed(&self, why: &str) {
         self.reloads.inc();
         self.failures.inc();
@@ -120,7 +120,7 @@ impl ReloadState {
     }
 }
 
-/// What the kernel knows of this process, read at each scrape.
+/// Process metrics, read from the kernel at each scrape.
 #[derive(Debug)]
 struct Process {
     started: f64,
@@ -168,13 +168,13 @@ fn resident_bytes() -> Option<u64> {
 }
 
 fn open_files() -> Option<usize> {
-    // The listing itself holds one open.
+    // Do not count the descriptor of the listing itself.
     Some(std::fs::read_dir("/proc/self/fd").ok()?.count().saturating_sub(1))
 }
 
 fn cpu_seconds() -> Option<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The name stands in parentheses and may hold spaces: count from behind it.
+    // The process name is in parentheses and may contain spaces, so count the fields after it.
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let user: f64 = fields.next()?.parse().ok()?;
     let system: f64 = fields.next()?.parse().ok()?;

@@ -1,4 +1,5 @@
-//! Text of others on its way to a terminal: what could steer or reorder the line is shown as `\u009b`, as JSON writes it.
+//! Escapes untrusted text for terminals. Characters that could control or reorder the line are shown as JSON
+//! escapes, such as `\u009b`.
 use std::borrow::Cow;
 
 /// Escapes every control character.
@@ -6,7 +7,7 @@ pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     escape(text, |c| c.is_control() || is_hidden(c))
 }
 
-/// Escapes what JSON leaves, in a line that may have colours.
+/// Escapes the characters that JSON leaves unescaped. Keeps the line's ANSI colours.
 pub(crate) fn printable_line(line: &[u8]) -> Cow<'_, [u8]> {
     if line.iter().all(|byte| *byte < 0x7f) {
         return Cow::Borrowed(line);
@@ -18,7 +19,7 @@ pub(crate) fn printable_line(line: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// Separators of lines and paragraphs, and marks that turn the direction of writing.
+/// Line and paragraph separators, bidirectional controls, and the byte-order mark.
 fn is_hidden(c: char) -> bool {
     matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }

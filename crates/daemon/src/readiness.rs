@@ -1,4 +1,4 @@
-//! Whether the daemon may be sent work, and the named conditions that this depends on.
+//! Readiness: whether the daemon can take traffic, and the named conditions behind `/readyz`.
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::{Value, json};
@@ -37,15 +37,15 @@ impl Default for Readiness {
 }
 
 impl Readiness {
-    /// Not ready: starting.
+    /// Begins in the starting stage, which is not ready.
     pub fn new() -> Self {
         let state = State { stage: Stage::Starting, conditions: Vec::new() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Adds a condition, unmet until its handle says otherwise, or gives the handle of the one that
-    /// has this name. A blocking one makes the daemon unready while it fails: use it only where
-    /// another instance would do better.
+    /// Adds a condition that fails until its handle is set, or returns the handle of the existing one with
+    /// this name. A failing blocking condition makes the daemon unready: use it only if another instance
+    /// would do better.
     pub fn condition(&self, name: &str, blocking: bool) -> ConditionHandle {
         let mut state = self.lock();
         let known = state.conditions.iter().position(|condition| condition.name == name);
@@ -58,7 +58,7 @@ impl Readiness {
         ConditionHandle { readiness: self.clone(), index }
     }
 
-    /// The start is over: from here on the conditions decide.
+    /// Marks startup as complete. From now on the conditions determine readiness.
     pub fn started(&self) {
         let mut state = self.lock();
         if state.stage == Stage::Starting {
@@ -66,17 +66,17 @@ impl Readiness {
         }
     }
 
-    /// The end has begun: not ready any more, whatever the conditions say.
+    /// Marks the start of the shutdown. The daemon stays unready, regardless of the conditions.
     pub fn draining(&self) {
         self.lock().stage = Stage::Draining;
     }
 
-    /// Whether the daemon may be sent work.
+    /// Whether the daemon can take traffic.
     pub fn is_ready(&self) -> bool {
         self.lock().is_ready()
     }
 
-    /// What `/readyz` answers: whether ready, and the JSON of the conditions.
+    /// Whether the daemon is ready, and the JSON body for `/readyz`.
     pub fn report(&self) -> (bool, Value) {
         let state = self.lock();
         let mut conditions = Vec::with_capacity(state.conditions.len() + 1);
@@ -113,7 +113,7 @@ fn stage_json(name: &str, detail: &str) -> Value {
     json!({ "name": name, "ok": false, "blocking": true, "detail": detail })
 }
 
-/// Says how one condition stands.
+/// Updates one condition.
 #[derive(Debug, Clone)]
 pub struct ConditionHandle {
     readiness: Readiness,

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use crate::error::exit;
 
-/// `timeout` and npm signal a process and then its group. Signals within this time count as one.
+/// `timeout` and npm signal a process and then its group. Signals within this window are treated as one.
 const SIGNAL_MERGE_WINDOW: Duration = Duration::from_millis(250);
 
 /// The request that a signal makes.
@@ -18,11 +18,11 @@ const SIGNAL_MERGE_WINDOW: Duration = Duration::from_millis(250);
 pub enum Request {
     /// Read the configuration again.
     Reload,
-    /// Finish what is in flight and end.
+    /// Finish the work in flight and exit.
     Drain,
 }
 
-/// The requests that signals make.
+/// Receives the requests that signals make.
 #[derive(Debug)]
 pub struct Signals {
     pending: Arc<PendingRequests>,
@@ -30,8 +30,8 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Catches the signals from here on, on a thread of its own, so that a second SIGTERM ends the
-    /// process even when every runtime is stuck. A SIGHUP that came since the start is one request.
+    /// Installs the handlers on a dedicated thread, so that a second SIGTERM ends the process even if every
+    /// runtime is stuck. A SIGHUP that has been pending since startup becomes one reload request.
     pub fn install() -> io::Result<Self> {
         let mut caught = Caught::new([SIGHUP, SIGINT, SIGTERM])?;
         crate::hangup::deliver();

@@ -1,4 +1,4 @@
-//! The directory that a daemon keeps its state in: locked, writable, and of a known format.
+//! A daemon's state directory: locked, writable, and in a known format.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
@@ -34,14 +34,14 @@ pub enum StateDirError {
         path.display()
     )]
     Newer {
-        /// The file that says so.
+        /// The format file.
         path: PathBuf,
-        /// The format that it names.
+        /// The format version found in it.
         found: u32,
-        /// The latest format known here.
+        /// The latest format that this version supports.
         known: u32,
     },
-    /// The file that should name the format does not.
+    /// The format file does not contain a version number.
     #[error(
         "{} has no valid format number: restore it from a backup, or move the directory away to start fresh",
         path.display()
@@ -50,12 +50,12 @@ pub enum StateDirError {
         /// The file.
         path: PathBuf,
     },
-    /// The system refused.
+    /// An I/O error.
     #[error("cannot {doing} {}: {source}", path.display())]
     Io {
-        /// What was being done.
+        /// The operation that failed, as a verb.
         doing: &'static str,
-        /// With which file or directory.
+        /// The file or directory concerned.
         path: PathBuf,
         /// The underlying error.
         source: io::Error,
@@ -63,7 +63,7 @@ pub enum StateDirError {
 }
 
 impl StateDirError {
-    /// The exit code of a daemon that cannot go on without the directory.
+    /// The exit code for a daemon that cannot run without the directory.
     pub fn exit_code(&self) -> u8 {
         if matches!(self, Self::Newer { .. }) { 78 } else { 1 }
     }
@@ -74,11 +74,11 @@ impl StateDirError {
 }
 
 impl StateDir {
-    /// Makes the directory unless it is there, locks it, and checks that it can be written.
+    /// Creates the directory if needed, locks it, and checks that it is writable.
     ///
     /// # Errors
-    /// [`StateDirError::Locked`] when another process has it, [`StateDirError::Io`] when it cannot be
-    /// made or written.
+    /// [`StateDirError::Locked`] if another process holds the lock, [`StateDirError::Io`] if the directory
+    /// cannot be created or written.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, StateDirError> {
         let path = path.into();
         fs::create_dir_all(&path).map_err(StateDirError::io("create", &path))?;
@@ -94,13 +94,13 @@ impl StateDir {
         &self.path
     }
 
-    /// Where a file of this directory is.
+    /// The path of a file in this directory.
     pub fn file(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
 
-    /// Checks the format of what is kept here for `purpose`, and writes it down where there is none
-    /// yet. Returns the format found, which may be older than `known`.
+    /// Checks the format version of the data stored for `purpose`, and records `known` if there is none yet.
+    /// Returns the version found, which may be older than `known`.
     ///
     /// # Errors
     /// [`StateDirError::Newer`] when a later version wrote it.
@@ -119,11 +119,11 @@ impl StateDir {
         }
     }
 
-    /// Checks a format as [`check_format`](Self::check_format) does, and notes that files of the known one are written
-    /// from now on. For formats of which each includes the one before.
+    /// Like [`check_format`](Self::check_format), but also upgrades the recorded version to `known`. For
+    /// formats in which each version is a superset of the previous one.
     ///
     /// # Errors
-    /// The same.
+    /// The same as for `check_format`.
     pub fn raise_format(&self, purpose: &str, known: u32) -> Result<(), StateDirError> {
         if self.check_format(purpose, known)? < known {
             let name = format!("{purpose}.format");
@@ -136,7 +136,7 @@ impl StateDir {
     /// Replaces a file atomically: a reader finds the whole old content or the whole new one, even after a crash.
     ///
     /// # Errors
-    /// The error of the system; the old content remains then.
+    /// Any I/O error. The old content remains, unless only the final sync of the directory failed.
     pub fn write_atomic(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let new = self.file(&format!("{name}.new"));
         let mut file = File::create(&new)?;
@@ -149,10 +149,10 @@ impl StateDir {
         File::open(&self.path)?.sync_all()
     }
 
-    /// The content of a file; `None` when there is none.
+    /// The content of a file; `None` if it does not exist.
     ///
     /// # Errors
-    /// What the system says.
+    /// Any other I/O error.
     pub fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         match fs::read(self.file(name)) {
             Ok(bytes) => Ok(Some(bytes)),

@@ -1,4 +1,4 @@
-//! From the table of settings to clap's commands, and from an argument list to a [`Call`].
+//! Argument parsing: builds the clap commands from the settings table, and parses arguments into a [`Call`].
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -17,7 +17,7 @@ pub fn command(program: &'static Program) -> Command {
         .max_term_width(100)
         .args(program.settings_for(None).into_iter().filter_map(|s| setting_arg(program, s)))
         .args(common_args(program))
-        // Added by hand, so that they stand under their heading instead of on top of the page.
+        // Added explicitly, so that they appear under their heading and not at the top of the help.
         .disable_help_flag(true)
         .disable_version_flag(true)
         .disable_help_subcommand(true)
@@ -48,8 +48,8 @@ pub fn command(program: &'static Program) -> Command {
     root
 }
 
-/// The command tree with the words of each choice, which shells complete. For parsing they stay
-/// out, so that a wrong word is reported together with all other problems.
+/// The command tree for shell completion, with the values of each choice. The parser's tree omits them, so
+/// that an invalid value is reported together with all other problems.
 pub(super) fn completed(program: &'static Program) -> Command {
     program.all_settings().into_iter().fold(command(program), |tree, setting| {
         let known = setting.flag.is_some() && tree.get_arguments().any(|arg| arg.get_id() == setting.key);
@@ -63,7 +63,7 @@ pub(super) fn completed(program: &'static Program) -> Command {
     })
 }
 
-/// What the service's own command line can hold beside the settings of all subcommands.
+/// The settings of the subcommand that the unit runs, which `service install` accepts too.
 fn unit_settings(program: &Program) -> impl Iterator<Item = &'static Setting> {
     let of_unit = program.subcommands.iter().filter(|known| Some(known.name) == program.unit.subcommand);
     of_unit.flat_map(|known| known.settings)
@@ -102,7 +102,7 @@ fn setting_arg(program: &Program, setting: &'static Setting) -> Option<Arg> {
         arg = arg.short(letter);
     }
     if !setting.kind.is_list() {
-        // Given by a script and again by its caller, the later one counts.
+        // The last occurrence wins, so that a caller can override a flag that a wrapper script sets.
         arg = arg.overrides_with(setting.key);
     }
     arg = match setting.kind {
@@ -153,7 +153,7 @@ fn common_args(program: &Program) -> [Arg; 5] {
     ]
 }
 
-/// Reads an argument list, the program's name included.
+/// Parses an argument list that starts with the program name.
 pub fn parse(
     program: &'static Program,
     arguments: impl IntoIterator<Item = OsString>,
@@ -193,7 +193,7 @@ pub fn parse(
     Ok(call)
 }
 
-/// The error of an unknown flag with our hint in the place of clap's, which goes by letters alone.
+/// Replaces clap's suggestion for an unknown flag, which considers only spelling, with our own.
 fn with_hint(mut error: clap::Error, tree: &Command, arguments: &[OsString]) -> clap::Error {
     let unknown = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
     let Some(name) = unknown.strip_prefix("--").filter(|_| error.kind() == ErrorKind::UnknownArgument) else {
@@ -243,7 +243,7 @@ fn collect(program: &'static Program, own: Option<&'static Subcommand>, matches:
     Call { subcommand, flags, arguments, action }
 }
 
-/// One plain sentence for a call that the help does not have.
+/// Condenses a clap usage error into one line.
 pub(super) fn sentence(error: &clap::Error) -> String {
     let text = error.to_string();
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());

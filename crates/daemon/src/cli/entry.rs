@@ -1,4 +1,4 @@
-//! The entry of every daemon: from the argument list to the exit code.
+//! The entry point of every daemon: parses the arguments, runs the action and returns the exit code.
 use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
@@ -10,32 +10,32 @@ use crate::log::LogControl;
 use crate::printable::printable;
 use crate::settings::{Config, Environment, Loaded, Problems, Program, print_config, reference_table};
 
-/// What a daemon starts with.
+/// The input of a daemon's `run` function.
 #[derive(Debug)]
 pub struct Start<C> {
     /// The daemon's own configuration.
     pub config: C,
-    /// The values from which it was made, for reloads.
+    /// The values that `config` was built from, kept for reloads.
     pub loaded: Loaded,
-    /// The subcommand, where one of the daemon's own was called.
+    /// The subcommand, if one of the daemon's own was called.
     pub subcommand: Option<&'static str>,
-    /// The arguments of the subcommand that are not flags.
+    /// The positional arguments of the subcommand.
     pub arguments: Arguments,
-    /// Changes the log's level.
+    /// Changes the log level.
     pub log: LogControl,
 }
 
 impl<C> Start<C> {
-    /// For a subcommand that does one thing and ends: logs only errors, unless `log-level` is set, and lets SIGHUP end
-    /// the process, as when its terminal is closed.
+    /// Sets up a one-shot subcommand: logs only errors, unless `log-level` is set, and lets SIGHUP terminate
+    /// the process, for example when its terminal is closed.
     pub fn one_shot(&self) {
         crate::hangup::deliver();
         self.log.quiet(self.loaded.values());
     }
 }
 
-/// Runs a daemon with the process's arguments and environment, to its exit code. Nothing but `supervise::enter` may
-/// come before it in `main`: from its first line on, SIGHUP does not end the process.
+/// Runs a daemon with the process's arguments and environment, and returns its exit code. Only
+/// `supervise::enter` may precede it in `main`: its first step keeps SIGHUP from terminating the process.
 pub fn main<C: Config>(program: &'static Program, run: fn(Start<C>) -> anyhow::Result<()>) -> ExitCode {
     crate::hangup::defer();
     let environment = std::env::vars_os()
@@ -45,7 +45,7 @@ pub fn main<C: Config>(program: &'static Program, run: fn(Start<C>) -> anyhow::R
     ExitCode::from(code)
 }
 
-/// Like [`main`], with the arguments and environment given.
+/// Like [`main`], with explicit arguments and environment.
 pub fn main_with<C: Config>(
     program: &'static Program,
     arguments: impl IntoIterator<Item = OsString>,
@@ -55,7 +55,7 @@ pub fn main_with<C: Config>(
     let call = match parse(program, arguments) {
         Ok(call) => call,
         Err(error) if !error.use_stderr() => {
-            // Help or version was requested; a closed pipe is no failure.
+            // Help or version was requested. A closed pipe is not an error.
             drop(error.print());
             return exit::DONE;
         }
@@ -77,7 +77,7 @@ pub fn main_with<C: Config>(
     }
 }
 
-/// The chain of causes as one sentence, each cause once.
+/// Joins the chain of causes into one line, without duplicates.
 fn one_line(error: &anyhow::Error) -> String {
     let mut sentence = String::new();
     for cause in error.chain() {
@@ -97,7 +97,7 @@ fn complain(program: &Program, text: &str) {
 
 fn write_stdout(text: &str) -> anyhow::Result<()> {
     match std::io::stdout().write_all(text.as_bytes()) {
-        // `daemon --print-config | head` is no failure.
+        // `daemon --print-config | head` is not an error.
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
         result => result
             .map_err(|error| Failure::running(format!("cannot write to standard output: {error}")).into()),
@@ -162,7 +162,7 @@ fn check<C: Config>(program: &'static Program, call: Call, environment: Environm
     write_stdout(&format!("{}{what}: good\n", config.report()))
 }
 
-/// The page of the program, and behind it what its subcommands have of their own.
+/// The man page of the program, followed by the options of its subcommands.
 fn man_page(program: &'static Program) -> std::io::Result<String> {
     let tree = command(program);
     let mut page = Vec::new();
@@ -172,7 +172,7 @@ fn man_page(program: &'static Program) -> std::io::Result<String> {
         let Some(own) = tree.find_subcommand(known.name) else { continue };
         let mut options = Vec::new();
         clap_mangen::Man::new(own.clone()).render_options_section(&mut options)?;
-        // Its headings are parts of this one.
+        // Demote its sections to subsections.
         let options = String::from_utf8_lossy(&options).replace(".SH ", ".SS ");
         page.push_str(&format!(
             ".SH \"OPTIONS OF {}\"\n{}.\n{options}",
@@ -190,13 +190,13 @@ fn routes(program: &Program) -> String {
     all.map(|(path, methods)| format!("{path} {methods}\n")).collect()
 }
 
-/// Prints each problem on a line of its own. The returned failure only has the exit code.
+/// Prints each problem on its own line. The returned failure carries only the exit code.
 fn refused(program: &Program, problems: &Problems, usage: bool) -> Failure {
     for warning in problems.warnings() {
         complain(program, &format!("warning: {warning}"));
     }
     for problem in problems.iter() {
-        // Editors and CI systems find the line by this form.
+        // Editors and CI systems recognize this `FILE:LINE:` format.
         drop(writeln!(std::io::stderr(), "{problem}"));
     }
     let code = if usage { exit::USAGE } else { exit::CONFIG };

@@ -1,4 +1,4 @@
-//! `healthcheck`: asks the running daemon's `/readyz`.
+//! The `healthcheck` subcommand: queries the running daemon's `/readyz`.
 use super::running::{Answer, api, exchange};
 use crate::error::Failure;
 use crate::settings::{Address, Program, Values};

@@ -1,5 +1,5 @@
-//! The command line: flags from the table of settings, subcommands that every daemon has, exit
-//! codes, and the entry that a daemon's `main` calls.
+//! The command line: flags generated from the settings table, the common subcommands, exit codes, and the
+//! entry point that a daemon's `main` calls.
 mod command;
 mod entry;
 mod healthcheck;
@@ -16,33 +16,33 @@ pub use running::{Answer, ask_running};
 /// A parsed command line.
 #[derive(Debug)]
 pub struct Call {
-    /// The daemon's own subcommand, or `None` for the bare program.
+    /// The daemon's own subcommand, or `None` if none was given.
     pub subcommand: Option<&'static str>,
-    /// The flags as texts.
+    /// The flag values, not yet parsed.
     pub flags: crate::settings::Flags,
-    /// The arguments of a subcommand that are not flags.
+    /// The positional arguments of the subcommand.
     pub arguments: Arguments,
-    /// What to do with them.
+    /// The requested action.
     pub(crate) action: Action,
 }
 
-/// The arguments of a subcommand that are not flags, by their names in its table.
+/// The positional arguments of a subcommand, by their declared names.
 #[derive(Debug, Clone, Default)]
 pub struct Arguments(BTreeMap<&'static str, Vec<String>>);
 
 impl Arguments {
-    /// The first argument of this name.
+    /// The first value of this argument; `None` if it was not given.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.all(name).first().map(String::as_str)
     }
 
-    /// All arguments of this name.
+    /// All values of this argument; empty if it was not given.
     pub fn all(&self, name: &str) -> &[String] {
         self.0.get(name).map_or(&[], Vec::as_slice)
     }
 }
 
-/// What to do with a configuration.
+/// The action that the command line requests.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Run,

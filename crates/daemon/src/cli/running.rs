@@ -1,4 +1,4 @@
-//! Requests to the running daemon, found through the same settings that it was started with.
+//! A minimal HTTP client for the running daemon's API, located through the settings it was started with.
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
@@ -7,22 +7,23 @@ use crate::error::Failure;
 use crate::settings::{Address, Api, Key, Loaded, Program, Values};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// More than any answer to these requests needs.
+/// Maximum response size in bytes; far more than these requests need.
 const MOST: u64 = 1 << 20;
 
-/// What the daemon answered.
+/// The daemon's response.
 #[derive(Debug)]
 pub struct Answer {
-    /// The status, `200` and so on; what stands in its place where the answer is not HTTP.
+    /// The status code, such as `200`. If the response is not HTTP, its second word.
     pub status: String,
     /// The body.
     pub body: String,
 }
 
-/// Sends `METHOD /path` without a body to the daemon that runs with these settings; `token` is the bearer token's text.
+/// Sends `METHOD /path` without a body to the daemon that runs with these settings. `token` is the bearer
+/// token.
 ///
 /// # Errors
-/// The daemon has no API by these settings, or does not answer.
+/// If these settings configure no API, or the daemon does not respond.
 pub fn ask_running(
     loaded: &Loaded,
     method: &str,
@@ -34,7 +35,7 @@ pub fn ask_running(
     exchange(&address, tls, &format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{token}\r\n"))
 }
 
-/// Where the API is, and whether it is within TLS.
+/// The address of the API, and whether it uses TLS.
 pub(super) fn api(program: &Program, values: &Values) -> Result<(Address, bool), Failure> {
     let (address, certificates) = match program.api {
         Api::None => return Err(Failure::usage(format!("{} has no API to query", program.name))),
@@ -51,7 +52,7 @@ pub(super) fn api(program: &Program, values: &Values) -> Result<(Address, bool),
     Ok((address, certificates.iter().any(|key| values.opt_path(Key(key)).is_some())))
 }
 
-/// Sends `request` and takes the answer.
+/// Sends `request` and reads the response.
 pub(super) fn exchange(address: &Address, tls: bool, request: &str) -> Result<Answer, Failure> {
     let exchanged = || {
         let stream = connect(address).map_err(|error| error.to_string())?;
@@ -75,7 +76,7 @@ impl Answer {
     }
 }
 
-/// Dials the first address that answers; a daemon on every interface is reached over loopback.
+/// Connects to the first address that accepts. A daemon on the wildcard address is reached over loopback.
 fn connect(address: &Address) -> std::io::Result<TcpStream> {
     let candidates: Vec<SocketAddr> = match address.host() {
         None => vec![(Ipv4Addr::LOCALHOST, address.port()).into()],
@@ -111,7 +112,7 @@ fn send_and_read(mut stream: impl Read + Write, request: &str) -> std::io::Resul
     stream.flush()?;
     let mut answer = Vec::new();
     match stream.take(MOST).read_to_end(&mut answer) {
-        // TLS peers may end without saying good-bye; what counts is whether an answer came.
+        // TLS peers may close without `close_notify`. Only a missing response is an error.
         Err(error) if answer.is_empty() => Err(error),
         _ => Ok(String::from_utf8_lossy(&answer).into_owned()),
     }

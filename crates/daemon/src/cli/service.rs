@@ -1,4 +1,4 @@
-//! `service install | remove | start | stop | status`: writes the systemd unit and drives systemctl.
+//! `service install | remove | start | stop | status`: writes the systemd unit and runs systemctl.
 use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::error::Failure;
 use crate::settings::{Environment, Flags, Key, Kind, Loaded, Program, Source, Values, key};
 use crate::systemd::{UnitOptions, unit_text};
 
-/// What the command line requests.
+/// A parsed `service` command.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     verb: Verb,
@@ -76,7 +76,7 @@ pub(super) fn subcommand(program: &Program) -> Command {
         .subcommands(verbs)
 }
 
-/// The request of `service VERB` or of a bare `VERB`.
+/// Parses `service VERB` or a bare `VERB`.
 pub(super) fn request(word: &str, matches: &ArgMatches) -> Result<Request, clap::Error> {
     if word == "service" {
         return match matches.subcommand() {
@@ -94,7 +94,7 @@ pub(super) fn request(word: &str, matches: &ArgMatches) -> Result<Request, clap:
     Ok(Request { verb: *verb, root, name, user, executable })
 }
 
-/// Does what was requested; the text is for stdout.
+/// Executes the request and returns the text for stdout.
 pub(super) fn perform(
     program: &'static Program,
     request: &Request,
@@ -138,7 +138,8 @@ fn no_systemctl(error: std::io::Error) -> Failure {
     })
 }
 
-/// The flags that were given, as words for the unit: it runs elsewhere, so paths are made absolute.
+/// The given flags as arguments for the unit. Paths are made absolute, because the service has a different
+/// working directory.
 fn words(
     program: &Program,
     flags: &Flags,
@@ -155,14 +156,15 @@ fn words(
     Ok(words)
 }
 
-/// How long the end may take.
+/// The maximum duration of a graceful shutdown with these settings.
 fn stop_within(program: &Program, values: &Values) -> Duration {
     let own = program.unit.stop_after.iter().map(|key| Key(key));
     let keys = [key!("drain-delay"), key!("drain-timeout")].into_iter().chain(own);
     keys.filter_map(|key| values.opt_duration(key)).fold(Duration::ZERO, Duration::saturating_add)
 }
 
-/// The directory for state, where flags or file name one. In a file, a relative one means nothing to a service.
+/// The state directory, if a flag or the file sets one. A relative path in the file is ignored, because the
+/// service has a different working directory.
 fn state_dir(program: &Program, values: &Values) -> Option<PathBuf> {
     let flag = program.unit.state_flag?;
     let own = program.settings_for(program.unit.subcommand);
@@ -174,7 +176,7 @@ fn state_dir(program: &Program, values: &Values) -> Option<PathBuf> {
     }
 }
 
-/// The directories that are named as `file:DIR`, by which services of one host meet.
+/// The directories given as `file:DIR`, through which the services of one host coordinate.
 fn shared_folders(program: &Program, values: &Values) -> Result<Vec<PathBuf>, Failure> {
     let mut folders = Vec::new();
     for setting in program.settings_for(program.unit.subcommand) {
@@ -195,7 +197,7 @@ fn shared_folders(program: &Program, values: &Values) -> Result<Vec<PathBuf>, Fa
     Ok(folders)
 }
 
-/// What a unit of ours says of its configuration and its job.
+/// Extracts the configuration file and the job from the `ExecStart` line of a unit that we wrote.
 fn flags_of(unit: &str, key: &'static str) -> Flags {
     let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap_or_default();
     let word = |flag: &str| {
@@ -214,7 +216,7 @@ fn flags_of(unit: &str, key: &'static str) -> Flags {
 struct Service {
     name: String,
     unit: PathBuf,
-    /// Whether the unit is one of the running system.
+    /// Whether the unit belongs to the running system, and not to another `--root`.
     live: bool,
 }
 
@@ -225,7 +227,8 @@ impl Service {
         request: &Request,
         flags: &Flags,
     ) -> Result<String, Failure> {
-        // Every user of the host can read the unit, and a service that refuses its flags never starts.
+        // Validate first: every user of the host can read the unit, and a service with invalid flags never
+        // starts.
         let problems = Loaded::flag_problems(program, program.unit.subcommand, flags);
         if !problems.is_empty() {
             return Err(Failure::usage(problems.to_string().replace('\n', "; ")));
@@ -278,7 +281,7 @@ impl Service {
         Ok(report)
     }
 
-    /// Refuses to take the place of a unit that runs something else.
+    /// Refuses to overwrite a unit that runs a different job.
     fn check_job(&self, program: &'static Program, flags: &Flags, values: &Values) -> Result<(), Failure> {
         let (Some(key), Ok(text)) = (program.unit.job, std::fs::read_to_string(&self.unit)) else {
             return Ok(());
@@ -301,7 +304,8 @@ impl Service {
         )))
     }
 
-    /// Refuses what the service could never start with: of another system nothing is known.
+    /// Rejects paths that the sandbox hides from the service. Skipped for another `--root`, whose layout is
+    /// unknown.
     fn check_paths(&self, options: &UnitOptions) -> Result<(), Failure> {
         let paths = std::iter::once(options.executable.as_str())
             .chain(options.config.as_deref())
@@ -350,7 +354,7 @@ impl Service {
             let state = if self.unit.exists() { "installed" } else { "not installed" };
             return Ok(format!("{}: {state}\n", self.name));
         }
-        // Its words and its exit code, which says more than whether it worked: 3 for a service that is stopped.
+        // Pass on systemctl's output and exit code, which is meaningful: 3 means that the service is stopped.
         let mut systemctl = Process::new("systemctl");
         let status = systemctl.args(["status", "--no-pager", &self.name]).status().map_err(no_systemctl)?;
         match status.code().and_then(|code| u8::try_from(code).ok()) {
@@ -359,7 +363,7 @@ impl Service {
         }
     }
 
-    /// From a first line such as `systemd 257 (257.9-1)`.
+    /// Parses the version from a line such as `systemd 257 (257.9-1)`.
     fn systemd_version(&self) -> Option<u32> {
         let output = self.call(&["--version"]).ok()?;
         String::from_utf8_lossy(&output.stdout).split_whitespace().nth(1)?.parse().ok()

@@ -1,11 +1,12 @@
-//! The files that a configuration names: the service has to see them, and its unit has to let it write some.
+//! Files that the configuration refers to. The unit's sandbox must let the service see them, and write some.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::settings::{Environment, Flags, Key, Kind, Loaded, Program, Row, Values};
 
-/// By the flags and the file that the unit will name, which may stand below another root. Its environment is another one.
+/// The values that the service will get from its flags and its file, which may be under another root. The
+/// current environment is ignored, because the service will not inherit it.
 pub(super) fn values(program: &'static Program, root: &Path, flags: &Flags) -> Values {
     let mut flags = flags.clone();
     let below = |path: &String| root.join(path.trim_start_matches('/')).display().to_string();
@@ -15,10 +16,10 @@ pub(super) fn values(program: &'static Program, root: &Path, flags: &Flags) -> V
     Loaded::best_effort(program, program.unit.subcommand, &flags, &Environment::default())
 }
 
-/// What the unit's sandbox hides from the service (`ProtectHome`, `PrivateTmp`).
+/// Directories that the unit's sandbox hides from the service (`ProtectHome`, `PrivateTmp`).
 pub(super) const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 
-/// A line for each file of the configuration that the unit hides from the service. A drop-in may show it.
+/// A warning line for each configured file that the unit hides from the service. A drop-in can expose it.
 pub(super) fn hidden(values: &Values) -> String {
     let is_hidden = |path: &PathBuf| HIDDEN.iter().any(|top| path.starts_with(top));
     let line = |path: PathBuf| {
@@ -30,7 +31,7 @@ pub(super) fn hidden(values: &Values) -> String {
     named(values).into_iter().filter(is_hidden).map(line).collect()
 }
 
-/// The files of all settings, and the programs of commands.
+/// The paths in all settings, including the executables of commands.
 fn named(values: &Values) -> Vec<PathBuf> {
     let mut paths = Vec::new();
     for setting in &values.settings {
@@ -53,8 +54,8 @@ fn named(values: &Values) -> Vec<PathBuf> {
     paths
 }
 
-/// The folders of the files that the service writes: a file is replaced by one that is made beside it. Without the one
-/// that systemd makes for the service.
+/// The parent directories of the files that the service writes: it replaces a file by renaming a temporary
+/// one next to it. Excludes the runtime directory that systemd creates.
 pub(super) fn folders(program: &Program, values: &Values) -> BTreeSet<PathBuf> {
     let mut folders = BTreeSet::new();
     let own = program.unit.extra.iter().find_map(|line| line.strip_prefix("RuntimeDirectory="));
@@ -69,7 +70,7 @@ pub(super) fn folders(program: &Program, values: &Values) -> BTreeSet<PathBuf> {
     folders
 }
 
-/// What is left to do where the service gets a user of its own, which owns none of them.
+/// Advice for a service that gets a dynamic user, which owns none of these directories.
 pub(super) fn advice(folders: &BTreeSet<PathBuf>, user: Option<&str>) -> String {
     if folders.is_empty() || user.is_some() {
         return String::new();

@@ -1,4 +1,4 @@
-//! Parts of the answers of all APIs.
+//! Response helpers that all APIs share.
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -9,7 +9,7 @@ use http::{HeaderValue, Response};
 use http_body::{Body, Frame};
 use tokio::sync::mpsc;
 
-/// An answer with status 200 that no cache may keep.
+/// A 200 response with `Cache-Control: no-store`.
 pub fn uncached<B>(content_type: &'static str, body: B) -> Response<B> {
     let mut answer = Response::new(body);
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -17,7 +17,7 @@ pub fn uncached<B>(content_type: &'static str, body: B) -> Response<B> {
     answer
 }
 
-/// A stream of events as the body of an answer. It ends when its sender is dropped.
+/// A response body that streams events. It ends when its sender is dropped.
 #[derive(Debug)]
 pub struct EventBody(pub mpsc::Receiver<Bytes>);
 

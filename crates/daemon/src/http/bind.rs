@@ -1,4 +1,4 @@
-//! Listening sockets from addresses as people write them.
+//! Binds listening sockets to configured addresses.
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::time::Duration;
@@ -7,14 +7,14 @@ use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
 use crate::settings::Address;
 
-/// Connections that wait for `accept`; the kernel caps it at its own `somaxconn`.
+/// Listen backlog. The kernel caps it at `somaxconn`.
 const BACKLOG: i32 = 4096;
 
-/// The kernel buffers only this many unsent bytes for a client. So we notice that a slow client reads whenever about
-/// half of them have been sent, and not only after megabytes.
+/// `TCP_NOTSENT_LOWAT`: the most unsent bytes that the kernel buffers for a client. This lets us see a slow
+/// reader's progress after about half as many bytes, instead of after megabytes.
 const UNSENT_LOW_WATER: u32 = 128 * 1024;
 
-/// Why an address cannot be listened on.
+/// Failure to listen on an address.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {address}: {reason}")]
 pub struct BindError {
@@ -39,7 +39,7 @@ impl BindError {
     }
 }
 
-/// A bound socket that listens already: a client that connects now waits for `accept`.
+/// A socket that is already listening: clients that connect now wait in the backlog.
 #[derive(Debug)]
 pub struct Listener {
     pub(super) socket: TcpListener,
@@ -54,7 +54,7 @@ impl Listener {
         Ok(Self { socket, addr })
     }
 
-    /// The address with the port that was chosen.
+    /// The bound address, with the actual port if 0 was requested.
     pub const fn addr(&self) -> SocketAddr {
         self.addr
     }
@@ -65,11 +65,11 @@ pub fn bind(address: &Address) -> Result<Listener, BindError> {
     bind_with(address, false)
 }
 
-/// Binds `count` sockets on one port, between which the kernel shares connections out: one for
-/// each core's own runtime.
+/// Binds `count` sockets to one port with `SO_REUSEPORT`, one for each core's runtime. The kernel distributes
+/// connections among them.
 pub fn bind_per_core(address: &Address, count: usize) -> Result<Vec<Listener>, BindError> {
     let first = bind_with(address, true)?;
-    // With port 0 the others follow the first, with a name they take the address that it got.
+    // The other sockets reuse the address of the first: its port if 0 was given, its IP if a name was.
     let (chosen, dual) = (first.addr, address.host().is_none());
     let mut all = vec![first];
     for _ in 1..count {
@@ -95,8 +95,8 @@ fn bind_with(address: &Address, reuse_port: bool) -> Result<Listener, BindError>
     let mut last = None;
     let dual = address.host().is_none();
     for candidate in candidates {
-        // Sockets that share a port would share it with another daemon of the same user, in silence:
-        // one that does not share finds out.
+        // With `SO_REUSEPORT` we would silently share the port with another daemon of the same user. A trial
+        // bind without it detects the conflict.
         let alone = if reuse_port && port != 0 { open(candidate, false, dual).map(drop) } else { Ok(()) };
         let listener = alone.and_then(|()| open(candidate, reuse_port, dual)).and_then(Listener::from_std);
         match listener {
@@ -116,13 +116,13 @@ fn open(addr: SocketAddr, reuse_port: bool, dual: bool) -> io::Result<TcpListene
     if addr.is_ipv6() {
         socket.set_only_v6(!dual)?;
     }
-    // A restart must not wait for the connections of the process before it.
+    // A restart must not wait for the previous process's connections to time out.
     socket.set_reuse_address(true)?;
     if reuse_port {
         socket.set_reuse_port(true)?;
     }
-    // Accepted connections inherit these, which saves system calls for each. Probes find the peers
-    // that vanished in the middle of a stream that only we write to.
+    // Accepted connections inherit these options, which saves system calls. Keepalive probes detect peers
+    // that vanish during a stream that only we write to.
     socket.set_tcp_nodelay(true)?;
     let probes =
         TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15));

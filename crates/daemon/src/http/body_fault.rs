@@ -9,7 +9,7 @@ pub(super) const BYTES_PER_SECOND: u64 = 500;
 /// Why the body of a request was refused. The rest of it is not read, so the connection has to be closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BodyFault {
-    /// More bytes than the limit: 413.
+    /// The body exceeds the size limit: 413.
     #[error("the body is larger than {limit} bytes (max-body)")]
     TooLarge {
         /// The limit.
@@ -36,7 +36,7 @@ pub enum BodyFault {
 }
 
 impl BodyFault {
-    /// The status of the answer.
+    /// The status of the error response.
     pub fn status(&self) -> StatusCode {
         match self {
             Self::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,

@@ -1,4 +1,4 @@
-//! Limits the memory that the bodies of all requests take together.
+//! The memory budget shared by all request bodies.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::body_fault::BodyFault;
 
-/// Counts the memory for the bodies of all requests. Clones share one count.
+/// Tracks the memory that all request bodies use. Clones share one counter.
 #[derive(Debug, Default, Clone)]
 pub struct Buffer(Arc<AtomicU64>);
 
@@ -18,7 +18,7 @@ pub struct Reserved {
 }
 
 impl Buffer {
-    /// A reservation that is empty at first.
+    /// Creates an empty reservation.
     pub fn reserve(&self) -> Reserved {
         Reserved { buffer: self.clone(), bytes: 0 }
     }
@@ -44,7 +44,7 @@ impl Reserved {
         Ok(())
     }
 
-    /// Another reservation in the same buffer, empty at first.
+    /// Creates another empty reservation in the same buffer.
     pub fn another(&self) -> Self {
         self.buffer.reserve()
     }

@@ -24,14 +24,15 @@ use super::streams::{Answer, Answering, Streams};
 use crate::drain::Drain;
 use crate::tls::Tls;
 
-/// Interval between pings to a silent HTTP/2 peer, and the time it has for an answer.
+/// Interval between pings to a silent HTTP/2 peer, and the timeout for its reply.
 const PING: Duration = Duration::from_secs(20);
 /// hyper's own limit, up to which it parses header fields without allocating.
 const PARSED_IN_PLACE: usize = 100;
-/// Maximum number of open HTTP/2 requests of one connection: as few as RFC 9113 recommends, because each takes memory.
+/// Maximum concurrent HTTP/2 streams per connection. This is the lowest value that RFC 9113 recommends,
+/// because each stream takes memory.
 const STREAMS: u32 = 100;
-/// Bytes of each HTTP/2 answer that wait to be written: two frames, so that one is made while the
-/// other is on its way. All of a connection: 3.2 MB, for no longer than the time to send.
+/// Send buffer per HTTP/2 stream: two frames, so that one is produced while the other is sent. That is at
+/// most 3.2 MB per connection, held no longer than the send timeout.
 const SEND_BUFFER: usize = 32 * 1024;
 /// Maximum number of HTTP/2 requests that a client has cancelled before they were served ("rapid reset"). One more ends
 /// the connection. Honest clients cancel few.
@@ -51,16 +52,16 @@ pub struct Peer {
     pub tls: Option<TlsPeer>,
 }
 
-/// What the TLS handshake says about the client.
+/// Client details from the TLS handshake.
 #[derive(Debug, Clone)]
 pub struct TlsPeer {
     /// The certificate, verified against the client CA.
     pub certificate: Option<CertificateDer<'static>>,
-    /// The name that the peer requested (SNI).
+    /// The server name that the client requested (SNI).
     pub server_name: Option<String>,
 }
 
-/// What every connection of a server shares.
+/// State that all connections of a server share.
 #[derive(Debug, Clone)]
 pub(super) struct Shared {
     pub(super) limits: Limits,
@@ -89,7 +90,7 @@ pub(super) async fn serve<S, B, E>(
         let io = Watched::new(TokioIo::new(stream), progress.clone());
         return serve_http1(io, service, &shared, progress).await;
     };
-    // On the heap: otherwise connections without TLS would take as much memory as those with it.
+    // Boxed, or plaintext connections would take as much memory as TLS connections.
     let served = async {
         let Some((stream, peer, http2)) = shake_hands(stream, addr, tls.current(), &shared.limits).await
         else {
@@ -106,7 +107,8 @@ pub(super) async fn serve<S, B, E>(
     Box::pin(served).await;
 }
 
-/// Makes the TLS handshake. Returns the stream, the client, and whether it uses HTTP/2; `None` if the handshake failed.
+/// Performs the TLS handshake. Returns the stream, the client, and whether it uses HTTP/2; `None` if the
+/// handshake failed.
 pub(super) async fn shake_hands(
     stream: Socket,
     addr: SocketAddr,
@@ -186,8 +188,8 @@ pub(super) async fn serve_http2<I, S, B, E>(
     drive(connection, shutdown_requested, |connection| connection.graceful_shutdown()).await;
 }
 
-/// Polls a connection to its end, and shuts it down when `shutdown_requested` resolves. For HTTP/1, where only
-/// the drain requests that, it costs one atomic load per wake-up.
+/// Drives a connection to completion, and shuts it down gracefully when `shutdown_requested` resolves. For
+/// HTTP/1, where only the drain requests that, the check costs one atomic load per wake-up.
 async fn drive<C, T, X>(
     connection: C,
     shutdown_requested: impl Future<Output = ()>,
@@ -210,7 +212,7 @@ async fn drive<C, T, X>(
         }
     });
     if let Err(error) = ended.await {
-        // Peers that vanish or talk nonsense are daily business.
+        // Peers that vanish or send garbage are routine.
         tracing::debug!("connection ended: {error}");
     }
 }

@@ -1,16 +1,18 @@
-//! Checks who may make changes through an API: by address, token or certificate, and by the origin of a page.
+//! Access control for API requests that make changes: by listen address, token, client certificate and
+//! origin.
 //!
-//! A web page can make the browser of a visitor send requests to this API. Such requests carry the origin of the page,
-//! which is compared with the allowed origin and with the called host. An attacker can let the name of a page point to
-//! this host (DNS rebinding), so that the two hosts are equal. Therefore a host name counts only if a token, a
-//! certificate or `--insecure-api` allows the call; with TLS, the browser has compared the name with our certificate.
+//! A web page can make a visitor's browser send requests to this API (CSRF). Such requests carry the page's
+//! origin, which is compared with the allowed origin and with the `Host` header. With DNS rebinding, an
+//! attacker can point the page's host name at this host, so that the two match. A host name is therefore
+//! trusted only if a token, a certificate or `--insecure-api` authorizes the call. With TLS, the browser has
+//! checked the name against our certificate.
 use std::net::{IpAddr, SocketAddr};
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 use super::Token;
 
-/// The rules for changes.
+/// The access rules for requests that make changes.
 #[derive(Debug, Clone, Default)]
 pub struct Guard {
     /// The bearer token that changes require.
@@ -19,7 +21,7 @@ pub struct Guard {
     pub certificates: bool,
     /// Whether every client that reaches the API may make changes (`--insecure-api`).
     pub insecure: bool,
-    /// The origin whose pages may call, or `*`.
+    /// The origin that CORS allows, or `*`.
     pub cors_origin: Option<String>,
 }
 
@@ -42,10 +44,10 @@ impl Guard {
         local.to_canonical().is_loopback() || self.token.is_some() || self.certificates || self.insecure
     }
 
-    /// Whether the caller who sent `headers` to `local` may make a change.
+    /// Checks whether the client that sent `headers` to `local` may make a change.
     ///
     /// # Errors
-    /// Why not.
+    /// The first check that failed.
     pub fn check(
         &self,
         headers: &HeaderMap,
@@ -64,15 +66,15 @@ impl Guard {
         self.foreign_origin(headers).map_or(Ok(()), |origin| Err(Forbidden::ForeignOrigin(origin)))
     }
 
-    /// Whether pages of this origin may call.
+    /// Whether CORS allows this origin.
     pub fn allows_origin(&self, origin: &str) -> bool {
         self.cors_origin.as_deref().is_some_and(|allowed| {
             allowed == "*" || allowed.trim_end_matches('/').eq_ignore_ascii_case(origin)
         })
     }
 
-    /// Adds the CORS headers: which pages may read the answer and its `exposed` fields. For a preflight request also
-    /// what pages may send to a route with these methods.
+    /// Adds the CORS headers that let the allowed origin read the response and its `exposed` headers. For a
+    /// preflight request, also adds the allowed methods (`allow`) and headers.
     pub fn add_cors(
         &self,
         request: &HeaderMap,
@@ -113,8 +115,9 @@ impl Guard {
         Some(String::from_utf8_lossy(origin.as_bytes()).into_owned())
     }
 
-    /// Whether the page came from the called host. If that is a name and not an address, a token, a certificate or
-    /// `--insecure-api` has to allow the call, because an attacker can point a name to this host.
+    /// Whether the request is same-origin. If the host is a name and not an IP address, a token, a
+    /// certificate or `--insecure-api` must authorize the call, because an attacker can point a name at this
+    /// host.
     fn is_own(&self, origin: &str, headers: &HeaderMap) -> bool {
         let Some((scheme, authority)) = origin.split_once("://") else { return false };
         let Some(host) = headers.get(header::HOST).and_then(|host| host.to_str().ok()) else { return false };
@@ -125,7 +128,7 @@ impl Guard {
     }
 }
 
-/// Whether this is an address, or the name that always means this host.
+/// Whether the host is an IP address or `localhost`, which DNS rebinding cannot affect.
 fn is_unmistakable(authority: &str) -> bool {
     let host = match authority.rsplit_once(':') {
         Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
@@ -215,7 +218,7 @@ mod tests {
         ] {
             assert!(!from(&plain, "127.0.0.1:7118", origin), "{origin}");
         }
-        // A name that was made to point here.
+        // DNS rebinding.
         assert!(!from(&plain, "evil.example:7118", "http://evil.example:7118"));
         let insecure = Guard { insecure: true, ..Guard::default() };
         assert!(from(&insecure, "spawn.example:7118", "http://spawn.example:7118"));

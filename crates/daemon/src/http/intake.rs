@@ -19,7 +19,7 @@ use super::buffer::Reserved;
 pub struct BodyLimits {
     /// Maximum size in bytes (`max-body`).
     pub max_bytes: u64,
-    /// Maximum pause (`body-timeout`). On average, the body has to arrive with 500 bytes a second.
+    /// Maximum pause (`body-timeout`). The body must also average 500 bytes a second.
     pub timeout: Duration,
 }
 
@@ -44,7 +44,8 @@ where
     B: Body<Data = Bytes> + Unpin,
     B::Error: fmt::Display,
 {
-    /// Begins to read a body. Refuses one whose declared length is too large, without asking for it by `100 Continue`.
+    /// Starts reading a body. Rejects one whose declared length is too large, before any `100 Continue` is
+    /// sent.
     ///
     /// # Errors
     /// [`BodyFault::TooLarge`].
@@ -65,17 +66,17 @@ where
         self.left().map(|left| left + self.taken)
     }
 
-    /// Whether all of it was read.
+    /// Whether the whole body has been read.
     pub fn is_at_end(&self) -> bool {
         self.body.is_end_stream()
     }
 
-    /// Whether trailers came behind the last part, and were not taken yet.
+    /// Whether trailers followed the last part and have not been taken yet.
     pub fn has_trailers(&self) -> bool {
         self.trailers.is_some()
     }
 
-    /// Takes the trailers. They may have any fields, also such that clients must not send.
+    /// Takes the trailers. They are not filtered, and may contain fields that clients must not send.
     pub fn take_trailers(&mut self) -> Option<HeaderMap> {
         self.trailers.take().map(|trailers| *trailers)
     }
@@ -91,7 +92,7 @@ where
         poll_fn(|cx| self.poll_next(cx)).await.transpose()
     }
 
-    /// The same as a poll function.
+    /// The poll form of `next`.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyFault>>> {
         let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) else {
             let timeout = self.time_left();
@@ -126,7 +127,7 @@ where
     }
 }
 
-/// Reads a body whole, as long as all bodies together stay within `max_buffer` bytes.
+/// Reads a whole body into memory, as long as all bodies together stay within `max_buffer` bytes.
 ///
 /// # Errors
 /// Why it cannot be read.
@@ -167,7 +168,7 @@ impl Parts {
         self.joined.extend_from_slice(&part);
     }
 
-    /// All that was added since the last call.
+    /// Takes everything that was added since the last call.
     pub fn join(&mut self) -> Bytes {
         if self.joined.is_empty() { std::mem::take(&mut self.first) } else { self.joined.split().freeze() }
     }
@@ -182,7 +183,7 @@ mod tests {
     use super::super::Buffer;
     use super::*;
 
-    /// Gives its frames, then ends, or is silent for ever.
+    /// Yields its frames, then either ends or stays pending forever.
     struct Script(VecDeque<Result<Bytes, &'static str>>, bool);
 
     impl Body for Script {

@@ -1,20 +1,20 @@
-//! What a listener allows its clients.
+//! Connection limits and timeouts of a listener.
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-/// What a listener allows its clients. Clones share the count of connections, so that the listeners of several cores
-/// have one limit together.
+/// Connection limits and timeouts of a listener. Clones share the connection count, so that the per-core
+/// listeners have one common limit.
 #[derive(Debug, Clone)]
 pub struct Limits {
     pub(super) connections: Arc<Semaphore>,
     /// Timeout for the head of a request, once it has begun, and for the TLS handshake.
     pub header_timeout: Duration,
-    /// Timeout for the beginning of the next request.
+    /// Keep-alive timeout: how long to wait for the next request to begin.
     pub idle_timeout: Duration,
-    /// A client that reads nothing for this long, while data waits for it, is disconnected. Pauses of the answer itself
-    /// do not count.
+    /// A client that reads nothing for this long, while data waits for it, is disconnected. Pauses of the
+    /// response itself do not count.
     pub send_timeout: Duration,
     /// Maximum size of the head of a request. A larger one gets 431.
     pub max_head_bytes: usize,
@@ -28,14 +28,14 @@ impl Limits {
         self.connections.available_permits()
     }
 
-    /// Limits the number of connections further. To be called before connections are served.
+    /// Lowers the connection limit. Call it before any connection is served.
     #[must_use]
     pub fn at_most(self, connections: usize) -> Self {
         Self { connections: Self::new(self.connections().min(connections)).connections, ..self }
     }
 
-    /// The usual limits, with this maximum number of connections. Further ones wait until one is closed, most of them
-    /// in the kernel.
+    /// The default limits, with this maximum number of connections. Further connections wait for a free slot,
+    /// most of them in the kernel's backlog.
     pub fn new(max_connections: usize) -> Self {
         Self {
             connections: Arc::new(Semaphore::new(max_connections.clamp(1, Semaphore::MAX_PERMITS))),

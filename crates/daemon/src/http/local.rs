@@ -56,7 +56,7 @@ pub(super) async fn serve<S>(
         });
         serve_http2(TokioIo::new(stream), service, &shared, progress, LocalExecutor).await;
     };
-    // On the heap: otherwise connections without TLS would take as much memory as those with it.
+    // Boxed, or plaintext connections would take as much memory as TLS connections.
     Box::pin(served).await;
 }
 
@@ -101,8 +101,8 @@ fn of_http2(request: Request<hyper::body::Incoming>) -> http1::server::Request {
     http1::server::Request { head, body, early: Early::NONE }
 }
 
-/// How long the rest of a body is still read and discarded after the service has answered without reading it. Some
-/// clients lose the answer if the stream is reset at once.
+/// How long the rest of a body is read and discarded after the service has responded without reading it. Some
+/// clients lose the response if the stream is reset immediately.
 const DISCARD: Duration = Duration::from_secs(5);
 
 /// The body of an HTTP/2 request.
@@ -133,8 +133,8 @@ impl Drop for Upload {
     fn drop(&mut self) {
         if let Some(mut body) = self.0.take().filter(|body| !http_body::Body::is_end_stream(body)) {
             tokio::task::spawn_local(async move {
-                // The timer is created in this task: when a thread ends, bodies are dropped outside the runtime, where
-                // timers panic.
+                // Create the timer inside the task: at thread exit, bodies are dropped outside the runtime,
+                // where creating a timer panics.
                 let rest = async { while let Some(Ok(_)) = body.frame().await {} };
                 tokio::time::timeout(DISCARD, rest).await
             });
@@ -150,7 +150,8 @@ fn to_http2<B: http_body::Body>(answer: Answer<B>) -> Response<B> {
     response
 }
 
-/// A service for requests in the types of the `http` crate, which do not keep every byte as the client sent it.
+/// Adapts a handler that uses the types of the `http` crate, which do not preserve every byte that the client
+/// sent.
 pub struct Exchanges<F, B> {
     answer: F,
     refuse: fn(BadRequest) -> Response<B>,
@@ -189,7 +190,8 @@ where
     }
 }
 
-/// A target as the `http` crate accepts it: other characters, which browsers and tools do send, are percent-encoded.
+/// Parses a request target. Characters that the `http` crate rejects, but browsers and tools do send, are
+/// percent-encoded.
 fn uri(target: &str) -> Option<Uri> {
     // `Uri` drops everything from a `#` on, which may be part of a key.
     let parsed = if target.contains('#') { None } else { target.parse().ok() };

@@ -1,10 +1,10 @@
-//! Limits how fast passwords can be guessed. Pure: the time is an argument.
+//! Rate limiter for login attempts, against password guessing. Pure: the time is an argument.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::{Duration, Instant};
 
-/// The time for which the limits hold.
+/// The sliding window that the limits apply to.
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Maximum number of failed logins a minute.
@@ -58,13 +58,13 @@ impl LoginLimiter {
         Ok(LoginTicket(self.next))
     }
 
-    /// Does not count this attempt: it succeeded, or the password could not be checked.
+    /// Stops counting this attempt: it succeeded, or the password could not be checked.
     pub fn forgive(&mut self, ticket: LoginTicket) {
         self.counted.retain(|attempt| attempt.number != ticket.0);
     }
 }
 
-/// The addresses that count as one: a client usually has a whole /64 of IPv6 addresses, and a local one all of
+/// Maps an address to its rate limit key. A client usually controls a whole IPv6 /64, and a local one all of
 /// 127.0.0.0/8.
 fn group(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {

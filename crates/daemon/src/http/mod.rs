@@ -1,7 +1,7 @@
 //! HTTP listeners: bind, accept within a limit, serve HTTP/1 (and HTTP/2 through TLS), drain.
 //!
-//! Two forms of the same server: [`Server::serve`] for services that any thread may run, and
-//! [`Server::serve_local`] for a data path with one current-thread runtime per core.
+//! The server has two entry points: [`Server::serve`] for `Send` services, and [`Server::serve_local`] for a
+//! data path with one current-thread runtime per core.
 mod answer;
 mod bind;
 mod body_fault;

@@ -1,8 +1,8 @@
-//! The origin whose pages may call an API.
+//! Validates the configured CORS origin.
 
 use http::Uri;
 
-/// Why a browser never sends this as the origin of a page; none for `*`, which stands for all.
+/// An error message if no browser would send this as an origin; `None` if it is valid or `*` (any origin).
 pub fn origin_problem(text: &str) -> Option<String> {
     (text != "*" && !is_origin(text)).then(|| {
         format!(
@@ -12,7 +12,7 @@ pub fn origin_problem(text: &str) -> Option<String> {
     })
 }
 
-/// Whether a browser may send this as the origin of a page. A slash behind it does not count.
+/// Whether a browser could send this as an origin. A trailing slash is ignored.
 fn is_origin(text: &str) -> bool {
     let Ok(uri) = text.parse::<Uri>() else { return false };
     let (Some(scheme), Some(authority)) = (uri.scheme_str(), uri.authority()) else { return false };

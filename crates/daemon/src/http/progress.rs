@@ -1,9 +1,10 @@
-//! The progress of a connection. The accept loop checks it now and then, and closes connections that timed out. So no
-//! request, read or write needs a timer of its own, but only stores a few numbers.
+//! Progress tracking for connection timeouts. The accept loop checks the progress periodically and closes
+//! connections that have timed out. So requests, reads and writes need no timers, and only update a few
+//! counters.
 //!
-//! The beginning and the end of a request's head are known from hyper: it asks its timer for a sleep when it begins to
-//! wait for a head, and drops the sleep when the head is complete. The socket reports the bytes sent, and HTTP/2 its
-//! streams.
+//! hyper reveals when a request head begins and ends: it asks its timer for a sleep when it starts waiting
+//! for a head, and drops the sleep when the head is complete. The socket reports the bytes sent, and the
+//! HTTP/2 service reports its streams.
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use tokio::sync::Notify;
 pub(super) struct Progress {
     waiting: AtomicBool,
     begun: AtomicBool,
-    /// The number of the head, which tells apart two heads in the same stage.
+    /// Sequence number of the head, to tell apart two heads in the same stage.
     head: AtomicU32,
     /// Whether the send buffer of the socket is full.
     full: AtomicBool,
@@ -29,9 +30,9 @@ pub(super) struct Progress {
     http2: AtomicBool,
     /// Number of HTTP/2 requests that are being served.
     open: AtomicU32,
-    /// Number of those whose answer waits for the client to open its flow-control window.
+    /// Number of those whose response waits for the client to open its flow-control window.
     held: AtomicU32,
-    /// Number of pieces of answers that had to wait and were then sent.
+    /// Number of response pieces that were sent after waiting for the window.
     moved: AtomicU32,
     shutdown: Notify,
 }
@@ -59,7 +60,8 @@ impl Progress {
         (self.head.load(Relaxed), stage)
     }
 
-    /// `None` while no data waits for the client to read it; otherwise a number that changes with each progress.
+    /// `None` while no data is waiting for the client; otherwise a counter that changes whenever the client
+    /// reads some.
     pub(super) fn unsent(&self) -> Option<u64> {
         let sent = self.sent.load(Relaxed);
         if self.full.load(Relaxed) {
@@ -104,7 +106,7 @@ impl Progress {
         self.shutdown.notify_one();
     }
 
-    /// Resolves when that was requested.
+    /// Resolves when a shutdown has been requested.
     pub(super) async fn shutdown_requested(&self) {
         self.shutdown.notified().await;
     }
@@ -112,7 +114,7 @@ impl Progress {
     /// Stores the result of a write to the socket.
     pub(super) fn note_write(&self, written: &Poll<std::io::Result<usize>>) {
         match written {
-            // Only the connection's own task writes this, so a load and a store are enough for an addition.
+            // Only the connection's task writes this, so no atomic add is needed.
             Poll::Ready(Ok(bytes)) => {
                 self.sent.store(self.sent.load(Relaxed).wrapping_add(*bytes as u64), Relaxed);
                 self.full.store(false, Relaxed);
@@ -139,7 +141,8 @@ pub(super) struct OpenStream {
 }
 
 impl OpenStream {
-    /// A piece of the answer was given to hyper. It waits for the client until hyper asks for the next piece.
+    /// Records that hyper was given a piece of the response. It counts as blocked on the client until hyper
+    /// asks for the next piece.
     pub(super) fn hand_over(&mut self) {
         self.held = true;
         self.progress.held.fetch_add(1, Relaxed);
@@ -165,7 +168,7 @@ impl Drop for OpenStream {
 #[derive(Debug)]
 pub(super) struct HeadTimer {
     progress: Arc<Progress>,
-    /// The time for hyper, which only adds its timeout to it and passes the sum back to this timer.
+    /// A fixed "now" for hyper, which only adds its timeout and passes the sum back to this timer.
     base: Instant,
 }
 

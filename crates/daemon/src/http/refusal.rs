@@ -4,12 +4,12 @@ use http::{HeaderValue, Method, Response, StatusCode};
 
 use super::BodyFault;
 
-/// The cause as which a refusal is counted.
+/// The category under which a refusal is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefusalCause {
-    /// The request is wrong.
+    /// The request is invalid.
     Request,
-    /// The caller may not do that.
+    /// The caller is not authorized.
     Forbidden,
     /// A limit was reached.
     Limit,
@@ -17,26 +17,25 @@ pub enum RefusalCause {
     Store,
 }
 
-/// An error response. Each daemon puts the sentence into its own JSON.
+/// An error response. Each daemon wraps the message in its own JSON format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// The status.
     pub status: StatusCode,
     /// What is wrong, and what to do.
     pub sentence: String,
-    /// The cause as which it is counted.
+    /// The category under which it is counted.
     pub cause: RefusalCause,
-    /// With 405, the methods of the route.
+    /// For 405, the methods that the route allows.
     pub allow: Option<&'static str>,
-    /// Seconds after which the client can try again.
+    /// The value of `Retry-After`, in seconds.
     pub retry_after: Option<u64>,
     /// Whether the connection has to be closed, because the rest of the request is not read.
     pub close: bool,
 }
 
 impl Refusal {
-    /// An error with this status, which also decides the cause. With 503, clients are asked to try again after a
-    /// second.
+    /// An error with this status, which also determines the cause. A 503 gets `Retry-After: 1`.
     pub fn new(status: StatusCode, sentence: impl Into<String>) -> Self {
         let cause = match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => RefusalCause::Forbidden,

@@ -46,10 +46,10 @@ impl Server {
         self
     }
 
-    /// Serves with a service per connection, made by `make`, on a runtime of any kind. Ends when
-    /// the drain has begun and the last connection is closed, or the drain has expired.
+    /// Serves connections on any tokio runtime, each with its own service from `make`. Returns when the drain
+    /// has begun and the last connection has closed, or when the drain has expired.
     ///
-    /// A connection that was upgraded is not counted any more: keep a [`Drain::guard`] while it is open.
+    /// An upgraded connection is no longer counted: hold a [`Drain::guard`] while it is open.
     pub async fn serve<S, B>(self, make: impl Fn(&Peer) -> S + Clone + Send + 'static) -> io::Result<()>
     where
         S: Service<Request<Incoming>, Response = Response<B>> + Send + 'static,
@@ -68,8 +68,8 @@ impl Server {
         self.accept(spawn).await
     }
 
-    /// Like [`Server::serve`], for services that stay on this thread and get requests as they came. Has to run within a
-    /// [`tokio::task::LocalSet`] or a local runtime.
+    /// Like [`Server::serve`], for services that stay on this thread and get requests exactly as received.
+    /// Must run in a [`tokio::task::LocalSet`] or a local runtime.
     pub async fn serve_local<S>(self, make: impl Fn(&Peer) -> S + Clone + 'static) -> io::Result<()>
     where
         S: http1::Service<Body: 'static> + 'static,
@@ -89,8 +89,8 @@ impl Server {
         let mut watch = Watch::new(&shared.limits);
         let mut errors = AcceptErrors::none();
         let mut draining = std::pin::pin!(shared.drain.draining());
-        // A connection that waits for a place. A listener takes a place only once it has a connection, or listeners
-        // that share a limit would keep the last places from each other.
+        // An accepted connection that waits for a permit. A listener takes a permit only once it has a
+        // connection. Otherwise idle listeners that share a limit would hoard the last permits.
         let mut waiting: Option<(TcpStream, SocketAddr)> = None;
         let mut begin = |watch: &mut Watch, stream, addr, permit| {
             let progress = Arc::new(Progress::default());
@@ -123,7 +123,7 @@ impl Server {
                 },
             }
         }
-        // Connections that the kernel has accepted for us would be reset when the socket closes.
+        // Serve the backlog: its connections would be reset when the socket closes.
         let mut next = waiting.map(Ok);
         while let Some(Ok((stream, addr))) = next {
             let Ok(permit) = shared.limits.connections.clone().try_acquire_owned() else { break };
@@ -136,7 +136,7 @@ impl Server {
     }
 }
 
-/// The output of a future that is ready now.
+/// Polls a future once; `None` if it is not ready.
 async fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
@@ -164,7 +164,7 @@ struct Accepted {
     counted: ConnectionPermit,
 }
 
-/// Pauses after accept errors such as EMFILE, which come back at once as long as they last.
+/// Backs off after accept errors such as EMFILE, which would otherwise cause a busy loop.
 struct AcceptErrors {
     backoff: Backoff,
     is_logged: bool,

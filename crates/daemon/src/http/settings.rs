@@ -1,8 +1,9 @@
-//! The settings of a listener's limits, which are the same for each daemon that serves many clients.
+//! Settings for listener limits, shared by all daemons that serve many clients.
 use super::Limits;
 use crate::settings::{Key, Kind, Setting, Values};
 
-/// For [`Program::shared`](crate::settings::Program::shared): what [`Limits::from_values`] reads.
+/// The settings that [`Limits::from_values`] reads. List them in
+/// [`Program::shared`](crate::settings::Program::shared).
 pub static LISTENER_SETTINGS: &[Setting] = &[
     Setting::new(
         "max-connections",
@@ -40,7 +41,7 @@ pub static LISTENER_SETTINGS: &[Setting] = &[
 ];
 
 impl Limits {
-    /// As [`LISTENER_SETTINGS`] say; `None` where one of them was refused.
+    /// Builds the limits from [`LISTENER_SETTINGS`]; `None` if one of them has no usable value.
     pub fn from_values(values: &Values) -> Option<Self> {
         let mut limits = Self::new(values.opt_integer(Key("max-connections"))?);
         limits.max_head_bytes = usize::try_from(values.opt_size(Key("max-header"))?).ok()?;

@@ -1,5 +1,5 @@
-//! What HTTP/2 needs around a service that HTTP/1 does itself: requests that are counted, answers in
-//! pieces, no body after HEAD.
+//! Wraps a service for HTTP/2: counts open streams, splits responses into pieces, and omits the body for
+//! HEAD. HTTP/1 needs no such wrapper.
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use pin_project_lite::pin_project;
 
 use super::progress::{OpenStream, Progress};
 
-/// Bytes of an answer that are handed over at a time: the largest frame that every client takes. The
-/// rest of a large piece stays here until the client's window takes it, instead of in a queue without a bound.
+/// Bytes of a response that hyper is given at a time: the largest frame that every client accepts. The rest
+/// stays here until the client's window opens, and not in an unbounded queue.
 const PIECE: usize = 16 * 1024;
 
 /// The service of an HTTP/2 connection.
@@ -48,7 +48,7 @@ where
     }
 }
 
-/// HTTP/2 names the host in the target (RFC 9113, 8.3.1): copies it to the `Host` field, where HTTP/1 has it.
+/// Copies the HTTP/2 `:authority` (RFC 9113, 8.3.1) to the `Host` header, where HTTP/1 has it.
 fn name_host<B>(request: &mut Request<B>) {
     if request.headers().contains_key(HOST) {
         return;
@@ -61,11 +61,11 @@ fn name_host<B>(request: &mut Request<B>) {
 }
 
 pin_project! {
-    /// An answer that is being made.
+    /// The future of a response.
     pub(super) struct Answering<F> {
         #[pin]
         future: F,
-        // Until the answer has it.
+        // Moves into the response body.
         stream: Option<OpenStream>,
         head: bool,
     }
@@ -85,8 +85,8 @@ where
             set_content_length(&mut response);
         }
         let (stream, head) = (this.stream.take(), *this.head);
-        // A client that needs a certificate has to connect again. Other refusals with `close` leave a body unread, which concerns
-        // this stream alone.
+        // A client without a certificate must reconnect. Other refusals with `close` only leave a body
+        // unread, which affects this stream alone.
         if response.status() == StatusCode::FORBIDDEN
             && response.headers().get(CONNECTION).is_some_and(|value| value == "close")
             && let Some(stream) = &stream
@@ -97,7 +97,7 @@ where
     }
 }
 
-/// Sets the length that the body would have had, unless the service set it or there is none.
+/// For HEAD, sets the `Content-Length` of the omitted body, unless the service set it or there is no body.
 fn set_content_length<B: Body>(response: &mut Response<B>) {
     let none = matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
     if let Some(length) = response.body().size_hint().exact().filter(|length| *length > 0 && !none) {
@@ -106,7 +106,7 @@ fn set_content_length<B: Body>(response: &mut Response<B>) {
 }
 
 pin_project! {
-    /// The body of an answer.
+    /// A response body that is handed to hyper piece by piece.
     pub(super) struct Answer<B> {
         #[pin]
         body: B,
@@ -128,7 +128,7 @@ impl<B: Body> Body for Answer<B> {
         if *this.head {
             return Poll::Ready(None);
         }
-        // hyper asks for more when the client's window has taken the piece before.
+        // hyper polls again once the previous piece has fit into the client's window.
         if let Some(stream) = this.stream {
             stream.passed();
         }

@@ -19,10 +19,10 @@ impl fmt::Debug for Token {
 }
 
 impl Token {
-    /// The token in a file, as [`text_file::secret::token`] finds it.
+    /// Reads the token from a file with [`text_file::secret::token`].
     ///
     /// # Errors
-    /// A sentence that names the file: it cannot be read, or holds fewer than 16 characters.
+    /// A message that names the file, if it cannot be read or the token is shorter than 16 characters.
     pub fn read(path: &Path) -> Result<Self, String> {
         let text = text_file::secret::token(path).map_err(|error| error.to_string())?;
         if text.len() < MIN_LENGTH {
@@ -31,12 +31,12 @@ impl Token {
         Ok(Self::new(&text))
     }
 
-    /// This token.
+    /// Hashes `text`, without checking its length.
     pub fn new(text: &str) -> Self {
         Self(Sha256::digest(text).into())
     }
 
-    /// Whether a request carries it, as `Authorization: Bearer TOKEN`, once.
+    /// Whether the request has exactly one `Authorization` header, and it is `Bearer TOKEN`.
     pub fn is_in(&self, headers: &HeaderMap) -> bool {
         let mut given = headers.get_all(header::AUTHORIZATION).iter();
         let (Some(value), None) = (given.next(), given.next()) else { return false };
@@ -45,7 +45,7 @@ impl Token {
         scheme.eq_ignore_ascii_case("bearer") && self.is_same(&Self::new(token.trim()))
     }
 
-    /// Compares the digests in constant time, which says nothing about the texts.
+    /// Compares the digests in constant time, so that timing reveals nothing about the token.
     fn is_same(&self, other: &Self) -> bool {
         let add = |difference, (a, b): (&u8, &u8)| std::hint::black_box(difference | (a ^ b));
         self.0.iter().zip(&other.0).fold(0, add) == 0

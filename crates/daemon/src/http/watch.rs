@@ -20,7 +20,7 @@ struct Times {
     send: Duration,
 }
 
-/// Decision about a connection.
+/// What a sweep does with a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Keep,
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(update(75.0, (1, HeadStage::Idle)), Verdict::Keep);
         assert_eq!(update(76.0, (1, HeadStage::Idle)), Verdict::Dismiss);
         assert_eq!(update(76.9, (1, HeadStage::Idle)), Verdict::Keep);
-        // One that was on its way already is served, however long that takes.
+        // A request that was already in transit is served, however long it takes.
         assert_eq!(update(77.0, (2, HeadStage::Serving)), Verdict::Keep);
         assert_eq!(update(977.0, (2, HeadStage::Serving)), Verdict::Keep);
         assert_eq!(update(978.0, (2, HeadStage::Idle)), Verdict::Keep);
@@ -209,7 +209,7 @@ mod tests {
         assert_eq!(update(60.5, Some(11)), Verdict::Keep);
         assert_eq!(update(120.0, Some(11)), Verdict::Keep);
         assert_eq!(update(120.4, None), Verdict::Keep);
-        // Silence with nothing to send is no fault of the client.
+        // With nothing to send, silence is not the client's fault.
         assert_eq!(update(999.0, None), Verdict::Keep);
         assert_eq!(update(1000.0, Some(11)), Verdict::Keep);
         assert_eq!(update(1060.0, Some(11)), Verdict::End);

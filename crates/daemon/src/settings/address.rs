@@ -2,19 +2,19 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// Why a text is not an address.
+/// Why a string is not a valid address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// No colon, or nothing behind it.
+    /// No colon, or nothing after it.
     #[error("'{0}' has no port; write :8080, host:8080 or [::1]:8080")]
     NoPort(String),
-    /// A port that is none.
+    /// The port is not a number from 0 to 65535.
     #[error("'{0}' has no port between 0 and 65535")]
     BadPort(String),
-    /// Colons in a host that has no brackets.
+    /// An IPv6 address without brackets.
     #[error("'{0}' needs brackets around its IPv6 address, as in [::1]:8080")]
     NeedsBrackets(String),
-    /// A host that cannot be one.
+    /// The host is neither a valid name nor an IP address.
     #[error("'{0}' has no valid host; write :8080, host:8080 or [::1]:8080")]
     BadHost(String),
 }
@@ -45,7 +45,7 @@ impl Address {
         self.port
     }
 
-    /// The same host with another port, such as the one that was free.
+    /// The same host with another port, such as the one that the kernel assigned.
     pub fn with_port(&self, port: u16) -> Self {
         Self { host: self.host.clone(), port }
     }
@@ -68,7 +68,7 @@ impl FromStr for Address {
         let port = port.ok_or_else(|| AddressError::BadPort(text.to_owned()))?;
         if let Some(inner) = host.strip_prefix('[') {
             let inner = inner.strip_suffix(']').unwrap_or("");
-            // A zone (`fe80::1%eth0`) is for the resolver to understand.
+            // A zone (`fe80::1%eth0`) is left to the resolver.
             let address = inner.split('%').next().unwrap_or("");
             if address.parse::<std::net::Ipv6Addr>().is_err() {
                 return Err(AddressError::BadHost(text.to_owned()));

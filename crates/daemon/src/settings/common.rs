@@ -1,7 +1,7 @@
 //! The settings that every daemon has.
 use super::setting::{Kind, Setting};
 
-/// Accepted level names: those of syslog and Python's logging, and those of Rust's.
+/// Accepted level names: those of syslog, Python and Rust.
 pub(crate) const LEVELS: &[&str] =
     &["trace", "debug", "info", "notice", "warning", "warn", "error", "critical"];
 

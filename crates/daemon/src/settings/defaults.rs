@@ -3,8 +3,8 @@ use super::setting::Kind;
 use super::value;
 use super::values::{Entry, Source, Value, Values};
 
-/// Gives each setting without a value its default. That includes settings whose value was refused, so that later checks
-/// can run, too.
+/// Gives each setting without a value its default. That includes settings whose value was invalid, so that
+/// later checks can still run.
 pub(super) fn fill_defaults(values: &mut Values) {
     for setting in values.settings.clone() {
         let Some(text) = setting.default.filter(|_| !values.entries.contains_key(setting.key)) else {

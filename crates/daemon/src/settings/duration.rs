@@ -1,26 +1,26 @@
-//! Time spans as text: `500ms`, `10s`, `1m30s`, `1.5h`.
+//! Parses and formats durations: `500ms`, `10s`, `1m30s`, `1.5h`.
 use std::time::Duration;
 
 use super::setting::BareUnit;
 
-/// Why a text is not a time span.
+/// Why a string is not a valid duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
-    /// Nothing there.
+    /// The string is empty.
     #[error("is empty; write a duration such as 500ms, 10s or 1m30s")]
     Empty,
-    /// A number that does not say of what.
+    /// A number without a unit.
     #[error("'{0}' has no unit; write {0}s, {0}ms, {0}m or {0}h")]
     NoUnit(String),
-    /// Something else.
+    /// Any other syntax error.
     #[error("'{0}' is not a duration; write one such as 500ms, 10s or 1m30s")]
     Malformed(String),
-    /// More than can be counted.
+    /// The value overflows.
     #[error("'{0}' is too long")]
     TooLong(String),
 }
 
-/// Nanoseconds of each unit. `ms` stands before `m`, since the first that fits is taken.
+/// Nanoseconds per unit, in ascending order, which formatting relies on.
 const UNITS: &[(&str, u64)] = &[
     ("ns", 1),
     ("us", 1_000),
@@ -31,7 +31,7 @@ const UNITS: &[(&str, u64)] = &[
     ("d", 86_400_000_000_000),
 ];
 
-/// Reads a time span. A plain number is refused (but for 0) unless `bare` says what it counts.
+/// Parses a duration. A plain number other than 0 is rejected unless `bare` gives its unit.
 pub fn parse_duration(text: &str, bare: Option<BareUnit>) -> Result<Duration, DurationError> {
     let trimmed = text.trim();
     if trimmed.is_empty() {
@@ -84,7 +84,7 @@ fn scaled(number: &str, scale: u64) -> Option<u128> {
     Some(u128::from(whole) * u128::from(scale) + fraction * u128::from(scale) / divisor)
 }
 
-/// The shortest form that [`parse_duration`] reads back as the same time span.
+/// The shortest form that [`parse_duration`] parses back to the same duration.
 pub fn format_duration(duration: Duration) -> String {
     if duration.is_zero() {
         return "0s".to_owned();

@@ -1,4 +1,4 @@
-//! A configuration file, TOML or JSON, as one kind of tree that knows its lines.
+//! Parses a TOML or JSON configuration file into a common tree with line numbers.
 use jsonc_parser::ast;
 use toml::de::{DeTable, DeValue};
 
@@ -26,7 +26,7 @@ pub(crate) enum Content {
 }
 
 impl Content {
-    /// What a message calls this kind of value.
+    /// The name of this value type in error messages.
     pub(crate) fn noun(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -56,7 +56,7 @@ pub(crate) struct File {
     pub(crate) root: Vec<Member>,
 }
 
-/// Parses what `name` holds: JSON where it starts with `{`, else TOML.
+/// Parses the content of the file `name`: as JSON if it starts with `{`, otherwise as TOML.
 pub(crate) fn parse(name: &str, text: &str, problems: &mut Problems) -> File {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let json = text.trim_start().starts_with('{');
@@ -133,7 +133,7 @@ impl Reader<'_> {
     }
 
     fn json(&mut self, text: &str) -> Vec<Member> {
-        // Strict: what other programs refuse to read as JSON is refused here too.
+        // Strict mode: reject whatever other JSON parsers would reject.
         let strict = jsonc_parser::ParseOptions {
             allow_comments: false,
             allow_loose_object_property_names: false,

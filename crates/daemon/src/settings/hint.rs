@@ -18,8 +18,8 @@ const SYNONYMS: &[(&[&str], &[&str])] = &[
 /// Words that only describe the form of a value.
 const FORMS: [&str; 3] = ["file", "dir", "path"];
 
-/// The suggestion for `name` from a list of known names, each with its suggestion; `None` if several are equally
-/// likely. Typos count before synonyms, and these before names that have the same words and more.
+/// Picks the suggestion for `name` from pairs of known name and suggestion; `None` if several are equally
+/// likely. Tries typos first, then synonyms, then longer names that contain the same words.
 pub(crate) fn nearest<'a, T: Clone + PartialEq>(
     name: &str,
     known: impl Iterator<Item = (&'a str, T)>,
@@ -31,7 +31,7 @@ pub(crate) fn nearest<'a, T: Clone + PartialEq>(
         .or_else(|| least(&known, |known| other_words(&name, known)))
 }
 
-/// The common form of flags, variables and keys, which differ in capitals and in the characters between words.
+/// Normalizes flags, variables and keys, which differ in case and separators.
 fn plain(name: &str) -> String {
     name.to_lowercase().replace(['_', '.'], "-")
 }
@@ -46,7 +46,7 @@ fn least<T: Clone + PartialEq>(known: &[(String, T)], cost: impl Fn(&str) -> Opt
     nearest.all(|other| other == first).then(|| first.clone())
 }
 
-/// At most one letter too many, too few or wrong, or two that changed places.
+/// The edit distance, if it is at most one insertion, deletion, substitution or transposition.
 fn typos(name: &str, known: &str) -> Option<usize> {
     let distance = damerau_levenshtein(name, known);
     (distance <= 1 && name.len() > 2).then_some(distance)
@@ -60,7 +60,7 @@ fn synonym<T: Clone>(name: &str, known: &[(String, T)]) -> Option<T> {
     ours.find_map(|ours| known.iter().find(|(known, _)| alike(known, ours))).map(|(_, meant)| meant.clone())
 }
 
-/// How many words differ, where `known` has all words of `name` but those for its form.
+/// The number of differing words, if `known` contains every word of `name` apart from `FORMS`.
 fn other_words(name: &str, known: &str) -> Option<usize> {
     let (forms, words): (Vec<&str>, Vec<&str>) = name.split('-').partition(|word| FORMS.contains(word));
     if words.is_empty() || !words.iter().all(|word| has(known, word)) {
@@ -74,7 +74,7 @@ fn has(name: &str, word: &str) -> bool {
     name.split('-').any(|own| alike(own, word))
 }
 
-/// The same word, with at most one typo for each four letters.
+/// Whether two words match, allowing one typo per four letters.
 fn alike(one: &str, other: &str) -> bool {
     damerau_levenshtein(one, other) <= one.len().max(other.len()) / 4
 }

@@ -1,16 +1,16 @@
-//! Keys that the compiler has looked up in a daemon's table of settings.
+//! Setting keys, checked against the daemon's settings table at compile time.
 use std::fmt;
 
 use super::common::COMMON;
 use super::program::Program;
 use super::setting::{Kind, Setting};
 
-/// The key of a setting, or of one in the rows of an array of tables. Daemons make it with [`key!`](crate::key!).
+/// The key of a setting, or of a column in an array of tables. Daemons create it with [`key!`](crate::key!).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Key(pub(crate) &'static str);
 
 impl Key {
-    /// The key as a file has it.
+    /// The key as written in a file.
     pub const fn name(self) -> &'static str {
         self.0
     }
@@ -22,8 +22,8 @@ impl fmt::Display for Key {
     }
 }
 
-/// The [`Key`](crate::settings::Key) of a setting of `crate::settings::PROGRAM`. Without such a setting it does not
-/// compile:
+/// The [`Key`](crate::settings::Key) of a setting of `crate::settings::PROGRAM`. An unknown key is a compile
+/// error:
 ///
 /// ```
 /// mod settings {
@@ -62,14 +62,14 @@ macro_rules! key {
     }};
 }
 
-/// The program that [`key!`](crate::key!) looks at within this crate: it has the settings of every daemon.
+/// The program that [`key!`](crate::key!) uses within this crate. It has only the common settings.
 pub(crate) static PROGRAM: Program = Program::new("daemon", "", "");
 
 impl Program {
     /// The key of a setting, for [`key!`](crate::key!).
     ///
     /// # Panics
-    /// When no setting has it.
+    /// If no setting has this key.
     pub const fn key(&self, name: &'static str) -> Key {
         let mut found = has(self.settings, name) || has(COMMON, name);
         let (mut shared, mut subcommands) = (self.shared, self.subcommands);

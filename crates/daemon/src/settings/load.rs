@@ -17,19 +17,19 @@ use super::walk::Walk;
 /// Largest settings file, in bytes.
 const LARGEST_FILE: u64 = 1024 * 1024;
 
-/// Environment variables by name. U+FFFD stands for what is not UTF-8 in them.
+/// Environment variables by name. Invalid UTF-8 is replaced with U+FFFD.
 pub type Environment = BTreeMap<String, String>;
 
 /// The flags of the command line.
 #[derive(Debug, Clone, Default)]
 pub struct Flags {
-    /// The file, where one is named.
+    /// The value of `--config`, if given.
     pub config: Option<String>,
-    /// Texts by key; several for a repeated flag.
+    /// Unparsed values by key; several for a repeated flag.
     pub texts: BTreeMap<&'static str, Vec<String>>,
 }
 
-/// A configuration as loaded, with all that it takes to load it again.
+/// A loaded configuration, with everything needed to reload it.
 #[derive(Debug, Clone)]
 pub struct Loaded {
     program: &'static Program,
@@ -41,7 +41,7 @@ pub struct Loaded {
 }
 
 impl Loaded {
-    /// Reads everything, checks everything, and makes the daemon's own configuration of it.
+    /// Reads and validates all sources, and builds the daemon's typed configuration.
     pub fn load<C: Config>(
         program: &'static Program,
         subcommand: Option<&'static str>,
@@ -73,7 +73,7 @@ impl Loaded {
         if !readable {
             return Err(problems);
         }
-        // The daemon's own checks run beside other problems, so that one run shows them all.
+        // Run the daemon's own checks even after other problems, so that one run reports them all.
         let config = C::from_values(&values, &mut problems);
         check(&values, &mut problems);
         let Some(config) = config.filter(|_| problems.is_empty()) else {
@@ -98,7 +98,7 @@ impl Loaded {
         gather(program, subcommand, flags, environment, &mut Problems::default()).0
     }
 
-    /// What is wrong with the flags by themselves.
+    /// Validates the flags alone, without file or environment.
     pub(crate) fn flag_problems(
         program: &'static Program,
         subcommand: Option<&'static str>,
@@ -125,7 +125,7 @@ impl Loaded {
         &self.warnings
     }
 
-    /// The program that this is the configuration of.
+    /// The program that this configuration belongs to.
     pub fn program(&self) -> &'static Program {
         self.program
     }
@@ -181,7 +181,7 @@ fn take_file(name: &str, program: &'static Program, values: &mut Values, problem
     readable
 }
 
-/// Warns of variables that look like settings of this program but are not. Their values are not shown.
+/// Warns about variables that have this program's prefix but are not settings. Never shows their values.
 fn check_names(
     program: &'static Program,
     environment: &Environment,
@@ -204,7 +204,8 @@ fn check_names(
     }
 }
 
-/// Whether Kubernetes sets such a variable in every pod beside a service whose name begins like the program's.
+/// Whether this is a service link variable, which Kubernetes sets in every pod for a service named like the
+/// program.
 fn is_service_link(name: &str, value: &str) -> bool {
     let is_number = |port: &str| port.starts_with(|c: char| c.is_ascii_digit());
     name.ends_with("_SERVICE_HOST")
@@ -223,7 +224,7 @@ fn take_env(
     let Some(text) = environment.get(&name).filter(|text| !text.is_empty()) else { return };
     let place = Place::named(&name);
     if matches!(setting.kind, Kind::Integer { .. }) && text.starts_with("tcp://") {
-        // Kubernetes sets NAME_PORT like this in every pod beside a service of that name.
+        // Kubernetes sets NAME_PORT like this in every pod if a service has that name.
         problems.warn_at(&place, "looks like a Kubernetes service link variable; ignored");
         return;
     }
@@ -243,7 +244,7 @@ fn take_env(
 
 fn take_flag(setting: &'static Setting, flags: &Flags, values: &mut Values, problems: &mut Problems) {
     let Some(texts) = flags.texts.get(setting.key) else { return };
-    // Without a flag it is the words of the subcommand's argument of the same name.
+    // A setting without a flag comes from the subcommand's positional argument of the same name.
     let place = setting.flag.map_or_else(|| Place::word(setting.key), Place::flag);
     let with_password = |text: &String| http_fetch::url::has_password(text);
     if matches!(setting.kind, Kind::Url) && texts.iter().any(with_password) {
@@ -287,10 +288,10 @@ fn take_texts(
     }
 }
 
-/// A list as the environment has it: words with spaces between them, or a JSON array for texts that have spaces
-/// themselves.
+/// Parses a list from an environment variable: space-separated words, or a JSON array for items that contain
+/// spaces.
 fn list(text: &str) -> Result<Vec<String>, String> {
-    // Without a quote behind the bracket, it may be an address: `[::1]:80`.
+    // Without a quote after the bracket, it may be an address: `[::1]:80`.
     let is_json =
         text.trim_start().strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with(['"', '\'']));
     match serde_json::from_str(text) {

@@ -1,8 +1,8 @@
 //! One table of settings per daemon drives its flags, environment variables, file keys, `--help`,
 //! `--print-config`, man page, completions and the table in its reference page.
 //!
-//! A value is looked for in the flags, then the environment, then the file, then the table's
-//! default. Every problem met on the way is collected, so that one run shows them all.
+//! Precedence is flags, then environment, then file, then the table's default. All problems are collected, so
+//! that one run reports them all.
 mod address;
 mod common;
 mod defaults;
@@ -39,21 +39,21 @@ pub use setting::{BareUnit, Kind, Setting};
 pub use size::{SizeError, format_size, parse_size};
 pub use values::{Row, Source, TextRow, Values};
 
-/// A daemon's own typed configuration, made from values that already have the right types.
+/// A daemon's typed configuration, built from values that are already parsed and type-checked.
 ///
 /// Checks that span several settings belong here: report each with [`Problems::report`], which
 /// finds the file and line, the flag or the variable that the value came from.
 pub trait Config: Sized {
-    /// The configuration, or `None` when `problems` says why there is none.
+    /// Builds the configuration. Returns `None` only after reporting the reason to `problems`.
     fn from_values(values: &Values, problems: &mut Problems) -> Option<Self>;
 
-    /// What `--check-config` prints on stdout beside its verdict, ending with a newline: what follows from the
-    /// values and a user wants to know before a start.
+    /// Extra stdout text for `--check-config`, ending with a newline: derived values that a user wants to
+    /// know before starting.
     fn report(&self) -> String {
         String::new()
     }
 
-    /// What `--check-config` looks at besides: files that only a start reads, or that a running daemon
-    /// waits for. A value that was refused already has its default here.
+    /// Extra checks for `--check-config`: files that are read only at startup, or that a running daemon waits
+    /// for. Invalid values have already been replaced by their defaults.
     fn check(_values: &Values, _problems: &mut Problems) {}
 }

@@ -1,7 +1,7 @@
-//! The place that a message about a value names.
+//! Source locations of values, for error messages.
 use std::fmt;
 
-/// The place of a value, for messages.
+/// Where a value came from, as error messages show it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     /// `FILE:LINE`, `--flag`, the variable, or the key.
@@ -12,7 +12,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// A line, counted from 1, of another file than the configuration's. 0 names the file as a whole.
+    /// A line (1-based) of a file other than the configuration file. 0 means the whole file.
     #[must_use]
     pub fn line_of(file: &str, line: usize) -> Self {
         Self::file(file, line)
@@ -31,7 +31,7 @@ impl Place {
         Self { text: name.to_owned(), line: 0, usage: false }
     }
 
-    /// An argument of the command line that is not a flag.
+    /// A positional argument.
     pub(crate) fn word(name: &str) -> Self {
         Self { usage: true, ..Self::named(name) }
     }

@@ -1,4 +1,4 @@
-//! Showing settings: the values in force as TOML, and the table for the reference page.
+//! Prints settings: the effective values as TOML, and the table for the reference page.
 use super::duration::format_duration;
 use super::key::Key;
 use super::program::Program;
@@ -7,8 +7,7 @@ use super::size::format_size;
 use super::value::mask_password;
 use super::values::{Entry, Row, Source, Value, Values};
 
-/// The values in force as a TOML file, each with a comment that names its source. Secrets are
-/// hidden.
+/// The effective values as TOML, each with its source in a comment. Secrets are hidden.
 pub fn print_config(values: &Values) -> String {
     let mut text = String::new();
     for setting in values.settings.iter().filter(|setting| !setting.flag_only) {
@@ -74,10 +73,10 @@ fn shown_row(row: &Row) -> String {
     }
 }
 
-/// Keys of settings that are read at the start alone and differ between two loads.
+/// The keys of restart-only settings that differ between two loads.
 pub(crate) fn changed_at_start(old: &Values, new: &Values) -> Vec<&'static str> {
     let form = |values: &Values, setting: &Setting| match values.entries.get(setting.key) {
-        // Exact where the shown form hides something; rows are compared as they are shown.
+        // Compare strings exactly, because their printed form masks passwords. Rows are compared as printed.
         Some(Entry { value: Value::Text(text), .. }) => Some(text.clone()),
         Some(entry) => Some(shown(setting, &entry.value, "")),
         None => None,

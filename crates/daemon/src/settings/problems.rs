@@ -1,4 +1,4 @@
-//! Collects all problems of a configuration, to report them one a line.
+//! Collects all problems of a configuration, to report them one per line.
 use std::fmt;
 
 use super::key::Key;
@@ -6,7 +6,7 @@ use super::place::Place;
 use super::values::Values;
 use crate::printable::printable;
 
-/// One thing that is wrong.
+/// One error or warning, with its location.
 #[derive(Debug, Clone)]
 pub struct Problem {
     place: Place,
@@ -35,9 +35,9 @@ impl Problems {
     /// Reports a problem with the value of `key`. The message names the value, not the place, which is added.
     ///
     /// # Panics
-    /// When `key` is of another table.
+    /// If `key` belongs to another table.
     pub fn report(&mut self, values: &Values, key: Key, message: impl Into<String>) {
-        // The value was refused already: this is the default.
+        // If the value was already rejected, this check saw only the default.
         if !values.broken.contains(key.name()) {
             self.at(&values.place(key), message);
         }
@@ -47,7 +47,7 @@ impl Problems {
     /// the value came from a flag.
     ///
     /// # Panics
-    /// When `key` is of another table.
+    /// If `key` belongs to another table.
     pub fn report_combination(&mut self, values: &Values, key: Key, message: impl Into<String>) {
         if !values.broken.contains(key.name()) {
             self.at(&Place { usage: false, ..values.place(key) }, message);
@@ -62,7 +62,7 @@ impl Problems {
     /// Adds a warning about the value of `key`.
     ///
     /// # Panics
-    /// When `key` is of another table.
+    /// If `key` belongs to another table.
     pub fn warn(&mut self, values: &Values, key: Key, message: impl Into<String>) {
         self.warn_at(&values.place(key), message);
     }
@@ -94,7 +94,8 @@ impl Problems {
         self.found.len() > MAX_REPORTED || self.warnings.len() >= MAX_REPORTED
     }
 
-    /// Whether all problems are in flags, so that the call is wrong and not the configuration.
+    /// Whether this is a usage error and not a configuration error: all problems are in flags, or a flag
+    /// contains a secret.
     pub(crate) fn is_usage(&self) -> bool {
         self.refused_secret || (!self.is_empty() && self.found.iter().all(|problem| problem.place.usage))
     }
@@ -111,7 +112,7 @@ impl Problems {
     }
 
     fn push(&mut self, place: Place, message: String, syntax: bool) {
-        // After a syntax error in a line, further errors in it mean nothing.
+        // After a syntax error in a line, further errors in that line are noise.
         let spoilt = |old: &Problem| old.syntax && old.place == place && place.line > 0;
         // Two settings may name the same file, whose errors are reported once.
         let known = |old: &Problem| old.place == place && old.message == message;

@@ -1,8 +1,8 @@
-//! What the command line and the unit file need to know of a daemon.
+//! Describes a daemon for the command line and the systemd unit.
 use super::common::COMMON;
 use super::setting::Setting;
 
-/// A daemon as its users meet it: name, settings, subcommands.
+/// A daemon's user interface: name, settings and subcommands.
 ///
 /// ```
 /// use daemon::settings::{Api, Program};
@@ -22,17 +22,17 @@ pub struct Program {
     pub about: &'static str,
     /// The version, as in `env!("CARGO_PKG_VERSION")`.
     pub version: &'static str,
-    /// Command lines for the end of the help, one a line.
+    /// Example command lines for the end of the help, one per line.
     pub examples: &'static str,
     /// The table of settings. The common ones (log, drain) are added to it.
     pub settings: &'static [Setting],
     /// Tables that it shares with other programs.
     pub shared: &'static [&'static [Setting]],
-    /// Subcommands beside those that every daemon has.
+    /// Subcommands in addition to the common ones.
     pub subcommands: &'static [Subcommand],
-    /// Whether the bare program is of no use, as where a subcommand says what to do.
+    /// Whether running the program without a subcommand is an error.
     pub subcommand_required: bool,
-    /// Where the admin routes are, for `healthcheck`.
+    /// The settings that locate the admin routes, for `healthcheck`.
     pub api: Api,
     /// The routes of its API other than the admin routes, for the documentation: a path with names in braces, and its
     /// methods as `Allow` lists them.
@@ -62,34 +62,35 @@ impl Program {
         }
     }
 
-    /// The settings that hold for this subcommand, the common ones included.
+    /// The settings that apply to this subcommand, including the common ones.
     pub(crate) fn settings_for(&self, subcommand: Option<&str>) -> Vec<&'static Setting> {
         let own = self.subcommands.iter().filter(|known| Some(known.name) == subcommand);
         let own = own.flat_map(|known| known.settings);
         self.own_settings().chain(own).chain(COMMON).collect()
     }
 
-    /// Every setting that a file of this program may hold; one that several subcommands have, for each of them.
+    /// Every setting that this program's file may contain. A setting of several subcommands appears once for
+    /// each.
     pub(crate) fn file_settings(&self) -> impl Iterator<Item = &'static Setting> {
         let of_subcommands = self.subcommands.iter().flat_map(|known| known.settings);
         self.own_settings().chain(of_subcommands).chain(COMMON)
     }
 
-    /// The same, each once.
+    /// Like `file_settings`, without duplicate keys.
     pub(crate) fn all_settings(&self) -> Vec<&'static Setting> {
         let mut keys = std::collections::BTreeSet::new();
         self.file_settings().filter(|setting| keys.insert(setting.key)).collect()
     }
 
-    /// The subcommand that a service runs, if it can do without words: a file that is checked without a subcommand is
-    /// checked for it.
+    /// The subcommand that the service runs, if it has no required arguments. `--check-config` uses it when
+    /// no subcommand is given.
     pub(crate) fn served(&self) -> Option<&'static str> {
         let name = self.unit.subcommand?;
         let known = self.subcommands.iter().find(|known| known.name == name)?;
         known.arguments.iter().all(|argument| !argument.required).then_some(known.name)
     }
 
-    /// Those that hold whatever the subcommand.
+    /// The settings that apply to every subcommand, without the common ones.
     pub(crate) fn own_settings(&self) -> impl Iterator<Item = &'static Setting> {
         self.settings.iter().chain(self.shared.iter().copied().flatten())
     }
@@ -103,13 +104,14 @@ impl Program {
 /// Which settings say where the admin routes listen.
 #[derive(Debug, Clone, Copy)]
 pub enum Api {
-    /// Nowhere: no `healthcheck`.
+    /// There is no API, so `healthcheck` cannot work.
     None,
     /// One setting of kind `Address`.
     Address {
         /// Its key.
         address: &'static str,
-        /// Keys of the certificate's file, the first that is set counts; none set: plain HTTP.
+        /// Keys of the settings for the certificate file. The API uses TLS if any is set, otherwise plain
+        /// HTTP.
         certificates: &'static [&'static str],
     },
     /// A host and a port.
@@ -118,7 +120,8 @@ pub enum Api {
         host: &'static str,
         /// The port's key.
         port: &'static str,
-        /// Keys of the certificate's file, the first that is set counts; none set: plain HTTP.
+        /// Keys of the settings for the certificate file. The API uses TLS if any is set, otherwise plain
+        /// HTTP.
         certificates: &'static [&'static str],
     },
 }
@@ -132,64 +135,64 @@ pub struct Subcommand {
     pub about: &'static str,
     /// Settings that only this subcommand has.
     pub settings: &'static [Setting],
-    /// What stands after the word, in order.
+    /// Its positional arguments, in order.
     pub arguments: &'static [Argument],
 }
 
-/// A word after a subcommand that is not a flag.
+/// A positional argument of a subcommand.
 #[derive(Debug, Clone, Copy)]
 pub struct Argument {
-    /// Its name in the help and for the daemon to ask by.
+    /// Its name in the help, by which the daemon also looks it up.
     pub name: &'static str,
     /// One sentence for the help.
     pub help: &'static str,
-    /// Whether it has to be there.
+    /// Whether omitting it is a usage error.
     pub required: bool,
-    /// Whether it takes all that follows.
+    /// Whether it takes all remaining words.
     pub many: bool,
-    /// Whether it stands behind `--`, as a command to run does.
+    /// Whether it follows `--`, like a command to run.
     pub after_dashes: bool,
 }
 
 impl Argument {
-    /// One word that has to be there.
+    /// A required argument with a single value.
     pub const fn required(name: &'static str, help: &'static str) -> Self {
         Self { name, help, required: true, many: false, after_dashes: false }
     }
 
-    /// One word that may be left out.
+    /// An optional argument with a single value.
     pub const fn optional(name: &'static str, help: &'static str) -> Self {
         Self { required: false, ..Self::required(name, help) }
     }
 
-    /// A command with its arguments behind `--`.
+    /// A command and its arguments, after `--`.
     pub const fn command(name: &'static str, help: &'static str) -> Self {
         Self { name, help, required: false, many: true, after_dashes: true }
     }
 }
 
-/// What differs from daemon to daemon in a systemd unit.
+/// The daemon-specific parts of a systemd unit.
 #[derive(Debug, Clone, Copy)]
 pub struct Unit {
-    /// A subcommand for the unit's command line, where the bare program does not serve.
+    /// The subcommand that the unit runs, if the program needs one.
     pub subcommand: Option<&'static str>,
-    /// The flag that takes the state directory, where there is one (`data-dir`).
+    /// The flag for the state directory (`data-dir`), if there is one.
     pub state_flag: Option<&'static str>,
-    /// Whether ports below 1024 are usual for it.
+    /// Whether it typically listens on ports below 1024, and so needs `CAP_NET_BIND_SERVICE`.
     pub low_ports: bool,
-    /// More lines for the `[Service]` section. They take the place of the usual ones of the same name.
+    /// Extra lines for the `[Service]` section. They replace default lines with the same name.
     pub extra: &'static [&'static str],
-    /// Keys of durations that the end may take beside the drain.
+    /// Keys of the durations that a shutdown may take in addition to the drain.
     pub stop_after: &'static [&'static str],
-    /// The key that tells what the service runs, where a host may have several: each has a unit of its own then, by
+    /// The key that identifies the job, if a host can run several. Each job then gets its own unit with
     /// `service install --name`.
     pub job: Option<&'static str>,
-    /// Arrays of tables, each with the key that names a file which the service writes.
+    /// Pairs of an array of tables and its key that names a file which the service writes.
     pub writes: &'static [(&'static str, &'static str)],
 }
 
 impl Unit {
-    /// A daemon without state on ports that need no privilege.
+    /// A stateless daemon on unprivileged ports.
     pub const DEFAULT: Self = Self {
         subcommand: None,
         state_flag: None,

@@ -1,37 +1,37 @@
 //! One row of a daemon's table of settings.
 use std::time::Duration;
 
-/// What a setting holds, and how its text is read.
+/// The type of a setting, which determines how its value is parsed.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
     /// On or off. The flag alone means on; `--flag=false` turns off what a file turned on.
     Switch,
-    /// Any text.
+    /// Any string.
     Text,
     /// A whole number within bounds.
     Integer {
-        /// The least that is accepted.
+        /// The minimum, inclusive.
         min: i64,
-        /// The most that is accepted.
+        /// The maximum, inclusive.
         max: i64,
     },
     /// A finite number.
     Number,
-    /// A time span such as `500ms`, `10s` or `1m30s`.
+    /// A duration such as `500ms`, `10s` or `1m30s`.
     Duration {
-        /// The shortest that is accepted.
+        /// The minimum, inclusive.
         min: Duration,
-        /// The longest that is accepted.
+        /// The maximum, inclusive.
         max: Duration,
     },
     /// A number of bytes such as `64MiB`, `64KB` or `1024`.
     Size {
-        /// The least that is accepted.
+        /// The minimum, inclusive.
         min: u64,
-        /// The most that is accepted.
+        /// The maximum, inclusive.
         max: u64,
     },
-    /// One of some words, in any case; the value is the word as spelt here.
+    /// One of these words, case-insensitive. The value is the word as spelled here.
     Choice(&'static [&'static str]),
     /// A host name or an address without a port.
     Host,
@@ -43,21 +43,21 @@ pub enum Kind {
     Url,
     /// A regular expression.
     Regex,
-    /// A list of texts; the flag is repeated, the variable holds them with spaces between.
+    /// A list of strings: a repeated flag, or a space-separated variable.
     Texts,
-    /// An array of tables with the settings given here. By flag, variable or as a string in the
-    /// array, a row is one text that the daemon reads itself.
+    /// An array of tables with these settings as columns. A row given by flag, by variable or as a string in
+    /// the array is a single string that the daemon parses itself.
     Tables(&'static [Setting]),
 }
 
 impl Kind {
     /// A port, 0 included.
     pub const PORT: Self = Self::Integer { min: 0, max: 65535 };
-    /// A number of things, at least one.
+    /// A count of at least one.
     pub const COUNT: Self = Self::Integer { min: 1, max: i64::MAX };
-    /// Any time span up to a year, zero included.
+    /// Any duration from zero to a year.
     pub const DURATION: Self = Self::Duration { min: Duration::ZERO, max: Duration::from_secs(31_536_000) };
-    /// A time span of at least a millisecond, up to a year.
+    /// A duration from a millisecond to a year.
     pub const WAIT: Self =
         Self::Duration { min: Duration::from_millis(1), max: Duration::from_secs(31_536_000) };
     /// Any number of bytes that a signed 64-bit number can hold.
@@ -100,7 +100,7 @@ impl Kind {
     }
 }
 
-/// The unit of a number that comes without one, as in files whose key already names it.
+/// The unit of a plain number, for settings whose key already names the unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BareUnit {
     /// `10` is ten milliseconds.
@@ -172,32 +172,33 @@ impl Setting {
         Self { default: Some(text), ..self }
     }
 
-    /// What the help calls the default where the daemon works it out (`EXPIRY/3`).
+    /// The default as the help shows it, if the daemon computes it (`EXPIRY/3`).
     pub const fn default_note(self, text: &'static str) -> Self {
         Self { default_note: Some(text), ..self }
     }
 
-    /// The flag's name without its dashes. Without one, the setting is for file and environment.
+    /// The flag's name without dashes. A setting without a flag can be set only in the file or the
+    /// environment.
     pub const fn flag(self, name: &'static str) -> Self {
         Self { flag: Some(name), ..self }
     }
 
-    /// A one-letter flag beside the long one.
+    /// A one-letter alias of the long flag.
     pub const fn short(self, letter: char) -> Self {
         Self { short: Some(letter), ..self }
     }
 
-    /// The environment variable, where the one made of program and flag does not fit.
+    /// Overrides the environment variable name that is derived from program and flag.
     pub const fn env(self, name: &'static str) -> Self {
         Self { env: Some(name), ..self }
     }
 
-    /// The heading of the help under which the flag stands.
+    /// The help heading under which the flag is listed.
     pub const fn group(self, heading: &'static str) -> Self {
         Self { group: heading, ..self }
     }
 
-    /// What the help calls the flag's value.
+    /// The placeholder for the flag's value in the help.
     pub const fn value_name(self, name: &'static str) -> Self {
         Self { value_name: Some(name), ..self }
     }
@@ -212,7 +213,7 @@ impl Setting {
         Self { aliases: keys, ..self }
     }
 
-    /// Accepts an older program's form: turns its text into ours, or leaves it with `None`.
+    /// Accepts a legacy program's syntax: `translate` converts a value to ours, or returns `None` to keep it.
     pub const fn compat(self, translate: fn(&str) -> Option<String>) -> Self {
         Self { compat: Some(translate), ..self }
     }
@@ -222,12 +223,12 @@ impl Setting {
         Self { secret: true, flag: None, ..self }
     }
 
-    /// A setting that no file may hold, such as what one call of a subcommand is about.
+    /// A setting that is not allowed in a file, such as an option for a single subcommand call.
     pub const fn flag_only(self) -> Self {
         Self { flag_only: true, ..self }
     }
 
-    /// A setting that is read at the start alone: a reload that changes it says so in the log.
+    /// A setting that is read only at startup. A reload that changes it logs a warning.
     pub const fn at_start(self) -> Self {
         Self { at_start: true, ..self }
     }

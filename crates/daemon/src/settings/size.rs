@@ -1,15 +1,15 @@
-//! Numbers of bytes as text: `64MiB`, `64KB`, `1024`.
+//! Parses and formats sizes in bytes: `64MiB`, `64KB`, `1024`.
 
-/// Why a text is not a number of bytes.
+/// Why a string is not a valid size.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SizeError {
-    /// Nothing there.
+    /// The string is empty.
     #[error("is empty; write a size such as 64KiB, 8GiB or 1048576")]
     Empty,
-    /// Something else.
+    /// Any other syntax error.
     #[error("'{0}' is not a size; write one such as 64KiB, 8GiB or 1048576")]
     Malformed(String),
-    /// More than can be counted.
+    /// The value overflows 64 bits.
     #[error("'{0}' is too large")]
     TooLarge(String),
 }
@@ -27,7 +27,7 @@ const UNITS: &[(&str, u64)] = &[
     ("", 1),
 ];
 
-/// Reads a size in any case. `KiB` is 1024 bytes and `KB` is 1000.
+/// Parses a size; units are case-insensitive. `KiB` is 1024 bytes and `KB` is 1000.
 pub fn parse_size(text: &str) -> Result<u64, SizeError> {
     let trimmed = text.trim();
     if trimmed.is_empty() {

@@ -1,4 +1,4 @@
-//! Turning a text or a node of a file into the value that a setting asks for.
+//! Parses and validates a string or a file node as the value of a setting.
 use std::time::Duration;
 
 use super::address::is_host;
@@ -8,7 +8,7 @@ use super::setting::{Kind, Setting};
 use super::size::{format_size, parse_size};
 use super::values::Value;
 
-/// Reads the text of a flag, a variable, a default or a string in a file. Lists are not text.
+/// Parses a flag, a variable, a default or a string from a file. Callers handle lists themselves.
 pub(crate) fn from_text(setting: &Setting, text: &str) -> Result<Value, String> {
     let translated = setting.compat.and_then(|translate| translate(text));
     let text = translated.as_deref().unwrap_or(text);
@@ -46,13 +46,14 @@ pub(crate) fn from_text(setting: &Setting, text: &str) -> Result<Value, String> 
     }
 }
 
-/// Reads a file's value, but for lists, which can hold several problems of their own.
+/// Parses a scalar value from a file. Lists are handled elsewhere, because each item can have its own
+/// problem.
 pub(crate) fn from_node(setting: &Setting, node: &Node) -> Result<Value, String> {
-    // Flags and variables name the setting by themselves, a line does not.
+    // A flag or variable identifies the setting, but a line number does not.
     let named = |message: String| format!("{}: {message}", setting.key);
     match (&node.content, setting.kind) {
         (Content::Text(text), kind) if !kind.is_list() => match kind {
-            // In a file, a switch or a number in quotes is a slip that other readers would refuse.
+            // In a file, a quoted boolean or number is a mistake that other parsers would reject.
             Kind::Switch | Kind::Integer { .. } | Kind::Number if setting.compat.is_none() => {
                 Err(wrong_kind(setting, &node.content))
             }
@@ -142,7 +143,7 @@ fn url(text: &str) -> Result<Value, String> {
     let scheme = text.split_once(':').map_or("", |(scheme, _)| scheme);
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.');
     let starts = scheme.starts_with(|c: char| c.is_ascii_alphabetic());
-    // What follows file: is a path as the system has it, not an encoded one.
+    // What follows `file:` is a plain path, not percent-encoded.
     let spaced = !scheme.eq_ignore_ascii_case("file") && text.contains(char::is_whitespace);
     if !starts || !scheme.chars().all(good) || spaced {
         let shown = mask_password(text);

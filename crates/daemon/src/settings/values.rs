@@ -47,7 +47,8 @@ pub(crate) struct Entry {
 
 /// The values of a table of settings: a daemon's own, or those of one row of an array of tables.
 ///
-/// A getter panics if the key is of another table or of another kind, because that is an error in the daemon's code.
+/// A getter panics if the key belongs to another table or has another kind, because that is a bug in the
+/// daemon.
 #[derive(Debug, Clone)]
 pub struct Values {
     pub(crate) program: &'static str,
@@ -57,7 +58,7 @@ pub struct Values {
     pub(crate) line: usize,
     pub(crate) settings: Vec<&'static Setting>,
     pub(crate) entries: BTreeMap<&'static str, Entry>,
-    /// Keys whose value was refused. Further messages about them would only repeat that.
+    /// Keys whose value was rejected. Further messages about them are suppressed.
     pub(crate) broken: BTreeSet<&'static str>,
 }
 
@@ -66,7 +67,7 @@ pub struct Values {
 pub enum Row {
     /// A table in a file.
     Table(Values),
-    /// A text that the daemon reads itself, as from a repeated flag.
+    /// A string that the daemon parses itself, for example from a repeated flag.
     Text(TextRow),
 }
 
@@ -80,7 +81,7 @@ impl Row {
     }
 }
 
-/// A row given as one text.
+/// A row given as a single string.
 #[derive(Debug, Clone)]
 pub struct TextRow {
     pub(crate) text: String,
@@ -104,16 +105,16 @@ macro_rules! getters {
         $(#[$doc])*
         ///
         /// # Panics
-        /// When the key is of another table, of another kind, or has neither a value nor a default.
+        /// If the key belongs to another table, has another kind, or has neither a value nor a default.
         pub fn $name(&self, key: Key) -> $type {
             self.$optional(key).unwrap_or_else(|| no_value(key, concat!("opt_", stringify!($name))))
         }
 
         $(#[$doc])*
-        /// `None` where it is not set and has no default.
+        /// `None` if it is not set and has no default.
         ///
         /// # Panics
-        /// When the key is of another table or of another kind.
+        /// If the key belongs to another table or has another kind.
         pub fn $optional(&self, key: Key) -> Option<$type> {
             match self.value(key, stringify!($optional))? {
                 Value::$variant(value) => Some($convert(value)),
@@ -127,15 +128,15 @@ impl Values {
     getters! {
         /// A switch; off by default (see [`Values::switch`]).
         switch_given, opt_switch -> bool, Switch, |value: &bool| *value;
-        /// A text, host, URL or regular expression.
+        /// A string, host, URL or regular expression.
         text, opt_text -> String, Text, |value: &String| value.clone();
-        /// One of some words, in the spelling of the table.
+        /// A choice, as spelled in the settings table.
         choice, opt_choice -> String, Text, |value: &String| value.clone();
         /// A file or directory.
         path, opt_path -> PathBuf, Text, |value: &String| PathBuf::from(value);
         /// A number that may have decimals.
         number, opt_number -> f64, Number, |value: &f64| *value;
-        /// A time span.
+        /// A duration.
         duration, opt_duration -> Duration, Duration, |value: &Duration| *value;
         /// A number of bytes.
         size, opt_size -> u64, Size, |value: &u64| *value;
@@ -143,10 +144,10 @@ impl Values {
         address, opt_address -> Address, Address, |value: &Address| value.clone();
     }
 
-    /// A switch; off where it is not set.
+    /// A switch; off if it is not set.
     ///
     /// # Panics
-    /// When the key is of another table or of another kind.
+    /// If the key belongs to another table or has another kind.
     pub fn switch(&self, key: Key) -> bool {
         self.opt_switch(key).unwrap_or(false)
     }
@@ -154,17 +155,16 @@ impl Values {
     /// A whole number in the type that the daemon wants.
     ///
     /// # Panics
-    /// When the key is of another table or of another kind, when there is no value, or when the bounds in
-    /// the table are wider than the type.
+    /// If the key belongs to another table or has another kind, if there is no value, or if the value does
+    /// not fit in `T`.
     pub fn integer<T: TryFrom<i64>>(&self, key: Key) -> T {
         self.opt_integer(key).unwrap_or_else(|| no_value(key, "opt_integer"))
     }
 
-    /// A whole number; `None` where it is not set and has no default.
+    /// A whole number; `None` if it is not set and has no default.
     ///
     /// # Panics
-    /// When the key is of another table or of another kind, or when the bounds in the table are wider than
-    /// the type.
+    /// If the key belongs to another table or has another kind, or if the value does not fit in `T`.
     pub fn opt_integer<T: TryFrom<i64>>(&self, key: Key) -> Option<T> {
         let Value::Integer(number) = self.value(key, "opt_integer")? else { return None };
         match T::try_from(*number) {
@@ -180,10 +180,10 @@ impl Values {
         self.settings.iter().any(|setting| setting.key == key.name())
     }
 
-    /// A list of texts; empty where it is not set.
+    /// A list of strings; empty if it is not set.
     ///
     /// # Panics
-    /// When the key is of another table or of another kind.
+    /// If the key belongs to another table or has another kind.
     pub fn texts(&self, key: Key) -> Vec<String> {
         match self.value(key, "texts") {
             Some(Value::Texts(texts)) => texts.clone(),
@@ -191,10 +191,10 @@ impl Values {
         }
     }
 
-    /// The rows of an array of tables; none where it is not set.
+    /// The rows of an array of tables; empty if it is not set.
     ///
     /// # Panics
-    /// When the key is of another table or of another kind.
+    /// If the key belongs to another table or has another kind.
     pub fn tables(&self, key: Key) -> &[Row] {
         match self.value(key, "tables") {
             Some(Value::Rows(rows)) => rows,
@@ -205,7 +205,7 @@ impl Values {
     /// Whether a value was given, even if it equals the default.
     ///
     /// # Panics
-    /// When the key is of another table.
+    /// If the key belongs to another table.
     pub fn is_set(&self, key: Key) -> bool {
         self.source(key) != Source::Default
     }
@@ -213,16 +213,16 @@ impl Values {
     /// Where the value came from.
     ///
     /// # Panics
-    /// When the key is of another table.
+    /// If the key belongs to another table.
     pub fn source(&self, key: Key) -> Source {
         let key = self.setting(key).key;
         self.entries.get(key).map_or(Source::Default, |entry| entry.source)
     }
 
-    /// How a message names the place of the key's value, or where it would belong.
+    /// The location of the key's value for error messages, or where it should be set if it is missing.
     ///
     /// # Panics
-    /// When the key is of another table.
+    /// If the key belongs to another table.
     pub fn place(&self, key: Key) -> Place {
         let setting = self.setting(key);
         let file = self.file.as_deref();
@@ -231,13 +231,13 @@ impl Values {
             (Source::Env, ..) => Place::named(&setting.env_name(self.program)),
             (Source::Default, _, Some(file)) if self.line > 0 => Place::file(file, self.line),
             (_, Some(flag), _) => Place::flag(flag),
-            // There is nothing but the call that could hold it.
+            // Without a flag or a file, it can only be a positional argument.
             (_, None, None) => Place::word(setting.key),
             _ => Place::named(setting.key),
         }
     }
 
-    /// The name of the file, where one was read.
+    /// The name of the configuration file, if there is one.
     pub fn file(&self) -> Option<&str> {
         self.file.as_deref()
     }
@@ -254,7 +254,8 @@ impl Values {
         }
     }
 
-    /// The value for this getter. A wrong one panics also where nothing is set, so that its first run shows it.
+    /// The value for this getter. A wrong getter panics even if nothing is set, so that the first run exposes
+    /// the bug.
     fn value(&self, key: Key, getter: &str) -> Option<&Value> {
         let setting = self.setting(key);
         let right = setting.kind.getter();

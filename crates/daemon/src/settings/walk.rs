@@ -1,4 +1,4 @@
-//! Matching the keys of a file with the table of settings.
+//! Matches the keys of a file against the settings table.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::values::{Entry, Row, Source, TextRow, Value, Values};
 /// A walk through the tables of a file that matches keys with settings.
 pub(super) struct Walk<'a> {
     pub(super) known: &'a [&'static Setting],
-    /// Within a row: the array that it belongs to, and the settings that stand outside of it.
+    /// Inside a row: the name of its array, and the settings outside of that array.
     pub(super) outside: Option<(&'a str, &'a [&'static Setting])>,
     pub(super) json: bool,
     pub(super) problems: &'a mut Problems,
@@ -30,14 +30,14 @@ impl Walk<'_> {
     }
 
     fn member(&mut self, member: &Member, key: &str, prefix: &str) {
-        // A JSON null is how some writers say that there is no value.
+        // Some tools write null for "not set".
         if matches!(member.node.content, Content::Null) {
             return;
         }
-        // The legacy programs match the keys of JSON in any case.
+        // JSON keys are case-insensitive, as in the legacy programs.
         let mut matching = self.known.iter().filter(|setting| setting.answers_to(key, self.json));
         if let Some(first) = matching.next() {
-            // Two subcommands may share a key; what counts is the one that is running.
+            // Two subcommands may share a key. Use the setting of the one that is running.
             let running = |setting: &&&'static Setting| {
                 self.values.settings.iter().any(|own| std::ptr::eq(*own, **setting))
             };
@@ -94,15 +94,15 @@ impl Walk<'_> {
         }
     }
 
-    /// The flag of the setting `near`, if that is a path and `member` has what stands in such a file.
+    /// The flag of the setting `near`, if that is a path and `member` looks like the content of such a file.
     fn file_named_by(&self, near: &str, member: &Member) -> Option<&'static str> {
         let path = |setting: &&&'static Setting| setting.key == near && matches!(setting.kind, Kind::Path);
         let setting = self.values.settings.iter().find(path)?;
         setting.flag.filter(|_| matches!(member.node.content, Content::List(_) | Content::Table(_)))
     }
 
-    /// In TOML a key belongs to the last table above it. Explains that to somebody who wrote one of the file's own
-    /// settings further down.
+    /// In TOML a key belongs to the last table header above it. Explains that if a top-level setting was
+    /// written below one.
     fn explain_misplaced(&self, member: &Member, prefix: &str) -> Option<String> {
         let (array, settings) = match self.outside {
             Some((array, settings)) => (Some(array), settings),
@@ -217,7 +217,7 @@ impl Walk<'_> {
     }
 }
 
-/// The whole key of a member, also where it was written as `a.b.c = ...`.
+/// The full dotted key of a member, even if it was written as `a.b.c = ...`.
 fn dotted(member: &Member) -> String {
     match &member.node.content {
         Content::Table(inner) if !inner.is_empty() => format!("{}.{}", member.key, dotted(&inner[0])),

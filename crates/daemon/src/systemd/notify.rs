@@ -15,7 +15,7 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    /// Follows `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID`.
+    /// Configures itself from `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID`.
     pub fn from_environment() -> Self {
         let ours = std::env::var("WATCHDOG_PID").map_or(true, |pid| pid == std::process::id().to_string());
         let watchdog = std::env::var("WATCHDOG_USEC").ok().filter(|_| ours);
@@ -38,38 +38,38 @@ impl Notifier {
         self.socket.is_some()
     }
 
-    /// The start, or a reload, is over.
+    /// Reports that startup or a reload is complete.
     pub fn ready(&self) {
         self.send("READY=1");
     }
 
-    /// A reload has begun. State and time go in one datagram: systemd pairs them.
+    /// Reports that a reload has begun. systemd needs the state and the timestamp in one datagram.
     pub fn reloading(&self) {
         let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
         let micros = i128::from(now.tv_sec) * 1_000_000 + i128::from(now.tv_nsec) / 1_000;
         self.send(&format!("RELOADING=1\nMONOTONIC_USEC={micros}"));
     }
 
-    /// The end has begun.
+    /// Reports that the shutdown has begun.
     pub fn stopping(&self) {
         self.send("STOPPING=1");
     }
 
-    /// Still alive.
+    /// Pings the watchdog.
     pub fn watchdog(&self) {
         self.send("WATCHDOG=1");
     }
 
-    /// Interval at which [`Notifier::watchdog`] has to be called: twice in the time that systemd allows.
+    /// The interval for calling [`Notifier::watchdog`]: half of systemd's timeout. `None` without a watchdog.
     pub fn watchdog_interval(&self) -> Option<Duration> {
         self.watchdog.filter(|_| self.is_active()).map(|allowed| allowed / 2)
     }
 
-    /// Does work that blocks this thread, while another one calls [`Notifier::watchdog`]: no longer than
-    /// `limit`, so that it is noticed when the work never ends.
+    /// Runs blocking work on this thread while another thread calls [`Notifier::watchdog`]. The pings stop
+    /// after `limit`, so that systemd notices work that hangs.
     pub fn alive_during<T>(&self, limit: Duration, work: impl FnOnce() -> T) -> T {
         let Some(interval) = self.watchdog_interval() else { return work() };
-        // However short the work is: there may be more of it at once.
+        // Ping even for short work, because more may follow immediately.
         self.watchdog();
         std::thread::scope(|scope| {
             let (working, ended) = mpsc::channel::<()>();
@@ -80,7 +80,7 @@ impl Notifier {
                     self.watchdog();
                 }
             };
-            // Without a thread the work has the time that the watchdog leaves it.
+            // If the thread cannot be spawned, the work must finish within the watchdog timeout.
             drop(std::thread::Builder::new().name("watchdog".into()).spawn_scoped(scope, ping));
             let done = work();
             drop(working);

@@ -1,4 +1,4 @@
-//! The text of a hardened systemd unit.
+//! Generates a hardened systemd unit file.
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -7,37 +7,38 @@ use crate::settings::{Kind, Program};
 /// The choices of the operator who installs the service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UnitOptions {
-    /// What the service is called; empty for the program's own name.
+    /// The service name; empty for the program's name.
     pub name: String,
     /// Path of the executable.
     pub executable: String,
-    /// Path of the configuration file, where there is one.
+    /// Path of the configuration file, if any.
     pub config: Option<String>,
-    /// More words for the command line, as `--flag=value`.
+    /// Extra command line arguments, as `--flag=value`.
     pub flags: Vec<String>,
-    /// The directory for state that flags or file name, instead of the unit's own.
+    /// The state directory from flags or file, if it overrides the unit's own.
     pub state_dir: Option<PathBuf>,
     /// More directories that the service writes to.
     pub writable: Vec<PathBuf>,
-    /// An existing user to run as, instead of one made for the service.
+    /// An existing user to run as, instead of a dynamic user.
     pub user: Option<String>,
     /// The version of the systemd that will read the unit; 0 for any.
     pub systemd: u32,
-    /// How long the daemon's own orderly end may take.
+    /// The maximum duration of the daemon's graceful shutdown.
     pub stop_within: Duration,
 }
 
-/// The least time that systemd gives the end, and how much longer than the daemon's own at least, in seconds.
+/// The minimum of `TimeoutStopSec`, and its margin over the daemon's own shutdown time, in seconds.
 const STOP_LEAST: u64 = 90;
 const STOP_MARGIN: u64 = 30;
 
-/// From this version on `systemctl reload` can wait for the end of a reload. An older one would ignore the whole line
-/// and not know when the start is over.
+/// First systemd version with `Type=notify-reload`, with which `systemctl reload` waits for the reload. Older
+/// versions would ignore the whole line, and not know when startup is complete.
 const KNOWS_NOTIFY_RELOAD: u32 = 253;
-/// From this version on a reload can bring new credentials. An older one warns of the line and ignores it.
+/// First systemd version in which a reload refreshes credentials. Older versions warn about the line and
+/// ignore it.
 const KNOWS_REFRESH: u32 = 260;
 
-/// What a daemon that only talks over the network can do without.
+/// Sandboxing options for a daemon that needs only the network.
 const SANDBOX: &str = "\
 NoNewPrivileges=yes
 ProtectSystem=strict
@@ -65,7 +66,7 @@ UMask=0077
 ";
 
 impl UnitOptions {
-    /// The first value that systemd could not read as it was meant.
+    /// An error message for the first value that systemd would misread.
     fn problem(&self) -> Option<String> {
         let user = self.user.as_deref();
         if user.is_some_and(str::is_empty) {
@@ -81,7 +82,7 @@ impl UnitOptions {
         {
             return Some(format!("--user {user:?} is not a valid user name"));
         }
-        // systemd looks for a bare name itself.
+        // systemd resolves a bare name through its search path.
         let program = self.executable.as_str();
         let placed = program.starts_with('/')
             || !program.contains('/') && program.starts_with(|c: char| c.is_ascii_alphanumeric());
@@ -101,7 +102,7 @@ impl UnitOptions {
 /// The unit file of a program.
 ///
 /// # Errors
-/// The sentence that names the value which a unit cannot hold.
+/// A message that names the value which a unit cannot contain.
 pub fn unit_text(program: &Program, options: &UnitOptions) -> Result<String, String> {
     if let Some(problem) = options.problem() {
         return Err(problem);
@@ -133,7 +134,7 @@ pub fn unit_text(program: &Program, options: &UnitOptions) -> Result<String, Str
     let capability = if program.unit.low_ports { "CAP_NET_BIND_SERVICE" } else { "" };
     let kind = match options.systemd {
         KNOWS_NOTIFY_RELOAD.. => "Type=notify-reload",
-        // The shell has its own kill; the program is of a package that small systems lack.
+        // Use the shell's built-in kill: minimal systems lack the package with the binary.
         _ => "Type=notify\nExecReload=/bin/sh -c 'kill -HUP $MAINPID'",
     };
     let refresh = match options.systemd {
@@ -177,7 +178,7 @@ CapabilityBoundingSet={capability}
     Ok(format!("{}{extra}\n[Install]\nWantedBy=multi-user.target\n", without(&text, program.unit.extra)))
 }
 
-/// The lines but for those that set what `others` set as well.
+/// Removes the lines whose option `others` set too.
 fn without(text: &str, others: &[&str]) -> String {
     let name = |line: &str| line.split_once('=').map(|(name, _)| name.to_owned());
     let others: Vec<String> = others.iter().filter_map(|line| name(line)).collect();
@@ -185,7 +186,7 @@ fn without(text: &str, others: &[&str]) -> String {
     rest.map(|line| format!("{line}\n")).collect()
 }
 
-/// The files with secrets that the program's settings can name: `api-token` of `--api-token-file`, `tls-key`.
+/// Credential names for the program's secret files: `api-token` for `--api-token-file`, `tls-key` and so on.
 fn credentials(program: &Program) -> impl Iterator<Item = String> {
     let paths = program.settings_for(program.unit.subcommand).into_iter();
     let names = paths
@@ -197,7 +198,7 @@ fn credentials(program: &Program) -> impl Iterator<Item = String> {
     })
 }
 
-/// A word of `ExecStart` as systemd reads it. Variables are replaced in an argument, and not in the program's path.
+/// Quotes a word of `ExecStart`. systemd expands variables in arguments, but not in the program's path.
 fn quoted(word: &str, argument: bool) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._-%+,:=@$".contains(c);
     let word = if argument { word.replace('$', "$$") } else { word.to_owned() };
@@ -211,7 +212,7 @@ fn quoted(word: &str, argument: bool) -> String {
     in_quotes(&word).chars().map(escape).collect()
 }
 
-/// A word of any list as systemd reads it; there no escape stands for a control character.
+/// Quotes an item of a list option. Such lists have no escapes for control characters.
 fn in_quotes(word: &str) -> String {
     format!("\"{}\"", word.replace('%', "%%").replace('\\', "\\\\").replace('"', "\\\""))
 }
@@ -287,11 +288,11 @@ mod tests {
         assert!(!named.contains("RefreshOnReload"), "{named}");
     }
 
-    /// What `systemd-analyze verify` finds wrong with the unit, and how it reads it.
+    /// The complaints of `systemd-analyze verify` about the unit, and its dump of the parsed unit.
     fn analyzed(options: UnitOptions) -> (Vec<String>, String) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("demo.service");
-        // The oldest that we know of, so that whichever is here knows all lines.
+        // Target the oldest version, so that any installed systemd knows all lines.
         let options = UnitOptions { systemd: 1, ..options };
         std::fs::write(&path, unit_text(&PROGRAM, &options).unwrap()).unwrap();
         let mut verify = std::process::Command::new("systemd-analyze");
@@ -316,7 +317,7 @@ mod tests {
         let (faults, read) = analyzed(options);
         assert!(faults.is_empty(), "{faults:?}");
         for line in [
-            // As it prints them: escaped for a shell, a variable's doubled dollar sign not undone yet.
+            // As systemd prints them: shell-escaped, and with dollar signs still doubled.
             r#"Command Line: /bin/true serve --config "/etc/a\nUser=root\t%n.toml" "--a=\"'\\" "--b=\$\$HOME %h" ";" "--c=x\\" "--d=\r\033""#,
             r#"ReadWritePaths: -/srv/a b%"c\d'"#,
             r"User: DOM\j%u$",
@@ -325,7 +326,7 @@ mod tests {
         }
     }
 
-    /// The words of a command line as systemd prints them: escaped for a shell where that is needed.
+    /// Splits a command line as systemd prints it, shell-escaped where needed.
     fn words(printed: &str) -> Vec<String> {
         let (mut words, mut word, mut quoted) = (Vec::new(), Vec::new(), false);
         let mut bytes = printed.bytes().peekable();

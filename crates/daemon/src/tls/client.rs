@@ -1,4 +1,4 @@
-//! TLS of connections to others.
+//! TLS configuration for outgoing connections.
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -6,20 +6,21 @@ use rustls::{ClientConfig, RootCertStore};
 
 use super::{TlsError, certificates, private_key, provider, roots};
 
-/// The files that connections to other servers are made with.
+/// The PEM files for outgoing TLS connections.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClientFiles {
-    /// The authorities of servers' certificates, PEM; none: the system's.
+    /// The CAs for server certificates, PEM; `None` for the system's trust store.
     pub ca: Option<PathBuf>,
     /// Our own certificate with its chain, and its private key, PEM.
     pub identity: Option<(PathBuf, PathBuf)>,
 }
 
 impl ClientFiles {
-    /// Reads and checks the files. A server's certificate is always checked, with its name. HTTP/1.1 is spoken.
+    /// Reads and validates the files. The server's certificate and name are always verified. ALPN offers only
+    /// HTTP/1.1.
     ///
     /// # Errors
-    /// If a file cannot be used, or the system has no trusted authorities.
+    /// If a file cannot be used, or the system's trust store is empty.
     pub fn load(&self) -> Result<Arc<ClientConfig>, TlsError> {
         let trusted = match &self.ca {
             Some(file) => roots(file)?,
@@ -38,8 +39,8 @@ impl ClientFiles {
         Ok(speaking_http1(config))
     }
 
-    /// A configuration without authorities, with which every handshake fails. For daemons that have to go on all the
-    /// same.
+    /// A configuration without any CA, so every handshake fails. For daemons that must keep running
+    /// regardless.
     pub fn trusting_nobody() -> Arc<ClientConfig> {
         trusting(RootCertStore::empty())
     }

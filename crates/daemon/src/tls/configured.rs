@@ -1,4 +1,4 @@
-//! A listener's TLS as settings say it, read the same way by each daemon.
+//! Reads a listener's TLS configuration from the settings, in the same way for every daemon.
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -7,25 +7,25 @@ use rustls::ServerConfig;
 use super::{ClientAuth, TlsFiles};
 use crate::settings::{Key, Problems, Values};
 
-/// The keys of the settings that make a listener's TLS.
+/// The keys of a listener's TLS settings.
 #[derive(Debug, Clone, Copy)]
 pub struct TlsKeys {
     /// The certificate with its chain.
     pub certificate: Key,
     /// Its private key.
     pub key: Key,
-    /// The authority of clients' certificates.
+    /// The CA for client certificates.
     pub client_ca: Key,
 }
 
 impl TlsKeys {
-    /// Those of a daemon with one listener.
+    /// The keys for a daemon with one listener.
     pub const ONE: Self =
         Self { certificate: Key("tls.cert"), key: Key("tls.key"), client_ca: Key("tls.client-ca") };
 }
 
-/// Two files that make sense together only: a certificate and its private key. `None` when there is a problem,
-/// `Some(None)` when neither is set.
+/// The paths of a certificate and its private key, which must be set together. `None` if a problem was
+/// reported, `Some(None)` if neither is set.
 pub fn key_pair(
     values: &Values,
     problems: &mut Problems,
@@ -41,18 +41,19 @@ pub fn key_pair(
     None
 }
 
-/// A listener's TLS. Its files are read with the settings, so that what a reload takes over is known to be good.
+/// A listener's TLS configuration. Its files are loaded with the settings, so a reload applies only valid
+/// ones.
 #[derive(Debug, Clone)]
 pub struct ListenerTls {
-    /// What was read.
+    /// The loaded certificate, key and client verifier.
     pub config: Arc<ServerConfig>,
     /// Whether clients are asked for a certificate.
     pub asks: bool,
 }
 
 impl ListenerTls {
-    /// As the settings say. `None` when there is a problem, `Some(None)` without TLS. `ask` says what the authority
-    /// of clients is for.
+    /// Loads the files that the settings name. `None` if a problem was reported, `Some(None)` without TLS.
+    /// `ask` determines whether a client CA makes certificates optional or required.
     pub fn from_values(
         values: &Values,
         problems: &mut Problems,

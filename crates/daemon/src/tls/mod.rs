@@ -1,5 +1,5 @@
-//! TLS of the listeners: certificate, key and client CA from PEM files, swapped on reload without
-//! touching the connections that exist. [`ClientFiles`] is for connections to others.
+//! TLS for listeners: loads certificate, key and client CA from PEM files, and swaps them on reload without
+//! affecting open connections. [`ClientFiles`] is for outgoing connections.
 mod client;
 mod configured;
 mod own;
@@ -38,20 +38,20 @@ impl TlsError {
     }
 }
 
-/// Whether clients show a certificate.
+/// Client certificate authentication (mutual TLS), with the path of the CA.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum ClientAuth {
     /// No certificate is requested.
     #[default]
     None,
-    /// A certificate is requested, and clients without one get in: the routes decide by
-    /// [`crate::http::TlsPeer::certificate`]. Lets probes reach the admin routes.
+    /// A certificate is requested but not required, and each route checks
+    /// [`crate::http::TlsPeer::certificate`]. This lets probes reach the admin routes.
     Optional(PathBuf),
     /// Clients without one are rejected in the handshake.
     Required(PathBuf),
 }
 
-/// The files that a listener's TLS is made from.
+/// The PEM files of a TLS listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
     /// The certificate with its chain, PEM.
@@ -94,7 +94,7 @@ impl TlsFiles {
     }
 }
 
-/// The TLS of a listener, now and after reloads. Cheap to clone.
+/// A listener's current TLS configuration, which a reload can replace. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Tls {
     config: Arc<ArcSwap<ServerConfig>>,
@@ -111,7 +111,7 @@ impl Tls {
         self.config.load_full()
     }
 
-    /// The TLS of a listener, where it is configured.
+    /// Wraps a listener's configuration; `None` without TLS.
     pub fn of(configured: Option<&ListenerTls>) -> Option<Self> {
         configured.map(|tls| Self::new(tls.config.clone()))
     }
@@ -119,7 +119,7 @@ impl Tls {
     /// Whether a reload can change `own` to what is configured now.
     ///
     /// # Errors
-    /// When it takes a restart.
+    /// If TLS would be turned on or off, which requires a restart.
     pub fn can_become(own: Option<&Self>, configured: Option<&ListenerTls>) -> Result<(), String> {
         if own.is_some() == configured.is_some() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! A client that takes any certificate.
+//! A TLS client that skips certificate verification, for querying our own daemon.
 use std::io;
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 
 use super::provider;
 
-/// A TLS connection that accepts any certificate: for a daemon that asks itself for public information. Between the
-/// replacement of a certificate file and the reload, the daemon still shows the old one.
+/// Opens a TLS connection that accepts any certificate, to query our own daemon. Verification could fail:
+/// after the certificate file is replaced, the daemon presents the old one until it reloads.
 pub(crate) fn connect_to_own(
     stream: TcpStream,
 ) -> Result<rustls::StreamOwned<rustls::ClientConnection, TcpStream>, String> {

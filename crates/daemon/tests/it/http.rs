@@ -1,4 +1,4 @@
-//! Listeners against clients that are slow, broken, too many, or there when the end comes.
+//! Tests listeners with slow, broken or too many clients, and with connections that are open at shutdown.
 
 use std::convert::Infallible;
 use std::io::{Read, Write};
@@ -84,10 +84,10 @@ fn ask(stream: &mut (impl Read + Write)) -> String {
     String::from_utf8(answer).unwrap()
 }
 
-/// Everything until the server closes.
+/// Reads until the server closes the connection.
 fn rest(stream: &mut TcpStream) -> String {
     let mut bytes = Vec::new();
-    // A reset is a close as well.
+    // A reset counts as a close.
     drop(stream.read_to_end(&mut bytes));
     String::from_utf8_lossy(&bytes).into_owned()
 }
@@ -96,7 +96,7 @@ fn rest(stream: &mut TcpStream) -> String {
 fn incomplete_head_times_out() {
     let mut limits = Limits::new(64);
     limits.header_timeout = Duration::from_millis(100);
-    // Longer than the test waits: it cannot be this limit that ends the connection.
+    // Longer than the test waits, so this timeout cannot be what closes the connection.
     limits.idle_timeout = LIMIT * 2;
     let server = Running::new(limits, None);
     let mut slow = server.connect();
@@ -104,7 +104,7 @@ fn incomplete_head_times_out() {
     slow.write_all(b"GET / HTTP/1.1\r\nHo").unwrap();
     assert_eq!(slow.read(&mut [0; 1]).unwrap(), 0);
     assert!(start.elapsed() >= Duration::from_millis(100));
-    // So it is for the second head of a connection.
+    // The same applies to the second request of a connection.
     let mut second = server.connect();
     ask(&mut second);
     second.write_all(b"G").unwrap();
@@ -200,7 +200,7 @@ fn the_drain_closes_idle_connections_and_ends_without_requests() {
     let mut idle = server.connect();
     ask(&mut idle);
     let mut silent = server.connect();
-    // Accepted behind the silent one, so that one is accepted too.
+    // Connections are accepted in order, so this proves that the silent one was accepted.
     ask(&mut server.connect());
     server.drain.begin();
     server.ended();

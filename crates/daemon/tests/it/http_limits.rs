@@ -1,4 +1,4 @@
-//! Listeners against clients that do not read, stay silent, or speak HTTP/2 and then nothing.
+//! Tests listener timeouts with clients that do not read, stay silent, or go silent after the HTTP/2 preface.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -23,13 +23,13 @@ use tokio_rustls::client::TlsStream;
 
 const LIMIT: Duration = Duration::from_secs(30);
 const SEND: Duration = Duration::from_millis(300);
-/// Where the client must not be cut off: this test may be without a processor for a while.
+/// For tests in which the client must not be disconnected: the test may be starved of CPU for a while.
 const LONG_SEND: Duration = Duration::from_millis(2500);
 const LARGE: usize = 50 << 20;
 /// The preface of a client with empty settings.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-/// An answer whose parts come after a time each.
+/// A response body with a pause before each part.
 struct Parts {
     parts: Vec<Bytes>,
     pause: Duration,
@@ -69,7 +69,7 @@ impl Body for Parts {
 
     fn size_hint(&self) -> SizeHint {
         let bytes = self.parts.iter().map(Bytes::len).sum::<usize>();
-        // As a stream does, which cannot know.
+        // Like a real stream, whose length is unknown.
         if self.pause.is_zero() { SizeHint::with_exact(bytes as u64) } else { SizeHint::default() }
     }
 }
@@ -115,7 +115,7 @@ struct Running {
 }
 
 impl Running {
-    /// Plain or within TLS; other limits than those that are changed are longer than the test.
+    /// Starts a server with or without TLS. Timeouts that `change` does not set outlast the test.
     fn new(secure: bool, change: impl FnOnce(&mut Limits)) -> Self {
         let mut limits = Limits::new(64);
         (limits.header_timeout, limits.idle_timeout) = (LIMIT * 2, LIMIT * 2);
@@ -142,7 +142,7 @@ impl Running {
         self.pki.connect(stream, Some(protocol), false).await.unwrap()
     }
 
-    /// A client of HTTP/2 with this window, and what drives it.
+    /// An HTTP/2 client with this flow-control window, and its connection task.
     async fn http2(&self, window: u32) -> (Client, Driver) {
         let stream = TokioIo::new(self.tls("h2").await);
         let mut builder = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
@@ -177,7 +177,7 @@ fn get(target: &str) -> Request<Empty<Bytes>> {
     Request::get(format!("https://localhost{target}")).body(Empty::new()).unwrap()
 }
 
-/// The frame of GET https://localhost/large as this stream.
+/// The HEADERS frame for `GET https://localhost/large` on this stream.
 fn headers(stream: u8) -> Vec<u8> {
     let mut frame = b"\0\0\x15\x01\x05\0\0\0\0\x82\x87\x04\x06/large\x41\x09localhost".to_vec();
     frame[8] = stream;
@@ -187,7 +187,7 @@ fn headers(stream: u8) -> Vec<u8> {
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-/// A connection for HTTP/1, whose kernel takes no more than this in advance.
+/// An HTTP/1 connection with a small kernel receive buffer.
 async fn http1(server: &Running, secure: bool) -> Box<dyn Stream> {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(256 * 1024).unwrap();
@@ -214,7 +214,7 @@ async fn client_that_never_reads_is_disconnected() {
         server.has_connections(0).await;
         assert!(start.elapsed() >= SEND);
         let mut got = Vec::new();
-        // A reset or the end without a farewell are both a cut.
+        // Both a reset and an abrupt close count as a disconnect.
         drop(client.read_to_end(&mut got).await);
         assert!(got.len() < LARGE, "{}", got.len());
     }
@@ -264,7 +264,7 @@ async fn an_http2_client_that_keeps_its_window_closed_is_cut_off() {
     let (mut client, driver) = server.http2(64 * 1024).await;
     let driver = tokio::spawn(driver);
     let start = Instant::now();
-    // It reads its socket and answers pings, but nobody takes the body.
+    // The client reads its socket and answers pings, but never consumes the body.
     let answer = client.send_request(get("/large")).await.unwrap();
     server.has_connections(0).await;
     assert!(start.elapsed() >= SEND);
@@ -330,10 +330,10 @@ async fn an_idle_http2_connection_is_closed_in_order_but_not_below_a_request() {
     let answer = client.send_request(get("/later")).await.unwrap();
     assert_eq!(answer.into_body().collect().await.unwrap().to_bytes(), "later");
     driver.await.unwrap().unwrap();
-    // The answer takes four of them.
+    // The response takes four idle timeouts, and the close follows after one more.
     assert!(start.elapsed() >= SEND * 5, "{:?}", start.elapsed());
     server.has_connections(0).await;
-    // One that never says a word after its preface is closed as well, though it acknowledges nothing.
+    // A client that is silent after its preface is closed too, although it acknowledges nothing.
     let mut silent = server.tls("h2").await;
     send(&mut silent, PREFACE).await;
     server.has_connections(1).await;
@@ -350,7 +350,7 @@ async fn the_preface_of_http2_has_the_time_of_a_head() {
     assert!(start.elapsed() >= SEND);
     let (mut client, driver) = server.http2(64 * 1024).await;
     let driver = tokio::spawn(driver);
-    // A connection that is made in advance has the idle time.
+    // A connection that is opened in advance gets the idle timeout.
     tokio::time::sleep(SEND * 3).await;
     assert_eq!(client.send_request(get("/")).await.unwrap().status(), 200);
     driver.abort();
@@ -384,7 +384,7 @@ async fn head_has_the_length_and_no_body_with_http2_too() {
         (answer.status, answer.header("content-length"), answer.text()),
         (200, Some("5"), String::new())
     );
-    // Nobody knows how long a stream will be.
+    // The length of a stream is unknown.
     let answer = server.ask2("HEAD", "/quiet").await;
     assert_eq!((answer.status, answer.header("content-length"), answer.text()), (200, None, String::new()));
     let answer = server.ask2("GET", "/").await;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_daemon-example");
-/// Longer than anything takes; waits end when their condition holds.
+/// A generous timeout; waits end as soon as their condition holds.
 const LIMIT: Duration = Duration::from_secs(30);
 
 fn call(arguments: &[&str]) -> Output {
@@ -96,7 +96,7 @@ impl Daemon {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Waits for the end, and until its last lines are read.
+    /// Waits until the process has exited and its last lines have been read.
     fn ended(&mut self) -> i32 {
         let status = eventually("the end", || self.child.try_wait().unwrap());
         self.reader.take().unwrap().join().unwrap();
@@ -248,7 +248,7 @@ fn healthcheck_finds_the_daemon_by_its_settings() {
     let api = daemon.addr("api").to_string();
     let (code, out, _) = outcome(&call(&["healthcheck", "--api", &api]));
     assert_eq!((code, out.as_str()), (0, "ready\n"));
-    // A file that is being edited says nothing about the daemon that runs.
+    // A half-edited file must not affect the health check of the running daemon.
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("x.toml");
     std::fs::write(&path, format!("api = \"{api}\"\ngreting = 1\n")).unwrap();
@@ -290,14 +290,14 @@ fn sighup_applies_a_good_file_and_survives_a_bad_one() {
     daemon.logged("'listen' was changed: it takes effect after a restart");
 }
 
-/// A configuration that is a pipe holds the start up where nothing can be reloaded yet.
+/// A FIFO as the configuration file blocks startup at a point where nothing can be reloaded yet.
 #[test]
 fn sighups_during_the_start_are_one_reload() {
     let folder = tempfile::tempdir().unwrap();
     let (path, next) = (folder.path().join("x.toml"), folder.path().join("next"));
     rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
     let daemon = Daemon::start(&["--config", path.to_str().unwrap()], &[]);
-    // Opens when the daemon does.
+    // Blocks until the daemon opens the FIFO.
     let mut pipe = std::fs::File::options().write(true).open(&path).unwrap();
     for _ in 0..3 {
         daemon.signal(Signal::HUP);
@@ -311,7 +311,7 @@ fn sighups_during_the_start_are_one_reload() {
     assert!(metrics.contains("config_reloads_total 1"), "{metrics}");
 }
 
-/// As when its terminal closes: it writes more than the pipe holds, so it cannot be done by then.
+/// Simulates a closed terminal. The subcommand writes more than the pipe holds, so it is still running.
 #[test]
 fn sighup_ends_a_subcommand_that_is_no_daemon() {
     let mut command = Command::new(PROGRAM);
@@ -328,7 +328,7 @@ fn a_request_in_flight_is_finished_before_the_end() {
     let mut daemon = Daemon::start(&["--drain-delay", "2500ms"], &[]);
     daemon.ready();
     let mut stream = TcpStream::connect(daemon.addr("app")).unwrap();
-    // The first answer shows that the connection is being served.
+    // The first response shows that the connection is being served.
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     write!(stream, "GET / HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
     read_answer(&mut reader);
@@ -360,7 +360,7 @@ fn what_outlasts_the_drain_is_dropped() {
     daemon.ready();
     let mut stream = TcpStream::connect(daemon.addr("app")).unwrap();
     write!(stream, "GET /slow/60000 HTTP/1.1\r\nHost: x\r\n\r\nGET").unwrap();
-    // A second connection in the same queue that was answered: the first is being served.
+    // A response on a later connection in the same backlog proves that the first is being served.
     daemon.get("app", "/");
     daemon.signal(Signal::TERM);
     assert_eq!(daemon.ended(), 0);
@@ -376,7 +376,7 @@ fn a_second_signal_ends_at_once() {
     daemon.get("app", "/");
     daemon.signal(Signal::TERM);
     daemon.logged("draining");
-    // Within a moment it is the same one, sent to the process and to its group.
+    // Signals in quick succession count as one, as when both the process and its group get it.
     daemon.signal(Signal::TERM);
     std::thread::sleep(Duration::from_millis(300));
     daemon.signal(Signal::INT);
@@ -455,7 +455,7 @@ fn healthcheck_goes_through_tls_whatever_the_files_say_by_now() {
     eventually("ready", || {
         (outcome(&call(&["healthcheck", "--api", &api, "--tls-cert", &cert])).0 == 0).then_some(())
     });
-    // A file that was replaced and not read yet says nothing about the daemon that runs.
+    // A certificate that was replaced but not reloaded must not affect the health check.
     write("cert", "no certificate".to_owned());
     let (code, out, error) = outcome(&call(&["healthcheck", "--api", &api, "--tls-cert", &cert]));
     assert_eq!((code, out.as_str()), (0, "ready\n"), "{error}");

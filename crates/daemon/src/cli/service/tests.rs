@@ -1,4 +1,4 @@
-//! Units written below a root, and what is refused.
+//! Tests of `service install` with `--root`, and of the input that it rejects.
 use super::*;
 use crate::settings::{Setting, Unit};
 
