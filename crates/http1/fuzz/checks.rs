@@ -1,5 +1,5 @@
-//! What must hold for any input: nothing panics, the result does not depend on how the input is split, what is passed on
-//! is read alike at the other end, and limits hold.
+//! Fuzz properties: nothing panics, the result does not depend on how the input is split, a forwarded message
+//! parses to the same message, and limits are enforced.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -20,12 +20,12 @@ use http1::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::runtime::{Builder, Runtime};
 
-/// All at once.
+/// The step size that delivers all input in one read.
 const WHOLE: usize = usize::MAX;
 const LIMITS: HeadLimits = HeadLimits { bytes: 256, fields: 8 };
 const WIDE_LIMITS: HeadLimits = HeadLimits { bytes: 1 << 20, fields: MOST_FIELDS };
 
-/// What a client sends, behind a byte that says in what steps it comes.
+/// Checks the server side. The first byte selects the read size, and the rest is what a client sends.
 pub(crate) fn requests(data: &[u8]) {
     let Some((&step, input)) = data.split_first() else { return };
     // A head is parsed at line ends.
@@ -46,7 +46,8 @@ pub(crate) fn requests(data: &[u8]) {
     }
 }
 
-/// Reads the answers to these requests, which hold their bodies. Says whether a refusal follows, and nothing else may.
+/// Checks that the responses echo the bodies of these requests. Returns whether an error response follows;
+/// nothing else may.
 fn has_refusal(requests: &[(RequestHead, Content)], mut sent: Vec<u8>) -> bool {
     for (head, body) in requests {
         let (answer, _) = exchange(head, &Content::default(), &sent, WHOLE);
@@ -63,7 +64,8 @@ fn has_refusal(requests: &[(RequestHead, Content)], mut sent: Vec<u8>) -> bool {
     refusal.status.is_some()
 }
 
-/// What a node sends, behind a byte that says in what steps it comes and one for the request's method.
+/// Checks the client side. The first byte selects the read size, the second the request method, and the rest
+/// is what a node sends.
 pub(crate) fn answers(data: &[u8]) {
     let [step, method, input @ ..] = data else { return };
     let step = usize::from(*step) + 1;
@@ -92,13 +94,13 @@ fn get(method: Method) -> RequestHead {
     RequestHead { method, target: "/".into(), version: Version::Http11, fields: Fields::default() }
 }
 
-/// Without what each connection says for itself.
+/// Removes the fields that each hop sets itself.
 fn unframed(all: &Fields) -> Fields {
     let own = fields::Names::new([framing::LENGTH, framing::CODING, "connection", "date"]);
     all.copy(|name| !own.has(name))
 }
 
-/// What came of a body, and why no more.
+/// The received part of a body, and the error that ended it, if any.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Content {
     data: Vec<u8>,
@@ -162,7 +164,8 @@ impl Body for Frames {
     }
 }
 
-/// A connection whose other end sends `input` and then closes its side. Unless all comes at once, each read waits first.
+/// A mock connection whose peer sends `input` and then half-closes. Unless the step is `WHOLE`, each read
+/// first returns `Pending`.
 struct Wire {
     input: Bytes,
     step: usize,
@@ -215,7 +218,7 @@ thread_local! {
     static RUNTIME: Runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
 }
 
-/// Keeps the requests, and makes answers from their bodies.
+/// Records the requests, and builds responses from their bodies.
 struct Collect<F> {
     received: Rc<RefCell<Vec<(RequestHead, Content)>>>,
     answer: F,
@@ -243,7 +246,7 @@ impl Watch for Unwatched {
     }
 }
 
-/// Serves a connection: the requests that came, and what was sent.
+/// Serves a connection, and returns the requests received and the bytes sent.
 fn served(
     input: &[u8],
     step: usize,
@@ -257,18 +260,18 @@ fn served(
     (received.take(), sent.take())
 }
 
-/// What a client sees of an answer.
+/// A response as the client sees it.
 #[derive(Debug, PartialEq)]
 struct Exchange {
     heads: Vec<AnswerHead>,
     status: Option<StatusCode>,
     body: Content,
     error: Option<String>,
-    /// What came behind the answer.
+    /// The bytes that followed the response.
     rest: Vec<u8>,
 }
 
-/// Sends a request to a server that says `input`: the answer, and what was sent.
+/// Sends a request to a server that replies with `input`. Returns the response and the bytes sent.
 fn exchange(head: &RequestHead, body: &Content, input: &[u8], step: usize) -> (Exchange, Vec<u8>) {
     let (wire, sent) = Wire::new(input, step);
     let mut client = Client::new(wire);

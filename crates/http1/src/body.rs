@@ -1,11 +1,11 @@
-//! A body on its way in, whatever its framing is. Pure.
+//! Decodes an incoming body with any framing. Does no I/O.
 
 use bytes::BytesMut;
 
 use crate::chunks::{BadChunks, Chunks, Piece};
 use crate::framing::Length;
 
-/// Why the rest of a body cannot be had.
+/// Why the rest of a body cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadBody {
     /// The connection ended before the body did.
@@ -16,27 +16,27 @@ pub enum BadBody {
     Chunks(#[from] BadChunks),
 }
 
-/// What is still to come of a body.
+/// Decoder state: what remains of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
-    /// So many bytes.
+    /// This many bytes.
     Bytes(u64),
-    /// Chunks.
+    /// The rest of a chunked body.
     Chunks(Chunks),
-    /// Whatever comes until the connection ends.
+    /// Everything until the connection closes.
     UntilClose,
 }
 
 impl Reading {
-    /// Nothing.
+    /// An empty or fully read body.
     pub const NONE: Self = Self::Bytes(0);
 
-    /// Whether all of it was taken.
+    /// Whether the whole body has been read.
     pub fn is_done(&self) -> bool {
         matches!(self, Self::Bytes(0) | Self::Chunks(Chunks::Done))
     }
 
-    /// The bytes that are to come, where that is known.
+    /// The number of remaining bytes, if known.
     pub fn left(&self) -> Option<u64> {
         match self {
             Self::Bytes(left) => Some(*left),
@@ -45,10 +45,11 @@ impl Reading {
         }
     }
 
-    /// Takes the next piece from the front of `input`; `None` if there is too little for one, or it is done.
+    /// Takes the next piece from the front of `input`; `None` if more input is needed or the body is
+    /// complete.
     ///
     /// # Errors
-    /// When the chunks are none.
+    /// If the chunked encoding is invalid.
     pub fn next(&mut self, input: &mut BytesMut) -> Result<Option<Piece>, BadBody> {
         match self {
             Self::Chunks(chunks) => Ok(chunks.next(input)?),
@@ -63,10 +64,10 @@ impl Reading {
         }
     }
 
-    /// The connection has ended behind all that was taken.
+    /// Handles the end of the connection, after all input has been consumed.
     ///
     /// # Errors
-    /// When more was to come.
+    /// If the body is incomplete.
     pub fn end(&mut self) -> Result<(), BadBody> {
         if *self == Self::UntilClose {
             *self = Self::NONE;

@@ -1,4 +1,5 @@
-//! Bodies that come in chunks (RFC 9112, 7.1). Chunks are walked through, never searched for an end. Pure.
+//! Chunked transfer coding (RFC 9112, 7.1). The decoder follows the chunk sizes and never scans data for a
+//! terminator. Does no I/O.
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::header::HeaderMap;
@@ -6,21 +7,21 @@ use http_body::Frame;
 
 use crate::fields::Fields;
 
-/// The line that begins a chunk is no longer than this, with whatever extensions it has.
+/// Maximum length of a chunk size line in bytes, including extensions.
 const MOST_SIZE_LINE: usize = 4096;
-/// Nor are all trailers together.
+/// Maximum size of all trailers together, in bytes.
 const MOST_TRAILERS: usize = 16 * 1024;
 const MOST_TRAILER_FIELDS: usize = 64;
 
-/// A body that is not framed as it has to be.
+/// Invalid chunked encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct BadChunks(&'static str);
 
-/// What of a body there is.
+/// A decoded piece of a body.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Piece {
-    /// Some bytes.
+    /// Body data.
     Data(Bytes),
     /// The fields that follow the last chunk.
     Trailers(HeaderMap),
@@ -35,26 +36,27 @@ impl From<Piece> for Frame<Bytes> {
     }
 }
 
-/// Where in its chunks a body is.
+/// State of the chunk decoder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Chunks {
     /// Before the line with a chunk's size.
     #[default]
     Size,
-    /// Within a chunk: so many bytes are to come.
+    /// Inside a chunk, with this many bytes remaining.
     Data(u64),
-    /// Behind its data, before the line end.
+    /// After a chunk's data, before its CRLF.
     DataEnd,
-    /// Behind the last chunk.
+    /// After the last chunk.
     Trailers,
-    /// All of it has come.
+    /// The body is complete.
     Done,
     /// The chunks were invalid: the end of the body is unknown.
     Broken,
 }
 
 impl Chunks {
-    /// Takes the next piece from the front of `input`; `None` at the end, and when there is too little for one.
+    /// Takes the next piece from the front of `input`; `None` if more input is needed or the body is
+    /// complete.
     ///
     /// # Errors
     /// [`BadChunks`]: nothing more can be read on this connection.
@@ -107,7 +109,7 @@ impl Chunks {
 
 const NO_CR: BadChunks = BadChunks("a line of the chunked body ends without a CR");
 
-/// Takes a line out, without its end. Only CR LF ends one.
+/// Takes a line from `input`, without its terminator, which must be CRLF.
 fn line(input: &mut BytesMut, most: usize, too_long: &'static str) -> Result<Option<BytesMut>, BadChunks> {
     match memchr::memchr(b'\n', input) {
         Some(0) => Err(NO_CR),
@@ -122,7 +124,7 @@ fn line(input: &mut BytesMut, most: usize, too_long: &'static str) -> Result<Opt
     }
 }
 
-/// The size that a line begins with: hex digits alone, then perhaps extensions.
+/// Parses a chunk size line: hex digits only, then optional extensions.
 fn size(line: &[u8]) -> Result<u64, BadChunks> {
     const BAD: BadChunks = BadChunks("a chunk's size is not a hexadecimal number");
     let digits = line.iter().position(|byte| !byte.is_ascii_hexdigit()).unwrap_or(line.len());
@@ -135,7 +137,7 @@ fn size(line: &[u8]) -> Result<u64, BadChunks> {
     number.ok_or(BAD)
 }
 
-/// The fields up to the empty line, which is taken out, too.
+/// Takes the trailers from `input`, including the empty line that ends them.
 fn trailers(input: &mut BytesMut) -> Result<Option<Fields>, BadChunks> {
     if input.starts_with(b"\r\n") {
         input.advance(2);
@@ -171,7 +173,7 @@ pub fn encode(data: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Appends the line that begins a chunk of so many bytes.
+/// Appends the size line for a chunk of `length` bytes.
 pub fn begin(length: usize, out: &mut Vec<u8>) {
     let digits = (usize::BITS - length.leading_zeros()).div_ceil(4).max(1);
     for place in (0..digits).rev() {
@@ -180,7 +182,7 @@ pub fn begin(length: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Appends the end of the chunks, with these trailers.
+/// Appends the last chunk and the trailers.
 pub fn end(trailers: Option<&HeaderMap>, out: &mut Vec<u8>) {
     out.extend_from_slice(b"0\r\n");
     if let Some(trailers) = trailers {
@@ -195,10 +197,10 @@ mod tests {
     use http::{HeaderName, HeaderValue};
     use proptest::prelude::*;
 
-    /// Body, trailers and what is behind them.
+    /// Body, trailers, and the bytes that follow.
     type Read = (Vec<u8>, HeaderMap, Vec<u8>);
 
-    /// What `bytes` hold, read in these steps; `None` if they end early.
+    /// Decodes `bytes` in reads of these sizes; `None` if they end early.
     fn read(bytes: &[u8], steps: &[usize]) -> Result<Option<Read>, BadChunks> {
         let (mut chunks, mut input, mut rest) = (Chunks::default(), BytesMut::new(), bytes);
         let (mut data, mut trailers) = (Vec::new(), HeaderMap::new());
@@ -220,7 +222,7 @@ mod tests {
         }
     }
 
-    /// The same by the grammar (RFC 9112, 7.1), with all bytes at hand.
+    /// A reference decoder that follows the grammar (RFC 9112, 7.1) on the complete input.
     fn reference(mut rest: &[u8]) -> Result<Option<Read>, ()> {
         let (mut data, mut trailers) = (Vec::new(), HeaderMap::new());
         loop {
@@ -259,7 +261,7 @@ mod tests {
         }
     }
 
-    /// Takes a line out, without its end; `None` if there is no end.
+    /// Takes a line from `rest`, without its terminator; `None` if it is incomplete.
     fn whole_line<'a>(rest: &mut &'a [u8]) -> Result<Option<&'a [u8]>, ()> {
         let Some(end) = rest.iter().position(|byte| *byte == b'\n') else { return Ok(None) };
         let line = rest[..end].strip_suffix(b"\r").filter(|line| !line.contains(&b'\r')).ok_or(())?;
@@ -267,7 +269,7 @@ mod tests {
         Ok(Some(line))
     }
 
-    /// A chunk as others may write it: its data, zeros before its size, whether in capitals, and what follows the size.
+    /// A chunk as other implementations may write it: with leading zeros, upper-case digits or extensions.
     fn chunk(data: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
         let extension = prop::sample::select(vec!["", ";a", ";a=b;c=\"d;e\"", " ; a", "\t"]);
         (data, 0usize..5, any::<bool>(), extension).prop_map(|(data, zeros, capitals, extension)| {
@@ -278,7 +280,7 @@ mod tests {
         })
     }
 
-    /// A body of such chunks, with trailers and the next request behind it.
+    /// A body of such chunks, followed by trailers and the next request.
     fn body() -> impl Strategy<Value = Vec<u8>> {
         let trailer = prop::sample::select(vec!["X-Sum: 7\r\n", "x-sum:\t8 \r\n", "a:\r\n", "b: c: d\r\n"]);
         let chunks = prop::collection::vec(chunk(prop::collection::vec(any::<u8>(), 1..40)), 0..6);

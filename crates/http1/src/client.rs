@@ -1,4 +1,5 @@
-//! A connection to a server. It has no task of its own: the caller that polls for an answer does the I/O.
+//! The HTTP/1.1 client connection. It has no task of its own: the caller drives the I/O by polling for the
+//! response.
 
 use std::future::poll_fn;
 use std::io;
@@ -23,22 +24,22 @@ use crate::io::{Out, poll_read, put_number};
 const WITHOUT_BODY: [Method; 5] = [Method::GET, Method::HEAD, Method::DELETE, Method::OPTIONS, Method::TRACE];
 const LIMITS: HeadLimits = HeadLimits { bytes: 256 * 1024, fields: MOST_FIELDS };
 
-/// Why there is no answer, or not all of it.
+/// Why a response is missing or incomplete.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The connection was closed before the head of an answer had come.
+    /// The connection was closed before the response head arrived.
     #[error("the connection was closed before an answer arrived")]
     Closed,
     /// The connection broke.
     #[error(transparent)]
     Broken(#[from] io::Error),
-    /// What came is not an answer.
+    /// The response head is invalid.
     #[error(transparent)]
     BadHead(#[from] BadHead),
-    /// It is not known where the answer ends.
+    /// The framing of the response is ambiguous.
     #[error(transparent)]
     Unclear(#[from] Unclear),
-    /// The answer broke off.
+    /// The response body is truncated or malformed.
     #[error(transparent)]
     BadBody(#[from] BadBody),
     /// The body of the request failed.
@@ -46,23 +47,23 @@ pub enum ClientError {
     Request(BoxError),
 }
 
-/// A connection to a server, for one request after the other.
+/// A connection to a server, for one request at a time.
 pub struct Client<S, B> {
     stream: S,
     input: BytesMut,
     out: Out,
-    /// What is still to be sent of the request's body, and whether in chunks.
+    /// The unsent rest of the request body, and whether it is chunked.
     sending: Option<(B, bool)>,
-    /// Why the request cannot be sent any further. The server may have answered before.
+    /// The write error that stopped the request. The server may already have responded.
     unsent: Option<io::Error>,
     method: Method,
-    /// What is still to come of the answer; `None` while its head is.
+    /// What remains of the response body; `None` until the head has arrived.
     answer: Option<Reading>,
     status: Option<StatusCode>,
     /// Whether the connection can serve another request after this one.
     keep: bool,
     closed: bool,
-    /// Bytes of heads that came since the request began. Interim answers count together with the final one.
+    /// Bytes of response heads received for this request. Interim and final heads share one limit.
     head_bytes: usize,
 }
 
@@ -72,7 +73,7 @@ where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Into<BoxError>,
 {
-    /// Speaks on this connection.
+    /// Wraps an established connection.
     pub fn new(stream: S) -> Self {
         Self {
             stream,
@@ -89,13 +90,13 @@ where
         }
     }
 
-    /// Begins a request. How its body is framed is added to the fields, which must not say it.
+    /// Starts a request. Adds the framing header, so `fields` must not contain one.
     pub fn begin(&mut self, method: &Method, target: &str, fields: &Fields, body: B) {
         let out = self.out.head();
         RequestHead::encode(method, target, fields, out);
         let length = if body.is_end_stream() { Some(0) } else { body.size_hint().exact() };
         match length {
-            // Where a body would have a meaning, its absence is stated (RFC 9110, 8.6).
+            // Methods that usually have a body get an explicit zero length (RFC 9110, 8.6).
             Some(0) if WITHOUT_BODY.contains(method) => {}
             Some(length) => {
                 out.extend_from_slice(b"content-length: ");
@@ -109,7 +110,7 @@ where
         (self.method, self.answer, self.status, self.head_bytes) = (method.clone(), None, None, 0);
     }
 
-    /// The final status of the answer, as soon as it is known: also of one that cannot be read otherwise.
+    /// The final status of the response as soon as it is known, even if the rest cannot be parsed.
     pub fn status(&self) -> Option<StatusCode> {
         self.status
     }
@@ -119,7 +120,7 @@ where
         self.head_bytes > 0 || !self.input.is_empty()
     }
 
-    /// Sends what can be sent. An error of the connection is kept for when no answer comes either.
+    /// Sends as much as possible. A write error is stored, and reported only if no response arrives.
     fn send(&mut self, context: &mut Context<'_>) -> Result<(), ClientError> {
         while self.unsent.is_none() && !(self.out.is_empty() && self.sending.is_none()) {
             if let Some((body, chunked)) = &mut self.sending
@@ -169,10 +170,10 @@ where
         }
     }
 
-    /// The head of the next answer. Interim ones (1xx) come first; 100 is left out.
+    /// Polls for the next response head. Interim responses (1xx) come first; 100 is skipped.
     ///
     /// # Errors
-    /// Why there is none.
+    /// If sending or receiving fails, or the head is invalid.
     pub fn poll_head(&mut self, context: &mut Context<'_>) -> Poll<Result<AnswerHead, ClientError>> {
         self.send(context)?;
         loop {
@@ -210,11 +211,12 @@ where
         }
     }
 
-    /// What is known from the final head.
+    /// Derives the framing and the connection's reusability from the final head.
     fn apply_head(&mut self, head: &AnswerHead) -> Result<(), ClientError> {
         self.status = Some(head.status);
         let length = framing::of_answer(head, &self.method)?;
-        // HTTP/1.0 has no chunks, and no message has both: others may see the end of such an answer elsewhere.
+        // Chunked encoding in HTTP/1.0, or together with a length, is ambiguous: the sender may see the end
+        // elsewhere, so do not reuse the connection.
         let unclear = length == Length::Chunked
             && (head.version < Version::Http11 || head.fields.has("content-length"));
         let switched = head.status == StatusCode::SWITCHING_PROTOCOLS;
@@ -222,12 +224,12 @@ where
             && length != Length::UntilClose
             && !unclear
             && !switched;
-        // Behind a switch of protocols comes whatever the other one says.
+        // After a protocol switch, everything that follows belongs to the new protocol.
         self.answer = Some(if switched { Reading::UntilClose } else { length.into() });
         Ok(())
     }
 
-    /// The next part of the answer's body; `None` at its end.
+    /// The next frame of the response body; `None` at its end.
     pub fn poll_frame(
         &mut self,
         context: &mut Context<'_>,
@@ -242,7 +244,8 @@ where
                 Ok(None) => {}
                 Err(error) => return Poll::Ready(Some(Err(error.into()))),
             }
-            // The server may answer while the request is still on its way. If that fails, its answer counts.
+            // The server may respond while the request is still being sent. If sending fails, the response
+            // still stands.
             if self.send(context).is_err() {
                 self.sending = None;
             }
@@ -259,29 +262,29 @@ where
         }
     }
 
-    /// Whether the answer has come to its end.
+    /// Whether the response has been read completely.
     pub fn is_done(&self) -> bool {
         self.answer.is_some_and(|answer| answer.is_done())
     }
 
-    /// The bytes that are to come of the answer, where that is known.
+    /// The number of remaining body bytes, if known.
     pub fn left(&self) -> Option<u64> {
         self.answer?.left()
     }
 
-    /// Whether the connection could serve another request: the last one went out whole, its answer came whole, and nothing
-    /// behind it.
+    /// Whether the connection is reusable: the last request was sent completely, its response was received
+    /// completely, and no bytes followed.
     pub fn is_whole(&self) -> bool {
         let sent = self.sending.is_none() && self.out.is_empty() && self.unsent.is_none();
         sent && self.is_done() && self.keep && !self.closed && self.input.is_empty()
     }
 
-    /// The same, and that the server has not closed it since.
+    /// Like `is_whole`, and also checks that the server has not closed the connection since.
     pub fn is_free(&mut self) -> bool {
         if !self.is_whole() {
             return false;
         }
-        // A task that has used up its budget with tokio finds every connection silent.
+        // Once a task has exhausted its tokio coop budget, every read is pending, which would hide a close.
         let look = unconstrained(poll_fn(|context| poll_read(&mut self.stream, context, &mut self.input)));
         let silent = pin!(look).poll(&mut Context::from_waker(Waker::noop())).is_pending();
         self.closed |= !silent;
@@ -294,7 +297,7 @@ where
         self.input = BytesMut::new();
     }
 
-    /// The connection, and what has come on it behind the answer.
+    /// Returns the stream, and the bytes received after the response.
     pub fn into_parts(self) -> (S, Bytes) {
         (self.stream, self.input.freeze())
     }

@@ -1,4 +1,4 @@
-//! What is read from a client and sent to it.
+//! Buffered I/O on the server side of a connection.
 
 use std::cell::RefCell;
 use std::io;
@@ -18,7 +18,7 @@ pub(crate) struct Connection<S> {
     pub(crate) stream: S,
     pub(crate) input: BytesMut,
     pub(crate) out: Out,
-    /// What is still to come of the request's body.
+    /// What remains of the request body.
     pub(crate) reading: Reading,
     /// The client waits for `100 Continue` before it sends the body.
     expects: bool,
@@ -36,8 +36,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         (self.reading, self.expects) = (reading, expects && !reading.is_done());
     }
 
-    /// The next request; `None` when there is none. `known` counts the bytes of its head that were parsed before, 0 at
-    /// first.
+    /// Polls for the next request head; `None` if the connection has closed. `known` counts the bytes of the
+    /// head that were already examined, and starts at 0.
     pub(crate) fn poll_request(
         &mut self,
         context: &mut Context<'_>,
@@ -46,7 +46,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         watch: &impl Watch,
     ) -> Poll<Result<Option<RequestHead>, BadHead>> {
         loop {
-            // Nothing ends a head but a line end.
+            // Only a line end can complete a head, so parse again only after one.
             if *known == 0 && !self.input.is_empty() || memchr::memchr(b'\n', &self.input[*known..]).is_some()
             {
                 watch.begins();
@@ -76,7 +76,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
-    /// Gives back the memory of what was read while nothing comes.
+    /// Frees the buffers while the connection is idle.
     fn release(&mut self) {
         if self.input.is_empty() {
             self.input = BytesMut::new();
@@ -84,7 +84,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
-    /// Whether the request's body was read to its end. What has come already of one that nobody reads counts as read.
+    /// Whether the request body has been read to its end. If `unread` says that the service has dropped it,
+    /// the buffered part is discarded first.
     pub(crate) fn has_read_all(&mut self, unread: bool) -> bool {
         while unread && matches!(self.reading.next(&mut self.input), Ok(Some(_))) {}
         self.reading.is_done()
@@ -101,7 +102,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Ok(())
     }
 
-    /// Where the final head goes. No `100 Continue` comes after it.
+    /// The buffer for the final response head. No `100 Continue` is sent after it.
     pub(crate) fn final_head(&mut self) -> &mut Vec<u8> {
         self.expects = false;
         self.out.head()
@@ -124,7 +125,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link for RefCell<Connection<S>> {
             if std::mem::take(&mut connection.expects) {
                 connection.out.joined.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
             }
-            // An error shows when the answer is sent.
+            // A write error will surface when the response is sent.
             let _ = connection.out.poll_send(&mut connection.stream, context);
             match poll_read(&mut connection.stream, context, &mut connection.input) {
                 Poll::Ready(Ok(1..)) => {}
@@ -149,7 +150,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Interim for RefCell<Connection<S>> {
     fn send(&self, head: &AnswerHead) {
         let connection = &mut *self.borrow_mut();
         end_head(&mut connection.out.joined, head);
-        // What does not go at once goes with the answer.
+        // Whatever cannot be written now is sent with the final response.
         let mut context = Context::from_waker(std::task::Waker::noop());
         let _ = connection.out.poll_send(&mut connection.stream, &mut context);
     }

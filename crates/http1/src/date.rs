@@ -1,4 +1,4 @@
-//! The `Date` of answers, made once a second.
+//! The `Date` header of responses, formatted once a second.
 
 use std::cell::RefCell;
 use std::time::{Duration, Instant, SystemTime};

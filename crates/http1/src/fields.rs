@@ -1,4 +1,4 @@
-//! Header fields, in the order and the spelling in which they came. Pure.
+//! Header fields that preserve their order and case. Does no I/O.
 
 use std::fmt;
 
@@ -9,13 +9,13 @@ const SPARE: (usize, usize) = (8, 256);
 const BETWEEN: &[u8] = b": ";
 const END: &[u8] = b"\r\n";
 
-/// The header fields of a message: one text as it travels, and where each field lies in it.
+/// The header fields of a message: one buffer in wire format, and the offsets of each field.
 #[derive(Clone, Default)]
 pub struct Fields {
     text: Vec<u8>,
     lines: Vec<Line>,
-    /// The [`name_bit`]s of all names that were added. Most names that a proxy looks for are missing: this tells it at
-    /// once.
+    /// The union of the [`name_bit`]s of all added names: a Bloom filter. Most names that a proxy looks up
+    /// are absent, and this detects that without a scan.
     name_bits: u64,
 }
 
@@ -37,7 +37,7 @@ const fn name_bit(name: &[u8]) -> u64 {
     1 << (sum % 64)
 }
 
-/// Names that are looked for together.
+/// A set of field names, for fast case-insensitive lookup.
 #[derive(Debug)]
 pub struct Names<const N: usize> {
     names: [&'static str; N],
@@ -45,7 +45,7 @@ pub struct Names<const N: usize> {
 }
 
 impl<const N: usize> Names<N> {
-    /// These names.
+    /// Builds the set, at compile time if need be.
     pub const fn new(names: [&'static str; N]) -> Self {
         let (mut name_bits, mut at) = (0, 0);
         while at < N {
@@ -55,20 +55,20 @@ impl<const N: usize> Names<N> {
         Self { names, name_bits }
     }
 
-    /// Whether this is one of them, in whatever case.
+    /// Whether `name` is in the set, ignoring case.
     pub fn has(&self, name: &[u8]) -> bool {
         self.name_bits & name_bit(name) != 0 && self.names.iter().any(|known| is(name, known))
     }
 }
 
 impl Fields {
-    /// No fields, with capacity for so many of so many bytes together.
+    /// An empty list with capacity for `fields` fields of `bytes` bytes in total.
     pub fn with_capacity(fields: usize, bytes: usize) -> Self {
         Self { text: Vec::with_capacity(bytes), lines: Vec::with_capacity(fields), name_bits: 0 }
     }
 
-    /// The fields of a parsed `head`, with capacity for some more. They are parts of it, and nearly always written as
-    /// they are here: then they are copied in one piece.
+    /// The fields of a parsed `head`, with spare capacity. `parsed` borrows from `head`. The fields are
+    /// nearly always in our wire format already, and are then copied in one piece.
     pub(crate) fn of_head(head: &[u8], parsed: &[httparse::Header<'_>]) -> Self {
         let mut fields = Self::with_capacity(parsed.len() + SPARE.0, head.len() + SPARE.1);
         if fields.copy_lines(head, parsed).is_none() {
@@ -96,11 +96,11 @@ impl Fields {
             next = end + END.len();
         }
         let text = &head[begin..next];
-        // A value that goes on in the next line becomes one line elsewhere.
+        // Folded values take the slow path, which joins their lines.
         (memchr::memchr_iter(b'\n', text).count() == parsed.len()).then(|| self.text.extend_from_slice(text))
     }
 
-    /// A copy of those that `keep` names, with capacity for some more.
+    /// A copy of the fields whose names `keep` accepts, with spare capacity.
     #[must_use]
     pub fn copy(&self, keep: impl Fn(&[u8]) -> bool) -> Self {
         let mut copy = Self::with_capacity(self.len() + SPARE.0, self.text.len() + SPARE.1);
@@ -109,7 +109,7 @@ impl Fields {
         copy
     }
 
-    /// Adds a field behind the others. A value cannot end its line: what would is a space.
+    /// Appends a field. CR, LF and NUL in the value become spaces, which prevents header injection.
     pub fn push(&mut self, name: &str, value: impl AsRef<[u8]>) {
         let value = value.as_ref();
         if memchr::memchr3(b'\r', b'\n', 0, value).is_none() {
@@ -119,7 +119,7 @@ impl Fields {
         self.put(name.as_bytes(), &value.iter().map(line).collect::<Vec<u8>>());
     }
 
-    /// Adds a field from bytes that may be none; `None` if so.
+    /// Validates and appends a field; `None` if the name or the value is invalid.
     pub fn take(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
         let token = |byte: &u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(byte);
         let text = |byte: &u8| matches!(byte, b'\t' | b' '..=b'~' | 0x80..);
@@ -127,7 +127,7 @@ impl Fields {
         good.then(|| self.put(name, value))
     }
 
-    /// Adds a field that was one before: its value has no line end.
+    /// Appends a field without validation. The value must not contain a line end.
     pub(crate) fn put(&mut self, name: &[u8], value: &[u8]) {
         let start = self.text.len();
         self.text.reserve(name.len() + value.len() + BETWEEN.len() + END.len());
@@ -145,7 +145,7 @@ impl Fields {
         self.lines.push(Line { name_bit, start: place(start), name: place(name.len()), end: place(end) });
     }
 
-    /// Adds a field in the place of all that have its name.
+    /// Adds a field, replacing all fields with that name.
     pub fn set(&mut self, name: &str, value: impl AsRef<[u8]>) {
         self.remove(name);
         self.push(name, value);
@@ -157,7 +157,7 @@ impl Fields {
         self.with_name_bit(name_bit(name.as_bytes())).find(|(own, _)| is(own, name)).map(|(_, value)| value)
     }
 
-    /// The first value of a field, if it is text.
+    /// The first value of a field, if it is UTF-8.
     pub fn text(&self, name: &str) -> Option<&str> {
         std::str::from_utf8(self.get(name)?).ok()
     }
@@ -177,7 +177,7 @@ impl Fields {
         lines.iter().filter(move |line| line.name_bit == name_bit).map(|line| line.of(&self.text))
     }
 
-    /// The members of a field that is a list separated by commas.
+    /// The items of a comma-separated list field.
     pub fn list<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let lines = self.all(name).filter_map(|value| std::str::from_utf8(value).ok());
         lines.flat_map(|line| line.split(',')).map(str::trim).filter(|member| !member.is_empty())
@@ -188,14 +188,14 @@ impl Fields {
         self.get(name).is_some()
     }
 
-    /// Takes out all fields of a name.
+    /// Removes all fields with this name.
     pub fn remove(&mut self, name: &str) {
         if self.name_bits & name_bit(name.as_bytes()) != 0 {
             self.retain(|own, _| !is(own, name));
         }
     }
 
-    /// Keeps the fields for which `keep` says so, by name and value.
+    /// Keeps only the fields for whose name and value `keep` returns true.
     pub fn retain(&mut self, mut keep: impl FnMut(&[u8], &[u8]) -> bool) {
         let text = &self.text;
         self.lines.retain(|line| {
@@ -219,9 +219,9 @@ impl Fields {
         self.lines.is_empty()
     }
 
-    /// Appends the fields as they travel, without the line that ends a head.
+    /// Appends the fields in wire format, without the empty line that ends a head.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        // Neighbours go together.
+        // Copy adjacent lines in one piece.
         let mut piece = 0..0;
         for line in &self.lines {
             if line.start as usize != piece.end {
@@ -233,7 +233,7 @@ impl Fields {
         out.extend_from_slice(&self.text[piece]);
     }
 
-    /// Adds to a field that is a list, which becomes one line.
+    /// Appends an item to a list field, and merges its lines into one.
     pub fn append(&mut self, name: &str, member: &[u8]) {
         let mut lines = self.all(name);
         let Some(first) = lines.next() else {
@@ -244,7 +244,8 @@ impl Fields {
         self.set(name, joined);
     }
 
-    /// The same fields as HTTP/2 and the update log have them. What is not a field there is left out.
+    /// Converts to a `HeaderMap`, as used by HTTP/2 and the update log. Skips fields that it cannot
+    /// represent.
     pub fn to_map(&self) -> HeaderMap {
         let mut map = HeaderMap::with_capacity(self.len());
         for (name, value) in self.iter() {
@@ -263,7 +264,7 @@ impl Line {
     }
 }
 
-/// Whether a field has this name, in whatever case.
+/// Whether a field has this name, ignoring case.
 pub fn is(own: &[u8], name: &str) -> bool {
     own.eq_ignore_ascii_case(name.as_bytes())
 }

@@ -1,44 +1,45 @@
-//! How long the body of a message is (RFC 9112, 6.3), and nothing that two readers could take differently. Pure.
+//! Message framing: determines the body length (RFC 9112, 6.3), and rejects ambiguities that would allow
+//! request smuggling. Does no I/O.
 
 use http::{Method, StatusCode};
 
 use crate::fields::Fields;
 use crate::head::{AnswerHead, RequestHead, Version};
 
-/// The field with the length of a body.
+/// The name of the `Content-Length` header.
 pub const LENGTH: &str = "content-length";
-/// The field with how a body is coded for this hop.
+/// The name of the `Transfer-Encoding` header.
 pub const CODING: &str = "transfer-encoding";
 
-/// How the end of a body is known.
+/// How the end of a body is determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Length {
-    /// It has so many bytes.
+    /// It has this many bytes.
     Exact(u64),
-    /// It comes in chunks, and the last one says so.
+    /// It is chunked, and ends with the last chunk.
     Chunked,
-    /// The connection ends with it.
+    /// It ends when the connection closes.
     UntilClose,
 }
 
-/// Why it is not known where a body ends.
+/// Why the framing of a message is ambiguous or invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unclear {
-    /// Two readers could take one for the other.
+    /// Both framing headers are present, so two parsers could disagree.
     #[error("Content-Length and Transfer-Encoding were both sent")]
     Both,
-    /// No single number.
+    /// `Content-Length` is invalid or repeated.
     #[error("Content-Length is not a single number")]
     Length,
-    /// HTTP/1.0 has none.
+    /// An HTTP/1.0 request has `Transfer-Encoding`.
     #[error("Transfer-Encoding is not allowed in HTTP/1.0")]
     Version,
-    /// A coding beside `chunked`.
+    /// Anything other than a single `chunked`.
     #[error("unsupported Transfer-Encoding: only a single chunked is allowed")]
     Coding,
 }
 
-/// The body of a request.
+/// The framing of a request body.
 ///
 /// # Errors
 /// [`Unclear`]: what follows the head must not be read.
@@ -51,10 +52,10 @@ pub fn of_request(head: &RequestHead) -> Result<Length, Unclear> {
     }
 }
 
-/// The body of an answer to a request of this method.
+/// The framing of the response to a request with this method.
 ///
 /// # Errors
-/// [`Unclear`]: only the head of the answer can be known.
+/// [`Unclear`]: only the head of the response is usable.
 pub fn of_answer(head: &AnswerHead, method: &Method) -> Result<Length, Unclear> {
     if has_no_body(head.status, method) {
         return Ok(Length::Exact(0));
@@ -65,7 +66,8 @@ pub fn of_answer(head: &AnswerHead, method: &Method) -> Result<Length, Unclear> 
     Ok(length(&head.fields, true)?.map_or(Length::UntilClose, Length::Exact))
 }
 
-/// Leaves an answer no more than one `Content-Length`, and only one that is true: the next reader may go by it.
+/// Reduces a response to at most one `Content-Length`, and only a correct one, because the next hop may rely
+/// on it.
 pub fn normalize_length(head: &mut AnswerHead) {
     let fields = &mut head.fields;
     if fields.has(CODING) || head.status.is_informational() || head.status == StatusCode::NO_CONTENT {
@@ -81,7 +83,7 @@ pub fn normalize_length(head: &mut AnswerHead) {
     }
 }
 
-/// Whether an answer ends with its head, whatever its fields say.
+/// Whether a response has no body, regardless of its headers.
 pub fn has_no_body(status: StatusCode, method: &Method) -> bool {
     *method == Method::HEAD
         || status.is_informational()
@@ -98,7 +100,7 @@ fn is_chunked(fields: &Fields) -> Result<bool, Unclear> {
     }
 }
 
-/// The declared length; `repeated` where the same number may be there more than once.
+/// The declared length. `repeated` allows the same number to appear more than once.
 fn length(fields: &Fields, repeated: bool) -> Result<Option<u64>, Unclear> {
     let mut found = None;
     let members = fields.all(LENGTH).flat_map(|line| line.split(|byte| *byte == b','));
@@ -114,7 +116,7 @@ fn length(fields: &Fields, repeated: bool) -> Result<Option<u64>, Unclear> {
     Ok(found)
 }
 
-/// Whether the sender of a message keeps the connection for another one.
+/// Whether the sender of a message wants to keep the connection alive.
 pub fn keeps_connection(version: Version, fields: &Fields) -> bool {
     let says = |word: &str| fields.list("connection").any(|option| option.eq_ignore_ascii_case(word));
     match version {
@@ -186,7 +188,7 @@ mod tests {
             (200, &[five, ("content-length", "5")], &["5"]),
             (200, &[("content-length", "5, 5")], &["5"]),
             (200, &[five, chunked], &[]),
-            // Also to HEAD, where nothing but the head is read.
+            // This applies to HEAD too, where only the head is read.
             (200, &[five, ("content-length", "6")], &[]),
             (200, &[("content-length", "nonsense")], &[]),
             (304, &[five], &["5"]),

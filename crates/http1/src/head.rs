@@ -1,4 +1,4 @@
-//! Heads of requests and answers: read from bytes, and made into bytes. Pure.
+//! Parses and encodes request and response heads (start line and headers). Does no I/O.
 
 use std::mem::MaybeUninit;
 use std::sync::Arc;
@@ -7,17 +7,17 @@ use http::{Method, StatusCode};
 
 use crate::fields::Fields;
 
-/// No head has more fields, whatever its limits say.
+/// Hard limit on the fields of a head, regardless of the configured limits.
 pub const MOST_FIELDS: usize = 256;
 
-/// The version that a message speaks.
+/// The HTTP version of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
     /// HTTP/1.0.
     Http10,
     /// HTTP/1.1.
     Http11,
-    /// HTTP/2, from which a request was taken over.
+    /// HTTP/2, for a request that was converted from it.
     Http2,
 }
 
@@ -26,7 +26,7 @@ pub enum Version {
 pub struct RequestHead {
     /// The method.
     pub method: Method,
-    /// The target, byte for byte as it came.
+    /// The request target, exactly as received.
     pub target: Arc<str>,
     /// The version.
     pub version: Version,
@@ -34,12 +34,12 @@ pub struct RequestHead {
     pub fields: Fields,
 }
 
-/// The head of an answer.
+/// The head of a response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AnswerHead {
     /// The status.
     pub status: StatusCode,
-    /// What the answer calls the status, if not as everybody does.
+    /// The reason phrase, if it differs from the canonical one.
     pub reason: Option<Box<str>>,
     /// The version.
     pub version: Version,
@@ -47,12 +47,12 @@ pub struct AnswerHead {
     pub fields: Fields,
 }
 
-/// What a head may be like.
+/// Size limits for a head.
 #[derive(Debug, Clone, Copy)]
 pub struct HeadLimits {
-    /// The most bytes.
+    /// Maximum size in bytes.
     pub bytes: usize,
-    /// The most fields, up to [`MOST_FIELDS`].
+    /// Maximum number of fields, capped at [`MOST_FIELDS`].
     pub fields: usize,
 }
 
@@ -65,7 +65,7 @@ pub enum BadHead {
     /// More fields than the limit.
     #[error("the head has more than {0} fields")]
     TooManyFields(usize),
-    /// It is not a head of HTTP/1.
+    /// It is not valid HTTP/1.
     #[error("the head is not HTTP/1: {0}")]
     Malformed(httparse::Error),
 }
@@ -79,7 +79,7 @@ impl BadHead {
     }
 }
 
-/// A head and how many bytes it took, or `None` while more of it is to come.
+/// A head and its length in bytes, or `None` if more input is needed.
 type Parsed<T> = Result<Option<(T, usize)>, BadHead>;
 
 type HeaderBuffer<'a> = [MaybeUninit<httparse::Header<'a>>; MOST_FIELDS];
@@ -97,10 +97,10 @@ fn more<T>(input: &[u8], limits: HeadLimits) -> Parsed<T> {
 }
 
 impl RequestHead {
-    /// Reads the head that `input` begins with.
+    /// Parses the head at the start of `input`.
     ///
     /// # Errors
-    /// Why there will never be one.
+    /// If the head is malformed or exceeds the limits.
     pub fn parse(input: &[u8], limits: HeadLimits) -> Parsed<Self> {
         let mut buffer: HeaderBuffer<'_> = [MaybeUninit::uninit(); MOST_FIELDS];
         let mut request = httparse::Request::new(&mut []);
@@ -119,7 +119,7 @@ impl RequestHead {
         whole(head, used, limits)
     }
 
-    /// Appends the beginning of the head and its fields, but not the end: more fields may follow.
+    /// Appends the start line and the fields, but not the final empty line, so that more fields can follow.
     pub fn encode(method: &Method, target: &str, fields: &Fields, out: &mut Vec<u8>) {
         for part in [method.as_str(), " ", target, " HTTP/1.1\r\n"] {
             out.extend_from_slice(part.as_bytes());
@@ -129,15 +129,16 @@ impl RequestHead {
 }
 
 impl AnswerHead {
-    /// An answer of HTTP/1.1 without fields.
+    /// An HTTP/1.1 response head without fields.
     pub fn new(status: StatusCode) -> Self {
         Self { status, reason: None, version: Version::Http11, fields: Fields::default() }
     }
 
-    /// Reads the head that `input` begins with. Spaces before a colon, several around the status, and fields over several lines are taken.
+    /// Parses the head at the start of `input`. Tolerates spaces before a colon, extra spaces around the
+    /// status, and folded fields.
     ///
     /// # Errors
-    /// Why there will never be one.
+    /// If the head is malformed or exceeds the limits.
     pub fn parse(input: &[u8], limits: HeadLimits) -> Parsed<Self> {
         let mut buffer: HeaderBuffer<'_> = [MaybeUninit::uninit(); MOST_FIELDS];
         let mut answer = httparse::Response::new(&mut []);
@@ -158,15 +159,15 @@ impl AnswerHead {
         whole(head, used, limits)
     }
 
-    /// The final status of an answer whose head cannot be read otherwise.
+    /// The final status of a response whose head cannot be parsed completely.
     pub fn status_of(input: &[u8]) -> Option<StatusCode> {
         let mut answer = httparse::Response::new(&mut []);
-        // It fails, but may have come as far as the status.
+        // Parsing fails, but may get as far as the status.
         let _ = lenient().parse_response(&mut answer, input);
         StatusCode::from_u16(answer.code?).ok().filter(|status| !status.is_informational())
     }
 
-    /// Appends the beginning of the head and its fields, but not the end: more fields may follow.
+    /// Appends the start line and the fields, but not the final empty line, so that more fields can follow.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let reason = self.reason.as_deref().or(self.status.canonical_reason()).unwrap_or_default();
         for part in ["HTTP/1.1 ", self.status.as_str(), " ", reason, "\r\n"] {
@@ -176,7 +177,7 @@ impl AnswerHead {
     }
 }
 
-/// What nodes are forgiven: it has one meaning.
+/// Tolerates those deviations in responses that are unambiguous.
 fn lenient() -> httparse::ParserConfig {
     let mut config = httparse::ParserConfig::default();
     config

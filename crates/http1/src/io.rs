@@ -1,4 +1,4 @@
-//! Bytes between a connection and the codec.
+//! Read and write buffering between a connection and the codec.
 
 use std::cell::RefCell;
 use std::io::{Error, ErrorKind, IoSlice, Result};
@@ -10,21 +10,21 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::chunks;
 
-/// The most that is read at once.
+/// Maximum bytes per read.
 const SCRATCH: usize = 64 * 1024;
 /// No more of a body is read while this many bytes wait to be sent.
 const WRITE_AHEAD: usize = 64 * 1024;
-/// Data from this size on is sent from where it is.
+/// Data of at least this size is sent without copying.
 const LARGE: usize = 16 * 1024;
-/// The capacity that a head gets.
+/// Bytes reserved for encoding a head.
 const HEAD: usize = 1024;
 
 thread_local! {
-    /// Where each read goes first, so that a connection without anything to say holds no memory.
+    /// Scratch buffer for all reads, so that an idle connection needs no buffer of its own.
     static READ: RefCell<Box<[u8]>> = RefCell::new(vec![0; SCRATCH].into());
 }
 
-/// Reads what has come behind `input`. 0 bytes: the other side has closed.
+/// Reads available bytes and appends them to `input`. 0 means that the peer has closed.
 pub(crate) fn poll_read<S: AsyncRead + Unpin>(
     stream: &mut S,
     context: &mut Context<'_>,
@@ -33,7 +33,7 @@ pub(crate) fn poll_read<S: AsyncRead + Unpin>(
     poll_scratch(stream, context, |read| input.extend_from_slice(read))
 }
 
-/// Reads and discards what has come. 0 bytes: the other side has closed.
+/// Reads and discards available bytes. 0 means that the peer has closed.
 pub(crate) fn poll_discard<S: AsyncRead + Unpin>(
     stream: &mut S,
     context: &mut Context<'_>,
@@ -54,25 +54,25 @@ fn poll_scratch<S: AsyncRead + Unpin>(
     })
 }
 
-/// Bytes on their way out: some that were put together, and a large piece behind them.
+/// The output buffer: coalesced small writes, followed by at most one large piece that is not copied.
 #[derive(Debug, Default)]
 pub(crate) struct Out {
     pub(crate) joined: Vec<u8>,
     sent: usize,
     large: Bytes,
-    /// What ends the large piece.
+    /// The chunk terminator that follows the large piece.
     tail: &'static [u8],
-    /// The stream took it all and holds some of it back, as TLS does while the socket is full.
+    /// The stream has accepted everything but still buffers some, as TLS does while the socket is full.
     unflushed: bool,
 }
 
 impl Out {
-    /// Whether all has gone out.
+    /// Whether everything has been sent and flushed.
     pub(crate) fn is_empty(&self) -> bool {
         self.joined.is_empty() && self.large.is_empty() && self.tail.is_empty() && !self.unflushed
     }
 
-    /// Where a head is put together, with capacity for one of the usual size and a small body.
+    /// The buffer to encode a head into, with capacity for a typical head and a small body.
     pub(crate) fn head(&mut self) -> &mut Vec<u8> {
         self.joined.reserve(HEAD);
         &mut self.joined
@@ -98,7 +98,7 @@ impl Out {
         }
     }
 
-    /// Sends all of it.
+    /// Writes and flushes everything.
     pub(crate) fn poll_send<S: AsyncWrite + Unpin>(
         &mut self,
         stream: &mut S,
@@ -137,7 +137,7 @@ impl Out {
         self.tail = &self.tail[taken - large..];
     }
 
-    /// Gives its memory back while there is nothing to send.
+    /// Frees the buffer if there is nothing to send.
     pub(crate) fn release(&mut self) {
         if self.joined.is_empty() {
             self.joined = Vec::new();
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
     use std::task::Waker;
 
-    /// Takes so many bytes at a time.
+    /// Accepts at most this many bytes per write.
     struct Slow(Vec<u8>, usize);
 
     impl AsyncWrite for Slow {

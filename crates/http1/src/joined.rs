@@ -1,4 +1,4 @@
-//! A connection of which some was read already.
+//! A stream with already read bytes put back in front of it.
 
 use std::io::Result;
 use std::pin::Pin;
@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Gives what was read first, then the rest of the stream.
+/// Yields the buffered bytes first, then the rest of the stream.
 #[derive(Debug)]
 pub struct Joined<S> {
     first: Bytes,

@@ -1,13 +1,13 @@
-//! HTTP/1.1 for a proxy, both sides.
+//! An HTTP/1.1 server and client for proxies.
 //!
 //! The codec is pure: [`head`], [`framing`], [`chunks`] and [`body`] parse and write bytes, and the result does not
 //! depend on how the input was split. [`serve()`] and [`client`] do the I/O, on the caller's thread.
 //!
-//! - No byte of a head travels as it came: it is read into [`fields::Fields`] and written anew. Nothing that could mean
-//!   two things is repaired.
-//! - One request at a time on each connection. What a client sends behind it stays with that client's connection.
-//! - A connection to a server is used again only if the request went out whole, the answer came whole, and nothing came
-//!   behind it.
+//! - A head is never forwarded verbatim: it is parsed into [`fields::Fields`] and re-encoded. Ambiguous
+//!   messages are rejected, never repaired.
+//! - Each connection has one request at a time. Pipelined bytes stay with the client's connection.
+//! - A connection to a server is reused only if the request was sent completely, the response was received
+//!   completely, and no bytes followed it.
 
 pub mod body;
 pub mod chunks;
@@ -29,5 +29,5 @@ pub use head::{AnswerHead, BadHead, HeadLimits, RequestHead, Version};
 pub use serve::serve;
 pub use server::{Answer, BadRequest, Early, Incoming, Request, Service, Watch};
 
-/// Whatever breaks a body.
+/// Any error of a body.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -1,4 +1,4 @@
-//! An answer on its way to a client.
+//! Writes a response to a client.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -20,18 +20,18 @@ use crate::io::put_number;
 use crate::server::{Answer, Upgrade, Watch};
 use crate::{BoxError, chunks, date, framing};
 
-/// A client that has closed its side of the connection may still read, or be gone. When the answer pauses for this long,
-/// the connection is closed.
+/// A half-closed client may still be reading, or may be gone. If the response pauses for this long, the
+/// connection is closed.
 const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The parts of a request that its answer depends on.
+/// The parts of a request that its response depends on.
 pub(crate) struct RequestInfo {
     pub(crate) method: Method,
     pub(crate) version: Version,
     pub(crate) keep: bool,
 }
 
-/// How an answer's body is framed.
+/// How a response body is framed.
 enum Framed {
     Length(u64),
     Chunks,
@@ -39,14 +39,14 @@ enum Framed {
     Not,
 }
 
-/// What comes after an answer.
+/// What happens to the connection after a response.
 pub(crate) enum AfterAnswer {
     Request,
     Close,
     Upgraded(Upgrade),
 }
 
-/// Sends an answer.
+/// Sends a response, and returns what happens to the connection next.
 pub(crate) async fn respond<S, B>(
     shared: &Rc<RefCell<Connection<S>>>,
     watch: &impl Watch,
@@ -72,7 +72,7 @@ where
         && !head.fields.list("connection").any(|option| option.eq_ignore_ascii_case("close"))
         && !watch.is_ending()
         && shared.borrow_mut().has_read_all(Rc::strong_count(shared) == 1);
-    // Without a body, the length is that of the one that is left out.
+    // Responses to HEAD, and 304 responses, keep the length of the omitted body.
     let tells_length = request.method == Method::HEAD || head.status == StatusCode::NOT_MODIFIED;
     head.fields.remove(framing::CODING);
     if !tells_length {
@@ -117,14 +117,14 @@ fn frame(out: &mut Vec<u8>, head: &AnswerHead, request: &RequestInfo, body: Fram
     out.extend_from_slice(b"\r\n");
 }
 
-/// A body on its way to the client.
+/// The state of a response body that is being sent.
 struct Sending {
     chunked: bool,
-    /// The bytes that were promised, where that is known.
+    /// The bytes that remain of the declared length, if there is one.
     left: Option<u64>,
-    /// Runs while the answer pauses and the client has closed its side.
+    /// Runs while the response pauses and the client is half-closed.
     silence: Option<Pin<Box<Sleep>>>,
-    /// Why the rest cannot be had.
+    /// The body's error, returned once the buffered data has been sent.
     broken: Option<io::Error>,
 }
 
@@ -147,7 +147,7 @@ impl Sending {
             if !shared.borrow().out.has_capacity() {
                 ready!(shared.borrow_mut().poll_send(context))?;
             }
-            // It may read the request's body to make its own: the connection is free meanwhile.
+            // The body may read the request body, so the connection must not be borrowed here.
             let polled = body.as_mut().poll_frame(context);
             let is_last = body.is_end_stream();
             let connection = &mut *shared.borrow_mut();
@@ -164,7 +164,7 @@ impl Sending {
                 }
                 Poll::Ready(None) => return Poll::Ready(self.end(connection, None)),
                 Poll::Ready(Some(Err(error))) => {
-                    // What came before is the client's; that the end is missing tells it the rest.
+                    // Send what we have first. The client detects the failure from the truncated body.
                     self.broken = Some(io::Error::other(error));
                 }
                 Poll::Pending if !connection.out.is_empty() => ready!(connection.poll_send(context))?,
@@ -296,7 +296,7 @@ mod tests {
         assert_eq!(parsed.get(), 4, "the first byte, and three lines");
     }
 
-    /// Says this, and then nothing for ever.
+    /// Yields these bytes, then stays pending forever.
     struct Quiet(Option<Bytes>);
 
     impl Body for Quiet {

@@ -1,4 +1,4 @@
-//! A connection of a client: its requests, one after the other, and their answers.
+//! The server loop of one connection: reads requests one at a time and sends their responses.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -23,9 +23,9 @@ use crate::joined::Joined;
 use crate::respond::{AfterAnswer, RequestInfo, respond};
 use crate::server::{Answer, BadRequest, Early, Incoming, Link, Linked, Request, Service, Watch};
 
-/// How long a client that was refused may go on sending what nobody reads, so that it sees the answer.
+/// Lingering close: how long we discard input from a rejected client, so that it receives the response.
 const LINGER: Duration = Duration::from_secs(30);
-/// The same for each pause.
+/// A pause of this length ends the lingering early.
 const LINGER_PAUSE: Duration = Duration::from_secs(5);
 
 /// No body.
@@ -44,7 +44,7 @@ impl Body for Empty {
     }
 }
 
-/// Serves a connection to its end. Has to run on one thread.
+/// Serves a connection until it closes. The future is not `Send`.
 pub async fn serve<S, W, A>(stream: S, limits: HeadLimits, watch: W, service: A)
 where
     S: AsyncRead + AsyncWrite + Unpin + 'static,
@@ -66,7 +66,7 @@ where
         let (head, length) = match taken {
             Ok(taken) => taken,
             Err(bad) => {
-                // Nobody knows where the request ends.
+                // The end of the request is unknown.
                 shared.borrow_mut().begin(Reading::UntilClose, false);
                 let info = RequestInfo { method: Method::GET, version: Version::Http11, keep: false };
                 let refusal = Box::pin(async {
@@ -104,7 +104,7 @@ where
             Ok(AfterAnswer::Request) => {}
             Ok(AfterAnswer::Close) => return linger(&shared).await,
             Ok(AfterAnswer::Upgraded(upgrade)) => {
-                // Nobody else holds the connection: the request was answered.
+                // The request has been answered, so there should be no other reference to the connection.
                 if let Some(connection) = Rc::into_inner(shared) {
                     let Connection { stream, input, .. } = connection.into_inner();
                     upgrade(Box::new(Joined::new(input.freeze(), stream)));
@@ -116,12 +116,12 @@ where
     }
 }
 
-/// Closes a connection so that the client gets its answer: what it still sends is read and thrown away for a while.
+/// Lingering close: discards further input for a while, so that a reset does not destroy the response.
 async fn linger<S: AsyncRead + AsyncWrite + Unpin>(shared: &RefCell<Connection<S>>) {
     if poll_fn(|context| Pin::new(&mut shared.borrow_mut().stream).poll_shutdown(context)).await.is_err() {
         return;
     }
-    // A client that has sent no more than was read loses nothing by a close.
+    // Without unread input, closing causes no reset.
     let unread = |connection: &Connection<S>| !connection.reading.is_done() || !connection.input.is_empty();
     if !unread(&shared.borrow()) {
         return;

@@ -1,4 +1,4 @@
-//! What a service gets from a client, and what it answers.
+//! The server API: requests, responses and the `Service` trait.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -20,24 +20,24 @@ pub struct Request {
     pub head: RequestHead,
     /// Its body.
     pub body: Incoming,
-    /// Where interim answers go.
+    /// Sends interim (1xx) responses.
     pub early: Early,
 }
 
-/// An answer.
+/// A response.
 pub struct Answer<B> {
-    /// Its head. How the body is framed is stated anew, whatever its fields say.
+    /// Its head. The server replaces any framing headers in it.
     pub head: AnswerHead,
     /// Its body.
     pub body: B,
-    /// Takes the connection over behind the head, if the status is 101.
+    /// Takes over the connection after the head, if the status is 101.
     pub upgrade: Option<Upgrade>,
 }
 
-/// What takes a connection over.
+/// A callback that takes over an upgraded connection.
 pub type Upgrade = Box<dyn FnOnce(Box<dyn Duplex>)>;
 
-/// A connection as bytes.
+/// A bidirectional byte stream.
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Duplex for S {}
@@ -48,10 +48,10 @@ pub enum BadRequest {
     /// Its head cannot be read.
     #[error(transparent)]
     Head(#[from] BadHead),
-    /// It is not known where its body ends.
+    /// Its framing is ambiguous or invalid.
     #[error(transparent)]
     Body(#[from] Unclear),
-    /// HTTP/1.1 names the host.
+    /// An HTTP/1.1 request does not have exactly one `Host` header.
     #[error("missing or repeated Host header: HTTP/1.1 requires exactly one")]
     Host,
     /// The target is invalid, or too long.
@@ -60,7 +60,7 @@ pub enum BadRequest {
 }
 
 impl BadRequest {
-    /// The status that says so.
+    /// The status of the error response.
     pub fn status(&self) -> StatusCode {
         match self {
             Self::Head(BadHead::TooLarge(_) | BadHead::TooManyFields(_)) => {
@@ -76,37 +76,38 @@ impl BadRequest {
 
 /// Answers requests.
 pub trait Service {
-    /// The bodies of its answers.
+    /// The body type of its responses.
     type Body: Body<Data = Bytes, Error: Into<BoxError>>;
 
     /// Answers a request.
     fn answer(&self, request: Request) -> impl Future<Output = Answer<Self::Body>>;
 
-    /// Says why a request was not taken; `None` for the status alone. The connection ends with it.
+    /// Builds the response to an invalid request; `None` sends only the status. The connection is closed
+    /// afterwards.
     fn refuse(&self, _why: BadRequest) -> Option<Answer<Self::Body>> {
         None
     }
 }
 
-/// Watches over a connection, which has no timers of its own for what a client does.
+/// Observes the stages of a connection to enforce timeouts. The connection has no such timers itself.
 pub trait Watch {
-    /// The next request is waited for.
+    /// Called when the connection starts waiting for the next request.
     fn waits(&self);
-    /// Some of it has come.
+    /// Called when a part of the request head has arrived.
     fn begins(&self);
-    /// It is being answered.
+    /// Called when the wait for the head is over.
     fn answers(&self);
-    /// Whether no more requests are to be taken.
+    /// Whether to close the connection after the current response.
     fn is_ending(&self) -> bool;
 }
 
-/// What requests need of their connection.
+/// A request's access to its connection.
 pub(crate) trait Link: Interim {
     fn poll_frame(&self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BadBody>>>;
     fn left(&self) -> Option<u64>;
 }
 
-/// A receiver of interim answers.
+/// A receiver of interim responses.
 pub(crate) trait Interim {
     fn send(&self, head: &AnswerHead);
 }
@@ -117,18 +118,18 @@ impl<F: Fn(&AnswerHead)> Interim for F {
     }
 }
 
-/// The body of a request, as it comes.
+/// A streaming request body.
 pub enum Incoming {
-    /// There is none.
+    /// No body.
     None,
-    /// It comes on the client's connection.
+    /// Read from the client's HTTP/1 connection.
     #[doc(hidden)]
     Linked(Linked),
-    /// That of a request which was taken over from HTTP/2.
+    /// The body of a request that was converted from HTTP/2.
     Other(Pin<Box<dyn Body<Data = Bytes, Error = BoxError>>>),
 }
 
-/// A body's way to its connection.
+/// A body's handle to its connection.
 pub struct Linked(pub(crate) Rc<dyn Link>);
 
 impl Body for Incoming {
@@ -163,20 +164,20 @@ impl Body for Incoming {
     }
 }
 
-/// Where interim answers to a request go.
+/// Sends interim (1xx) responses to a request.
 #[derive(Clone)]
 pub struct Early(pub(crate) Option<Rc<dyn Interim>>);
 
 impl Early {
-    /// For a client that gets none.
+    /// Discards interim responses.
     pub const NONE: Self = Self(None);
 
-    /// For a client that is reached by this function.
+    /// Passes interim responses to `send`.
     pub fn to(send: impl Fn(&AnswerHead) + 'static) -> Self {
         Self(Some(Rc::new(send)))
     }
 
-    /// Sends one before the answer.
+    /// Sends an interim response before the final one.
     pub fn send(&self, head: &AnswerHead) {
         if let Some(receiver) = &self.0 {
             receiver.send(head);

@@ -1,4 +1,4 @@
-//! The same bytes to our server and to hyper's: whatever ours takes for a request, hyper takes for the same one.
+//! Differential test against hyper: any request that our server accepts, hyper must parse in the same way.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -46,7 +46,7 @@ impl http1::Watch for Unwatched {
     }
 }
 
-/// Sends these bytes in steps, ends the sending side, and reads to the end.
+/// Sends these bytes in steps, half-closes, and reads to the end.
 async fn speak(mut client: DuplexStream, bytes: &[u8], step: usize) {
     for part in bytes.chunks(step) {
         if client.write_all(part).await.is_err() {
@@ -86,7 +86,7 @@ async fn received_by_hyper(bytes: &[u8]) -> Vec<Received> {
     log.take()
 }
 
-/// hyper's map of fields has those of one name together.
+/// Groups the fields by name, as hyper's header map does.
 fn by_name((method, target, mut fields, body): Received) -> Received {
     fields.sort_by(|one, other| one.0.cmp(&other.0));
     (method, target, fields, body)
@@ -148,14 +148,14 @@ proptest! {
         });
         let shown = String::from_utf8_lossy(&bytes).into_owned();
         prop_assert_eq!(&ours, &split, "split by {}: {:?}", step, &shown);
-        // Nobody knows where a broken body ends, so nothing behind it is a request.
+        // The end of a malformed body is unknown, so nothing after it is a request.
         let broken = ours.iter().position(|received| received.3.is_none());
         prop_assert!(broken.is_none_or(|place| place + 1 == ours.len()), "a request behind a broken one: {:?}", &shown);
-        // What hyper's URIs cannot hold, we pass on; they also leave out what is behind a '#'.
+        // We accept targets that hyper's URIs cannot represent. Those also drop everything after a '#'.
         let holds = |target: &str| target.parse::<http::Uri>().is_ok() && !target.contains('#');
         let known = ours.iter().take_while(|received| holds(&received.1)).count();
         for (place, received) in ours.into_iter().take(known).enumerate() {
-            // A body that breaks off may break off at another place.
+            // A malformed body may be cut off at a different point.
             if received.3.is_none() {
                 break;
             }

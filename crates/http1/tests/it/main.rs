@@ -1,3 +1,3 @@
-//! The codec and its drivers against any input.
+//! Tests the codec and its drivers with arbitrary input.
 
 mod fuzz;
