@@ -1,10 +1,10 @@
-//! Why a request has no response.
+//! Errors of a request.
 
 use std::time::Duration;
 
 use http::StatusCode;
 
-/// Why a request has no response. It does not name the address, which may hold secrets: the caller adds what it may show.
+/// Why a request failed. It omits the URL, which may contain secrets: the caller adds what is safe to show.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FetchError {
     /// Certificates or a key that cannot be used.
@@ -13,16 +13,16 @@ pub enum FetchError {
         /// What is wrong with them.
         what: String,
     },
-    /// No connection.
+    /// The connection could not be established.
     #[error("cannot connect: {what}")]
     Connect {
         /// The underlying error.
         what: String,
     },
-    /// No response in time.
+    /// The request timed out.
     #[error("no answer within {within:?}")]
     Silent {
-        /// How long it was waited for.
+        /// The timeout.
         within: Duration,
     },
     /// The connection ended before the response did, or it is not HTTP.
@@ -31,13 +31,13 @@ pub enum FetchError {
         /// What went wrong.
         what: String,
     },
-    /// More than is taken in.
+    /// The response exceeds the size limit.
     #[error("the answer is longer than {limit} bytes")]
     TooLarge {
         /// The limit in bytes.
         limit: usize,
     },
-    /// A stream that was refused.
+    /// A streaming request got a status other than 200.
     #[error("{status}: {what}")]
     Status {
         /// The status.
@@ -47,7 +47,7 @@ pub enum FetchError {
     },
 }
 
-/// The error with what caused it: hyper's own sentence alone says little.
+/// Formats an error with its causes, because hyper's own message says little.
 pub(crate) fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

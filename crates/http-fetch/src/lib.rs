@@ -1,4 +1,4 @@
-//! Requests to the HTTP API of a server: bounded in time and size, over TCP or TLS.
+//! A small HTTP client for server APIs, with timeouts and size limits, over TCP or TLS.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), http_fetch::FetchError> {
@@ -36,18 +36,18 @@ pub use error::FetchError;
 pub use lines::Lines;
 pub use tls::Tls;
 
-/// Connections that wait for the next request, per server: as many as a busy caller uses at a time. One that is closed after its request leaves
-/// its port in use for a minute.
+/// Maximum idle connections per server: as many as a busy caller uses concurrently. A connection that is
+/// closed instead ties up its port for a minute.
 const IDLE: usize = 32;
-/// How long they wait: shorter than the time after which servers close them.
+/// Idle timeout of pooled connections; shorter than the servers' own.
 const IDLE_FOR: Duration = Duration::from_secs(30);
-/// On a connection that is silent for this long, TCP checks whether the server is still there.
+/// Idle time before TCP keepalive probes start.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
-/// What bounds a request beside its time.
+/// Limits that apply in addition to each request's timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// For making a connection, TLS not included.
+    /// Connect timeout, excluding the TLS handshake.
     pub connect: Duration,
     /// The longest body of a response, or line of a stream, in bytes.
     pub body: usize,
@@ -60,14 +60,14 @@ impl Default for Limits {
     }
 }
 
-/// A client with a small pool of connections. A clone shares them; the last one that goes closes them.
+/// A client with a small connection pool. Clones share the pool, and dropping the last one closes it.
 #[derive(Clone, Debug)]
 pub struct Fetch {
     client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     limits: Limits,
 }
 
-/// A response, read whole.
+/// A fully buffered response.
 #[derive(Clone, Debug)]
 pub struct Response {
     /// The status.
@@ -97,7 +97,7 @@ impl Response {
 }
 
 impl Fetch {
-    /// A client; nothing is connected yet. `tls` is used for `https` addresses.
+    /// Creates a client without connecting. `tls` is used for `https` URLs.
     ///
     /// # Errors
     /// [`FetchError::Tls`] when certificates or a key cannot be used.
@@ -122,10 +122,12 @@ impl Fetch {
         Ok(Self { client, limits })
     }
 
-    /// Sends a request to an absolute address and reads the response whole, all of it within `within`.
+    /// Sends a request to an absolute URL and reads the whole response. `within` is the timeout for all of
+    /// it.
     ///
     /// # Errors
-    /// [`FetchError`]; but for [`FetchError::Tls`], none tells whether the server did what was requested.
+    /// Any [`FetchError`]. Except after [`FetchError::Tls`], the server may or may not have executed the
+    /// request.
     pub async fn send(&self, request: Request<Bytes>, within: Duration) -> Result<Response, FetchError> {
         let whole = async {
             let (head, body) = self.head(request).await?.into_parts();
@@ -141,11 +143,11 @@ impl Fetch {
         tokio::time::timeout(within, whole).await.map_err(|_| FetchError::Silent { within })?
     }
 
-    /// Sends a request whose response does not end, and gives its lines as they come. `within` bounds the time to
-    /// the response's head only.
+    /// Sends a request with a streaming response, and returns its lines as they arrive. `within` is the
+    /// timeout for the response head only.
     ///
     /// # Errors
-    /// [`FetchError`], also for a status other than 200: its body is in the error.
+    /// Any [`FetchError`]. A status other than 200 is an error too, which contains the start of the body.
     pub async fn lines(&self, request: Request<Bytes>, within: Duration) -> Result<Lines, FetchError> {
         let whole = async {
             let response = self.head(request).await?;

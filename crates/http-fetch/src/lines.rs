@@ -1,4 +1,4 @@
-//! A response that does not end, line by line.
+//! Reads a streaming response line by line.
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
@@ -6,11 +6,11 @@ use hyper::body::Incoming;
 
 use crate::error::{FetchError, with_causes};
 
-/// The lines of a response as they come. Dropped, the connection is closed.
+/// The lines of a streaming response. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct Lines {
     body: Incoming,
-    /// What came after the last line that was given.
+    /// Bytes received after the last line that was returned.
     rest: BytesMut,
     limit: usize,
 }
@@ -20,13 +20,12 @@ impl Lines {
         Self { body, rest: BytesMut::new(), limit }
     }
 
-    /// The next line that is not empty, without its end; none when the response has ended. A future that is
-    /// dropped loses nothing.
+    /// The next non-empty line without its newline; `None` at the end of the response. Cancel safe.
     ///
     /// # Errors
     /// [`FetchError::Broken`], or [`FetchError::TooLarge`] for a line beyond the limit.
     pub async fn next(&mut self) -> Result<Option<Bytes>, FetchError> {
-        // Up to there, no end of a line was found.
+        // There is no newline before this offset.
         let mut searched = 0;
         loop {
             if let Some(at) = self.rest[searched..].iter().position(|byte| *byte == b'\n') {

@@ -9,8 +9,8 @@ use rustls::pki_types::pem::{Error, PemObject};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// The content of a PEM file without byte-order marks, as editors of Windows write them: the certificate behind one
-/// would be skipped. Files that were joined have them in the middle, too.
+/// Reads a PEM file and strips byte-order marks, which Windows editors write: the parser would skip the
+/// certificate after one. Concatenated files have them in the middle, too.
 ///
 /// # Errors
 /// When it cannot be read.
@@ -23,7 +23,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
 /// The private key in the content of a PEM file.
 ///
 /// # Errors
-/// What is wrong, to be said behind the file's name.
+/// A message that is worded to follow the file name.
 pub fn private_key(content: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     let key = PrivateKeyDer::from_pem_slice(content).map_err(|error| match error {
         Error::NoItemsFound => "contains no PEM private key without a passphrase".to_owned(),

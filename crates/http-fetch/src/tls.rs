@@ -1,4 +1,4 @@
-//! The trusted authorities, and the certificate of the client.
+//! TLS client configuration: trusted CAs and the client certificate.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::pem;
 /// Certificates, as PEM.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// The authorities to trust; none: the system's.
+    /// The CAs to trust; `None` for the system's trust store.
     pub ca: Option<Vec<u8>>,
     /// Our own certificate, with its chain, and its key.
     pub client: Option<(Vec<u8>, Vec<u8>)>,
@@ -21,7 +21,7 @@ pub struct Tls {
 
 impl std::fmt::Debug for Tls {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Never the key.
+        // Never print the private key.
         f.debug_struct("Tls")
             .field("own_ca", &self.ca.is_some())
             .field("client", &self.client.is_some())
@@ -29,7 +29,7 @@ impl std::fmt::Debug for Tls {
     }
 }
 
-/// Without a `Tls`, nothing is trusted: a plain client that is sent to `https` all the same fails.
+/// Without a `Tls`, no CA is trusted, so a plaintext client that is given an `https` URL fails.
 pub(crate) fn client_config(tls: Option<&Tls>) -> Result<ClientConfig, FetchError> {
     let wrong = |what: String| FetchError::Tls { what };
     let mut roots = RootCertStore::empty();

@@ -1,5 +1,5 @@
-//! The addresses of stores as users write them: `KIND://HOST1[:PORT],HOST2/PREFIX?OPTIONS`. What is shown of one never
-//! holds its password.
+//! Parses store URLs: `KIND://HOST1[:PORT],HOST2/PREFIX?OPTIONS`. Errors and displayed URLs never contain the
+//! password.
 
 use std::ops::Range;
 
@@ -7,52 +7,54 @@ use percent_encoding::percent_decode_str;
 
 use crate::tls::Tls;
 
-/// Why the text is not an address, as `URL: WHAT`.
+/// An invalid URL, displayed as `URL: WHAT`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{url}: {what}")]
 pub struct UrlError {
-    /// The text without its user, password and options.
+    /// The URL without its user, password and options.
     pub url: String,
     /// What is wrong with it.
     pub what: String,
 }
 
 impl UrlError {
-    /// An error about this address; its user, password and options are left out.
+    /// An error about this URL. Strips its user, password and options.
     pub fn new(url: &str, what: impl Into<String>) -> Self {
         Self { url: shown(url), what: what.into() }
     }
 }
 
-/// Where the password of an address stands, if it has one: to be hidden, and to be kept from lists of processes.
+/// The byte range of the URL's password, if any, for masking it and keeping it out of process lists.
 pub fn password(url: &str) -> Option<Range<usize>> {
     let info = user_info(url)?;
     let colon = info.start + url[info.clone()].find(':')?;
     (colon + 1 < info.end).then_some(colon + 1..info.end)
 }
 
-/// Whether the address has a password in it, which others could read in a list of processes.
+/// Whether the URL contains a password, which other users could read in a process list.
 pub fn has_password(url: &str) -> bool {
     password(url).is_some()
 }
 
-/// The user and the password of an address, up to the `@`. Generated passwords are often written as they are, with `/`, `?`, `#` or `@` in them:
-/// so the hosts begin where a list of hosts can be read, and not at the first `@` or slash.
+/// The byte range of user and password, up to the `@`. Generated passwords are often pasted unescaped, with
+/// `/`, `?`, `#` or `@` in them. So the hosts begin where a valid host list can be parsed, and not at the
+/// first `@` or slash.
 fn user_info(url: &str) -> Option<Range<usize>> {
     let start = url.find("://")? + 3;
     let rest = &url[start..];
     let head = &rest[..rest.find(['/', '?', '#']).unwrap_or(rest.len())];
     let path = rest[head.len()..].split('?').next().unwrap_or_default();
-    // Paths may have an `@` too, but for Redis, where they are a number.
+    // Paths may contain an `@` too, except for Redis, where the path is a number.
     if head.is_empty() || are_hosts(head) && !(url.starts_with("redis") && path.contains('@')) {
         return None;
     }
     let found = rest.match_indices('@').map(|(at, _)| at).find(|at| is_host_part(&rest[at + 1..]));
-    // Where none can be read, all that may be a password is taken for one.
+    // If no host list can be parsed, treat everything that could be a password as one.
     found.or_else(|| rest.rfind('@')).map(|at| start..start + at)
 }
 
-/// Whether this can follow on a password: hosts, then a path and options that are no rest of it.
+/// Whether this can follow a password: hosts, then a path and options that cannot be the rest of the
+/// password.
 fn is_host_part(text: &str) -> bool {
     let (text, query) = text.split_once('?').unwrap_or((text, ""));
     let (hosts, path) = text.split_once('/').unwrap_or((text, ""));
@@ -64,7 +66,7 @@ fn are_hosts(text: &str) -> bool {
     !text.contains(['@', '#']) && text.split(',').all(|host| split_host(host, 1).is_some())
 }
 
-/// The address with its user and password left out, and its options, among which a secret may have been put.
+/// The URL for display: without user and password, and without options, which may contain a secret.
 pub fn shown(url: &str) -> String {
     let (before, after) = match user_info(url) {
         Some(info) => (&url[..info.start], &url[info.end + 1..]),
@@ -73,23 +75,23 @@ pub fn shown(url: &str) -> String {
     format!("{before}{}", after.split('?').next().unwrap_or_default())
 }
 
-/// An address in its parts, none of which is decoded yet.
+/// A URL split into its parts, still percent-encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parts<'a> {
-    /// The whole.
+    /// The whole URL.
     pub url: &'a str,
-    /// Between `//` and the slash after the hosts: these, and perhaps a user and a password before an `@`.
+    /// The part between `//` and the path: the hosts, optionally preceded by `USER:PASSWORD@`.
     pub authority: &'a str,
-    /// After that slash.
+    /// The path, without its leading slash.
     pub path: &'a str,
     query: &'a str,
 }
 
 impl<'a> Parts<'a> {
-    /// Takes an address apart.
+    /// Splits a URL into its parts.
     ///
     /// # Errors
-    /// When no `//` follows the kind.
+    /// If `//` does not follow the scheme.
     pub fn of(url: &'a str) -> Result<Self, UrlError> {
         let rest = url.split_once(':').and_then(|(_, rest)| rest.strip_prefix("//"));
         let rest = rest.ok_or_else(|| UrlError::new(url, "expected //HOST:PORT after the scheme"))?;
@@ -117,10 +119,10 @@ impl<'a> Parts<'a> {
         hosts.split(',').map(|host| host_and_port(self.url, host, default)).collect()
     }
 
-    /// The path as a prefix of keys, without a slash at either end; `default` where there is none.
+    /// The path as a key prefix, without leading or trailing slash; `default` if it is empty.
     ///
     /// # Errors
-    /// For empty parts and parts of dots.
+    /// If a segment is empty, `.` or `..`.
     pub fn prefix(&self, default: &str) -> Result<String, UrlError> {
         let path = decoded(self.url, self.path.strip_suffix('/').unwrap_or(self.path))?;
         if path.is_empty() {
@@ -133,13 +135,13 @@ impl<'a> Parts<'a> {
         Ok(path)
     }
 
-    /// The error for an unknown option, with the known ones.
+    /// The error for an unknown option, which lists the known ones.
     pub fn unknown(&self, option: &str, known: &str) -> UrlError {
         UrlError::new(self.url, format!("the option {option:?} is not one of {known}"))
     }
 }
 
-/// A part of an address without its percent-encoding.
+/// Percent-decodes a part of a URL.
 ///
 /// # Errors
 /// When it is not UTF-8.
@@ -148,7 +150,7 @@ pub fn decoded(url: &str, text: &str) -> Result<String, UrlError> {
     Ok(decoded.map_err(|_| UrlError::new(url, "not UTF-8 after percent-decoding"))?.into_owned())
 }
 
-/// A PEM file that an address names, as [`crate::pem::read`] gives it.
+/// Reads a PEM file that a URL refers to, with [`crate::pem::read`].
 ///
 /// # Errors
 /// When it cannot be read.
@@ -156,10 +158,10 @@ pub fn read(url: &str, path: &str) -> Result<Vec<u8>, UrlError> {
     crate::pem::read(path.as_ref()).map_err(|error| UrlError::new(url, format!("reading {path}: {error}")))
 }
 
-/// `HOST[:PORT]`, IPv6 in brackets.
+/// Parses `HOST[:PORT]`, with IPv6 addresses in brackets.
 ///
 /// # Errors
-/// When it is none.
+/// If `text` does not have that form.
 pub fn host_and_port(url: &str, text: &str, default: u16) -> Result<(String, u16), UrlError> {
     let found = split_host(text, default);
     found.ok_or_else(|| UrlError::new(url, format!("{text:?} is not HOST:PORT")))
@@ -179,12 +181,12 @@ fn split_host(text: &str, default: u16) -> Option<(String, u16)> {
     sound.then(|| (host.to_owned(), port))
 }
 
-/// `HOST:PORT`, IPv6 in brackets.
+/// Formats `HOST:PORT`, with IPv6 addresses in brackets.
 pub fn shown_host((host, port): &(String, u16)) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// The options that name certificates.
+/// Collects the TLS options of a URL.
 #[derive(Debug, Default)]
 pub struct TlsOptions {
     on: bool,
@@ -194,13 +196,14 @@ pub struct TlsOptions {
 }
 
 impl TlsOptions {
-    /// The options that there are, for error messages.
+    /// The supported options, for error messages.
     pub const KNOWN: &str = "tls=1, ca=PATH, cert=PATH and key=PATH";
 
-    /// Takes one of `tls`, `ca`, `cert` and `key`; false when it is another one. Files are read.
+    /// Handles `tls`, `ca`, `cert` or `key`, and reads the file that it names. Returns false for any other
+    /// option.
     ///
     /// # Errors
-    /// For a file that cannot be read, and for another value of `tls` than 1.
+    /// If a file cannot be read, or `tls` is not 1.
     pub fn take(&mut self, url: &str, name: &str, value: &str) -> Result<bool, UrlError> {
         match name {
             "tls" if value == "1" => self.on = true,
@@ -213,10 +216,10 @@ impl TlsOptions {
         Ok(true)
     }
 
-    /// The resulting TLS settings; none: no TLS.
+    /// The resulting TLS settings; `None` without TLS.
     ///
     /// # Errors
-    /// For a certificate without its key, and for either without `tls=1`.
+    /// If only one of `cert` and `key` is set, or a file is given without `tls=1`.
     pub fn done(self, url: &str) -> Result<Option<Tls>, UrlError> {
         let client = match (self.cert, self.key) {
             (Some(cert), Some(key)) => Some((cert, key)),
@@ -283,7 +286,7 @@ mod tests {
         }
         let parts = Parts::of("redis://u:p/q@h:1/3?x=1").unwrap();
         assert_eq!((parts.authority, parts.path), ("u:p/q@h:1", "3"));
-        // No host can be read: nothing before the last `@` is shown.
+        // No host can be parsed, so everything before the last `@` is hidden.
         assert_eq!(shown("redis://u:a/b@h:x"), "redis://h:x");
     }
 }

@@ -1,4 +1,4 @@
-//! Bounds and TLS, against servers that are written out here byte by byte.
+//! Tests limits and TLS against servers that send scripted bytes.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::SocketAddr;
@@ -52,7 +52,7 @@ async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin, pieces: &[&str]
         stream.flush().await.ok()?;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    // Open, as a server that has more to say.
+    // Keep the connection open, like a server that has more to send.
     tokio::time::sleep(LIMIT * 10).await;
     Some(())
 }
@@ -111,7 +111,7 @@ async fn lines_come_one_by_one_whatever_the_pieces() {
     assert_eq!(error.to_string(), "404 Not Found: nothing");
 }
 
-/// An authority, and a certificate with its key, as PEM, that it gave for this name.
+/// A CA that issues the certificates of these tests.
 fn authority() -> CertifiedIssuer<'static, KeyPair> {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
