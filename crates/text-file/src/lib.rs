@@ -1,4 +1,4 @@
-//! Text files as people and their editors write them: UTF-8 with or without a byte-order mark, and of a bounded size.
+//! Reads hand-edited text files: UTF-8 with or without a byte-order mark, up to a size limit.
 
 pub mod secret;
 
@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-/// Why a file was refused. Names the file and never its content.
+/// Why a file was rejected. Names the file, but never shows its content.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The system says why.
+    /// An I/O error, or invalid content.
     #[error("{}: cannot be read: {}", path.display(), plain(source))]
     Read {
         /// The file.
@@ -19,7 +19,7 @@ pub enum Error {
         /// The underlying error.
         source: io::Error,
     },
-    /// Larger than a file of its kind may be.
+    /// The file exceeds the size limit.
     #[error("{}: is larger than {largest} bytes", path.display())]
     TooBig {
         /// The file.
@@ -27,7 +27,7 @@ pub enum Error {
         /// The limit.
         largest: u64,
     },
-    /// Others than its owner could read or change it.
+    /// Users other than its owner can read or change it.
     #[error("{0}: can be read or changed by others (mode {mode:04o}): run  chmod 600 {0}", path.display())]
     Exposed {
         /// The file.
@@ -37,15 +37,15 @@ pub enum Error {
     },
 }
 
-/// The text of a file of `largest` bytes at most, without its byte-order mark.
+/// Reads a file of at most `largest` bytes, and strips its byte-order mark.
 ///
 /// # Errors
-/// [`Error::Read`], also for what is not UTF-8, and [`Error::TooBig`].
+/// [`Error::Read`], also for invalid UTF-8, and [`Error::TooBig`].
 pub fn read(path: &Path, largest: u64) -> Result<String, Error> {
     text_of(File::open(path), path, largest).map(|mut text| std::mem::take(&mut *text))
 }
 
-/// Whether this is text as some editors of Windows save it, with or without a byte-order mark.
+/// Whether this looks like UTF-16, as some Windows editors save it, with or without a byte-order mark.
 pub fn is_utf16(bytes: &[u8]) -> bool {
     matches!(
         bytes,
@@ -53,8 +53,8 @@ pub fn is_utf16(bytes: &[u8]) -> bool {
     )
 }
 
-/// Names the first character of a line that only looks like another, as word processors and web pages put them: it
-/// explains an error of syntax that nobody can see.
+/// Describes the first look-alike character in a line, as pasted from word processors and web pages. This
+/// explains syntax errors that are otherwise invisible.
 pub fn look_alike(line: &str) -> Option<&'static str> {
     line.chars().find_map(|c| match c {
         '\u{2018}'..='\u{201f}' => Some("a curly quote instead of \" or '"),
@@ -63,7 +63,7 @@ pub fn look_alike(line: &str) -> Option<&'static str> {
     })
 }
 
-/// Names the first character of a text that nobody sees or takes for what it is, and that no address has.
+/// Describes the first invisible or space-like character in a text. No valid address contains one.
 pub fn unseen(text: &str) -> Option<&'static str> {
     text.chars().find_map(unseen_character)
 }
@@ -80,13 +80,13 @@ fn unseen_character(c: char) -> Option<&'static str> {
     })
 }
 
-/// The system's own words without the number behind them.
+/// The OS error message without its `(os error N)` suffix.
 fn plain(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or(&text).to_owned()
 }
 
-/// The text of a file that was opened at `path`, as [`read`] gives it.
+/// Like [`read`], for the result of opening `path`. The text is zeroed on drop.
 ///
 /// # Errors
 /// As [`read`].

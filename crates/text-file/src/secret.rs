@@ -1,7 +1,7 @@
-//! Files that hold a password, a token or shared secrets: one rule wherever a daemon is given one.
+//! Reads secret files (passwords, tokens, shared secrets) by the same rules in every daemon.
 //!
-//! A secret is a line. White space around it, empty lines and `#` comments do not count. Where a line could be
-//! either a comment or the secret, the file is refused.
+//! A secret is one line. Surrounding white space, empty lines and `#` comments are ignored. If a line could
+//! be either a comment or the secret, the file is rejected.
 
 use std::fs::{File, Metadata};
 use std::os::unix::fs::MetadataExt;
@@ -17,27 +17,26 @@ const LARGEST: u64 = 64 * 1024;
 const OTHERS: u32 = 0o077;
 const GROUP_READS: u32 = 0o040;
 
-/// The secret of a file, as [`only`] finds it; empty where there is none.
+/// Reads the secret of a file with [`only`]; empty if there is none.
 ///
 /// # Errors
-/// [`Error`], but for the permissions, which do not matter here.
+/// Any [`Error`] except `Exposed`: permissions are not checked.
 pub fn read(path: &Path) -> Result<Zeroizing<String>, Error> {
     let text = text_of(File::open(path), path, LARGEST)?;
     let secret = only(&text).map_err(|unclear| invalid(path, unclear))?;
     Ok(Zeroizing::new(secret.to_owned()))
 }
 
-/// The same for a token, which has neither spaces nor quotes, as a password may: quotes around it and a comment behind it
-/// are refused.
+/// Reads a token. Unlike for a password, surrounding quotes and a trailing comment are rejected.
 ///
 /// # Errors
-/// As [`read`], and for those two.
+/// As for [`read`], and for quotes or a trailing comment.
 pub fn token(path: &Path) -> Result<Zeroizing<String>, Error> {
     let token = read(path)?;
     slip(&token).map_or(Ok(token), |slip| Err(invalid(path, slip)))
 }
 
-/// What is in the line of a token and not meant as part of it.
+/// An error message if the line has quotes or a comment that are probably not meant as part of the token.
 fn slip(token: &str) -> Option<&'static str> {
     let in_quotes = |quote| token.len() > 1 && token.starts_with(quote) && token.ends_with(quote);
     if in_quotes('"') || in_quotes('\'') {
@@ -47,15 +46,15 @@ fn slip(token: &str) -> Option<&'static str> {
     has_comment.then_some("the comment after the token would be part of it: move it to its own line")
 }
 
-/// The whole text of a file that nobody but its owner can read or change, for [`all`].
+/// Reads a whole file for [`all`], after checking that only its owner can read or change it.
 ///
-/// The group may read it if root gave it to a group of this process, as Kubernetes does.
+/// Group read access is allowed if root owns the file and this process is in its group, as in Kubernetes.
 ///
 /// # Errors
 /// [`Error`].
 pub fn private_text(path: &Path) -> Result<Zeroizing<String>, Error> {
     let failed = |source| Error::Read { path: path.to_owned(), source };
-    // The mode is read from the open file, so that nobody can swap it in between.
+    // Check the mode of the open file, so that it cannot be swapped between check and read.
     let file = File::open(path).map_err(failed)?;
     let meta = file.metadata().map_err(failed)?;
     if others_reach(path, &meta) {
@@ -64,13 +63,13 @@ pub fn private_text(path: &Path) -> Result<Zeroizing<String>, Error> {
     text_of(Ok(file), path, LARGEST)
 }
 
-/// The secret of a text that has one, which is its first; empty where there is none.
+/// The first secret in a text; empty if there is none.
 ///
-/// A generated password may begin with `#`, and is taken if it is the only line.
+/// A generated password may begin with `#`. It is accepted if it is the only line.
 ///
 /// # Errors
-/// A sentence, if the first line that could be the secret is one word with a `#` before it, beside other lines: it may
-/// be a password or a comment.
+/// A message, if the first candidate is a single word that begins with `#` and there are other lines: it
+/// could be a password or a comment.
 pub fn only(text: &str) -> Result<&str, &'static str> {
     let lines = || text.lines().map(str::trim).filter(|line| !line.is_empty());
     let is_alone = lines().nth(1).is_none();
@@ -88,13 +87,13 @@ pub fn only(text: &str) -> Result<&str, &'static str> {
     }
 }
 
-/// The secrets of a text that may have several, each with its line, counted from 1. None begins with `#`.
+/// All secrets in a text, each with its line number (1-based). Lines that begin with `#` are always comments.
 pub fn all(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = (1..).zip(text.lines().map(str::trim));
     lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// Whether others than this process and root can read or change the file.
+/// Whether anyone but this process's user and root can read or change the file.
 fn others_reach(path: &Path, meta: &Metadata) -> bool {
     let ours = || {
         let group = rustix::process::Gid::from_raw(meta.gid());
@@ -105,8 +104,8 @@ fn others_reach(path: &Path, meta: &Metadata) -> bool {
     meta.mode() & OTHERS & !(if group_may_read { GROUP_READS } else { 0 }) != 0
 }
 
-/// Whether systemd handed the file over: it may have its access list in the place of the group's bits, and nobody else
-/// reaches into that directory.
+/// Whether the file is a systemd credential. Its group bits may then reflect an ACL, and no other user can
+/// enter that directory.
 pub fn is_credential(path: &Path) -> bool {
     is_inside(path, std::env::var_os("CREDENTIALS_DIRECTORY").as_deref().map(Path::new))
 }
