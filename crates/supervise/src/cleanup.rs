@@ -35,7 +35,7 @@ pub(crate) async fn kill_marked(child: i32, mark: &str) -> u32 {
                 child,
                 count = found.len(),
                 pid,
-                "descendants do not die: they hang in the kernel or may not be killed; going on"
+                "cannot kill some descendants (stuck in the kernel, or permission denied), retrying"
             );
         }
         killed.extend(found);

@@ -10,7 +10,7 @@ use crate::protocol::StartStep;
 #[non_exhaustive]
 pub enum Error {
     /// The program's `main` does not call [`crate::enter`] first.
-    #[error("no child can be started: this program does not begin with supervise::enter()")]
+    #[error("cannot start a child: this program's main does not begin with supervise::enter()")]
     NotEntered,
     /// The specification of the child is invalid.
     #[error("{program} cannot be started: {what}")]
@@ -22,7 +22,8 @@ pub enum Error {
     },
     /// The guard could not be started.
     #[error(
-        "no guard for {program} could be started ({source}); it needs /proc, Linux 5.9, and free processes and descriptors"
+        "cannot start the guard for {program} ({source}); it needs /proc, Linux 5.9, and free processes \
+         and descriptors"
     )]
     NoGuard {
         /// The command.
@@ -32,7 +33,8 @@ pub enum Error {
     },
     /// The guard ended before it started the child.
     #[error(
-        "the guard of {program} ended before it could start it; something on this host killed it, or the kernel is older than Linux 5.9"
+        "the guard exited before it could start {program}; something on this host killed it, or the \
+         kernel is older than Linux 5.9"
     )]
     GuardLost {
         /// The command.
@@ -46,7 +48,8 @@ pub enum Error {
     },
     /// The command's file may not be executed.
     #[error(
-        "{program} may not be executed; make it executable (chmod +x), and check that its file system is not mounted noexec"
+        "{program}: permission denied; make it executable (chmod +x), and check that its file system is \
+         not mounted noexec"
     )]
     NotExecutable {
         /// The command.
@@ -61,7 +64,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The working directory could not be entered.
-    #[error("{program} was not started: its working directory {directory} cannot be entered: {source}")]
+    #[error("{program} was not started: cannot enter its working directory {directory}: {source}")]
     Directory {
         /// The command.
         program: String,
@@ -71,28 +74,28 @@ pub enum Error {
         source: io::Error,
     },
     /// The deadline less the grace had passed before the child could be started.
-    #[error("{program} was not started: the time until it would have to be stopped is over already")]
+    #[error("{program} was not started: its stop deadline has already passed")]
     TooLate {
         /// The command.
         program: String,
     },
     /// The guard is gone, and the child is dead or about to be; `wait` returns when it is.
-    #[error("the child's guard has ended")]
+    #[error("the child's guard has exited")]
     Gone,
     /// The guard reads no commands at the moment. Earlier ones still apply, the deadline too.
-    #[error("the child's guard does not read its commands; the last deadline that it received still applies")]
+    #[error("the child's guard is not reading commands; the last deadline that it received still applies")]
     Unresponsive,
     /// Not a signal that can be forwarded.
-    #[error("{0} is not the number of a signal that can be sent")]
+    #[error("{0} is not a supported signal number")]
     Signal(i32),
 }
 
 /// Advice for a command that was not found.
 fn not_found(program: &str) -> &'static str {
     if program.contains(|c: char| c.is_whitespace() || "|&;<>()$`".contains(c)) {
-        "this is a line for a shell: write sh -c 'LINE'"
+        "this looks like a shell command line: write sh -c 'LINE'"
     } else {
-        "check its spelling and PATH, or give its full path; of a script, check its first line"
+        "check its spelling and PATH, or give its full path; for a script, check its #! line"
     }
 }
 

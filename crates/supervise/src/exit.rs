@@ -33,13 +33,13 @@ impl Exit {
     /// Whether the child ended by itself and with 0. `limit` is the time that it had until its deadline.
     ///
     /// # Errors
-    /// How it failed, to be printed after its name: `ended with 1`.
+    /// How it failed, to be printed after its name: `exited with code 1`.
     pub fn succeeded(self, limit: Duration) -> Result<(), String> {
         match (self.status, self.why) {
             (Status::Code(0), Why::Exited) => Ok(()),
-            (_, Why::DeadlineReached) => Err(format!("did not end within {limit:?}")),
-            (Status::Code(code), _) => Err(format!("ended with {code}")),
-            (Status::Signal(signal), _) => Err(format!("was ended by signal {signal}")),
+            (_, Why::DeadlineReached) => Err(format!("did not finish within {limit:?}")),
+            (Status::Code(code), _) => Err(format!("exited with code {code}")),
+            (Status::Signal(signal), _) => Err(format!("was killed by signal {signal}")),
             (Status::Unknown, _) => Err("was killed with its guard".to_owned()),
         }
     }
@@ -54,9 +54,9 @@ mod tests {
         let said = |status, why| Exit { status, why, orphans: 0 }.succeeded(Duration::from_secs(3));
         assert_eq!(said(Status::Code(0), Why::Exited), Ok(()));
         for (status, why, words) in [
-            (Status::Code(7), Why::Exited, "ended with 7"),
-            (Status::Signal(9), Why::Exited, "was ended by signal 9"),
-            (Status::Code(0), Why::DeadlineReached, "did not end within 3s"),
+            (Status::Code(7), Why::Exited, "exited with code 7"),
+            (Status::Signal(9), Why::Exited, "was killed by signal 9"),
+            (Status::Code(0), Why::DeadlineReached, "did not finish within 3s"),
             (Status::Unknown, Why::GuardLost, "was killed with its guard"),
         ] {
             assert_eq!(said(status, why).unwrap_err(), words);

@@ -29,7 +29,7 @@
 #![deny(unsafe_code)]
 
 #[cfg(not(target_os = "linux"))]
-compile_error!("supervise stands on Linux: pidfd, subreaper, parent-death signal, CLOCK_BOOTTIME");
+compile_error!("supervise requires Linux: pidfd, subreaper, parent-death signal, CLOCK_BOOTTIME");
 
 mod boottime;
 mod channel;

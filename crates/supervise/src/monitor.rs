@@ -155,7 +155,7 @@ impl GuardMonitor {
                     child = self.pid,
                     count,
                     pid,
-                    "descendants do not die: they hang in the kernel or may not be killed; going on"
+                    "cannot kill some descendants (stuck in the kernel, or permission denied), retrying"
                 );
             }
             GuardReport::Armed(at) => {
@@ -167,7 +167,8 @@ impl GuardMonitor {
                     child = self.pid,
                     pid,
                     name,
-                    "the command ended and left this process behind, which is killed: run it in the foreground"
+                    "the command exited and left this process behind, killing it: run the command in \
+                     the foreground"
                 );
             }
             GuardReport::Ended { status, cause, orphans } => {
@@ -212,7 +213,7 @@ impl GuardMonitor {
         if !self.has_begun_killing() && Boottime::now() >= self.guard_times_out_at() {
             tracing::error!(
                 child = self.pid,
-                "the guard did not answer until its deadline: killing it and the child"
+                "the guard did not respond by its deadline: killing it and the child"
             );
             self.connection.kill_guard();
         }

@@ -195,13 +195,13 @@ impl Spec {
         if self.program.is_empty() {
             Some("the command is empty")
         } else if texts.into_iter().any(|text| text.as_bytes().contains(&0)) {
-            Some("a command and its arguments hold no zero byte")
+            Some("the command or an argument contains a NUL byte")
         } else if numbers.len() < self.pipes.len()
             || numbers.iter().any(|number| !(3..=MAX_CHILD_DESCRIPTOR).contains(number))
         {
-            Some("descriptors for pipes are numbers from 3 to 63, each once")
+            Some("pipe descriptors must be distinct numbers from 3 to 63")
         } else if self.kept.len() + self.unlocked.len() > MAX_KEPT_DESCRIPTORS {
-            Some("a guard keeps at most 32 descriptors")
+            Some("a guard can keep at most 32 descriptors open")
         } else {
             None
         }
