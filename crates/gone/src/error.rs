@@ -22,7 +22,7 @@ pub enum LockError {
         within: Duration,
     },
     /// The answer is not a valid reply.
-    #[error("{lock}: an answer that is not understood: {what}")]
+    #[error("{lock}: unexpected response: {what}")]
     Answer {
         /// The lock's address, without secrets.
         lock: String,
@@ -46,13 +46,12 @@ pub enum LockError {
 pub enum UrlError {
     /// No `kind:` at its start.
     #[error(
-        "{0:?} is not a lock: write redis://HOST:PORT, rediss://HOST:PORT, consul://HOST:PORT, etcd://HOST:PORT or file:DIR"
+        "{0:?} is not a lock URL: write redis://HOST:PORT, rediss://HOST:PORT, consul://HOST:PORT, \
+         etcd://HOST:PORT or file:DIR"
     )]
     NoKind(String),
     /// An unknown kind.
-    #[error(
-        "there is no lock of the kind {0:?}; there are redis://, rediss://, consul://, etcd:// and file:"
-    )]
+    #[error("unknown lock scheme {0:?}; use redis://, rediss://, consul://, etcd:// or file:")]
     UnknownKind(String),
     /// Something in it is invalid.
     #[error("lock {0}")]

@@ -66,7 +66,7 @@ impl Settings {
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
     /// This node runs it already.
-    #[error("{0} runs on this node already: stop that first")]
+    #[error("{0} is already running on this node: stop it first")]
     Twice(String),
     /// The id or the times cannot be used.
     #[error(transparent)]
@@ -257,7 +257,7 @@ pub struct Runner {
 
 /// The lease is not held any more, or about to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the lease is lost: end now, another node may begin")]
+#[error("the lease is lost: stop now, another node may take over")]
 pub struct Lost;
 
 impl Runner {

@@ -71,10 +71,10 @@ pub enum KeeperError {
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
     Unsafe(Vec<Unsafe>),
     /// Legacy nodes need an address.
-    #[error("compat needs the address that go-one nodes send to")]
+    #[error("compat requires an address that go-one nodes can send to")]
     NoAddress,
     /// The process has no descriptor left for a timer.
-    #[error("making a timer: {0}")]
+    #[error("cannot create a timer: {0}")]
     Timer(std::io::Error),
 }
 

@@ -124,16 +124,16 @@ impl LeaseRenewer {
             }
             match &now {
                 State::Held { token, .. } if !matches!(state, State::Held { .. }) => {
-                    tracing::info!(%id, token, "the lease is held");
+                    tracing::info!(%id, token, "acquired the lease");
                 }
                 State::Stopping { token, .. } if !matches!(state, State::Stopping { .. }) => {
-                    tracing::info!(%id, token, "the child is being stopped");
+                    tracing::info!(%id, token, "the lease is ending: stopping the work that it protects");
                 }
                 State::Waiting { standing: Some(Standing::Quarantine), .. } => {
                     tracing::info!(%id, "the store does not know who held the lease: waiting one expiry");
                 }
                 State::Ended(End::OtherExpiry { recorded }) => {
-                    tracing::error!(%id, ?recorded, "others use this id with another expiry");
+                    tracing::error!(%id, ?recorded, "other nodes use this id with a different expiry");
                 }
                 _ => tracing::debug!(%id, state = ?now, "lease"),
             }
@@ -209,7 +209,11 @@ impl LeaseRenewer {
                 self.session = Some(session);
                 if self.outage.borrow().is_some() {
                     self.outage.send_replace(None);
-                    tracing::info!(id = %self.id, lock = self.lock.address(), "the lock store answers again");
+                    tracing::info!(
+                        id = %self.id,
+                        lock = self.lock.address(),
+                        "the lock store is reachable again"
+                    );
                 }
                 Input::Answered { id, reply }
             }

@@ -35,7 +35,7 @@ pub enum Unsafe {
     #[error("expiry {0:?} is not between {SHORTEST:?} and {LONGEST:?}")]
     Expiry(Duration),
     /// The store cannot do it.
-    #[error("expiry {expiry:?} does not suit this lock: {why}")]
+    #[error("expiry {expiry:?} is not supported by this lock store: {why}")]
     Store {
         /// As configured.
         expiry: Duration,
@@ -49,9 +49,7 @@ pub enum Unsafe {
         why: &'static str,
     },
     /// The child could not be given its grace within the lease.
-    #[error(
-        "grace {grace:?} leaves nothing of expiry {expiry:?} less the margin {margin:?}; make it shorter"
-    )]
+    #[error("grace {grace:?} must be shorter than expiry {expiry:?} minus the margin {margin:?}")]
     Grace {
         /// As configured.
         grace: Duration,
@@ -62,8 +60,8 @@ pub enum Unsafe {
     },
     /// The child would be stopped before a renewal could have been repeated once.
     #[error(
-        "extend-every {extend_every:?} is too long: the child is stopped {stop_after:?} after a renewal, \
-         and one that fails must be tried again before; at most {most:?} is safe"
+        "extend-every {extend_every:?} is too long: the holder stops {stop_after:?} after its last renewal, \
+         and needs time to retry a failed one; at most {most:?} is safe"
     )]
     ExtendEvery {
         /// As configured.
@@ -116,7 +114,7 @@ impl Timing {
     }
 
     /// The same as [`request_timeout`](Self::request_timeout).
-    #[deprecated(note = "it is called `request_timeout`")]
+    #[deprecated(note = "renamed to `request_timeout`")]
     pub fn patience(&self) -> Duration {
         self.request_timeout()
     }
@@ -199,21 +197,25 @@ impl Failover {
     pub fn table(&self, timing: &Timing) -> String {
         let rows: [(&str, Duration, &str); 9] = [
             ("expiry", timing.expiry, "the lease ends this long after a renewal reached the store"),
-            ("renewal", timing.extend_every, "from sending one to sending the next"),
-            ("margin", timing.margin, "1 % of the expiry + 50ms: clock rates, and the end of what is killed"),
+            ("renewal", timing.extend_every, "interval between renewal requests"),
+            (
+                "margin",
+                timing.margin,
+                "1 % of the expiry + 50ms: clock drift, and time for killed processes to exit",
+            ),
             (
                 "SIGTERM after",
                 timing.stop_after(),
-                "without a renewal, from the sending of the last: expiry - margin - grace",
+                "after the last successful renewal was sent: expiry - margin - grace",
             ),
             ("grace", timing.grace, "from SIGTERM to SIGKILL"),
             ("deadline", timing.kill_after(), "without a renewal: SIGKILL, expiry - margin"),
             ("fail-over, holder killed", self.after_death, "at most, from its death"),
-            ("fail-over, holder stops", self.after_release, "at most, from the end of its child"),
+            ("fail-over, holder stops", self.after_release, "at most, from its child's exit"),
             (
                 "fail-over, store lost",
                 self.after_store_loss,
-                "at most, from its return, when no holder lived on",
+                "at most, from the store's return, if no holder survived",
             ),
         ];
         let mut table = format!("lock: {}\n", self.kind);

@@ -75,12 +75,15 @@ impl Lock for ConsulLock {
         let expiry = timing.expiry;
         let mut problems = Vec::new();
         if self.url.datacenter.is_some() {
-            let why = "Consul makes sessions in the agent's own datacenter only: leave dc= out, and name an agent of the other one";
+            let why = "Consul creates sessions only in the agent's own datacenter: remove dc= and use \
+                an agent in that datacenter";
             problems.push(Unsafe::Place { why });
         }
         let why = match expiry {
-            _ if expiry < SHORTEST => Some("Consul's sessions last 10s at least"),
-            _ if !expiry.subsec_nanos().is_multiple_of(1_000_000) => Some("it counts in whole milliseconds"),
+            _ if expiry < SHORTEST => Some("Consul's minimum session TTL is 10s"),
+            _ if !expiry.subsec_nanos().is_multiple_of(1_000_000) => {
+                Some("it must be a whole number of milliseconds")
+            }
             _ => None,
         };
         problems.extend(why.map(|why| Unsafe::Store { expiry, why }));

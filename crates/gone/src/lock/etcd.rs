@@ -62,8 +62,8 @@ impl Lock for EtcdLock {
     fn problems(&self, timing: &Timing) -> Vec<Unsafe> {
         let expiry = timing.expiry;
         let why = match expiry {
-            _ if expiry < SHORTEST => "etcd's leases last 2s at least",
-            _ if expiry.subsec_nanos() != 0 => "etcd counts in whole seconds",
+            _ if expiry < SHORTEST => "etcd's minimum lease TTL is 2s",
+            _ if expiry.subsec_nanos() != 0 => "etcd requires a whole number of seconds",
             _ => return Vec::new(),
         };
         vec![Unsafe::Store { expiry, why }]
@@ -123,7 +123,7 @@ impl EtcdStore {
     }
 
     fn lease(&self, ttl_session: &str) -> Result<LeaseId, LockError> {
-        let what = || format!("{ttl_session:?} is not a lease");
+        let what = || format!("{ttl_session:?} is not an etcd lease id");
         let read = ttl_session.parse().map(LeaseId);
         read.map_err(|_| LockError::Answer { lock: self.lock.clone(), what: what() })
     }

@@ -99,7 +99,7 @@ impl Id {
     pub fn new(id: &str) -> Result<Self, String> {
         if id.is_empty() || id.len() > LONGEST_ID || id.chars().any(char::is_control) {
             return Err(format!(
-                "the id {:?} cannot be used: it needs 1 to {LONGEST_ID} bytes and no control characters",
+                "invalid id {:?}: must be 1 to {LONGEST_ID} bytes long, without control characters",
                 id.chars().take(40).collect::<String>()
             ));
         }

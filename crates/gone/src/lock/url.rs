@@ -30,7 +30,7 @@ pub(super) fn parse(url: &str) -> Result<Parsed, UrlError> {
         "file" => {
             let folder = rest.strip_prefix("//").unwrap_or(rest);
             if folder.is_empty() {
-                return Err(wrong(url, "it names no directory; write file:DIR").into());
+                return Err(wrong(url, "the directory is missing; write file:DIR").into());
             }
             Ok(Parsed::File(PathBuf::from(folder)))
         }
@@ -87,7 +87,7 @@ mod tests {
             ("127.0.0.1:6379", "is not a lock"),
             ("localhost:6379", "is not a lock"),
             ("localhost", "is not a lock"),
-            ("zk://h:2181", "no lock of the kind \"zk\""),
+            ("zk://h:2181", "unknown lock scheme \"zk\""),
             ("consul:h:8500", "//HOST:PORT"),
             ("consul://", "not HOST:PORT"),
             ("consul://a,b", "one agent"),
@@ -114,7 +114,7 @@ mod tests {
             ("rediss://a?ca=/nonexistent/ca.pem", "reading /nonexistent/ca.pem"),
             ("redis://", "not HOST:PORT"),
             ("redis://[::1", "not HOST:PORT"),
-            ("file:", "names no directory"),
+            ("file:", "the directory is missing"),
         ] {
             let error = parse(url).expect_err(url).to_string();
             assert!(error.contains(part), "{url}: {error}");

@@ -20,7 +20,7 @@ pub struct AckLines {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AckError {
     /// Not `ack N`.
-    #[error("the child wrote {0:?} on descriptor 3, where only lines `ack N` are understood")]
+    #[error("the child wrote {0:?} on descriptor 3, which accepts only `ack N` lines")]
     NotAnAck(String),
     /// More than 64 bytes.
     #[error("the child wrote a line of more than {LONGEST} bytes on descriptor 3, beginning with {0:?}")]

@@ -9,7 +9,7 @@ const BINARY: u8 = 0x05;
 
 /// Why bytes are not such a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not the document of a go-one node: {0}")]
+#[error("invalid go-one document: {0}")]
 pub struct BsonError(&'static str);
 
 /// Encodes the document exactly as legacy nodes do.
@@ -37,7 +37,7 @@ pub fn encode(id: &str, data: &[u8]) -> Bytes {
 pub fn decode(document: &Bytes) -> Result<(String, Bytes), BsonError> {
     let mut at = Cursor { document, at: 0 };
     if at.length()? != document.len() {
-        return Err(BsonError("its length is not that of the message"));
+        return Err(BsonError("its length field does not match the message size"));
     }
     let (mut id, mut data) = (None, None);
     loop {
@@ -49,12 +49,12 @@ pub fn decode(document: &Bytes) -> Result<(String, Bytes), BsonError> {
         match (kind, name) {
             (STRING, b"id") => id = Some(at.string()?),
             (BINARY, b"data") => data = Some(at.binary()?),
-            (_, b"id" | b"data") => return Err(BsonError("id has to be a string and data binary")),
+            (_, b"id" | b"data") => return Err(BsonError("id must be a string and data must be binary")),
             _ => at.skip(kind)?,
         }
     }
     if at.at != document.len() {
-        return Err(BsonError("bytes after its end"));
+        return Err(BsonError("trailing bytes"));
     }
     Ok((id.ok_or(BsonError("it has no id"))?, data.ok_or(BsonError("it has no data"))?))
 }
@@ -67,7 +67,7 @@ struct Cursor<'a> {
 impl<'a> Cursor<'a> {
     fn take(&mut self, bytes: usize) -> Result<&'a [u8], BsonError> {
         let end = self.at.saturating_add(bytes);
-        let taken = self.document.get(self.at..end).ok_or(BsonError("it ends too early"))?;
+        let taken = self.document.get(self.at..end).ok_or(BsonError("it is truncated"))?;
         self.at = end;
         Ok(taken)
     }
@@ -80,17 +80,17 @@ impl<'a> Cursor<'a> {
 
     fn name(&mut self) -> Result<&'a [u8], BsonError> {
         let rest = &self.document[self.at..];
-        let end = rest.iter().position(|byte| *byte == 0).ok_or(BsonError("a name without an end"))?;
+        let end = rest.iter().position(|byte| *byte == 0).ok_or(BsonError("an unterminated field name"))?;
         self.at += end + 1;
         Ok(&rest[..end])
     }
 
     fn string(&mut self) -> Result<String, BsonError> {
         let length = self.length()?;
-        let text = self.take(length)?.strip_suffix(b"\0").ok_or(BsonError("a string without an end"))?;
-        let text = std::str::from_utf8(text).map_err(|_| BsonError("an id that is not a string"))?;
+        let text = self.take(length)?.strip_suffix(b"\0").ok_or(BsonError("an unterminated string"))?;
+        let text = std::str::from_utf8(text).map_err(|_| BsonError("the id is not valid UTF-8"))?;
         if text.len() > MAX_ID {
-            return Err(BsonError("an id of more than 200 bytes"));
+            return Err(BsonError("the id is longer than 200 bytes"));
         }
         Ok(text.to_owned())
     }
@@ -105,7 +105,7 @@ impl<'a> Cursor<'a> {
         }
         let inner = bytes.first_chunk::<4>().map(|length| u32::from_le_bytes(*length) as usize);
         if inner.is_none_or(|inner| inner + 4 != length) {
-            return Err(BsonError("an old binary with a wrong length"));
+            return Err(BsonError("a binary field of subtype 2 has the wrong length"));
         }
         Ok(self.document.slice(start + 4..self.at))
     }
@@ -114,7 +114,9 @@ impl<'a> Cursor<'a> {
         let bytes = match kind {
             0x01 | 0x09 | 0x11 | 0x12 => 8,
             0x02 | 0x0d | 0x0e => self.length()?,
-            0x03 | 0x04 => self.length()?.checked_sub(4).ok_or(BsonError("a document that is too short"))?,
+            0x03 | 0x04 => {
+                self.length()?.checked_sub(4).ok_or(BsonError("an embedded document is too short"))?
+            }
             0x05 => self.length()?.saturating_add(1),
             0x07 => 12,
             0x08 => 1,
@@ -162,7 +164,7 @@ mod tests {
         let other = b"\x11\0\0\0\x02data\0\x02\0\0\0x\0\0";
         assert_eq!(
             decode(&Bytes::from_static(other)),
-            Err(BsonError("id has to be a string and data binary"))
+            Err(BsonError("id must be a string and data must be binary"))
         );
     }
 

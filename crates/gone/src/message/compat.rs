@@ -15,7 +15,7 @@ pub enum CompatError {
     #[error(transparent)]
     Link(#[from] LinkUpError),
     /// No reply.
-    #[error("the node at {address} did not take the message within {within:?}: {source}")]
+    #[error("the node at {address} did not accept the message within {within:?}: {source}")]
     Request {
         /// Its address.
         address: String,

@@ -16,7 +16,7 @@ pub enum SendError {
         maybe_taken: bool,
     },
     /// The holder refuses all messages, and no other holder is known.
-    #[error("the holder of {id} at {address} takes no messages: {why}{}", uncertainty(*.maybe_taken))]
+    #[error("the holder of {id} at {address} is not accepting messages: {why}{}", uncertainty(*.maybe_taken))]
     Refused {
         /// The runner's id.
         id: String,
@@ -28,7 +28,7 @@ pub enum SendError {
         maybe_taken: bool,
     },
     /// The holder refuses this message.
-    #[error("{id} does not take this message: {}", content(*.why))]
+    #[error("{id} rejected the message: {}", content(*.why))]
     Content {
         /// The runner's id.
         id: String,
@@ -36,7 +36,7 @@ pub enum SendError {
         why: Refusal,
     },
     /// The message is larger than the sender's own bound.
-    #[error("the message has {bytes} bytes, more than the {max} that are allowed")]
+    #[error("the message is too large: {bytes} bytes, the limit is {max}")]
     TooLarge {
         /// Its size.
         bytes: usize,
@@ -56,7 +56,7 @@ pub enum SendError {
         maybe_taken: bool,
     },
     /// The id is invalid.
-    #[error("the id {0:?} cannot be used: it needs 1 to 200 bytes and no control characters")]
+    #[error("invalid id {0:?}: must be 1 to 200 bytes long, without control characters")]
     Id(String),
     /// The outbox was closed or its runtime ended.
     #[error("the outbox was closed before the message was acknowledged")]
@@ -77,12 +77,14 @@ impl SendError {
 }
 
 fn uncertainty(maybe_taken: bool) -> &'static str {
-    if maybe_taken { " (the message may have been taken all the same)" } else { "" }
+    if maybe_taken { " (the message may have been delivered anyway)" } else { "" }
 }
 
 fn content(why: Refusal) -> &'static str {
     match why {
-        Refusal::Newline => "it has a newline, and the child reads lines; --stdin frames or json takes it",
+        Refusal::Newline => {
+            "it contains a newline, but the child reads lines; run it with --stdin frames or json"
+        }
         Refusal::TooLarge => "it is larger than the holder allows",
         _ => "it was refused",
     }
@@ -96,11 +98,11 @@ impl Refusal {
             Self::Stopping => "its child is being stopped or started",
             Self::Gap => "an earlier message is missing",
             Self::Turn => "a newer lease has begun",
-            Self::Newline => "a message with a newline",
-            Self::TooLarge => "a message that is too large",
-            Self::Version => "it speaks another version of the protocol",
+            Self::Newline => "a message contains a newline",
+            Self::TooLarge => "a message is too large",
+            Self::Version => "it uses a different protocol version",
             Self::StdinClosed => "the child has closed its stdin",
-            Self::AcksClosed => "the child has closed its descriptor 3, by which it would acknowledge",
+            Self::AcksClosed => "the child has closed file descriptor 3, which it needs for acknowledgements",
         }
     }
 }

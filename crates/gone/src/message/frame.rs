@@ -127,10 +127,10 @@ const REFUSALS: [Refusal; 9] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// Another version of the protocol.
-    #[error("version {0} of the protocol, where {VERSION} is spoken")]
+    #[error("unsupported protocol version {0}, expected {VERSION}")]
     Version(u8),
     /// The bytes are not those of a frame.
-    #[error("not a frame: {0}")]
+    #[error("malformed frame: {0}")]
     Malformed(&'static str),
 }
 
@@ -208,7 +208,7 @@ impl Frame {
         let token = fields.number()?;
         let sender = SenderId(fields.take()?);
         if (kind == 1) != (frame.len() == 2) || frame.len() > 2 {
-            return Err(FrameError::Malformed("the wrong number of parts"));
+            return Err(FrameError::Malformed("wrong number of parts"));
         }
         let body = match kind {
             1 => Body::Data { previous: fields.number()?, first: fields.number()?, messages: Vec::new() },
@@ -218,20 +218,20 @@ impl Frame {
                 let sequence = fields.number()?;
                 let number = usize::from(fields.take::<1>()?[0]);
                 let why = number.checked_sub(1).and_then(|index| REFUSALS.get(index));
-                Body::Refused { why: *why.ok_or(FrameError::Malformed("an unknown refusal"))?, sequence }
+                Body::Refused { why: *why.ok_or(FrameError::Malformed("unknown refusal reason"))?, sequence }
             }
-            _ => return Err(FrameError::Malformed("an unknown kind")),
+            _ => return Err(FrameError::Malformed("unknown frame kind")),
         };
         let id = fields.id(id_length)?;
         let about = About { id, sender, token, attempt };
         let body = match body {
             Body::Data { previous, first, .. } => {
                 if first == 0 || previous >= first {
-                    return Err(FrameError::Malformed("sequences that cannot be"));
+                    return Err(FrameError::Malformed("invalid sequence numbers"));
                 }
                 Body::Data { previous, first, messages: parted(fields.0, &frame[1])? }
             }
-            _ if !fields.0.is_empty() => return Err(FrameError::Malformed("bytes after its end")),
+            _ if !fields.0.is_empty() => return Err(FrameError::Malformed("trailing bytes")),
             other => other,
         };
         Ok(Self { about, body })
@@ -252,20 +252,20 @@ fn joined(messages: &[Bytes]) -> Bytes {
 fn parted(lengths: &[u8], payload: &Bytes) -> Result<Vec<Bytes>, FrameError> {
     let (lengths, rest) = lengths.as_chunks::<4>();
     if !rest.is_empty() || lengths.is_empty() || lengths.len() > MAX_MESSAGES {
-        return Err(FrameError::Malformed("a table of lengths that cannot be"));
+        return Err(FrameError::Malformed("invalid length table"));
     }
     let mut messages = Vec::with_capacity(lengths.len());
     let mut from = 0_usize;
     for length in lengths {
         let to = from.saturating_add(u32::from_le_bytes(*length) as usize);
         if to > payload.len() {
-            return Err(FrameError::Malformed("lengths beyond the payload"));
+            return Err(FrameError::Malformed("the payload is shorter than its length table says"));
         }
         messages.push(payload.slice(from..to));
         from = to;
     }
     if from != payload.len() {
-        return Err(FrameError::Malformed("a payload beyond the lengths"));
+        return Err(FrameError::Malformed("the payload is longer than its length table says"));
     }
     Ok(messages)
 }
@@ -286,11 +286,9 @@ impl Fields<'_> {
 
     fn id(&mut self, length: usize) -> Result<Arc<str>, FrameError> {
         let id = if length <= MAX_ID { self.0.split_at_checked(length) } else { None };
-        let (id, rest) = id.ok_or(FrameError::Malformed("an id that is too long"))?;
+        let (id, rest) = id.ok_or(FrameError::Malformed("the id is too long or truncated"))?;
         self.0 = rest;
-        std::str::from_utf8(id)
-            .map(Arc::from)
-            .map_err(|_| FrameError::Malformed("an id that is not a string"))
+        std::str::from_utf8(id).map(Arc::from).map_err(|_| FrameError::Malformed("the id is not valid UTF-8"))
     }
 }
 

@@ -38,11 +38,11 @@ impl HolderLimits {
     /// [`LinkUpError::Limits`] for limits that allow no message, or too few senders.
     pub fn check(&self) -> Result<(), LinkUpError> {
         let problem = if self.in_flight == 0 || self.in_flight_bytes == 0 || self.max_message == 0 {
-            "a bound of 0 lets nothing through"
+            "limits must be greater than 0"
         } else if self.senders < self.in_flight.saturating_mul(2) {
-            "twice as many senders have to be remembered as messages can be in flight"
+            "the sender limit must be at least twice the limit of messages in flight"
         } else if self.max_message > 1 << 30 {
-            "a message can have at most 1 GiB"
+            "the maximum message size must not exceed 1 GiB"
         } else {
             return Ok(());
         };
@@ -61,9 +61,7 @@ pub enum Answer {
 
 /// The child acknowledged a message that it was not given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the child acknowledged its message {n}, and was given {given} so far: nothing is acknowledged by that"
-)]
+#[error("the child acknowledged message {n}, but has been given only {given} so far")]
 pub struct NotGiven {
     /// The number that it acknowledged.
     pub n: u64,

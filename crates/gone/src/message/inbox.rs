@@ -109,7 +109,7 @@ impl Inbox {
         let security = match options.encryption {
             Encryption::Key(_) if options.compat => {
                 return Err(LinkUpError::Limits(
-                    "go-one nodes cannot encrypt: leave out the key file or --compat",
+                    "go-one nodes cannot encrypt: remove either the key file or --compat",
                 ));
             }
             Encryption::Key(key) => {

@@ -29,7 +29,7 @@ pub use holder::{Delivery, HolderLimits, NotGiven, Origin};
 pub use inbox::{Held, Inbox, InboxCounts, InboxOptions, Turn};
 pub use lookup::{InLock, Lookup, LookupFuture, whereabouts};
 pub use outbox::{Outbox, Receipt};
-#[expect(deprecated, reason = "its users may still call it so")]
+#[expect(deprecated, reason = "re-exported for existing users")]
 pub use sender::Patience;
 pub use sender::{Delivered, SendOptions, Whereabouts};
 

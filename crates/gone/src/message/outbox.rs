@@ -61,9 +61,7 @@ impl Outbox {
     pub fn new(options: OutboxOptions, lookup: impl Lookup) -> Result<Self, LinkUpError> {
         let OutboxOptions { window, window_bytes, max_message, .. } = options;
         if window == 0 || max_message > window_bytes || window_bytes > 1 << 30 {
-            return Err(LinkUpError::Limits(
-                "the window has to hold one message at least, and 1 GiB at most",
-            ));
+            return Err(LinkUpError::Limits("the window must hold at least one message and at most 1 GiB"));
         }
         let link = Arc::new(Link::start("outbox")?);
         let me = SenderId(rand::random());
@@ -113,7 +111,7 @@ impl Outbox {
             Some(within) => tokio::time::timeout(within, waiting).await.map_err(|_| SendError::TimedOut {
                 id: id.to_owned(),
                 within,
-                trouble: "the messages before it are not acknowledged".into(),
+                trouble: "earlier messages are still unacknowledged".into(),
                 maybe_taken: false,
             })?,
             None => waiting.await,

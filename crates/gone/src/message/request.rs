@@ -28,11 +28,11 @@ pub(crate) enum HolderRequest {
 /// Why it is neither.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidRequest {
-    #[error("version {0} of the protocol")]
+    #[error("unsupported protocol version {0}")]
     Version(u8),
     #[error(transparent)]
     Frame(FrameError),
-    #[error("a request of other parts than an empty one and a document")]
+    #[error("invalid go-one request: expected an empty delimiter and one document")]
     Parts,
     #[error(transparent)]
     Document(#[from] BsonError),

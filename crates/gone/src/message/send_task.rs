@@ -152,15 +152,15 @@ impl SendTask {
             EventKind::Connected => self.core.line_up(now),
             EventKind::Disconnected => {
                 self.receive_last_frames(now).await;
-                self.core.line_down(now, "the holder's end closed it or gave no sign of life");
+                self.core.line_down(now, "the holder closed it or stopped responding");
             }
             EventKind::HandshakeFailed(failure) => {
                 let why = match failure {
                     HandshakeFailure::NoDetail { .. } => return,
-                    HandshakeFailure::Auth { .. } => "its key file is another one",
-                    HandshakeFailure::WrongServerKey => "its key is another one",
-                    HandshakeFailure::MechanismMismatch => "only one of the two has a key file",
-                    HandshakeFailure::Protocol(_) => "what listens there does not speak ZeroMQ",
+                    HandshakeFailure::Auth { .. } => "it uses a different key file",
+                    HandshakeFailure::WrongServerKey => "it uses a different key",
+                    HandshakeFailure::MechanismMismatch => "only one side has a key file",
+                    HandshakeFailure::Protocol(_) => "the peer does not speak ZeroMQ",
                 };
                 self.core.line_refused(now, why);
             }
@@ -262,7 +262,7 @@ async fn connection_wake(
 
 async fn lookup_finished(lookup_task: &mut Option<JoinHandle<Found>>) -> Found {
     let Some(task) = lookup_task else { return std::future::pending().await };
-    let found = task.await.unwrap_or_else(|_| Err("looking the holder up failed".into()));
+    let found = task.await.unwrap_or_else(|_| Err("the holder lookup failed".into()));
     *lookup_task = None;
     found
 }

@@ -54,7 +54,7 @@ impl FromStr for Form {
             "lines" => Ok(Self::Lines),
             "frames" => Ok(Self::Frames),
             "json" => Ok(Self::Json),
-            _ => Err(format!("{text:?} is none of lines, frames, json")),
+            _ => Err(format!("{text:?} is not one of lines, frames, json")),
         }
     }
 }
@@ -97,7 +97,7 @@ impl Form {
                 };
                 let data_base64 = text.is_none().then(|| STANDARD.encode(data));
                 let line = Line { n: delivery.n, id, sender, sequence, data: text, data_base64 };
-                let line = serde_json::to_vec(&line).expect("text and numbers are always written");
+                let line = serde_json::to_vec(&line).expect("strings and numbers always serialize");
                 to.put_slice(&line);
                 to.put_u8(b'\n');
             }

@@ -211,7 +211,10 @@ async fn what_is_no_record_is_an_error(server: Server) {
     let lock = dial(&server.url()).unwrap();
     let error =
         gone::keeper::look(&*lock, &Id::new("it").unwrap(), false, REQUEST_TIMEOUT).await.unwrap_err();
-    assert!(error.to_string().contains("jobs/it") && error.to_string().contains("move it away"), "{error}");
+    assert!(
+        error.to_string().contains("jobs/it") && error.to_string().contains("move or delete that key"),
+        "{error}"
+    );
 }
 
 #[tokio::test]

@@ -118,7 +118,7 @@ impl<S: CasStore> CasSession<S> {
             tokio::spawn(async move {
                 let notify = listener.clone();
                 let error = store.follow(index, &move || notify(News::Changed)).await;
-                tracing::debug!(%error, "cannot watch the lease's record any more, reconnecting to the store");
+                tracing::debug!(%error, "the watch on the lease record failed, reconnecting to the store");
                 listener(News::Broken);
             })
         });

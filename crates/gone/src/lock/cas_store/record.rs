@@ -41,18 +41,18 @@ impl LeaseRecord {
     }
 
     pub(crate) fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("numbers, texts and a truth value can be written")
+        serde_json::to_vec(self).expect("numbers, strings and booleans always serialize")
     }
 
     /// Parses the value of a key; the error is a sentence.
     pub(crate) fn from_json(key: &str, bytes: &[u8]) -> Result<Self, String> {
         let wrong = |what: String| {
             let text: String = String::from_utf8_lossy(bytes).chars().take(100).collect();
-            format!("the value of {key} is not a lease record ({what}): {text:?}; move it away")
+            format!("the value of {key} is not a lease record ({what}): {text:?}; move or delete that key")
         };
         let stored: Self = serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
         if stored.format != FORMAT {
-            return Err(wrong(format!("its format is {}, and only {FORMAT} is known here", stored.format)));
+            return Err(wrong(format!("unsupported format {}, expected {FORMAT}", stored.format)));
         }
         Ok(stored)
     }

@@ -193,7 +193,7 @@ impl LeaseFiles {
             return Err(file_error(
                 "locking",
                 &self.lock,
-                io::Error::other("the file was replaced meanwhile"),
+                io::Error::other("the file was deleted or replaced while it was being locked"),
             ));
         }
         let record = self.load()?;
@@ -248,7 +248,7 @@ impl LeaseFiles {
                     if !self.record.exists()
                         && let Err(error) = self.restore_record(from, token, now_us)
                     {
-                        tracing::warn!(%error, "the lease is held, but its record is missing");
+                        tracing::warn!(%error, "cannot restore the lease record; the lease is still held");
                     }
                     return Ok(renewed);
                 }
@@ -287,7 +287,8 @@ impl LeaseFiles {
             return Ok(None);
         }
         tracing::warn!(id = %self.id, file = %self.lock.display(),
-            "the lock file was deleted while the lease is held, restored it: exclude it from clean-up jobs");
+            "restored the lock file, which was deleted while the lease was held: exclude it from \
+             clean-up jobs");
         Ok(Some(file))
     }
 
@@ -322,7 +323,7 @@ impl LeaseFiles {
         if decide(&mut kept, &scene(now_us), from, request).0 == Reply::Released {
             // The record is only informative here. A full disk must not prevent the release.
             if let Err(error) = self.save(&kept) {
-                tracing::warn!(%error, "the lease is free, but its file does not say so");
+                tracing::warn!(%error, "cannot update the lease record; releasing the lease anyway");
             }
         }
         let Some(own) = held.remove(&self.id) else { return Ok(Reply::Released) };
@@ -360,7 +361,7 @@ impl LeaseFiles {
     fn make_folder(&self) -> Result<(), LockError> {
         // With write access to the directory, others could take or release leases.
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.folder);
-        made.map_err(|error| file_error("making the directory", &self.folder, error))
+        made.map_err(|error| file_error("creating the directory", &self.folder, error))
     }
 
     fn open_lock(&self) -> Result<File, LockError> {

@@ -46,7 +46,7 @@ impl LeaseFiles {
         let stored: RecordFile = serde_json::from_slice(&text)
             .map_err(|error| file_error("reading", &self.record, io::Error::other(error)))?;
         if stored.format != FORMAT {
-            let what = format!("format {} is not known here, only {FORMAT}", stored.format);
+            let what = format!("unsupported format {}, expected {FORMAT}", stored.format);
             return Err(file_error("reading", &self.record, io::Error::other(what)));
         }
         Ok(Some(stored.into_record()))

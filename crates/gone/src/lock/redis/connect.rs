@@ -27,7 +27,7 @@ pub(super) async fn open(
         .await
         .map_err(|error| LockError::Unreachable { lock: url.to_string(), what: error.to_string() })?;
     let server = Server::query(&mut connection).await;
-    let server = server.map_err(|error| unreachable(url, "asking for the version", &error))?;
+    let server = server.map_err(|error| unreachable(url, "querying the server version", &error))?;
     check(url, &server)?;
     let subscribed = connection.subscribe(channel(id)).await;
     subscribed.map_err(|error| unreachable(url, "subscribing", &error))?;
@@ -38,7 +38,7 @@ pub(super) async fn open(
         .await;
     if let Err(error) = tracking {
         if error.is_io_error() {
-            return Err(unreachable(url, "talking to the server", &error));
+            return Err(unreachable(url, "enabling client tracking", &error));
         }
         tracing::debug!(lock = %url, %error, "Redis does not report changed keys, polling instead");
     }

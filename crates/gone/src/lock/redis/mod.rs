@@ -80,7 +80,7 @@ impl Lock for RedisLock {
 
     fn problems(&self, timing: &Timing) -> Vec<Unsafe> {
         let whole = timing.expiry.subsec_nanos().is_multiple_of(1_000_000);
-        let why = "it counts in whole milliseconds";
+        let why = "it must be a whole number of milliseconds";
         if whole { Vec::new() } else { vec![Unsafe::Store { expiry: timing.expiry, why }] }
     }
 
@@ -103,7 +103,8 @@ impl Lock for RedisLock {
             if server.version < connect::SAFE_SCRIPTS {
                 self.old.call_once(|| {
                     tracing::warn!(lock = %self.url,
-                        "{server} cannot keep a cut-off master from renewing leases: with replicas, use Redis 7 or later, or Valkey");
+                        "{server} cannot stop a partitioned master from renewing leases: with replicas, \
+                         use Redis 7 or later, or Valkey");
                 });
             }
             let session = RedisSession {

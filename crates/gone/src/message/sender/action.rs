@@ -27,7 +27,7 @@ pub struct SendOptions {
 }
 
 /// The same as [`SendOptions`].
-#[deprecated(note = "it is called `SendOptions`")]
+#[deprecated(note = "renamed to `SendOptions`")]
 pub type Patience = SendOptions;
 
 /// A message was acknowledged.

@@ -7,7 +7,7 @@ mod action;
 mod availability;
 mod window;
 
-#[expect(deprecated, reason = "its users may still call it so")]
+#[expect(deprecated, reason = "re-exported for existing users")]
 pub use action::Patience;
 pub use action::{Action, Delivered, SendOptions, Whereabouts};
 
@@ -90,7 +90,7 @@ impl<T> Sender<T> {
             probe_at: Duration::ZERO,
             probe_pause: SILENCE_TIMEOUT,
             pauses: 0,
-            last_problem: "the lock has not answered who holds it".into(),
+            last_problem: "the lock store has not answered the holder lookup".into(),
             refused: None,
             outdated: false,
         }
@@ -308,7 +308,7 @@ impl<T> Sender<T> {
 
     fn refused_by_holder(&mut self, now: Duration, why: Refusal) {
         let address = self.holder.as_ref().map_or("", |holder| &holder.address);
-        self.last_problem = format!("the holder at {address} takes no messages: {}", why.text());
+        self.last_problem = format!("the holder at {address} is not accepting messages: {}", why.text());
         // Sending again closes a gap.
         self.refused = Some(why).filter(|why| *why != Refusal::Gap);
         self.availability.last_available(now);
@@ -410,7 +410,10 @@ impl<T> Sender<T> {
     fn timeout_reason(&self) -> String {
         match &self.holder {
             Some(holder) if !self.halted && self.answered => {
-                format!("its holder at {} is there, its child has not taken it", holder.address)
+                format!(
+                    "its holder at {} is reachable, but the child has not accepted the message",
+                    holder.address
+                )
             }
             Some(holder) if !self.halted && self.tried && self.availability.refusing.is_none() => {
                 format!("no answer from its holder at {}", holder.address)
