@@ -22,12 +22,12 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         Some("send") => send::run(&start),
         Some("status") => print_status(&start, &mut std::io::stdout().lock()),
         Some("keygen") => keygen::run(&mut std::io::stdout().lock()),
-        _ => Err(Failure::usage("one of run, once, send, status and keygen is needed").into()),
+        _ => Err(Failure::usage("a subcommand is required: run, once, send, status or keygen").into()),
     }
 }
 
 fn print_status(start: &Start<Config>, to: &mut impl Write) -> anyhow::Result<()> {
     let Config { id, lock, compat, timeout, .. } = &start.config;
-    let Some(id) = id else { return Err(Failure::usage("--id is needed").into()) };
+    let Some(id) = id else { return Err(Failure::usage("--id is required").into()) };
     status::run(lock.as_ref(), id, *compat, *timeout, start.loaded.values().switch(key!("json")), to)
 }

@@ -150,14 +150,14 @@ impl DaemonConfig for Config {
             problems.report_combination(
                 values,
                 key!("compat"),
-                "go-one nodes cannot encrypt: leave out the key file or --compat",
+                "go-one nodes cannot encrypt: remove either the key file or --compat",
             );
         }
         if compat && lock.as_ref().is_some_and(|lock| !lock.address().starts_with("redis")) {
             problems.report_combination(
                 values,
                 key!("compat"),
-                "go-one keeps its lock in Redis: --lock has to be redis://",
+                "go-one keeps its lock in Redis: --lock must be a redis:// URL",
             );
         }
         let max_message = usize::try_from(values.opt_size(key!("max-message"))?).ok()?;
@@ -205,11 +205,7 @@ fn id(values: &Values, problems: &mut Problems) -> Option<Option<Id>> {
             None
         }
         None if needed => {
-            problems.report(
-                values,
-                key!("id"),
-                "is needed: give what runs once a name, the same on all nodes",
-            );
+            problems.report(values, key!("id"), "is required: give the job a name, the same on all nodes");
             None
         }
         None => Some(None),
@@ -261,7 +257,7 @@ fn run(
         problems.report_combination(
             values,
             key!("listen"),
-            "takes messages on every address, and others need one to connect to: add --advertise tcp://HOST:PORT",
+            "is a wildcard address, which senders cannot connect to: add --advertise tcp://HOST:PORT",
         );
     }
     let reloadable = reloadable(values, problems, timing);
@@ -291,19 +287,20 @@ fn once(
     let (at_least, timeout) = (values.opt_duration(key!("at-least"))?, values.opt_duration(key!("timeout"))?);
     if !at_least.is_zero() && at_least <= timeout {
         let what = format!(
-            "has to be longer than --timeout, {timeout:?}: a host that reaches the lock late would run the command again"
+            "must be longer than --timeout, {timeout:?}: a host that reaches the lock late would run \
+             the command again"
         );
         problems.report_combination(values, key!("at-least"), what);
     }
     let every = values.opt_duration(key!("every"));
     if every.is_some_and(|every| every <= at_least) {
-        let what = format!("has to be longer than --at-least, {at_least:?}");
+        let what = format!("must be longer than --at-least, {at_least:?}");
         problems.report_combination(values, key!("every"), what);
     }
     let noted = id.iter().flatten().zip(every).map(|(id, every)| match Id::new(&format!("{id}:last")) {
         Ok(id) => Some((id, every)),
         Err(_) => {
-            problems.report(values, key!("id"), "is too long for --every, which needs 5 bytes more");
+            problems.report(values, key!("id"), "is too long for --every, which appends 5 bytes to it");
             None
         }
     });
@@ -407,7 +404,7 @@ fn listen(values: &Values, problems: &mut Problems) -> Option<Option<SocketAddr>
     match text.strip_suffix(":*").map_or(text.clone(), |host| format!("{host}:0")).parse() {
         Ok(addr) => Some(Some(addr)),
         Err(_) => {
-            let what = format!("'tcp://{rest}' names no address of this host; write tcp://IP:PORT");
+            let what = format!("'tcp://{rest}' is not an IP address and port; write tcp://IP:PORT");
             problems.report(values, key!("listen"), what);
             None
         }
@@ -422,7 +419,7 @@ fn advertise(values: &Values, problems: &mut Problems) -> Option<Option<Address>
             problems.report(
                 values,
                 key!("advertise"),
-                "others need a host to connect to: write tcp://HOST:PORT",
+                "senders need a host to connect to: write tcp://HOST:PORT",
             );
             None
         }

@@ -10,7 +10,7 @@ use zmq_link::{KeyPair, key_file};
 /// # Errors
 /// When libzmq cannot encrypt, or stdout cannot be written.
 pub fn run(to: &mut impl Write) -> anyhow::Result<()> {
-    let pair = KeyPair::generate().context("no key could be made")?;
+    let pair = KeyPair::generate().context("cannot generate a key")?;
     to.write_all(key_file::render(&pair).as_bytes()).context("writing the key to standard output")?;
     to.flush().context("writing the key to standard output")
 }

@@ -33,7 +33,7 @@ use crate::run::terminal::Foreground;
 pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let config = &start.config;
     let (Some(id), Some(once)) = (&config.id, &config.once) else {
-        return Err(Failure::usage("--id is needed").into());
+        return Err(Failure::usage("--id is required").into());
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let release_timeout = start.loaded.values().duration(key!("drain-timeout"));
@@ -41,7 +41,7 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
     runtime.shutdown_background();
     match ended? {
         Outcome::Ran(0) => Ok(()),
-        Outcome::Ran(code) => Err(Failure::code(code, format!("the command ended with {code}")).into()),
+        Outcome::Ran(code) => Err(Failure::code(code, format!("the command exited with code {code}")).into()),
         // On stdout, so that a crontab line can discard it and still report errors.
         Outcome::Elsewhere(who) => writeln!(std::io::stdout(), "{who}").context("writing to standard output"),
     }
@@ -112,7 +112,7 @@ async fn contend(
     }
     let ended_by = if drain.is_draining() {
         unreachable.abort();
-        Some(unreachable.await.unwrap_or_else(|_| "a signal ended this call".to_owned()))
+        Some(unreachable.await.unwrap_or_else(|_| "interrupted by a signal".to_owned()))
     } else {
         None
     };
@@ -154,10 +154,10 @@ async fn recent_success(
     let run = tokio::select! {
         run = last_success.recent() => run,
         () = drain.draining() => {
-            return Err(Failure::running("the command was not run: a signal ended this call").into());
+            return Err(Failure::running("the command was not run: interrupted by a signal").into());
         }
     };
-    let run = run.context("cannot read from the lock when the command last succeeded")?;
+    let run = run.context("cannot read the job's last success from the lock store")?;
     Ok(run.map(|run| {
         let ago = last_success::wall_clock().saturating_sub(run.began).as_secs();
         format!("{id} succeeded on {}, begun {ago} s ago", run.host)
@@ -169,13 +169,12 @@ async fn recent_success(
 fn problem(started: bool, acquired: bool, ended_by: Option<String>) -> Option<String> {
     match (started, ended_by) {
         (true, why) => {
-            let why = why.unwrap_or_else(|| "the lease could not be kept".to_owned());
-            Some(format!("the command was stopped before its end: {why}"))
+            let why = why.unwrap_or_else(|| "the lease was lost".to_owned());
+            Some(format!("the command was stopped before it finished: {why}"))
         }
         (false, Some(why)) => Some(format!("the command was not run: {why}")),
-        (false, None) => acquired.then(|| {
-            "the command was not run: the lease was over before it could start; start it again".to_owned()
-        }),
+        (false, None) => acquired
+            .then(|| "the command was not run: the lease ended before it could start; try again".to_owned()),
     }
 }
 
@@ -236,11 +235,11 @@ mod tests {
     fn a_command_that_did_not_run_here_is_an_error_unless_another_host_has_it() {
         assert_eq!(problem(false, false, None), None);
         for (started, acquired, ended_by, part) in [
-            (false, true, None, "was not run: the lease was over before it could start"),
+            (false, true, None, "was not run: the lease ended before it could start"),
             (false, false, Some("no answer"), "was not run: no answer"),
             (false, true, Some("a signal"), "was not run: a signal"),
-            (true, true, Some("a signal"), "was stopped before its end: a signal"),
-            (true, true, None, "was stopped before its end: the lease could not be kept"),
+            (true, true, Some("a signal"), "was stopped before it finished: a signal"),
+            (true, true, None, "was stopped before it finished: the lease was lost"),
         ] {
             let problem = problem(started, acquired, ended_by.map(str::to_owned));
             assert!(problem.as_ref().is_some_and(|problem| problem.contains(part)), "{problem:?}");

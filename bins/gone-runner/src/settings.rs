@@ -18,11 +18,11 @@ pub static PROGRAM: Program = Program {
     unit: Unit {
         subcommand: Some("run"),
         extra: &[
-            "# The command runs here too. Node.js, Java, .NET and PHP compile while they run; many programs expect the usual",
+            "# The command shares this unit. Node.js, Java, .NET and PHP use JIT compilers; many programs expect the usual",
             "# limit of open files, and raise it themselves where they need more.",
             "MemoryDenyWriteExecute=no",
             "LimitNOFILE=1024:524288",
-            "# SIGTERM is for the runner alone, which stops the command in order; SIGKILL at the end is for all.",
+            "# SIGTERM goes only to the runner, which stops the command gracefully; the final SIGKILL goes to all.",
             "KillMode=mixed",
         ],
         stop_after: &["grace", "stop-grace"],
@@ -43,7 +43,7 @@ const MESSAGES: &str = "Messages";
 const API: &str = "API";
 
 static SETTINGS: &[Setting] = &[
-    Setting::new("id", Kind::Text, "Name of what runs once; needed by run, once, send and status")
+    Setting::new("id", Kind::Text, "Name of the job; required by run, once, send and status")
         .flag("id")
         .value_name("ID")
         .group(LEASE)
@@ -60,7 +60,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "compat",
         Kind::Choice(&["go-one"]),
-        "Share lock and messages with go-one nodes; weakens promises, see the guide",
+        "Share lock and messages with go-one nodes; weakens guarantees, see the guide",
     )
     .flag("compat")
     .group(LEASE)
@@ -68,7 +68,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "key-file",
         Kind::Path,
-        "Encrypt messages with this key, made by keygen; the same file on all nodes and senders",
+        "Encrypt messages with this key from keygen; the same file on all nodes and senders",
     )
     .flag("key-file")
     .group(MESSAGES)
@@ -76,30 +76,30 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "timeout",
         Kind::WAIT,
-        "How long send waits for the acknowledgement of a message, and status and once for a lock that does not answer",
+        "How long send waits for an acknowledgement, and status and once wait for the lock store",
     )
     .flag("timeout")
     .group(MESSAGES)
     .default("10s")
     .at_start(),
-    Setting::new("max-message", Kind::Size { min: 1, max: 256 << 20 }, "Largest message")
+    Setting::new("max-message", Kind::Size { min: 1, max: 256 << 20 }, "Maximum message size")
         .flag("max-message")
         .group(MESSAGES)
         .default("4MiB")
         .at_start(),
-    Setting::new("api.address", Kind::Address, "Where run answers /status and the admin routes")
+    Setting::new("api.address", Kind::Address, "Address where run serves /status and the admin routes")
         .flag("api")
         .group(API)
         .default_note("nowhere")
         .at_start(),
-    Setting::new("api.token-file", Kind::Path, "File with the bearer token that /status asks for")
+    Setting::new("api.token-file", Kind::Path, "File with the bearer token that /status requires")
         .flag("api-token-file")
         .group(API),
     Setting::new("tls.cert", Kind::Path, "Certificate chain of the API, PEM; a reload reads it again")
         .flag("tls-cert")
         .group(API),
     Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM").flag("tls-key").group(API),
-    Setting::new("tls.client-ca", Kind::Path, "Only clients with a certificate of these authorities, PEM")
+    Setting::new("tls.client-ca", Kind::Path, "Require a client certificate from these CAs, PEM")
         .flag("tls-client-ca")
         .group(API),
 ];
@@ -110,7 +110,7 @@ const EXPIRY: Setting =
         .group(LEASE)
         .default("30s")
         .at_start();
-const EXTEND_EVERY: Setting = Setting::new("extend-every", Kind::WAIT, "Time between two renewals")
+const EXTEND_EVERY: Setting = Setting::new("extend-every", Kind::WAIT, "Interval between lease renewals")
     .flag("extend-every")
     .group(LEASE)
     .default_note("EXPIRY/3")
@@ -121,13 +121,16 @@ const GRACE: Setting =
         .group(LEASE)
         .default_note("min(5s, EXPIRY/4)")
         .at_start();
-const FRESH: Setting =
-    Setting::new("fresh", Kind::Switch, "Trust an empty lock at once, without waiting an expiry: for demos")
-        .flag("fresh")
-        .group(LEASE)
-        .at_start();
+const FRESH: Setting = Setting::new(
+    "fresh",
+    Kind::Switch,
+    "Acquire a never-used lock immediately, without waiting one expiry; for demos",
+)
+.flag("fresh")
+.group(LEASE)
+.at_start();
 const COMMAND: Setting =
-    Setting::new("command", Kind::Texts, "The command with its arguments, where none follows `--`")
+    Setting::new("command", Kind::Texts, "The command with its arguments, if none follows `--`")
         .group(CHILD)
         .at_start();
 const WORDS: &[Argument] = &[Argument::command("command", "The command to run, with its arguments")];
@@ -142,7 +145,7 @@ const RUN: Subcommand = Subcommand {
         Setting::new(
             "stop-grace",
             Kind::DURATION,
-            "The same when the stop is planned: it may exceed the expiry, the lease is renewed meanwhile",
+            "Grace period for a planned stop; may exceed the expiry, because the lease is renewed meanwhile",
         )
         .flag("stop-grace")
         .group(LEASE)
@@ -153,45 +156,50 @@ const RUN: Subcommand = Subcommand {
         Setting::new(
             "on-exit",
             Kind::Choice(&["release", "restart", "exit"]),
-            "When the child ends: free the lease and contend again, keep it and restart, or end with its code",
+            "When the child exits: release the lease and contend again, keep it and restart, or exit \
+             with its code",
         )
         .flag("on-exit")
         .group(CHILD)
         .default("release"),
-        Setting::new("check.cmd", Kind::Text, "The child is healthy when `sh -c LINE` ends with 0")
+        Setting::new("check.cmd", Kind::Text, "The child is healthy when `sh -c LINE` exits with 0")
             .flag("check-cmd")
             .value_name("LINE")
             .group(HEALTH),
         Setting::new("check.url", Kind::Url, "The child is healthy when this http:// URL answers 2xx")
             .flag("check-url")
             .group(HEALTH),
-        Setting::new("check.interval", Kind::WAIT, "Time between two checks, and for one")
+        Setting::new("check.interval", Kind::WAIT, "Interval between checks, and timeout of each")
             .flag("check-interval")
             .group(HEALTH)
             .default_note("EXPIRY/3"),
         Setting::new(
             "check.failures",
             Kind::Integer { min: 1, max: 1_000_000 },
-            "Number of consecutive failed checks that frees the lease",
+            "Release the lease after this many consecutive failed checks",
         )
         .flag("check-failures")
         .group(HEALTH)
         .default("3"),
-        Setting::new("check.start", Kind::DURATION, "Time after the start in which failed checks do not count, until one succeeds")
-            .flag("check-start")
-            .group(HEALTH)
-            .default("0s"),
-        Setting::new("listen", Kind::Text, "Where messages come in: tcp://IP:PORT, tcp://*:PORT")
+        Setting::new(
+            "check.start",
+            Kind::DURATION,
+            "Startup period in which failed checks are ignored, until one succeeds",
+        )
+        .flag("check-start")
+        .group(HEALTH)
+        .default("0s"),
+        Setting::new("listen", Kind::Text, "Listen address for messages: tcp://IP:PORT, tcp://*:PORT")
             .flag("listen")
             .value_name("ENDPOINT")
             .group(MESSAGES)
             .default_note("a free port on the address that reaches the lock")
             .at_start(),
-        Setting::new("advertise", Kind::Text, "What others connect to instead: tcp://HOST:PORT")
+        Setting::new("advertise", Kind::Text, "Address advertised to senders: tcp://HOST:PORT")
             .flag("advertise")
             .value_name("ENDPOINT")
             .group(MESSAGES)
-            .default_note("what --listen got")
+            .default_note("the bound --listen address")
             .at_start(),
         Setting::new(
             "stdin",
@@ -205,7 +213,8 @@ const RUN: Subcommand = Subcommand {
         Setting::new(
             "ack",
             Kind::Choice(&["stdin", "child"]),
-            "A message is acknowledged when it is in the child's pipe, or by `ack N` on its descriptor 3",
+            "Acknowledge a message once it is in the child's stdin, or when the child writes `ack N` to \
+             descriptor 3",
         )
         .flag("ack")
         .group(MESSAGES)
@@ -223,7 +232,7 @@ const RUN: Subcommand = Subcommand {
         Setting::new(
             "max-pending-bytes",
             Kind::Size { min: 1, max: 16 << 30 },
-            "Their bytes; beyond it senders wait",
+            "Maximum size of unacknowledged messages; beyond it senders wait",
         )
         .flag("max-pending-bytes")
         .group(MESSAGES)
@@ -235,7 +244,8 @@ const RUN: Subcommand = Subcommand {
 
 const ONCE: Subcommand = Subcommand {
     name: "once",
-    about: "Run the command on one of all hosts that call this at the same time, as from cron; the others say who has it",
+    about: "Run the command on only one of the hosts that call this at the same time, as from cron; the \
+        others print which",
     settings: &[
         EXPIRY,
         EXTEND_EVERY,
@@ -245,13 +255,14 @@ const ONCE: Subcommand = Subcommand {
         Setting::new(
             "at-least",
             Kind::DURATION,
-            "Keep the lease this long from the start, for hosts whose clocks are late; less than the time between two runs",
+            "Minimum time to hold the lease, to cover clock skew; must be shorter than the interval \
+             between runs",
         )
         .flag("at-least")
         .group(CHILD)
         .default("30s")
         .at_start(),
-        Setting::new("every", Kind::WAIT, "Skip when a run that succeeded began less than nine tenths of this ago")
+        Setting::new("every", Kind::WAIT, "Skip if a successful run started within 90% of this interval")
             .flag("every")
             .group(CHILD)
             .at_start(),
@@ -278,7 +289,7 @@ const SEND: Subcommand = Subcommand {
     ],
     arguments: &[Argument::optional(
         "data",
-        "The message; `-` for all of standard input, less a final newline",
+        "The message; `-` for all of standard input, minus a trailing newline",
     )],
 };
 
@@ -291,7 +302,7 @@ const STATUS: Subcommand = Subcommand {
 
 const KEYGEN: Subcommand = Subcommand {
     name: "keygen",
-    about: "Print a fresh key file: `(umask 077; gone-runner keygen > gone.key)`, the same file on all nodes",
+    about: "Print a new key file: `(umask 077; gone-runner keygen > gone.key)`, the same file on all nodes",
     settings: &[],
     arguments: &[],
 };

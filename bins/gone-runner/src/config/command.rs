@@ -10,8 +10,8 @@ pub(super) fn words(values: &Values, problems: &mut Problems) -> Option<Vec<Stri
     let words = values.texts(key!("command"));
     if words.is_empty() {
         let what = format!(
-            "is needed: write what to run behind `--`, as in `-- CMD ARGS`, or command = [\"CMD\", \"ARG\"] into {}",
-            values.file().unwrap_or("a file for --config")
+            "is required: put it after `--`, as in `-- CMD ARGS`, or set command = [\"CMD\", \"ARG\"] in {}",
+            values.file().unwrap_or("a --config file")
         );
         problems.report(values, key!("command"), what);
         return None;

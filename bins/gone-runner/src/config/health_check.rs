@@ -26,12 +26,14 @@ impl HttpUrl {
     pub fn parse(text: &str) -> Result<Self, String> {
         let uri: http::Uri = text.parse().map_err(|error| format!("'{text}' is not a URL: {error}"))?;
         if uri.scheme_str() != Some("http") {
-            return Err(format!("'{text}' is not an http:// URL; for others use --check-cmd, as with curl"));
+            return Err(format!(
+                "'{text}' is not an http:// URL; for other schemes use --check-cmd, for example with curl"
+            ));
         }
         let authority = uri.authority().ok_or_else(|| format!("'{text}' has no host"))?;
         if authority.as_str().contains('@') {
             return Err(
-                "a user and password in the URL are not sent: let the check ask without them".to_owned()
+                "credentials in the URL are not supported: remove them, or use --check-cmd".to_owned()
             );
         }
         let authority = match authority.port() {

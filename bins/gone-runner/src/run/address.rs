@@ -68,7 +68,7 @@ pub async fn address_towards_lock(lock: &str) -> IpAddr {
 
 /// Connecting a datagram socket sends nothing, but selects the local address.
 async fn local_address_towards(server: &str) -> std::io::Result<IpAddr> {
-    let mut problem = std::io::Error::other("its name has no address");
+    let mut problem = std::io::Error::other("the host name resolves to no address");
     for to in tokio::net::lookup_host(server).await? {
         let any: SocketAddr = match to {
             SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),

@@ -40,17 +40,17 @@ impl ApiAccess {
     /// Whether this request gets the status.
     fn check(&self, request: &Request<Incoming>, has_certificate: bool) -> Result<(), Refusal> {
         if request.uri().path() != "/status" {
-            return Err(Refusal::not_found("there is /status, beside the admin routes"));
+            return Err(Refusal::not_found("no such route; this API serves /status and the admin routes"));
         }
         if request.method() != Method::GET && request.method() != Method::HEAD {
-            let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD");
+            let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are allowed");
             return Err(Refusal { allow: Some("GET, HEAD"), ..refusal });
         }
         if self.certificate && !has_certificate {
             return Err(Refusal::no_certificate());
         }
         if self.token.as_ref().is_some_and(|token| !token.is_in(request.headers())) {
-            return Err(Refusal::unauthorized("the bearer token of --api-token-file is needed"));
+            return Err(Refusal::unauthorized("the bearer token from --api-token-file is required"));
         }
         Ok(())
     }

@@ -98,7 +98,7 @@ impl EventLoop {
                 }
                 WakeReason::By(event) => event,
                 WakeReason::Spawned(Ok(child)) => {
-                    tracing::info!(pid = child.pid(), guard = child.guard_pid(), "the child runs");
+                    tracing::info!(pid = child.pid(), guard = child.guard_pid(), "the child is running");
                     self.runner_status.started(child.pid());
                     current.child = Some(child);
                     Event::Started
@@ -186,8 +186,8 @@ impl EventLoop {
             Action::Rearm { kill_at } => {
                 current.command_guard("the deadline", |child| child.rearm(Boottime::BOOT + kill_at))
             }
-            Action::Stop => current.command_guard("the stop order", Child::stop),
-            Action::Kill => current.command_guard("the kill order", Child::kill),
+            Action::Stop => current.command_guard("the stop command", Child::stop),
+            Action::Kill => current.command_guard("the kill command", Child::kill),
             Action::ChildDead => {
                 current.pause_until = None;
                 (current.delivery, current.refusing) = (None, None);
@@ -210,7 +210,7 @@ impl EventLoop {
                 current.pause_until = Some(Instant::now() + pause);
             }
             Action::HoldLeaseFor { pause } => {
-                tracing::info!(pause_ms = millis(pause), "the lease is kept for hosts whose clocks are late");
+                tracing::info!(pause_ms = millis(pause), "holding the lease until --at-least has passed");
                 current.pause_until = Some(Instant::now() + pause);
             }
             Action::ReportHold => {
@@ -218,11 +218,11 @@ impl EventLoop {
                 // `once` shows nothing below this level, and would seem to hang.
                 tracing::error!(
                     left_ms,
-                    "not ended yet: the lease is kept, so that no other host runs the command again"
+                    "not exiting yet: holding the lease so that no other host runs the command again"
                 );
             }
             Action::CountLoss => {
-                tracing::warn!("lost the lease: the child is stopped");
+                tracing::warn!("lost the lease: stopping the child");
                 self.runner_status.metrics.losses.inc();
             }
             Action::CountUnhealthy => {
@@ -285,7 +285,11 @@ impl CurrentChild {
     }
 
     fn forward(&self, number: i32) {
-        tracing::debug!(number, child = self.child.as_ref().map(Child::pid), "a signal for the child");
+        tracing::debug!(
+            number,
+            child = self.child.as_ref().map(Child::pid),
+            "forwarding a signal to the child"
+        );
         self.command_guard("a signal", |child| child.signal(number));
     }
 

@@ -162,19 +162,21 @@ impl DeliveryTask {
                     }
                 }
                 DeliveryEvent::Wrote(Err(error)) => {
-                    tracing::warn!(%error, "the child takes no messages any more: it closed its stdin");
+                    tracing::warn!(%error, "the child closed its stdin: rejecting further messages");
                     break Refusal::StdinClosed;
                 }
                 DeliveryEvent::Read(Ok(0) | Err(_)) => {
                     acks = None;
                     // Nothing can be acknowledged any more, so refuse instead of letting senders wait.
-                    tracing::info!("the child closed its descriptor 3: it is given no more messages");
+                    tracing::info!("the child closed file descriptor 3: rejecting further messages");
                     break Refusal::AcksClosed;
                 }
                 DeliveryEvent::Read(Ok(_)) => {
                     let errors = self.acknowledge_lines(&mut lines, &read);
                     read.clear();
-                    errors.iter().for_each(|error| tracing::warn!(%error, "not an acknowledgement"));
+                    errors
+                        .iter()
+                        .for_each(|error| tracing::warn!(%error, "ignored an invalid acknowledgement"));
                 }
             }
         };
@@ -229,7 +231,7 @@ impl DeliveryTask {
             return None;
         }
         let error = self.receiver.acknowledge(number).err()?;
-        tracing::warn!(%error, "not an acknowledgement");
+        tracing::warn!(%error, "ignored an invalid acknowledgement");
         Some(error.given)
     }
 }

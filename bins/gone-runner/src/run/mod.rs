@@ -49,7 +49,7 @@ const SHUTDOWN_MARGIN: Duration = Duration::from_secs(1);
 pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     let config = &start.config;
     let (Some(id), Some(run)) = (&config.id, &config.run) else {
-        return Err(Failure::usage("--id is needed").into());
+        return Err(Failure::usage("--id is required").into());
     };
     let command = ChildCommand {
         words: run.command.clone(),
@@ -74,7 +74,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     runtime.shutdown_background();
     match ended? {
         None | Some(0) => Ok(()),
-        Some(code) => Err(Failure::code(code, format!("the child ended with {code}")).into()),
+        Some(code) => Err(Failure::code(code, format!("the child exited with code {code}")).into()),
     }
 }
 
@@ -90,9 +90,9 @@ async fn open_inbox(config: &Config, run: &RunConfig) -> anyhow::Result<Inbox> {
         compat: config.compat,
     };
     if config.key.is_none() && !listen.ip().is_loopback() {
-        tracing::warn!(%listen, "messages are neither encrypted nor authenticated: give a --key-file");
+        tracing::warn!(%listen, "messages are neither encrypted nor authenticated: set --key-file");
     }
-    Inbox::listen(options).await.context("messages cannot come in")
+    Inbox::listen(options).await.context("cannot listen for messages")
 }
 
 /// Everything that is needed to contend for the lease.
@@ -108,7 +108,11 @@ impl RunSetup<'_> {
     /// Contends until it is stopped. Returns the child's exit code with `--on-exit exit`.
     async fn serve(self, mut lifecycle: Lifecycle) -> anyhow::Result<Option<u8>> {
         let Self { config, run, command, inbox, forwarded } = self;
-        let bound = inbox.endpoint().trim_start_matches("tcp://").parse().context("the link's address")?;
+        let bound = inbox
+            .endpoint()
+            .trim_start_matches("tcp://")
+            .parse()
+            .context("cannot parse the address of the message listener")?;
         log_listening("link", bound);
         let address = address::advertised_endpoint(run.advertise.as_ref(), bound);
         let options =
@@ -158,7 +162,7 @@ impl RunSetup<'_> {
         // Checked after each reload, because one that fails does not apply anything.
         let end_with_terminal = move || {
             if foreground.is_closed() {
-                tracing::info!("the terminal was closed: ending");
+                tracing::info!("the terminal was closed: shutting down");
                 hung_up.begin();
             }
             true
@@ -166,7 +170,7 @@ impl RunSetup<'_> {
         lifecycle.run_and(apply, end_with_terminal).await;
         // Waits even for a child that the kernel does not let die.
         let code = tokio::select! {
-            code = driven => code.context("the runner's loop broke")?,
+            code = driven => code.context("the runner's event loop failed")?,
             () = another_signal(Signals::install()?) => end_at_once(),
         };
         api_drain.begin();
@@ -183,14 +187,14 @@ impl RunSetup<'_> {
 
 async fn another_signal(mut signals: Signals) {
     while signals.next().await == Request::Reload {
-        tracing::info!("SIGHUP ignored: the runner is ending");
+        tracing::info!("SIGHUP ignored: the runner is shutting down");
     }
 }
 
 /// Does not release the lease: the guard kills the child only after this process is gone, and the lease must not be
 /// free before that.
 fn end_at_once() -> ! {
-    tracing::warn!("second signal: ending at once, the child is killed");
+    tracing::warn!("second signal: exiting immediately, the child will be killed");
     daemon::log::flush();
     std::process::exit(daemon::error::exit::FAILED.into())
 }
@@ -216,7 +220,8 @@ fn reload(
 pub(crate) fn check_expiry_conflict(states: &watch::Receiver<State>) -> anyhow::Result<()> {
     match &*states.borrow() {
         State::Ended(End::OtherExpiry { recorded }) => Err(Failure::configuration(format!(
-            "others use this id with an expiry of {recorded:?}: give all runners of an id the same --expiry"
+            "other runners use this id with an expiry of {recorded:?}: give all runners of an id the \
+             same --expiry"
         ))
         .into()),
         _ => Ok(()),

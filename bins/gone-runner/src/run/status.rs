@@ -46,21 +46,21 @@ impl RunnerMetrics {
     /// Registers all metrics.
     pub fn register(&self, registry: &mut Registry) {
         let metrics = [
-            ("renewals", "Renewals of the lease", &self.renewals),
-            ("acquisitions", "Leases that were acquired", &self.acquisitions),
-            ("losses", "Leases that ended while the child was healthy", &self.losses),
-            ("child_starts", "Children that ran", &self.starts),
-            ("child_restarts", "Children that were started again under the same lease", &self.restarts),
-            ("child_unwell", "Children that lost the lease by failed health checks", &self.unhealthy),
-            ("messages_delivered", "Messages for the child's stdin", &self.delivered),
-            ("lock_outages", "Times at which the lock store could not be reached any more", &self.outages),
+            ("renewals", "Lease renewals", &self.renewals),
+            ("acquisitions", "Leases acquired", &self.acquisitions),
+            ("losses", "Leases lost while the child was healthy", &self.losses),
+            ("child_starts", "Child processes started", &self.starts),
+            ("child_restarts", "Child restarts under the same lease", &self.restarts),
+            ("child_unwell", "Leases released after failed health checks", &self.unhealthy),
+            ("messages_delivered", "Messages passed to the child's stdin", &self.delivered),
+            ("lock_outages", "Times the lock store became unreachable", &self.outages),
         ];
         for (name, help, counter) in metrics {
             registry.register(name, help, counter.clone());
         }
-        registry.register("lease_held", "Whether the lease is held here", self.held.clone());
-        registry.register("lock_reachable", "Whether the lock store answers", self.reachable.clone());
-        registry.register("lease_token", "The fencing token, 0 while it is not held", self.token.clone());
+        registry.register("lease_held", "Whether this runner holds the lease", self.held.clone());
+        registry.register("lock_reachable", "Whether the lock store is reachable", self.reachable.clone());
+        registry.register("lease_token", "The fencing token, 0 without the lease", self.token.clone());
     }
 }
 

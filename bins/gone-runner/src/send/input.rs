@@ -28,9 +28,9 @@ pub(super) fn source(data: Option<&str>, each_line: bool) -> Result<MessageSourc
         (None | Some("-"), true) => Ok(MessageSource::EachLine),
         (Some("-"), false) => Ok(MessageSource::AllOfStdin),
         (Some(text), false) => Ok(MessageSource::Message(Bytes::copy_from_slice(text.as_bytes()))),
-        (Some(_), true) => Err(Failure::usage("--each-line sends standard input: leave the message out")),
+        (Some(_), true) => Err(Failure::usage("--each-line sends standard input: omit the message argument")),
         (None, false) => Err(Failure::usage(
-            "there is no message: give it as a word, or `-` or --each-line for standard input",
+            "no message given: pass it as an argument, or use `-` or --each-line for standard input",
         )),
     }
 }
@@ -73,7 +73,7 @@ fn check_message(mut text: Vec<u8>, max: usize) -> anyhow::Result<Bytes> {
     if text.last() == Some(&b'\n') {
         text.pop();
     }
-    anyhow::ensure!(text.len() <= max, "the message has more than the {max} bytes of --max-message");
+    anyhow::ensure!(text.len() <= max, "the message exceeds --max-message ({max} bytes)");
     Ok(text.into())
 }
 

@@ -38,7 +38,7 @@ impl MixedFleetSender {
             let left = until.saturating_duration_since(Instant::now());
             let attempt = match tokio::time::timeout(left, self.attempt(&message, left)).await {
                 Ok(attempt) => attempt,
-                Err(_) => anyhow::bail!("{} did not take the message within {timeout:?}", self.id),
+                Err(_) => anyhow::bail!("{} did not accept the message within {timeout:?}", self.id),
             };
             match attempt {
                 Ok(()) => return Ok(()),

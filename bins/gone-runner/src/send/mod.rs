@@ -29,7 +29,7 @@ const WINDOW_BYTES: usize = 8 << 20;
 pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let values = start.loaded.values();
     let config = &start.config;
-    let Some(id) = &config.id else { return Err(Failure::usage("--id is needed").into()) };
+    let Some(id) = &config.id else { return Err(Failure::usage("--id is required").into()) };
     let source = input::source(start.arguments.get("data"), values.switch(key!("each-line")))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let sent = runtime.block_on(async {

@@ -54,7 +54,7 @@ impl LineOutcomes {
         }
         let uncertain = match self.maybe_delivered {
             0 => String::new(),
-            count => format!(" ({count} of these may have been taken all the same)"),
+            count => format!(" ({count} of these may have been delivered anyway)"),
         };
         anyhow::bail!(
             "line {line} was not delivered: {error:#}; in all {} delivered, not delivered {ranges}{uncertain}, nothing sent \
@@ -90,7 +90,7 @@ mod tests {
         );
         let error = error_text("+??");
         assert!(error.starts_with("line 2 was not delivered: nobody holds job now"), "{error}");
-        let end = "in all 1 delivered, not delivered 2 to 3 (2 of these may have been taken all the same), nothing sent \
+        let end = "in all 1 delivered, not delivered 2 to 3 (2 of these may have been delivered anyway), nothing sent \
                    after line 3";
         assert!(error.ends_with(end), "{error}");
     }

@@ -7,13 +7,13 @@ use crate::harness::{Setup, call, done, fails, folder_lock, holds};
 #[tokio::test]
 async fn wrong_calls_are_refused_in_a_sentence() {
     for (args, part) in [
-        (&["run"][..], "--id: is needed"),
-        (&["run", "--id", "x"], "command: is needed: write what to run behind `--`"),
-        (&["send", "--id", "x"], "there is no message"),
+        (&["run"][..], "--id: is required"),
+        (&["run", "--id", "x"], "command: is required: put it after `--`"),
+        (&["send", "--id", "x"], "no message given"),
         (&["send", "--id", "x", "--each-line", "word"], "--each-line sends standard input"),
-        (&["status"], "--id: is needed"),
+        (&["status"], "--id: is required"),
         (&["run", "--id", "x", "--lock", "redis://u:secret@h", "--", "y"], "has a password in it"),
-        (&["run", "--id", "x", "--lock", "frob://h", "--", "y"], "no lock of the kind"),
+        (&["run", "--id", "x", "--lock", "frob://h", "--", "y"], "unknown lock scheme"),
         (&["run", "--id", "x", "--check-url", "https://h/", "--", "y"], "not an http:// URL"),
         (&["run", "--id", "x", "--listen", "127.0.0.1:1", "--", "y"], "write tcp://HOST:PORT"),
         (&["run", "--id", "x", "--stdin", "xml", "--", "y"], "none of lines, frames, json"),
@@ -28,13 +28,13 @@ async fn wrong_calls_are_refused_in_a_sentence() {
 #[tokio::test]
 async fn unsafe_timing_is_a_configuration_error() {
     for (flags, part) in [
-        (&["--grace", "30s"][..], "grace 30s leaves nothing"),
+        (&["--grace", "30s"][..], "grace 30s must be shorter"),
         (&["--extend-every", "25s"], "extend-every 25s is too long"),
         (&["--expiry", "100ms"], "expiry 100ms is not between"),
         (&["--listen", "tcp://0.0.0.0:6381"], "--advertise tcp://HOST:PORT"),
         (&["--listen", "tcp://*:6381"], "--advertise tcp://HOST:PORT"),
         (&["--check-cmd", "true", "--check-url", "http://h/"], "not both"),
-        (&["--compat", "go-one", "--lock", "file:/tmp/x"], "--lock has to be redis://"),
+        (&["--compat", "go-one", "--lock", "file:/tmp/x"], "--lock must be a redis:// URL"),
     ] {
         for last in [&["--check-config", "--", "true"][..], &["--", "true"]] {
             let args = [&["run", "--id", "x"], flags, last].concat();
@@ -64,7 +64,7 @@ async fn check_config_prints_the_arithmetic() {
     assert!(printed.contains("\"echo\"") && printed.contains("\"a b\""), "{printed}");
     for flag in ["-t", "--check-config", "--test"] {
         let said = fails(78, &["run", "--id", "x", flag], "").await;
-        assert!(said.contains("command: is needed: write what to run behind `--`"), "{said}");
+        assert!(said.contains("command: is required: put it after `--`"), "{said}");
     }
 }
 
@@ -88,8 +88,8 @@ async fn the_file_can_hold_the_command() {
     let dir = TempDir::new();
     let without = dir.write("without.toml", "id = 'x'\n");
     let said = fails(78, &["--config", without.to_str().unwrap(), "-t"], "").await;
-    let expected = format!(r#"or command = ["CMD", "ARG"] into {}"#, without.display());
-    assert!(said.contains("command: is needed") && said.contains(&expected), "{said}");
+    let expected = format!(r#"or set command = ["CMD", "ARG"] in {}"#, without.display());
+    assert!(said.contains("command: is required") && said.contains(&expected), "{said}");
     let text = "id = 'x'\non-exit = 'exit'\ncommand = ['sh', '-c', 'exit 9']\n";
     let file = dir.write("r.toml", text);
     let lock = folder_lock(&dir.join("lock"));

@@ -47,8 +47,8 @@ async fn a_restart_keeps_the_lease_and_its_token() {
     let runs =
         eventually("three runs", SOON, async || Some(lines(&file)).filter(|runs| runs.len() >= 3)).await;
     assert!(runs.iter().all(|token| *token == runs[0]), "{runs:?}");
-    let holders = [&mut first].map(|runner| runner.log().join("\n").matches("the child runs").count());
-    let standby = second.log().join("\n").matches("the child runs").count();
+    let holders = [&mut first].map(|runner| runner.log().join("\n").matches("the child is running").count());
+    let standby = second.log().join("\n").matches("the child is running").count();
     assert!(holders[0] == 0 || standby == 0, "one runner ran them all: {holders:?} {standby}");
 }
 
@@ -59,7 +59,7 @@ async fn the_childs_code_can_be_the_runners() {
     for (script, code) in [("exit 7", 7), ("kill -9 $$", 137)] {
         let call = ["run", "--id", "job", "--lock", &lock, "--on-exit", "exit", "--", "sh", "-c", script];
         let said = fails(code, &call, "").await;
-        assert!(said.contains(&format!("the child ended with {code}")), "{said}");
+        assert!(said.contains(&format!("the child exited with code {code}")), "{said}");
     }
     let missing = ["run", "--id", "job", "--lock", &lock, "--on-exit", "exit", "--", "/nonexistent/job"];
     let said = fails(127, &missing, "").await;

@@ -27,7 +27,7 @@ async fn a_check_command_that_hangs_has_failed_and_leaves_nothing() {
     let setup = Setup::in_folder(&dir).shell("exec sleep 100");
     let flags = ["--check-cmd", "sleep 987654", "--check-interval", "100ms", "--check-failures", "1"];
     let mut runner = setup.flags(&flags).start("runner");
-    runner.logs("did not end within 100ms").await;
+    runner.logs("did not finish within 100ms").await;
     runner.logs("releasing the lease").await;
     runner.stop().await;
     let left = std::process::Command::new("pgrep").args(["-f", "sleep 98765[4]"]).output().unwrap();

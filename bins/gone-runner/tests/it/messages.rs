@@ -31,11 +31,11 @@ async fn messages_from_an_argument_stdin_or_lines_reach_the_child() {
     done(&send(&lock, &[""]), "").await;
     written(&file, "one word\nall of it\nfirst\n\nthird\n\n").await;
     let said = fails(1, &send(&lock, &["-"]), "two\nlines\n").await;
-    assert!(said.contains("it has a newline, and the child reads lines"), "{said}");
+    assert!(said.contains("it contains a newline, but the child reads lines"), "{said}");
     let said = fails(1, &send(&lock, &["--max-message", "3B", "four"]), "").await;
-    assert!(said.contains("more than the 3 that are allowed"), "{said}");
+    assert!(said.contains("the limit is 3"), "{said}");
     let said = fails(1, &send(&lock, &["--max-message", "3B", "--each-line"]), "ab\nabcd\n").await;
-    assert!(said.contains("line 2 was not delivered: the message has more than the 3 bytes"), "{said}");
+    assert!(said.contains("line 2 was not delivered: the message exceeds --max-message (3 bytes)"), "{said}");
     assert!(said.contains("in all 1 delivered, not delivered 2, nothing sent after line 2"), "{said}");
     drop(dir);
 }
@@ -92,7 +92,7 @@ async fn a_child_that_acknowledges_itself_is_waited_for() {
     holds(&mut runner).await;
     let said = fails(1, &send(&lock, &["--timeout", "3s", "slow"]), "").await;
     assert!(
-        said.contains("it may have been taken all the same") || said.contains("may have been taken"),
+        said.contains("it may have been delivered anyway") || said.contains("may have been delivered"),
         "{said}"
     );
     written(&file, "slow\n").await;
@@ -108,8 +108,8 @@ async fn wrong_acknowledgements_are_reported_and_ignored() {
     let setup = Setup::in_folder(&lock_dir).flags(&["--ack", "child"]);
     let mut runner = setup.shell("echo ack 7 >&3; echo nonsense >&3; exec sleep 100").start("runner");
     holds(&mut runner).await;
-    runner.logs("the child acknowledged its message 7").await;
-    runner.logs("only lines `ack N` are understood").await;
+    runner.logs("the child acknowledged message 7").await;
+    runner.logs("accepts only `ack N` lines").await;
     fails(1, &send(&lock, &["--timeout", "300ms", "x"]), "").await;
 }
 
@@ -146,9 +146,9 @@ async fn a_child_that_closes_its_stdin_takes_no_messages() {
     eventually("its stdin to be closed", SOON, async || out.exists().then_some(())).await;
     let begun = std::time::Instant::now();
     let said = fails(1, &send(&lock, &["--timeout", "600s", "x"]), "").await;
-    assert!(said.contains("takes no messages: the child has closed its stdin"), "{said}");
+    assert!(said.contains("is not accepting messages: the child has closed its stdin"), "{said}");
     assert!(begun.elapsed() < SOON, "it fails at once");
-    runner.logs("it closed its stdin").await;
+    runner.logs("the child closed its stdin").await;
     let said = fails(1, &send(&lock, &["--timeout", "600s", "--each-line"]), "y\n").await;
     assert!(said.contains("line 1 was not delivered: ") && said.contains("closed its stdin"), "{said}");
     let said = fails(1, &send(&lock, &["--wait", "--timeout", "1s", "z"]), "").await;
@@ -185,7 +185,7 @@ async fn the_error_for_refused_lines_says_which_ones_were_delivered() {
     holds(&mut runner).await;
     let said = fails(1, &send(&lock, &["--each-line"]), "one\ntwo\nmuch too long\nfour\nlong again\n").await;
     let first =
-        "gone-runner: line 3 was not delivered: job does not take this message: it is larger than the holder";
+        "gone-runner: line 3 was not delivered: job rejected the message: it is larger than the holder";
     assert!(said.starts_with(first), "{said}");
     // Those behind it were on their way already, or not sent any more.
     let endings = [
@@ -220,7 +220,7 @@ async fn nothing_is_acknowledged_after_sigterm() {
     written(&file, "late\n").await;
     assert!(runner.stop().await.success());
     let said = sending.await.unwrap();
-    assert!(said.contains("may have been taken"), "{said}");
+    assert!(said.contains("may have been delivered"), "{said}");
 }
 
 #[tokio::test]

@@ -68,7 +68,7 @@ async fn a_success_counts_for_its_time_in_every_store_and_a_failure_does_not() {
     for lock in [redis.url(), consul.url(), etcd.url(), folder_lock(&dir)] {
         let flags = ["--expiry", "10s", "--at-least", "0s", "--every", "1h"];
         let failed = fails(7, &crontab(&lock, &flags, "exit 7"), "").await;
-        assert!(failed.contains("the command ended with 7"), "{failed}");
+        assert!(failed.contains("the command exited with code 7"), "{failed}");
         assert_eq!(done(&crontab(&lock, &flags, "echo done"), "").await, "done\n", "{lock}");
         let skipped = done(&crontab(&lock, &flags, "echo again"), "").await;
         assert!(
@@ -111,7 +111,7 @@ async fn a_signal_after_the_command_has_ended_does_not_let_it_run_again() {
     // Its output may be there before its end is known.
     tokio::time::sleep(Duration::from_millis(500)).await;
     first.signal(Signal::INT);
-    first.logs("the lease is kept, so").await;
+    first.logs("holding the lease so").await;
     let elsewhere = done(&crontab(&lock, &flags, "echo second"), "").await;
     assert!(elsewhere.starts_with("job r"), "{elsewhere}");
     assert!(first.ended(SOON).await.success());
@@ -169,8 +169,8 @@ async fn what_keeps_the_job_from_running_is_an_error() {
     assert!(said.contains(&format!("the command was not run: {lock}: no answer within 500ms")), "{said}");
     for (flags, part) in [
         (&["--every", "10s"][..], "longer than --at-least"),
-        (&["--at-least", "10s"], "--at-least: has to be longer than --timeout, 10s"),
-        (&["--timeout", "30s"], "--at-least: has to be longer than --timeout, 30s"),
+        (&["--at-least", "10s"], "--at-least: must be longer than --timeout, 10s"),
+        (&["--timeout", "30s"], "--at-least: must be longer than --timeout, 30s"),
         (&["--compat", "go-one"], "once does not work with go-one"),
     ] {
         assert!(fails(78, &crontab(&lock, flags, "true"), "").await.contains(part));
