@@ -1,11 +1,11 @@
-//! The clock of all deadlines.
+//! CLOCK_BOOTTIME, the clock of all deadlines.
 
 use std::ops::Add;
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The longest sleep before the clock is read again: timers of tokio stop while the host is suspended.
+/// Maximum sleep before the clock is read again: tokio's timers stop while the host is suspended.
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 
 /// An instant of CLOCK_BOOTTIME, which is never set and continues while the host is suspended. It is the same in all
@@ -14,12 +14,12 @@ const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 pub struct Boottime(u64);
 
 impl Boottime {
-    /// The host's start.
+    /// The moment the host booted.
     pub const BOOT: Self = Self(0);
-    /// Later than any other: the deadline of a child that has none.
+    /// Later than any other instant; used for a child without a deadline.
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// The present.
+    /// The current time.
     pub fn now() -> Self {
         let now = clock_gettime(ClockId::Boottime);
         // The clock starts at 0 with the kernel, so neither part is negative.
@@ -31,7 +31,7 @@ impl Boottime {
         Self(nanos)
     }
 
-    /// Nanoseconds since the host's start.
+    /// Nanoseconds since boot.
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
@@ -41,7 +41,7 @@ impl Boottime {
         if self == Self::NEVER { self } else { Self(self.0.saturating_sub(nanos(by))) }
     }
 
-    /// How long after `earlier` this is; zero when it is not.
+    /// The time elapsed since `earlier`, or zero if that is later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -57,7 +57,7 @@ impl Boottime {
 impl Add<Duration> for Boottime {
     type Output = Self;
 
-    /// Never past [`Self::NEVER`].
+    /// Saturates at [`Self::NEVER`].
     fn add(self, by: Duration) -> Self {
         Self(self.0.saturating_add(nanos(by)))
     }

@@ -12,10 +12,10 @@ use rustix::net::{
 
 use crate::protocol::MAX_MESSAGE_BYTES;
 
-/// The most descriptors that one message can carry.
+/// Maximum number of descriptors in one message.
 pub(crate) const MAX_DESCRIPTORS: usize = 128;
 
-/// Creates both ends. `SEQPACKET` keeps messages apart and tells each end when the other has closed.
+/// Creates both ends. `SEQPACKET` preserves message boundaries and tells each end when the other has closed.
 pub(crate) fn pair() -> Result<(OwnedFd, OwnedFd)> {
     rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
 }

@@ -19,7 +19,7 @@ use crate::protocol::{GuardCommand, Status};
 use crate::spec::{PreparedLaunch, Spec, new_mark};
 use crate::{ENTERED, GUARD_NAME, GUARD_VARIABLE, channel, reaper, sys};
 
-/// A child under its guard. When dropped, it is killed at once with all its descendants.
+/// A child under its guard. When dropped, it is killed immediately with all its descendants.
 #[derive(Debug)]
 pub struct Child {
     connection: Arc<GuardConnection>,
@@ -31,7 +31,8 @@ pub struct Child {
 }
 
 impl Child {
-    /// The child's process id, which is also that of its group and session. May be another's after its end.
+    /// The child's pid, which is also its process group and session id. It may be reused after the child
+    /// exits.
     pub fn pid(&self) -> i32 {
         self.pid
     }
@@ -41,36 +42,37 @@ impl Child {
         self.guard.as_raw_nonzero().get()
     }
 
-    /// The pipe to its stdin, when [`crate::Io::Pipe`] was requested; once.
+    /// The pipe to its stdin, when [`crate::Io::Pipe`] was requested. Only the first call returns it.
     pub fn stdin(&mut self) -> Option<pipe::Sender> {
         self.input(0)
     }
 
-    /// The pipe from its stdout, when [`crate::Io::Pipe`] was requested; once.
+    /// The pipe from its stdout, when [`crate::Io::Pipe`] was requested. Only the first call returns it.
     pub fn stdout(&mut self) -> Option<pipe::Receiver> {
         self.output(1)
     }
 
-    /// The pipe from its stderr, when [`crate::Io::Pipe`] was requested; once.
+    /// The pipe from its stderr, when [`crate::Io::Pipe`] was requested. Only the first call returns it.
     pub fn stderr(&mut self) -> Option<pipe::Receiver> {
         self.output(2)
     }
 
-    /// The pipe that the child reads at this descriptor; once.
+    /// The pipe that the child reads at this descriptor. Only the first call returns it.
     pub fn input(&mut self, number: i32) -> Option<pipe::Sender> {
         let at = self.inputs.iter().position(|(of, _)| *of == number)?;
         Some(self.inputs.swap_remove(at).1)
     }
 
-    /// The pipe that the child writes at this descriptor; once.
+    /// The pipe that the child writes at this descriptor. Only the first call returns it.
     pub fn output(&mut self, number: i32) -> Option<pipe::Receiver> {
         let at = self.outputs.iter().position(|(of, _)| *of == number)?;
         Some(self.outputs.swap_remove(at).1)
     }
 
-    /// Moves the deadline, to a later or an earlier instant. Never waits; cheap enough for any rate of renewal. A child
-    /// that was already sent SIGTERM is still stopped. The guard confirms each deadline. If it stays silent past the
-    /// last one that it confirmed, it is killed, and the child with it ([`Why::GuardLost`]).
+    /// Moves the deadline, to a later or an earlier instant. Never blocks; cheap enough for any rate of
+    /// renewal. A child that was already sent SIGTERM is still stopped. The guard confirms each deadline. If
+    /// it stays silent past the last one that it confirmed, it is killed, and the child with it
+    /// ([`Why::GuardLost`]).
     ///
     /// # Errors
     ///
@@ -85,28 +87,28 @@ impl Child {
     ///
     /// # Errors
     ///
-    /// [`Error::Signal`] for a number that is none (real-time signals are not forwarded), else as
+    /// [`Error::Signal`] for an invalid number (real-time signals are not forwarded), otherwise the same as
     /// [`Self::rearm`].
     pub fn signal(&self, number: i32) -> Result<(), Error> {
         Signal::from_named_raw(number).ok_or(Error::Signal(number))?;
         self.connection.send(GuardCommand::Signal(number))
     }
 
-    /// Begins to stop it: SIGTERM (and SIGCONT) to its group now, SIGKILL to all after the grace, at the
-    /// deadline at the latest. [`Self::wait`] returns when that is done.
+    /// Starts a graceful stop: SIGTERM (and SIGCONT) to its group now, then SIGKILL to all descendants after
+    /// the grace period, or at the deadline if that is earlier. [`Self::wait`] returns when that is done.
     ///
     /// # Errors
     ///
-    /// As [`Self::rearm`].
+    /// Same as [`Self::rearm`].
     pub fn stop(&self) -> Result<(), Error> {
         self.connection.send(GuardCommand::Stop)
     }
 
-    /// Begins to kill it and all its descendants, without grace.
+    /// Starts killing it and all its descendants, without a grace period.
     ///
     /// # Errors
     ///
-    /// [`Error::Gone`] when it is over. A guard that does not read is killed, and the child with it.
+    /// [`Error::Gone`] when the guard has exited. An unresponsive guard is killed, and the child with it.
     pub fn kill(&self) -> Result<(), Error> {
         match self.connection.send(GuardCommand::Kill) {
             Err(Error::Unresponsive) => {
@@ -122,24 +124,24 @@ impl Child {
         !matches!(*self.state.borrow(), ChildState::Starting | ChildState::Running(_))
     }
 
-    /// Waits until [`Self::is_stopping`]. Can be dropped and called again.
+    /// Waits until [`Self::is_stopping`]. Cancel-safe.
     pub async fn stopping(&self) {
         let mut state = self.state.clone();
         // An error means that the monitor is gone, and with it the child.
         let _ = state.wait_for(|state| !matches!(state, ChildState::Starting | ChildState::Running(_))).await;
     }
 
-    /// Waits until the child and all its descendants are dead and the guard has ended, so that what it kept is
-    /// closed. Can be dropped and called again.
+    /// Waits until the child and all its descendants are dead and the guard has exited, which closes the
+    /// descriptors that it kept. Cancel-safe.
     ///
-    /// Has no bound of its own: a process that the kernel does not let die, or that this user may not kill,
-    /// holds it up, which is logged.
+    /// Has no timeout: a process that is stuck in the kernel, or that this user may not kill, blocks it. That
+    /// is logged.
     pub async fn wait(&self) -> Exit {
         let mut state = self.state.clone();
         let ended = state.wait_for(|state| matches!(state, ChildState::Ended(_))).await;
         match ended.as_deref() {
             Ok(ChildState::Ended(exit)) => *exit,
-            // The runtime is ending and dropped the monitor. To the guard, the runner is gone.
+            // The runtime is shutting down and dropped the monitor. To the guard, the runner is gone.
             _ => Exit { status: Status::Unknown, why: Why::Stopped, orphans: 0 },
         }
     }
@@ -153,13 +155,13 @@ impl Drop for Child {
 }
 
 impl Spec {
-    /// Starts it, under a guard of its own: SIGTERM at `kill_at` less the grace, SIGKILL at `kill_at`, unless
-    /// [`Child::rearm`] moves that instant in time. Returns when the command runs; a future that is dropped
-    /// before leaves nothing behind.
+    /// Starts the child under its own guard: SIGTERM at `kill_at` minus the grace period, SIGKILL at
+    /// `kill_at`, unless [`Child::rearm`] moves the deadline first. Returns once the command is running.
+    /// Dropping the future earlier leaves no process behind.
     ///
     /// # Errors
     ///
-    /// When it was not started. Nothing is left of it then, and the guard holds no descriptor.
+    /// When the child could not be started. No process is left then, and the guard holds no descriptor.
     pub async fn spawn(&self, kill_at: Boottime) -> Result<Child, Error> {
         let program = || self.program().display().to_string();
         if !ENTERED.load(Ordering::Relaxed) {
@@ -208,7 +210,7 @@ fn start(spec: &Spec, kill_at: Boottime, mark: String) -> io::Result<Child> {
     let pid = Pid::from_child(&guard);
     let held = pidfd_open(pid, PidfdFlags::empty()).map_err(io::Error::from).and_then(sys::register_readable);
     let held = held.inspect_err(|_| {
-        // What the guard may have started dies with it. `reap_guard` cannot block on a killed process.
+        // Anything that the guard started dies with it. `reap_guard` cannot block on a killed process.
         let _ = guard.kill();
         reaper::reap_guard(&mut guard);
     })?;

@@ -46,7 +46,7 @@ pub(crate) async fn kill_marked(child: i32, mark: &str) -> u32 {
     u32::try_from(killed.len()).unwrap_or(u32::MAX)
 }
 
-/// Kills what is alive now, and returns its process ids.
+/// Kills the child's live processes, and returns their pids.
 fn kill_round(child: i32, mark: &str) -> Vec<i32> {
     let all = processes();
     let own = getpid().as_raw_nonzero().get();

@@ -46,7 +46,7 @@ pub enum Error {
         /// The command.
         program: String,
     },
-    /// The command's file may not be executed.
+    /// Permission to execute the command was denied.
     #[error(
         "{program}: permission denied; make it executable (chmod +x), and check that its file system is \
          not mounted noexec"
@@ -73,7 +73,7 @@ pub enum Error {
         /// The underlying error.
         source: io::Error,
     },
-    /// The deadline less the grace had passed before the child could be started.
+    /// The time for SIGTERM (the deadline minus the grace period) passed before the child could be started.
     #[error("{program} was not started: its stop deadline has already passed")]
     TooLate {
         /// The command.
@@ -82,7 +82,7 @@ pub enum Error {
     /// The guard is gone, and the child is dead or about to be; `wait` returns when it is.
     #[error("the child's guard has exited")]
     Gone,
-    /// The guard reads no commands at the moment. Earlier ones still apply, the deadline too.
+    /// The guard is not reading commands. Earlier ones still apply, including the deadline.
     #[error("the child's guard is not reading commands; the last deadline that it received still applies")]
     Unresponsive,
     /// Not a signal that can be forwarded.
@@ -99,7 +99,7 @@ fn not_found(program: &str) -> &'static str {
     }
 }
 
-/// The error for what the guard reported.
+/// Converts the guard's report of a failed start into an error.
 pub(crate) fn failed(step: StartStep, number: i32, program: &OsStr, directory: Option<&OsStr>) -> Error {
     let source = io::Error::from_raw_os_error(number);
     let directory = directory.map(|path| path.display().to_string()).unwrap_or_default();

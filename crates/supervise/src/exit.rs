@@ -7,7 +7,7 @@ use crate::protocol::Status;
 /// Why a child's run is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// It ended by itself, or another process killed it.
+    /// It exited on its own, or another process killed it.
     Exited,
     /// [`Child::stop`] or [`Child::kill`].
     Stopped,
@@ -17,20 +17,20 @@ pub enum Why {
     GuardLost,
 }
 
-/// The end of a child and all its descendants.
+/// The result of a child's run, once it and all its descendants are gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exit {
     /// How the child itself ended.
     pub status: Status,
-    /// Why.
+    /// What ended it.
     pub why: Why,
-    /// How many descendants were left when it ended, and were killed; with [`Spec::leave_descendants`], those that live
-    /// on.
+    /// Number of descendants that were still alive when it exited, and were killed. With
+    /// [`Spec::leave_descendants`], the number left running.
     pub orphans: u32,
 }
 
 impl Exit {
-    /// Whether the child ended by itself and with 0. `limit` is the time that it had until its deadline.
+    /// Checks that the child exited on its own with code 0. `limit` is its timeout, for the error message.
     ///
     /// # Errors
     /// How it failed, to be printed after its name: `exited with code 1`.

@@ -1,4 +1,5 @@
-//! What the guard must start, encoded by the runner and decoded by the guard, which is the same program.
+//! The launch plan: what the guard must start. The runner encodes it and the guard, which is the same
+//! program, decodes it.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -6,10 +7,10 @@ use std::time::Duration;
 
 use crate::boottime::Boottime;
 
-/// The largest plan that a guard reads. The kernel accepts fewer bytes of arguments and environment.
+/// Maximum size of a plan. The kernel's limit for arguments and environment is lower.
 pub(crate) const MAX_PLAN_BYTES: usize = 16 << 20;
 
-/// The child to start. Its descriptors are sent beside this.
+/// The child to start. Its descriptors are sent separately.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LaunchPlan {
     pub(crate) program: OsString,
@@ -22,7 +23,7 @@ pub(crate) struct LaunchPlan {
     pub(crate) targets: Vec<i32>,
     /// How many of the kept descriptors, counted from the last, are locks to free when the deadline ended the child.
     pub(crate) locks_to_free: u64,
-    /// Descendants outlive a child that ends by itself.
+    /// Descendants outlive a child that exits on its own.
     pub(crate) leave_descendants: bool,
     pub(crate) kill_at: Boottime,
     pub(crate) grace: Duration,
@@ -58,7 +59,7 @@ impl LaunchPlan {
         to
     }
 
-    /// `None` when these are not the bytes of one plan.
+    /// `None` unless the bytes are exactly one valid plan.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut from = bytes;
         let kill_at = Boottime::from_nanos(take_number(&mut from)?);
@@ -113,7 +114,7 @@ fn take_text(from: &mut &[u8]) -> Option<OsString> {
 
 fn take_list<T>(from: &mut &[u8], take: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
     let length = take_number(from)?;
-    // Grows as items come, so that a wrong length cannot ask for all memory.
+    // Grows item by item, so that a corrupt length cannot cause a huge allocation.
     (0..length).map(|_| take(from)).collect()
 }
 

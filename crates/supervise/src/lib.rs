@@ -1,10 +1,9 @@
 //! Runs a child process under a guard. The guard kills the child and all its descendants at a deadline, unless the
 //! caller keeps moving that deadline.
 //!
-//! The **guard** is this same program, started again as a process with one thread, between the runner (the daemon) and
-//! the child. It kills the child and every descendant when the runner dies, hangs past the deadline or says so, and
-//! when the child ends by itself.
-//! `docs/design/lease.md` has the invariants and what is not covered.
+//! The **guard** is a single-threaded re-exec of this program that sits between the runner (the daemon) and
+//! the child. It kills the child and every descendant when the runner dies, hangs past the deadline or asks
+//! for it, and when the child exits on its own. `docs/design/lease.md` lists the invariants and their limits.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -68,7 +67,8 @@ static ENTERED: AtomicBool = AtomicBool::new(false);
 
 /// Must be the first call in `main` of every program that uses this crate to start children, before any thread.
 ///
-/// In a process that was started as a guard, it runs the guard and never returns. Otherwise it returns at once.
+/// In a process that was started as a guard, it runs the guard and never returns. Otherwise it returns
+/// immediately.
 pub fn enter() {
     let named = std::env::args_os().next().is_some_and(|name| name == GUARD_NAME);
     if named && std::env::var_os(GUARD_VARIABLE).is_some() {

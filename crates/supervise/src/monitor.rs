@@ -17,9 +17,9 @@ use crate::protocol::{GuardCommand, GuardReport, StartStep, Status};
 use crate::shutdown::ShutdownCause;
 use crate::{channel, cleanup, reaper};
 
-/// A guard that is silent for this long after it had something to report counts as hung.
+/// A guard that is silent for this long after it had something to report is considered hung.
 const GUARD_TIMEOUT: Duration = Duration::from_millis(250);
-/// The longest time between two checks of the deadline, which may have been moved to an earlier instant.
+/// Maximum interval between checks of the deadline, which may have been moved earlier.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Connection to the guard, shared by the handle and the monitor.
@@ -56,7 +56,7 @@ pub(crate) enum ChildState {
     /// It was sent SIGTERM or SIGKILL.
     Stopping(i32),
     Failed(StartStep, i32),
-    /// The guard ended before the child began.
+    /// The guard exited before the child started.
     Lost,
     Ended(Exit),
 }
@@ -69,7 +69,7 @@ pub(crate) struct GuardMonitor {
     pub(crate) state: watch::Sender<ChildState>,
     /// The last deadline that the guard confirmed; at first that of its plan.
     pub(crate) confirmed_deadline: Boottime,
-    /// When it did so.
+    /// When the guard confirmed it.
     pub(crate) confirmed_at: Boottime,
     /// SIGTERM is due this long before the deadline.
     pub(crate) grace: Duration,
@@ -81,8 +81,8 @@ pub(crate) struct GuardMonitor {
     pub(crate) end: Option<ChildState>,
 }
 
-/// When a guard that has not reported SIGTERM counts as hung: at the deadline if the grace is long enough. Without
-/// renewals, another host may start the command soon after it.
+/// When a guard that has not reported SIGTERM is considered hung: at the deadline if the grace is long
+/// enough. Without renewals, another host may start the command soon after it.
 fn hung_at(deadline: Boottime, confirmed_at: Boottime, grace: Duration) -> Boottime {
     let sigterm_at = deadline.earlier(grace).max(confirmed_at);
     (sigterm_at + GUARD_TIMEOUT).max(deadline)
@@ -107,7 +107,7 @@ pub(crate) async fn run(mut monitor: GuardMonitor) {
         }
     }
     monitor.receive_reports();
-    // The descriptor says that it has ended, so this does not wait.
+    // The pidfd shows that it has exited, so this does not block.
     reaper::reap_guard(&mut monitor.guard);
     let end = match monitor.end {
         Some(end) => end,
@@ -140,7 +140,7 @@ impl GuardMonitor {
         match report {
             GuardReport::Started(pid) => {
                 self.pid = pid;
-                // It may have been stopped before it had begun.
+                // It may have been stopped before it had started.
                 if *self.state.borrow() == ChildState::Starting {
                     self.state.send_replace(ChildState::Running(pid));
                 }
@@ -182,7 +182,7 @@ impl GuardMonitor {
         }
     }
 
-    /// A later deadline counts once the guard has confirmed it, an earlier one at once.
+    /// A later deadline applies once the guard has confirmed it, an earlier one immediately.
     fn guard_times_out_at(&self) -> Boottime {
         let requested_deadline =
             Boottime::from_nanos(self.connection.requested_deadline.load(Ordering::Relaxed));

@@ -5,7 +5,7 @@ use std::fs;
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-/// What `/proc/PID/stat` says of one process.
+/// The fields of `/proc/PID/stat` for one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
     pub(crate) pid: i32,
@@ -36,8 +36,8 @@ pub(crate) fn process(pid: i32) -> Option<Process> {
     parse(pid, &fs::read(format!("/proc/{pid}/stat")).ok()?)
 }
 
-/// The name in the second field can contain anything, even brackets and blanks, so fields are counted from its last
-/// bracket.
+/// The name in the second field can contain anything, even parentheses and spaces, so fields are counted from
+/// its last closing parenthesis.
 fn parse(pid: i32, stat: &[u8]) -> Option<Process> {
     let name_ends = stat.iter().rposition(|byte| *byte == b')')?;
     let rest = std::str::from_utf8(&stat[name_ends + 1..]).ok()?;
@@ -53,7 +53,7 @@ fn parse(pid: i32, stat: &[u8]) -> Option<Process> {
     })
 }
 
-/// All below `root` in this list, without it, parents before their children.
+/// The descendants of `root` in this list, parents before their children.
 pub(crate) fn descendants(root: i32, list: &[Process]) -> Vec<Process> {
     let mut found: Vec<Process> = Vec::new();
     let mut known = HashSet::from([root]);

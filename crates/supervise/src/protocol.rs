@@ -3,10 +3,10 @@
 use crate::boottime::Boottime;
 use crate::shutdown::ShutdownCause;
 
-/// The longest message either way.
+/// Maximum message size in either direction.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 24;
 
-/// The longest name of a process, in bytes.
+/// Maximum length of a process name, in bytes.
 pub(crate) const MAX_NAME_BYTES: usize = 15;
 
 /// From the runner to the guard.
@@ -23,11 +23,11 @@ pub(crate) enum GuardCommand {
 pub(crate) enum StartStep {
     /// Between fork and exec, or in the guard itself.
     Setup,
-    /// The working directory.
+    /// Changing to the working directory.
     Directory,
-    /// The command.
+    /// Executing the command.
     Exec,
-    /// The deadline came first. No error number.
+    /// The stop deadline had already passed. There is no errno.
     Deadline,
 }
 
@@ -36,7 +36,7 @@ pub(crate) enum StartStep {
 pub enum Status {
     /// It exited with this code.
     Code(i32),
-    /// This signal ended it.
+    /// It was killed by this signal.
     Signal(i32),
     /// It is dead, but its exit status is unknown, because its guard was killed.
     Unknown,
@@ -53,11 +53,11 @@ pub(crate) enum GuardReport {
     Stopping(ShutdownCause),
     /// SIGKILL was sent.
     Killing(ShutdownCause),
-    /// Number of descendants that do not die, and the process id of one.
+    /// Number of descendants that cannot be killed, and the process id of one.
     Stuck(u32, i32),
     /// This deadline is in force: the last one that the runner has sent.
     Armed(Boottime),
-    /// The child ended by itself and left this process behind: its id, and its name in `/proc`.
+    /// The child exited on its own and left this process behind: its id, and its name in `/proc`.
     Orphan(i32, [u8; MAX_NAME_BYTES]),
     /// The child and all its descendants are dead.
     Ended { status: Status, cause: ShutdownCause, orphans: u32 },
@@ -160,7 +160,7 @@ fn decode_cause(number: i32) -> Option<ShutdownCause> {
     all.into_iter().find(|cause| *cause as i32 == number)
 }
 
-/// A failed start, as the forked copy reports it to the guard.
+/// A failed start, as the forked process reports it to the guard.
 pub(crate) fn encode_start_failure(step: StartStep, error: i32) -> Vec<u8> {
     GuardReport::Failed(step, error).encode()
 }

@@ -1,4 +1,4 @@
-//! Reaps orphaned processes where this daemon is process 1 of a container. They would stay zombies otherwise.
+//! Reaps orphaned processes when this daemon is PID 1 of a container. They would otherwise remain zombies.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -33,8 +33,8 @@ pub(crate) fn reap_guard(guard: &mut Child) {
     guards().remove(&guard.id());
 }
 
-/// If this process is process 1 of a container, reaps all orphans there from now on. All children of this process must
-/// then be started by [`crate::Spec`]. Elsewhere it does nothing.
+/// If this process is PID 1 of a container, reaps all orphans there from now on. All children of this process
+/// must then be started by [`crate::Spec`]. Elsewhere it does nothing.
 ///
 /// # Errors
 /// When the signal handler or the thread cannot be started.

@@ -1,4 +1,4 @@
-//! Decides when the child gets SIGTERM and SIGKILL. Pure: the time is an argument.
+//! Shutdown escalation: decides when the child gets SIGTERM and SIGKILL. No I/O; the time is an argument.
 
 use crate::boottime::Boottime;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 /// Why the guard ends the child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ShutdownCause {
-    /// The child ended by itself.
+    /// The child exited on its own.
     Exited,
     /// The runner asked for it.
     Stopped,
@@ -36,12 +36,12 @@ enum Phase {
     Killing,
 }
 
-/// Escalation from SIGTERM to SIGKILL for one child. Nothing takes a SIGTERM back.
+/// Escalation from SIGTERM to SIGKILL for one child. Once SIGTERM is sent, the stop cannot be cancelled.
 #[derive(Debug)]
 pub(crate) struct ShutdownEscalation {
     kill_at: Boottime,
     grace: Duration,
-    /// After [`ShutdownEscalation::stop`].
+    /// The grace period after [`ShutdownEscalation::stop`].
     stop_grace: Duration,
     phase: Phase,
 }
@@ -52,7 +52,7 @@ impl ShutdownEscalation {
         Self { kill_at, grace, stop_grace: grace, phase: Phase::Running }
     }
 
-    /// Sets another grace for when the runner stops the child. The deadline may be moved meanwhile.
+    /// Sets a separate grace period for when the runner stops the child. The deadline may be moved meanwhile.
     pub(crate) fn stop_grace(self, stop_grace: Duration) -> Self {
         Self { stop_grace, ..self }
     }
@@ -75,7 +75,7 @@ impl ShutdownEscalation {
         Some(self.terminate(now + self.stop_grace, ShutdownCause::Stopped))
     }
 
-    /// SIGKILL at once.
+    /// Escalates to SIGKILL immediately.
     pub(crate) fn kill(&mut self, cause: ShutdownCause) -> Option<ShutdownStep> {
         match std::mem::replace(&mut self.phase, Phase::Killing) {
             Phase::Killing => None,

@@ -18,12 +18,12 @@ use crate::launch_plan::{LaunchPlan, MAX_PLAN_BYTES};
 
 /// Marks a child and its descendants, so that they can be found when their guard was killed.
 pub(crate) const MARK_VARIABLE: &str = "SUPERVISE_CHILD";
-/// The highest number for a descriptor of the child.
+/// The highest descriptor number that the child can be given.
 const MAX_CHILD_DESCRIPTOR: i32 = 63;
-/// The most descriptors that a guard keeps open.
+/// Maximum number of descriptors that a guard keeps open.
 const MAX_KEPT_DESCRIPTORS: usize = 32;
 
-/// Where one of the child's three standard descriptors leads.
+/// What the child's stdin, stdout or stderr is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Io {
     /// The same as this process's.
@@ -59,8 +59,8 @@ pub struct Spec {
 }
 
 impl Spec {
-    /// A command: a path, or a name to be looked for in the child's `PATH`. It inherits the environment, the
-    /// working directory, stdout and stderr, reads nothing, and has no grace.
+    /// `program` is a path, or a name to look up in the child's `PATH`. By default the child inherits the
+    /// environment, working directory, stdout and stderr, reads from `/dev/null`, and has no grace period.
     pub fn new(program: impl Into<OsString>) -> Self {
         Self {
             program: program.into(),
@@ -78,49 +78,49 @@ impl Spec {
         }
     }
 
-    /// One more argument.
+    /// Appends an argument.
     pub fn arg(mut self, arg: impl Into<OsString>) -> Self {
         self.args.push(arg.into());
         self
     }
 
-    /// More arguments.
+    /// Appends several arguments.
     pub fn args(mut self, args: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
         self.args.extend(args.into_iter().map(Into::into));
         self
     }
 
-    /// A variable of the child's environment, beside those that it inherits.
+    /// Sets an environment variable, in addition to the inherited ones.
     pub fn env(mut self, key: impl Into<OsString>, value: impl Into<OsString>) -> Self {
         self.env.insert(key.into(), Some(value.into()));
         self
     }
 
-    /// A variable that the child does not inherit.
+    /// Removes a variable from the inherited environment.
     pub fn env_remove(mut self, key: impl Into<OsString>) -> Self {
         self.env.insert(key.into(), None);
         self
     }
 
-    /// The directory in which it runs.
+    /// Sets the working directory. Default: this process's.
     pub fn directory(mut self, directory: impl Into<PathBuf>) -> Self {
         self.directory = Some(directory.into());
         self
     }
 
-    /// Where its stdin comes from. Default: nothing.
+    /// Where its stdin comes from. Default: `/dev/null`.
     pub fn stdin(mut self, io: Io) -> Self {
         self.standard[0] = io;
         self
     }
 
-    /// Where its stdout goes. Default: where this process's goes.
+    /// Where its stdout goes. Default: inherited.
     pub fn stdout(mut self, io: Io) -> Self {
         self.standard[1] = io;
         self
     }
 
-    /// Where its stderr goes. Default: where this process's goes.
+    /// Where its stderr goes. Default: inherited.
     pub fn stderr(mut self, io: Io) -> Self {
         self.standard[2] = io;
         self
@@ -154,14 +154,14 @@ impl Spec {
         self
     }
 
-    /// Its descendants live on when it ends by itself, such as a daemon that a start script launches. Default: they are
-    /// killed.
+    /// Leaves descendants running when the child exits on its own, such as a daemon launched by a start
+    /// script. Default: they are killed.
     pub fn leave_descendants(mut self) -> Self {
         self.leave_descendants = true;
         self
     }
 
-    /// The time between SIGTERM and SIGKILL. Default: none, so that only SIGKILL comes.
+    /// The time between SIGTERM and SIGKILL. Default: none, so only SIGKILL is sent.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
@@ -174,7 +174,7 @@ impl Spec {
         self
     }
 
-    /// How many files it may have open, until it raises that itself. Default: as many as this process.
+    /// Sets its soft limit of open files. Default: the same as this process's.
     pub fn open_files(mut self, soft_limit: u64) -> Self {
         self.open_files = Some(soft_limit);
         self
@@ -188,7 +188,7 @@ impl Spec {
         self.directory.as_ref().map(|path| path.as_os_str())
     }
 
-    /// Why it cannot be started, if so.
+    /// Why the specification is invalid, if it is.
     pub(crate) fn problem(&self) -> Option<&'static str> {
         let numbers: BTreeSet<i32> = self.pipes.iter().map(|(number, _)| *number).collect();
         let texts = self.args.iter().chain([&self.program]);
@@ -276,7 +276,7 @@ impl Spec {
 /// All descriptors for one start.
 pub(crate) struct PreparedLaunch {
     pub(crate) plan: OwnedFd,
-    /// The child's.
+    /// The descriptors that the child gets.
     pub(crate) given: Vec<OwnedFd>,
     /// Our ends of the pipes that the child reads, by the child's descriptor number.
     pub(crate) inputs: Vec<(i32, OwnedFd)>,
@@ -326,7 +326,7 @@ fn own(number: i32) -> io::Result<OwnedFd> {
     }
 }
 
-/// A mark that is unique on this host since its start.
+/// A mark that is unique on this host since boot.
 pub(crate) fn new_mark() -> String {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     let count = COUNT.fetch_add(1, Ordering::Relaxed);

@@ -16,7 +16,7 @@ pub(crate) fn close_from(first: u32) -> io::Result<()> {
     check(done).map(drop)
 }
 
-/// SIGCHLD back to its default: ignored, as it can be inherited, it would make the kernel drop exit statuses.
+/// Resets SIGCHLD to its default. If it was inherited as ignored, the kernel would discard exit statuses.
 pub(crate) fn default_sigchld() {
     // SAFETY: sets a disposition without a handler; SIGCHLD is a valid signal, so it cannot fail.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
@@ -45,20 +45,21 @@ pub(crate) fn sigchld_descriptor() -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// Forks this process. `None` in the copy.
+/// Forks this process. Returns `None` in the new process.
 pub(crate) fn fork() -> io::Result<Option<Pid>> {
-    // SAFETY: the guard has one thread, so the copy holds no lock that another thread has taken.
+    // SAFETY: the guard has one thread, so the new process holds no lock that another thread has taken.
     let pid = check(unsafe { libc::fork() })?;
     Ok(Pid::from_raw(pid))
 }
 
-/// Puts a copy of `fd` at `number`, whatever was there, to be kept over exec.
+/// Duplicates `fd` onto `number`, replacing whatever was there. The duplicate survives exec.
 pub(crate) fn place(fd: BorrowedFd<'_>, number: RawFd) -> io::Result<()> {
-    // SAFETY: only the forked copy on its way to exec calls this; what stood at `number` is not used again.
+    // SAFETY: only the forked process calls this, just before exec; the old descriptor at `number` is not
+    // used again.
     check(unsafe { libc::dup2(fd.as_raw_fd(), number) }).map(drop)
 }
 
-/// Ends this process at once: no destructor runs, the kernel closes what is open.
+/// Exits immediately: no destructor runs, and the kernel closes all descriptors.
 pub(crate) fn exit_now(code: i32) -> ! {
     // SAFETY: always sound; it does not return.
     unsafe { libc::_exit(code) }
@@ -72,7 +73,7 @@ pub(crate) fn register_readable(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
 }
 
 fn empty_set() -> libc::sigset_t {
-    // SAFETY: a set is plain bits, for which zeros are a value; then made empty in the system's own way.
+    // SAFETY: all zeros is a valid `sigset_t`; `sigemptyset` then initializes it properly.
     unsafe {
         let mut set = std::mem::zeroed();
         libc::sigemptyset(&raw mut set);

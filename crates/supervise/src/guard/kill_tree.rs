@@ -6,7 +6,7 @@ use rustix::process::{Signal, getpid};
 
 use crate::procfs::{Process, descendants, processes, signal};
 
-/// Scans for new descendants in one round. The next round gets those that fork faster.
+/// Maximum scans for new descendants in one round. The next round catches those that fork faster.
 const MAX_SCANS: usize = 8;
 
 /// Suspends every living descendant, and scans again until there is no new one. Then it kills them all, so that none

@@ -15,7 +15,7 @@ use crate::launch_plan::LaunchPlan;
 use crate::protocol::{StartStep, encode_start_failure};
 use crate::sys;
 
-/// Exit code of the forked copy when exec failed. The reason goes through the pipe.
+/// Exit code of the forked process when exec failed. The reason goes through the pipe.
 const FAILED: i32 = 127;
 
 pub(super) struct Launched {
@@ -42,7 +42,7 @@ pub(super) fn launch(plan: &LaunchPlan, descriptors: Vec<OwnedFd>) -> io::Result
     }
 }
 
-/// Runs in the forked copy. Returns only on failure.
+/// Runs in the forked process. Returns only on failure.
 fn become_child(
     plan: &LaunchPlan,
     descriptors: &[OwnedFd],
@@ -80,7 +80,7 @@ fn prepare(plan: &LaunchPlan, descriptors: &[OwnedFd], above: i32, guard: Pid) -
         let limit = Rlimit { current: plan.open_files, ..getrlimit(Resource::Nofile) };
         setrlimit(Resource::Nofile, limit)?;
     }
-    // Undo the daemon's own setting, which the child would inherit. Old kernels do not know it.
+    // Undo the daemon's own setting, which the child would inherit. Old kernels do not support it.
     let _ = rustix::thread::disable_transparent_huge_pages(false);
     sys::block_signals(false)
 }

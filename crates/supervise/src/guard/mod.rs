@@ -22,14 +22,14 @@ use crate::protocol::{GuardCommand, GuardReport, StartStep, Status};
 use crate::shutdown::{ShutdownCause, ShutdownEscalation, ShutdownStep};
 use crate::{GUARD_NAME, channel, sys};
 
-/// The pause after a round of killing that left processes alive: the first, and the longest.
+/// Initial and maximum pause after a round of killing that left processes alive.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
-/// The most commands between two checks of the clock, so that a flood of them cannot delay the deadline.
+/// Maximum commands between two checks of the clock, so that a flood of them cannot delay the deadline.
 const MAX_COMMANDS_PER_ROUND: usize = 256;
-/// The most leftover descendants that are reported.
+/// Maximum number of leftover descendants that are reported.
 const MAX_REPORTED_ORPHANS: usize = 3;
-/// Time between two reports about descendants that do not die.
+/// Time between two reports about descendants that cannot be killed.
 const STUCK_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs as the guard until the child and all its descendants are gone.
@@ -161,7 +161,7 @@ impl Guard {
                 self.perform(step);
             }
             if self.killing.is_none() && !self.reap() {
-                // The child ended by itself or by SIGTERM. Its remaining descendants are killed.
+                // The child exited, on its own or after SIGTERM. Its remaining descendants are killed.
                 let cause = self.stopping.unwrap_or(ShutdownCause::Exited);
                 let _ = self.escalation.kill(cause);
                 self.begin_killing(cause);
@@ -173,7 +173,8 @@ impl Guard {
                     self.report_end();
                     return Some(cause);
                 }
-                // The runner gives a guard that kills all the time that it needs. The result of exec comes first.
+                // After this report the runner no longer times the guard out. The result of exec must be
+                // reported first.
                 self.check_start();
                 if !self.failed {
                     self.send_report(GuardReport::Killing(cause));
@@ -245,7 +246,7 @@ impl Guard {
         }
     }
 
-    /// Confirms the deadline to the runner, which takes a silent guard for frozen.
+    /// Confirms the deadline to the runner, which treats a silent guard as frozen.
     fn confirm_deadline(&mut self) {
         self.unconfirmed =
             self.unconfirmed && !self.send_report(GuardReport::Armed(self.escalation.kill_at()));
@@ -273,7 +274,7 @@ impl Guard {
                 self.stopping = Some(cause);
                 self.send_report(GuardReport::Stopping(cause));
                 if self.status.is_none() {
-                    // Not both: a second SIGTERM has a meaning of its own to many programs. Between fork and
+                    // Not both: a second SIGTERM has a special meaning to many programs. Between fork and
                     // setsid there is no group yet.
                     if kill_process_group(self.child, Signal::TERM).is_err() {
                         let _ = kill_process(self.child, Signal::TERM);
@@ -336,8 +337,7 @@ impl Guard {
         let kills = !self.leave_descendants || self.stopping.is_some();
         if kills && let Ok(Some(_)) = waitid(WaitId::Pid(self.child), look) {
             if self.stopping.is_none() {
-                // Report them before they are killed: the user may have configured a command that goes into the
-                // background.
+                // Report them before they are killed: the user may have configured a command that daemonizes.
                 for process in kill_tree::living_descendants().iter().take(MAX_REPORTED_ORPHANS) {
                     self.send_report(GuardReport::orphan(process.pid));
                 }

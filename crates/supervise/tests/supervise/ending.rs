@@ -1,4 +1,4 @@
-//! How children end while nothing is broken, and that nothing is left of them.
+//! How children end in normal operation, and that they leave no process behind.
 
 use std::os::fd::OwnedFd;
 use std::process::Command;
@@ -131,12 +131,12 @@ async fn orphans(ends_itself: bool) {
     }
     let exit = end(&child).await;
     assert_eq!(exit.why, if ends_itself { Why::Exited } else { Why::Stopped });
-    // The beating ones, but for those of the group that followed the SIGTERM; and the stopped one.
+    // Those that write heartbeats, except group members that exited on SIGTERM, plus the suspended one.
     assert!((5..=9).contains(&exit.orphans), "{exit:?}");
     files.iter().for_each(Beats::assert_dead);
 }
 
-/// One that forks as fast as it can, and a tree of which each branches in two; all in sessions of their own.
+/// A script that forks as fast as it can, and a binary tree of processes; each process has its own session.
 const FAST: &str =
     "i=0; while [ $i -lt 1500 ]; do setsid sleep 120 & echo $! >>$PIDS; i=$(($i+1)); done; wait";
 const TREE: &str = "echo $$ >>$PIDS; [ $1 -lt 5 ] && { setsid sh $0 $(($1+1)) & setsid sh $0 $(($1+1)) & }
@@ -166,7 +166,7 @@ async fn forkers() {
 async fn rearmed() {
     let dir = TempDir::new();
     let beats = Beats::new(dir.join("beats"));
-    // Longer than a busy machine may pause, shorter than the whole.
+    // The lease is longer than a stall of a busy machine, and shorter than the whole test.
     let (lease, whole) = (scaled(Duration::from_secs(3)), scaled(Duration::from_secs(4)));
     let child = shell(&format!("exec $BEAT {}", beats.path())).spawn(within(lease)).await.unwrap();
     let until = within(whole);
@@ -234,7 +234,7 @@ async fn kept() {
     assert!(unlocked(&path));
 }
 
-/// This process keeps a copy of the lock all the while, as a runner does that is stopped.
+/// This process keeps a copy of the lock throughout, like a suspended runner.
 async fn freed() {
     let dir = TempDir::new();
     let path = dir.write("lock", "");

@@ -1,4 +1,4 @@
-//! Runner, guard and child killed and frozen.
+//! Kills and freezes the runner, the guard and the child.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub(crate) fn tests() -> Vec<Test> {
     ]
 }
 
-/// A child that is deaf to SIGTERM, and one of its descendants in a session of its own.
+/// A child that ignores SIGTERM, and one of its descendants in a session of its own.
 struct Pair {
     dir: TempDir,
     child: Beats,
@@ -63,7 +63,7 @@ async fn runner_killed() {
         pair.begun().await;
         assert!(alive(child) && alive(guard) && !unlocked(&lock), "{round}");
         let killed = runner.kill9();
-        // In a tight loop: at the first instant at which the lock is free, all have to be dead.
+        // Poll in a tight loop: all processes must be dead the moment the lock is free.
         while !unlocked(&lock) {
             assert!(within(Duration::ZERO).since(killed) < scaled(LIMIT), "the lock stays");
         }
@@ -73,7 +73,8 @@ async fn runner_killed() {
     }
 }
 
-/// At every instant of the start: before the guard is there, before the child is, before exec.
+/// Kills the runner at every stage of the start: before the guard exists, before the child exists, and before
+/// exec.
 async fn starting_runner_killed() {
     let mut rng = Rng::from_env();
     for round in 0..60 {
@@ -124,8 +125,8 @@ async fn guard_killed() {
     assert!(matches!(child.rearm(far()), Err(Error::Gone)));
 }
 
-/// The runner can do nothing, so it is the child's parent-death signal that works. What the child leaves behind
-/// has to wait for the runner.
+/// The runner is frozen, so the parent-death signal kills the child. Its descendants survive until the runner
+/// resumes.
 async fn guard_killed_runner_frozen() {
     let pair = Pair::new();
     let runner = Runner::start(&pair.script(), far(), LIMIT * 10, None);
@@ -157,8 +158,8 @@ async fn guard_frozen() {
     }
 }
 
-/// Renewals that a frozen guard has in its queue do not count: it is found by the last one that it confirmed,
-/// whether the child lives on or has ended meanwhile.
+/// Renewals queued for a frozen guard have no effect: it is detected at the last deadline that it confirmed,
+/// whether or not the child has exited meanwhile.
 async fn guard_frozen_renewals_go_on() {
     for ends in [false, true] {
         let pair = Pair::new();
@@ -166,7 +167,7 @@ async fn guard_frozen_renewals_go_on() {
         let child = shell(&pair.script()).spawn(within(lease)).await.unwrap();
         pair.begun().await;
         child.rearm(within(lease)).unwrap();
-        // The guard takes it in before it is frozen.
+        // Let the guard read the deadline before it is frozen.
         tokio::time::sleep(scaled(Duration::from_millis(200))).await;
         send(child.guard_pid(), Signal::STOP);
         let latest = within(lease);
@@ -174,7 +175,7 @@ async fn guard_frozen_renewals_go_on() {
             send(child.pid(), Signal::KILL);
         }
         let mut renewals = 0;
-        // Far fewer than fill the guard's queue.
+        // Far too few to fill the guard's queue.
         while !child.is_stopping() && renewals < 200 {
             renewals += 1;
             // Refused once the guard is gone.
@@ -191,8 +192,8 @@ async fn guard_frozen_renewals_go_on() {
     }
 }
 
-/// On one thread, so that the driver reads nothing while the renewals are sent: more answers than the socket
-/// holds, of which the last one has to come all the same.
+/// Single-threaded, so that the monitor reads nothing while the renewals are sent. There are more
+/// confirmations than the socket holds, and the last one must still arrive.
 fn renewals_flood() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -203,7 +204,7 @@ fn renewals_flood() {
         // One at a time, or the guard would answer many at once; the guard has time to answer the last one, too.
         for number in 1..=2000 {
             let deadline = if number < 2000 { within(lease) } else { far() };
-            // A guard without a processor reads nothing for a while.
+            // A guard that is starved of CPU reads nothing for a while.
             while let Err(error) = child.rearm(deadline) {
                 assert!(matches!(error, Error::Unresponsive), "{error}");
                 std::thread::sleep(Duration::from_millis(1));
@@ -229,7 +230,8 @@ async fn guard_deaf() {
     pair.both().into_iter().for_each(Beats::assert_dead);
 }
 
-/// The child is itself a runner with a guard and a child, and a descendant of that hides from its session.
+/// The child is itself a runner with a guard and a child, and one of that child's descendants leaves its
+/// session.
 async fn nested() {
     for kill_guard in [false, true] {
         let pair = Pair::new();

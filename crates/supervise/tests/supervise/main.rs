@@ -1,5 +1,5 @@
-//! Children under guards, with real processes. This program plays every part: the tests, the runner that
-//! dies, the children that beat, and, by `supervise::enter`, the guards.
+//! Tests of guarded children, with real processes. This program plays every role: the tests, the runner that
+//! dies, the children that write heartbeats and, through `supervise::enter`, the guards.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod ending;
@@ -14,7 +14,7 @@ use libtest_mimic::{Arguments, Trial};
 fn main() {
     let role = std::env::args().nth(1).unwrap_or_default();
     if role == "role:unentered" {
-        // As a program that forgot.
+        // Acts as a program that forgot to call `enter`.
         return runner::print_error_of_start();
     }
     supervise::enter();

@@ -22,7 +22,8 @@ pub(crate) struct Runner {
 }
 
 impl Runner {
-    /// Starts one whose child is this shell script. `lock`: a file that it locks and has the guard keep.
+    /// Starts a runner whose child is this shell script. `lock` is a file that it locks and passes to the
+    /// guard.
     pub(crate) fn start(script: &str, kill_at: Boottime, grace: Duration, lock: Option<&str>) -> Self {
         let mut command = Command::new(exe());
         command.arg("role:runner").env("SCRIPT", script).env("LOCK", lock.unwrap_or_default());
@@ -45,7 +46,7 @@ impl Runner {
         writeln!(self.stdin, "{}", order.as_ref()).unwrap();
     }
 
-    /// Waits for a line that begins so, and gives the rest.
+    /// Waits for a line with this prefix, and returns the rest.
     pub(crate) async fn says(&self, begin: &str) -> String {
         let find =
             || self.said.lock().unwrap().iter().find_map(|line| Some(line.strip_prefix(begin)?.to_owned()));
@@ -63,7 +64,7 @@ impl Runner {
         send(self.pid(), signal);
     }
 
-    /// SIGKILL; the instant before it.
+    /// Sends SIGKILL, and returns the time just before.
     pub(crate) fn kill9(&mut self) -> Boottime {
         let now = Boottime::now();
         self.process.kill().unwrap();
@@ -85,7 +86,7 @@ fn say(line: &str) {
     out.flush().unwrap();
 }
 
-/// The runner's own part.
+/// The main function of the runner process.
 pub(crate) fn play() {
     let number = |name: &str| std::env::var(name).unwrap().parse::<u64>().unwrap();
     let mut spec = shell(&std::env::var("SCRIPT").unwrap()).grace(Duration::from_nanos(number("GRACE")));
@@ -116,7 +117,8 @@ pub(crate) fn play() {
                 }
                 order = orders.recv() => order,
             };
-            // Until the test lets it go: what it has left open or running can be looked at.
+            // Keep running until the test closes stdin, so that it can check for leaked descriptors and
+            // processes.
             let Some(order) = order else { return };
             let (word, value) = order.split_once(' ').unwrap_or((&order, "0"));
             let done = match word {
@@ -128,7 +130,7 @@ pub(crate) fn play() {
             say(&format!("did {order}: {done:?}"));
         }
     });
-    // The thread on stdin is not waited for.
+    // Do not wait for the thread that reads stdin.
     std::process::exit(0);
 }
 

@@ -1,4 +1,4 @@
-//! Random schedules of everything that can happen, held against heartbeat files.
+//! Random schedules of faults and commands, checked against heartbeat files.
 
 use std::time::Duration;
 
@@ -9,19 +9,19 @@ use testkit::{Rng, TempDir, eventually, scaled, seed};
 use crate::runner::Runner;
 use crate::support::{Beats, LIMIT, Test, alive, run, send, within};
 
-/// How many schedules run, when `MUSTER_KILLS` does not say.
+/// The number of schedules, unless `MUSTER_KILLS` is set.
 const SCHEDULES: u64 = 24;
 /// Schedules that run concurrently; they mostly wait.
 const AT_A_TIME: usize = 8;
 /// Time in which all must be dead when they are killed.
 const AT_ONCE: Duration = Duration::from_secs(1);
-/// How much later than at its instant something may happen.
+/// How late an event may be.
 const SLACK: Duration = Duration::from_millis(400);
-/// How long before its end the last beat of a process may lie.
+/// Maximum time between a process's last heartbeat and its death.
 const PAUSE: Duration = Duration::from_millis(300);
 /// How long a guard may take to read what it was sent.
 const MARGIN: Duration = Duration::from_millis(50);
-/// How much longer each of these may take where `MUSTER_KILLS` does not say that the machine is ours.
+/// Extra allowance for each of these on a shared machine, which is assumed unless `MUSTER_KILLS` is set.
 const SHARED: Duration = Duration::from_secs(2);
 
 pub(crate) fn tests() -> Vec<Test> {
@@ -38,27 +38,27 @@ fn shared() -> Duration {
     if kills().is_some() { Duration::ZERO } else { SHARED }
 }
 
-/// How long this may take here.
+/// Adds the allowances for this machine to `time`.
 fn busy(time: Duration) -> Duration {
     scaled(time) + shared()
 }
 
-/// What a schedule promises of its beating processes.
+/// The expected lifetime of a schedule's heartbeat processes.
 #[derive(Clone, Copy, Debug)]
 struct Promise {
-    /// They live until here,
+    /// They are alive until this time.
     until: Boottime,
-    /// and are dead from here on.
+    /// They are dead from this time on.
     dead: Boottime,
 }
 
-/// A schedule under way.
+/// A running schedule.
 struct Schedule {
     runner: Runner,
     guard: i32,
     lease: Duration,
     grace: Duration,
-    /// From which instant before its deadline the child may end.
+    /// How long before its deadline the child may exit.
     leaves_early: Duration,
     /// The deadline that is surely in force, and the latest one that may be.
     sure: Boottime,
@@ -69,7 +69,7 @@ struct Schedule {
 }
 
 impl Schedule {
-    /// One random act. `None` when it does not fit.
+    /// Performs one random action. `None` if it does not apply in this state.
     async fn act(&mut self, act: u64) -> Option<&'static str> {
         let now = within(Duration::ZERO);
         let at_once = Promise { until: now, dead: now + busy(AT_ONCE) };
@@ -108,7 +108,8 @@ impl Schedule {
         self.frozen = frozen;
     }
 
-    /// A new deadline, which is sure when it was taken before the old one began to bite.
+    /// Sets a new deadline. It is certainly in force if the guard read it before the old one triggered
+    /// SIGTERM.
     async fn rearm(&mut self, now: Boottime) -> Option<()> {
         let bites = self.sure.earlier(self.grace);
         if now >= bites {
@@ -163,7 +164,7 @@ async fn schedule(number: u64, mut rng: Rng) {
     let beats = [Beats::new(dir.join("child")), Beats::new(dir.join("descendant"))];
     let deaf = rng.percent(60);
     let exits = rng.percent(20);
-    // Renewed and held to its end with time to spare.
+    // Long enough to renew the lease and hold it to its end with time to spare.
     let lease = Duration::from_millis(rng.within(500..700)) + shared() * 2;
     let grace = Duration::from_millis(rng.within(0..200));
     let script = format!(
@@ -195,7 +196,7 @@ async fn schedule(number: u64, mut rng: Rng) {
     }
     let over = format!("the guard to end in schedule {happened}");
     eventually(over, LIMIT, async || (!alive(guard)).then_some(())).await;
-    // The runner kills a guard that got no processor in time, and then what that leaves behind.
+    // The runner kills a guard that was starved of CPU, and then the processes that it left behind.
     if beats.iter().any(Beats::lives) {
         let exit = schedule.runner.says("ended ").await;
         assert!(exit.contains("GuardLost"), "{happened}: a process outlived its guard: {exit}");
@@ -208,7 +209,7 @@ async fn schedule(number: u64, mut rng: Rng) {
     }
 }
 
-/// Whatever happened, the deadline held; and until something ended the child, it lived.
+/// Checks that the deadline was enforced, and that the child lived until something ended it.
 fn check(beats: &Beats, promise: Promise, exits: bool, what: &str) {
     let (last, path) = (beats.last(), beats.path());
     assert!(last <= promise.dead, "{what}: {path} went on for {:?}", last.since(promise.dead));

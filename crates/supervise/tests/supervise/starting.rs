@@ -1,4 +1,4 @@
-//! From the specification to a running child: what it gets, what it does not, and the error when it fails.
+//! Starting a child: what it inherits, what it does not, and the errors.
 
 use std::process::Command;
 use std::time::Duration;
@@ -55,7 +55,7 @@ async fn failures() {
     assert!(matches!(error, Error::Exec { .. }) && error.to_string().contains("too long"), "{error}");
     let error = start_error(Spec::new("true").input(70)).await;
     assert!(matches!(error, Error::Spec { .. }), "{error}");
-    // The child's PATH counts, not the runner's.
+    // The child's PATH applies, not the runner's.
     let error = start_error(Spec::new("true").env("PATH", "/nonexistent")).await;
     assert!(matches!(error, Error::NotFound { .. }), "{error}");
 }
@@ -81,7 +81,7 @@ async fn pipes() {
     assert_eq!(end(&child).await.status, Status::Code(0));
 }
 
-/// What a script prints.
+/// Runs the child, and returns its stdout.
 async fn printed(spec: Spec) -> String {
     let mut child = spec.stdout(Io::Pipe).spawn(far()).await.unwrap();
     let mut text = String::new();
@@ -98,7 +98,7 @@ async fn surroundings() {
 }
 
 async fn descriptors() {
-    // Open over exec, as descriptors are that this process itself inherited.
+    // Without close-on-exec, like descriptors that this process inherited.
     let file = std::fs::File::open("/dev/null").unwrap();
     let leaky = file.try_clone().unwrap();
     rustix::io::fcntl_setfd(&leaky, rustix::io::FdFlags::empty()).unwrap();

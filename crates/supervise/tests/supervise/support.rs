@@ -1,4 +1,4 @@
-//! Beating children, and what can be seen of processes from outside.
+//! Children that write heartbeats, and helpers to observe processes from outside.
 
 use std::fs::{self, File, OpenOptions};
 use std::future::Future;
@@ -12,19 +12,19 @@ use testkit::{eventually, scaled};
 /// A test with its name.
 pub(crate) type Test = (&'static str, fn());
 
-/// How long anything may take that should take no time at all.
+/// Timeout for things that should happen immediately.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
-/// How much later than at its instant something may happen on a busy machine, and how long before its end the last
-/// beat of a process may lie. Deadlines that a test waits for are longer, or they would show nothing.
+/// How late an event may be on a busy machine, and the maximum time between a process's last heartbeat and
+/// its death. Deadlines that a test waits for must be longer, or they would prove nothing.
 pub(crate) const SLACK: Duration = Duration::from_millis(2500);
 
-/// Runs a test's future as a daemon's main does: on threads.
+/// Runs a test's future on a multi-threaded runtime, as a daemon does.
 pub(crate) fn run(test: impl Future<Output = ()>) {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.worker_threads(2).enable_all().build().unwrap().block_on(test);
 }
 
-/// This time from now.
+/// The instant `time` from now.
 pub(crate) fn within(time: Duration) -> Boottime {
     Boottime::now() + time
 }
@@ -38,18 +38,18 @@ pub(crate) fn exe() -> String {
     std::env::current_exe().unwrap().to_str().unwrap().to_owned()
 }
 
-/// A shell with this script; `$BEAT FILE` in it beats into a file.
+/// A shell with this script; `$BEAT FILE` in it writes heartbeats to a file.
 pub(crate) fn shell(script: &str) -> Spec {
     Spec::new("/bin/sh").args(["-c", script]).env("BEAT", format!("{} role:beat", exe()))
 }
 
-/// Waits for the end, but not for ever.
+/// Waits for the child to end, with a timeout.
 pub(crate) async fn end(child: &Child) -> Exit {
     tokio::time::timeout(scaled(LIMIT), child.wait()).await.expect("the child should have ended")
 }
 
-/// The child that beats: one line `PID NANOS` each 5 ms, with the time of CLOCK_BOOTTIME. Ends by itself only
-/// long after any test, so that a broken guard leaves nothing for ever.
+/// The heartbeat child: writes a line `PID NANOS` every 5 ms, by CLOCK_BOOTTIME. It exits long after any test
+/// has ended, so that a broken guard cannot leak it forever.
 pub(crate) fn beat(path: &str) {
     let mut file = OpenOptions::new().append(true).create(true).open(path).unwrap();
     let end = within(Duration::from_secs(180));
@@ -60,7 +60,7 @@ pub(crate) fn beat(path: &str) {
     }
 }
 
-/// The file of one beating process.
+/// The heartbeat file of one process.
 #[derive(Clone, Debug)]
 pub(crate) struct Beats(PathBuf);
 
@@ -82,7 +82,7 @@ impl Beats {
         whole.lines().filter_map(parse).collect()
     }
 
-    /// When it beat for the last time.
+    /// The time of the last heartbeat.
     pub(crate) fn last(&self) -> Boottime {
         Boottime::from_nanos(self.lines().last().expect("it has beaten").1)
     }
@@ -96,7 +96,7 @@ impl Beats {
         self.lines().iter().any(|(pid, _)| alive(*pid))
     }
 
-    /// Waits until it has begun.
+    /// Waits for the first heartbeat.
     pub(crate) async fn begun(&self) {
         eventually("the first beat", LIMIT, async || self.has_begun().then_some(())).await;
     }
@@ -108,13 +108,13 @@ impl Beats {
         }
     }
 
-    /// It went on to about this instant.
+    /// Asserts that heartbeats continued until about this instant.
     pub(crate) fn assert_beat_until(&self, instant: Boottime) {
         let early = instant.since(self.last());
         assert!(early <= scaled(SLACK), "{} ended {early:?} too early", self.path());
     }
 
-    /// It did not go on after this instant.
+    /// Asserts that there is no heartbeat after this instant.
     pub(crate) fn assert_silent_after(&self, instant: Boottime) {
         let late = self.last().since(instant);
         assert!(late.is_zero(), "{} went on for {late:?}", self.path());
@@ -125,7 +125,7 @@ fn stat(pid: i32) -> String {
     fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default()
 }
 
-/// Whether there is such a process, and it is no corpse.
+/// Whether the process exists and is not a zombie.
 pub(crate) fn alive(pid: i32) -> bool {
     let stat = stat(pid);
     stat.rsplit_once(')').is_some_and(|(_, rest)| !rest.trim_start().starts_with(['Z', 'X']))
@@ -156,7 +156,7 @@ pub(crate) fn children() -> Vec<String> {
     lists.flat_map(|list| list.split_whitespace().map(str::to_owned).collect::<Vec<_>>()).collect()
 }
 
-/// Whether the lock on this file is free. Takes and gives it back.
+/// Whether the lock on this file is free. Briefly acquires it to find out.
 pub(crate) fn unlocked(path: &Path) -> bool {
     let file = File::open(path).unwrap();
     rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive).is_ok()
