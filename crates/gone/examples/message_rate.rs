@@ -1,9 +1,9 @@
-//! Messages a second from a sender to a child that takes them at once, and over bare libzmq, in one sitting:
+//! Benchmarks message throughput to a child that accepts immediately, against bare libzmq in the same run:
 //! `cargo run --release -p gone --example message_rate -- [ROUNDS] [SECONDS]`
 //!
-//! `ours` is [`gone::message`] whole: pipelined sends, each acknowledged. `single` is one send after the other.
-//! `dealer/router` is one way without any answer, `req/rep` an empty answer to each. Prints medians of rounds
-//! that take turns, after a warm-up, and the ratios round by round.
+//! `ours` is the full [`gone::message`] stack: pipelined sends, each acknowledged. `single` waits for each
+//! acknowledgement before the next send. `dealer/router` is one-way; `req/rep` has an empty reply to each
+//! message. Prints the medians of interleaved rounds after a warm-up. Ratios are computed per round.
 
 #![expect(clippy::print_stdout, clippy::unwrap_used, reason = "a measuring program")]
 

@@ -1,5 +1,5 @@
-//! One of many counts aloud and takes what is sent to it. Start it on several terminals or hosts, and end the
-//! one that counts:
+//! One instance at a time prints a counter and receives the messages. Start it in several terminals or on
+//! several hosts, then kill the one that is counting:
 //!
 //! ```sh
 //! cargo run --example one_of_many -- redis://127.0.0.1:6379

@@ -14,22 +14,22 @@ pub fn now() -> Duration {
     Boottime::now().since(Boottime::BOOT)
 }
 
-/// A timer on that clock. Timers of tokio stop while the machine is suspended.
+/// A timer on that clock. Tokio's timers stop while the machine is suspended.
 #[derive(Debug)]
 pub struct Timer(AsyncFd<OwnedFd>);
 
 impl Timer {
-    /// A timer of the current runtime.
+    /// Creates a timer on the current runtime.
     ///
     /// # Errors
-    /// When the process has no descriptor left.
+    /// When the process is out of file descriptors.
     #[expect(deprecated, reason = "an OwnedFd keeps its descriptor; the newer call needs unsafe code")]
     pub fn new() -> std::io::Result<Self> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         Ok(Self(AsyncFd::new(timerfd_create(TimerfdClockId::Boottime, flags)?)?))
     }
 
-    /// Resolves at `at`, or at once when that has passed. Each call replaces the one before.
+    /// Resolves at `at`, or immediately if that has passed. Each call replaces the previous one.
     pub async fn until(&self, at: Duration) {
         let zero = Timespec { tv_sec: 0, tv_nsec: 0 };
         let at = Timespec {

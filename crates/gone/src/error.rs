@@ -1,11 +1,11 @@
-//! Why a lock could not be reached or was refused.
+//! Errors of lock stores and lock URLs.
 
 use std::time::Duration;
 
-/// Why a request to the store, or a connection attempt, failed. The request may still have had its effect.
+/// Why a request to the store, or a connection attempt, failed. The request may still have taken effect.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    /// No session, or it broke.
+    /// Connecting failed, or the session broke.
     #[error("{lock}: {what}")]
     Unreachable {
         /// The lock's address, without secrets.
@@ -13,7 +13,7 @@ pub enum LockError {
         /// The operation, and why it failed.
         what: String,
     },
-    /// No answer in time.
+    /// The request timed out.
     #[error("{lock}: no answer within {within:?}")]
     Silent {
         /// The lock's address, without secrets.
@@ -26,34 +26,34 @@ pub enum LockError {
     Answer {
         /// The lock's address, without secrets.
         lock: String,
-        /// The answer, shortened.
+        /// The answer, truncated.
         what: String,
     },
-    /// A file could not be used.
+    /// A file operation failed.
     #[error("{doing} {path}: {source}")]
     File {
-        /// What was being done.
+        /// The operation, such as `reading`.
         doing: &'static str,
-        /// On which file.
+        /// The file or directory.
         path: String,
         /// The underlying error.
         source: std::io::Error,
     },
 }
 
-/// Why the text is not the address of a lock.
+/// Why a lock URL is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
-    /// No `kind:` at its start.
+    /// The URL has no scheme.
     #[error(
         "{0:?} is not a lock URL: write redis://HOST:PORT, rediss://HOST:PORT, consul://HOST:PORT, \
          etcd://HOST:PORT or file:DIR"
     )]
     NoKind(String),
-    /// An unknown kind.
+    /// The scheme is unknown.
     #[error("unknown lock scheme {0:?}; use redis://, rediss://, consul://, etcd:// or file:")]
     UnknownKind(String),
-    /// Something in it is invalid.
+    /// The rest of the URL is invalid.
     #[error("lock {0}")]
     Wrong(#[from] http_fetch::url::UrlError),
 }

@@ -1,4 +1,4 @@
-//! Leases: of many nodes that share a store, at most one holds an id at a time.
+//! Distributed leases: among the nodes that share a lock store, at most one holds an id at a time.
 //!
 //! The decisions are pure and take the time as an argument, so that a seeded simulation can test them with faults. Code
 //! that uses servers, files or clocks is separate.
@@ -11,7 +11,7 @@
 //! | [`message`] | messages to the holder of an id: sender and receiver |
 //! | [`keeper`] | the task that contends for a lease, renews it and reports its state |
 //!
-//! `docs/design/lease.md` says what is promised and what is not.
+//! `docs/design/lease.md` lists the guarantees and their limits.
 
 #![forbid(unsafe_code)]
 

@@ -1,12 +1,12 @@
-//! The library for programs that do the work themselves: a node runs a handler for each id that it holds, and receives
-//! the messages for it.
+//! The high-level API, for programs that do the work in-process: a node runs a handler for each id that it
+//! holds, and receives that id's messages.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let lock = gone::lock::dial("redis://127.0.0.1:6379")?;
 //! let gone = gone::Gone::new("tcp://127.0.0.1:0", lock).await?;
 //! let running = gone.run_one("nightly-report", |mut runner| async move {
-//!     // On one node at a time. Give `runner.token` to whatever is written to.
+//!     // On one node at a time. Pass `runner.token` with every write.
 //!     while let Some(message) = runner.data.recv().await {
 //!         println!("{} bytes", message.len());
 //!     }
@@ -34,7 +34,7 @@ use crate::message::{
     OutboxOptions, SendError, SendOptions, Turn,
 };
 
-/// The shortest time for which a lease is held, so that handlers that end at once do not pass it around rapidly.
+/// Minimum time to hold a lease, so that handlers that return immediately do not make it flap between nodes.
 const MIN_HOLD_TIME: Duration = Duration::from_secs(1);
 /// Timeout for the acknowledgement of a message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,38 +42,39 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Settings of a node.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The times of its leases.
+    /// Lease timing: expiry, renewal interval and grace period.
     pub timing: Timing,
     /// The key that all nodes share, or plain text.
     pub encryption: Encryption,
-    /// `tcp://HOST:PORT` under which the others reach this node; `None` for the address that was bound.
+    /// `tcp://HOST:PORT` at which the others reach this node; `None` for the address that was bound.
     pub advertise: Option<String>,
     /// Limits for messages, for each id.
     pub limits: HolderLimits,
-    /// Take a lease at once where the store has no record of the id: for demos and tests.
+    /// Acquire a lease immediately if the store has no record of the id. For demos and tests.
     pub fresh: bool,
 }
 
 impl Settings {
-    /// An expiry of 30 s and the default bounds.
+    /// An expiry of 30 s and the default limits.
     pub fn new(encryption: Encryption) -> Self {
         let timing = Timing::of(Duration::from_secs(30));
         Self { timing, encryption, advertise: None, limits: HolderLimits::default(), fresh: false }
     }
 }
 
-/// Why an id is not run here.
+/// Why [`Gone::run_one`] failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
     /// This node runs it already.
     #[error("{0} is already running on this node: stop it first")]
     Twice(String),
-    /// The id or the times cannot be used.
+    /// The id or the timing is invalid.
     #[error(transparent)]
     Keeper(#[from] KeeperError),
 }
 
-/// One node of many. When dropped, it takes no more messages; its handlers run until their [`Running`] ends.
+/// A node that contends for leases and exchanges messages. When dropped, it accepts no more messages; its
+/// handlers run until their [`Running`] ends.
 #[derive(Debug)]
 pub struct Gone {
     lock: Arc<dyn Lock>,
@@ -84,8 +85,8 @@ pub struct Gone {
 }
 
 impl Gone {
-    /// A node that takes messages at `listen` (`tcp://IP:PORT`, port 0 for a free one), neither encrypted nor
-    /// authenticated, with an expiry of 30 s. [`Gone::with`] has the rest.
+    /// A node that listens for messages at `listen` (`tcp://IP:PORT`, port 0 for a free one), neither
+    /// encrypted nor authenticated, with an expiry of 30 s. Use [`Gone::with`] for other settings.
     ///
     /// # Errors
     /// When the address cannot be bound.
@@ -112,7 +113,7 @@ impl Gone {
         Ok(Self { lock, inbox, outbox, settings, ids: Arc::default() })
     }
 
-    /// The address under which the other nodes reach this one.
+    /// The address at which the other nodes reach this one.
     pub fn address(&self) -> &str {
         self.settings.advertise.as_deref().unwrap_or(self.inbox.endpoint())
     }
@@ -120,9 +121,9 @@ impl Gone {
     /// Contends for `id`, and runs `handler` on this node whenever it holds the lease. When the handler ends, the node
     /// releases the lease and contends for it again.
     ///
-    /// [`Runner::exit`] tells the handler to end. At the deadline, its future is dropped, which only works where it
-    /// awaits. If the work can block or spawn other work, check [`Runner::extend`] before each effect, pass the token
-    /// along, or use gone-runner, which kills a process.
+    /// [`Runner::exit`] tells the handler to end. At the deadline, its future is dropped, which works only at
+    /// an await point. If the work can block or spawn other work, check [`Runner::extend`] before each
+    /// effect, pass the token along, or use gone-runner, which kills a process.
     ///
     /// # Errors
     /// [`RunError`].
@@ -165,11 +166,11 @@ impl Gone {
         Ok(Running { stopper, task: Some(task) })
     }
 
-    /// Sends a message to the holder of `id`, and waits up to 10 s until its handler has taken it. Messages from this
-    /// node to one id arrive in the order of the calls.
+    /// Sends a message to the holder of `id`, and waits up to 10 s until its handler has accepted it.
+    /// Messages from this node to one id arrive in the order of the calls.
     ///
     /// # Errors
-    /// [`SendError`]; it says whether the message may have been taken.
+    /// [`SendError`]; it says whether the message may have been delivered.
     pub async fn send_data(&self, id: &str, data: impl Into<Bytes>) -> Result<Delivered, SendError> {
         self.send_with(
             id,
@@ -179,7 +180,7 @@ impl Gone {
         .await
     }
 
-    /// Sends a message with other timeouts, for example to wait through a change of holders.
+    /// Sends a message with custom options, for example to wait out a fail-over.
     ///
     /// # Errors
     /// [`SendError`].
@@ -218,17 +219,17 @@ pub struct Running {
 }
 
 impl Running {
-    /// Whether contending has ended, for example because others use this id with another expiry.
+    /// Whether contending has ended, for example because others use this id with a different expiry.
     pub fn is_over(&self) -> bool {
         self.task.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
     /// Tells the handler to end, waits for it up to its deadline, and releases the lease: another node takes
-    /// over at once.
+    /// over immediately.
     pub async fn stop(mut self) {
         self.stopper.stop();
         if let Some(task) = self.task.take() {
-            // It ends by itself or with the runtime.
+            // The task ends on its own, or with the runtime.
             let _ = task.await;
         }
     }
@@ -245,7 +246,7 @@ impl Drop for Running {
 /// Passed to the handler each time this node gets the lease.
 #[derive(Debug)]
 pub struct Runner {
-    /// The id.
+    /// The id of the lease.
     pub id: Arc<str>,
     /// The fencing token. Every later holder has a greater one.
     pub token: u64,
@@ -255,7 +256,7 @@ pub struct Runner {
     pub exit: Exit,
 }
 
-/// The lease is not held any more, or about to end.
+/// The lease is lost, or about to expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the lease is lost: stop now, another node may take over")]
 pub struct Lost;
@@ -293,13 +294,13 @@ impl Exit {
 pub struct Data {
     messages: Turn,
     fetched: VecDeque<Delivery>,
-    /// The number of the last message that was given out.
+    /// The number of the last message that was returned.
     given: u64,
 }
 
 impl Data {
-    /// The next message; `None` when this node no longer holds the id. Acknowledges all earlier messages to their
-    /// senders. Safe to cancel.
+    /// The next message; `None` when this node no longer holds the id. Acknowledges all earlier messages to
+    /// their senders. Cancel-safe.
     pub async fn recv(&mut self) -> Option<Bytes> {
         self.recv_delivery().await.map(|delivery| delivery.data)
     }
@@ -319,10 +320,10 @@ impl Data {
         Some(delivery)
     }
 
-    /// Acknowledges all messages that were given out so far, if the lease is still held.
+    /// Acknowledges all messages that were returned so far, if the lease is still held.
     pub fn acknowledge(&self) {
         if self.given > 0 {
-            // Only what was given out is ever acknowledged.
+            // Only what was returned is ever acknowledged.
             let _ = self.messages.acknowledge(self.given);
         }
     }

@@ -8,7 +8,7 @@
 //! let handle = Keeper::new(lock, "nightly-report", Options::default())?.start()?;
 //! handle
 //!     .run_while_held(|lease| async move {
-//!         // Give `lease.token` to whatever is written to; end soon after `lease.stopping()`.
+//!         // Pass `lease.token` with every write; return soon after `lease.stopping()`.
 //!         lease.stopping().await;
 //!     })
 //!     .await;
@@ -32,7 +32,7 @@ use crate::lock::{Id, Lock};
 
 pub use run_while_held::Turn;
 
-/// The latest orders for the child. They replace earlier ones that were not taken, so nothing queues.
+/// The latest orders for the child. They overwrite undelivered ones, so nothing queues up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct DesiredChild {
     /// Number of starts so far.
@@ -41,16 +41,16 @@ struct DesiredChild {
     armed: Option<(Duration, Duration)>,
 }
 
-/// How to contend.
+/// Options of a contender.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The times.
+    /// Lease timing: expiry, renewal interval and grace period.
     pub timing: Timing,
-    /// The holder's address for messages; empty when it takes none.
+    /// The holder's address for messages; empty if it accepts none.
     pub address: String,
-    /// Take the lease at once where the store has no record of the id: for demos and tests.
+    /// Acquire the lease immediately if the store has no record of the id. For demos and tests.
     pub fresh: bool,
-    /// Legacy (go-one) nodes contend too. `address` must be the one that they know.
+    /// Legacy (go-one) nodes contend too. `address` must be one that they can send to.
     pub compat: bool,
 }
 
@@ -61,32 +61,32 @@ impl Default for Options {
     }
 }
 
-/// Why contending could not begin.
+/// Why a contender could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum KeeperError {
-    /// The id cannot be used.
+    /// The id is invalid.
     #[error("{0}")]
     Id(String),
-    /// The times cannot be safe.
+    /// The timing is unsafe, or the store does not support it.
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
     Unsafe(Vec<Unsafe>),
     /// Legacy nodes need an address.
     #[error("compat requires an address that go-one nodes can send to")]
     NoAddress,
-    /// The process has no descriptor left for a timer.
+    /// The process is out of file descriptors, so it cannot create a timer.
     #[error("cannot create a timer: {0}")]
     Timer(std::io::Error),
 }
 
-/// Orders for the child.
+/// Orders for the child: the process or in-process task that the lease protects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// SIGTERM at `stop_at` and SIGKILL at `kill_at` (CLOCK_BOOTTIME), until the next such order. A time that has
-    /// passed means at once.
+    /// SIGTERM at `stop_at` and SIGKILL at `kill_at` (CLOCK_BOOTTIME), until the next such order. A time in
+    /// the past means immediately.
     Arm {
-        /// SIGTERM.
+        /// When to send SIGTERM.
         stop_at: Duration,
-        /// SIGKILL.
+        /// When to send SIGKILL.
         kill_at: Duration,
     },
     /// Start the child; the guard was armed just before.
@@ -108,10 +108,10 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Checks the id and the times.
+    /// Validates the id and the timing.
     ///
     /// # Errors
-    /// [`KeeperError`], with every problem of the times at once.
+    /// [`KeeperError`], which lists all timing problems together.
     pub fn new(lock: Arc<dyn Lock>, id: &str, options: Options) -> Result<Self, KeeperError> {
         let id = Id::new(id).map_err(KeeperError::Id)?;
         let mut problems = options.timing.problems();
@@ -122,28 +122,29 @@ impl Keeper {
         if options.compat && options.address.is_empty() {
             return Err(KeeperError::NoAddress);
         }
-        // 128 random bits, so that no other process has this name, not even a restarted one on the same address.
+        // 128 random bits, so that no other process has this owner name, not even a restarted one on the same
+        // address.
         let owner = format!("{:032x}", rand::random::<u128>());
         let stop_grace = options.timing.grace;
         Ok(Self { lock, id, options, owner, once: false, stop_grace })
     }
 
-    /// For a job that all hosts start at the same time, but that must run only once. Contending ends by itself
-    /// ([`End::Stopped`](crate::lease::End::Stopped)) when another host runs the job or just did, and after this one
-    /// did.
+    /// For a job that all hosts start at the same time, but that must run only once. Contending ends
+    /// ([`End::Stopped`](crate::lease::End::Stopped)) when another host is running the job or has just run
+    /// it, or after this host has run it.
     #[must_use]
     pub fn once(self) -> Self {
         Self { once: true, ..self }
     }
 
-    /// How long the child may take to end when the lease is given up, if not the grace. It may exceed the expiry,
+    /// Sets a separate grace period for when the lease is given up voluntarily. It may exceed the expiry,
     /// because the lease is renewed meanwhile.
     #[must_use]
     pub fn stop_within(self, stop_grace: Duration) -> Self {
         Self { stop_grace, ..self }
     }
 
-    /// Starts to contend, on a task of the current tokio runtime.
+    /// Starts contending, in a task on the current tokio runtime.
     ///
     /// # Errors
     /// [`KeeperError::Timer`].
@@ -192,13 +193,13 @@ impl Handle {
         self.states.clone()
     }
 
-    /// Why the store cannot be reached; `None` while it answers. During an outage, the lease is held until its
-    /// deadline.
+    /// Why the store cannot be reached; `None` while it is reachable. During an outage, the lease is held
+    /// until its deadline.
     pub fn outages(&self) -> watch::Receiver<Option<String>> {
         self.outages.clone()
     }
 
-    /// The token and the deadline, if the lease is held at this moment. To be checked before each acknowledgement.
+    /// The token and the deadline, if the lease is held at this moment. Check it before each acknowledgement.
     pub fn held(&self) -> Option<(u64, Duration)> {
         match *self.states.borrow() {
             State::Held { token, stop_at, deadline } if clock::now() < stop_at => Some((token, deadline)),
@@ -209,7 +210,7 @@ impl Handle {
     /// The next order for the child; `None` when contending has ended. After a start, call [`Handle::child_dead`] when
     /// the child and its descendants are dead.
     ///
-    /// A later [`Order::Arm`] replaces one that was not taken. Safe to cancel.
+    /// A later [`Order::Arm`] replaces an undelivered one. Cancel-safe.
     pub async fn order(&mut self) -> Option<Order> {
         loop {
             let now = *self.desired_child.borrow_and_update();
@@ -225,8 +226,8 @@ impl Handle {
         }
     }
 
-    /// Releases the lease as soon as the child is dead, and contends again after `pause`. For a child that ended or is
-    /// unhealthy.
+    /// Releases the lease as soon as the child is dead, and contends again after `pause`. For a child that
+    /// exited or is unhealthy.
     pub fn give_up(&self, pause: Duration) {
         let _ = self.inputs.send(Input::GiveUp { pause });
     }
@@ -236,7 +237,7 @@ impl Handle {
         let _ = self.inputs.send(Input::Stop);
     }
 
-    /// Calls [`Handle::stop`] from another task.
+    /// Returns a way to call [`Handle::stop`] from another task.
     pub fn stopper(&self) -> Stopper {
         Stopper(self.inputs.clone())
     }
@@ -246,7 +247,7 @@ impl Handle {
         let _ = self.inputs.send(Input::ChildDead);
     }
 
-    /// The descriptor for the guard, where the kernel keeps the lease; see [`Lock::descriptor`].
+    /// The descriptor to pass to the guard if the lease is a kernel lock; see [`Lock::descriptor`].
     pub fn descriptor(&self) -> Option<std::os::fd::OwnedFd> {
         self.lock.descriptor(&self.id)
     }
@@ -257,7 +258,7 @@ impl Handle {
 pub struct Stopper(mpsc::UnboundedSender<Input>);
 
 impl Stopper {
-    /// As [`Handle::stop`].
+    /// Same as [`Handle::stop`].
     pub fn stop(&self) {
         let _ = self.0.send(Input::Stop);
     }

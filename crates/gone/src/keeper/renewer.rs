@@ -15,9 +15,9 @@ use crate::lock::{Id, Listener, Lock, News, Session};
 
 use super::DesiredChild;
 
-/// Shortest time between two log lines about one outage.
+/// Minimum interval between log lines about one outage.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// Notifications of the store that can be queued.
+/// Capacity of the queue of store notifications.
 const MAX_NOTIFICATIONS: usize = 16;
 
 type Opened = Result<Box<dyn Session>, LockError>;
@@ -44,7 +44,7 @@ pub(super) struct LeaseRenewer {
     state: watch::Sender<State>,
     session: Option<Box<dyn Session>>,
     operation: StoreOperation,
-    /// Counts sessions. Notifications of earlier ones are ignored.
+    /// Incremented for each session. Notifications from earlier sessions are ignored.
     session_number: u64,
     notify: mpsc::Sender<(u64, News)>,
     notifications: mpsc::Receiver<(u64, News)>,
@@ -179,7 +179,7 @@ impl LeaseRenewer {
         (self.session, self.operation) = (None, StoreOperation::Idle);
     }
 
-    /// Logs an outage at once, and a changed reason after [`LOG_INTERVAL`].
+    /// Logs an outage immediately, and a changed reason after [`LOG_INTERVAL`].
     fn report_outage(&mut self, error: &LockError) {
         let (why, now) = (error.to_string(), clock::now());
         let before = self.outage.send_replace(Some(why.clone()));

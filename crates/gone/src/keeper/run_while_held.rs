@@ -10,7 +10,7 @@ use crate::lease::State;
 
 use super::{Handle, Order};
 
-/// One period of holding the lease.
+/// One lease term: from acquisition until release or loss.
 #[derive(Clone, Debug)]
 pub struct Turn {
     /// The fencing token.
@@ -22,7 +22,7 @@ pub struct Turn {
 impl Turn {
     /// Resolves when the work must end: the lease was given up or is running out.
     pub async fn stopping(&self) {
-        // An error means that the sender is gone, which is the end too.
+        // An error means that the sender was dropped, which also ends the work.
         let _ = self.stopping.clone().wait_for(|stopping| *stopping).await;
     }
 
@@ -34,11 +34,12 @@ impl Turn {
 }
 
 impl Handle {
-    /// Runs `work` whenever the lease is held, until contending ends. [`Turn::stopping`] tells the future to end; at
-    /// the deadline it is dropped. When it ends by itself, the lease is released and contended for again.
+    /// Runs `work` whenever the lease is held, until contending ends. [`Turn::stopping`] tells the future to
+    /// end; at the deadline it is dropped. When it completes on its own, the lease is released and contended
+    /// for again.
     ///
-    /// A future can only be dropped where it awaits. Work that blocks its thread or runs in other tasks continues. If
-    /// that matters, run it as a child process under a guard.
+    /// A future can be dropped only at an await point. Work that blocks its thread or runs in other tasks
+    /// continues. If that matters, run it as a child process under a guard.
     pub async fn run_while_held<F, W>(mut self, mut work: F)
     where
         F: FnMut(Turn) -> W,
@@ -61,7 +62,7 @@ impl Handle {
         }
     }
 
-    /// Runs the work for one lease. True when it ended by itself.
+    /// Runs the work for one lease. Returns true if it completed on its own.
     async fn run_work(
         &mut self,
         work: impl Future<Output = ()>,

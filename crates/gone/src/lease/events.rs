@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::rules::{Reply, Request, Standing};
 
-/// The number of a request; each is used once.
+/// Identifies a request; never reused.
 pub type RequestId = u64;
 
 /// An input of the state machine.
@@ -12,9 +12,9 @@ pub type RequestId = u64;
 pub enum Input {
     /// Time has passed.
     Tick,
-    /// There is a session with the store.
+    /// A session with the store was established.
     Connected,
-    /// There is no session: connecting failed, or the session broke.
+    /// Connecting failed, or the session broke.
     Disconnected,
     /// The store answered.
     Answered {
@@ -23,16 +23,16 @@ pub enum Input {
         /// The answer.
         reply: Reply,
     },
-    /// The store announced that the record changed: renewed, released, or gone.
+    /// The store reported that the record changed: renewed, released or deleted.
     Changed,
     /// The child is unhealthy or has ended. Release the lease when it is dead, and contend again after a pause.
     GiveUp {
-        /// The pause.
+        /// How long to wait before contending again.
         pause: Duration,
     },
-    /// Release the lease when the child is dead, and end.
+    /// Release the lease when the child is dead, and stop contending.
     Stop,
-    /// The child and all it started are dead, or never ran.
+    /// The child and all its descendants are dead, or it never started.
     ChildDead,
 }
 
@@ -45,20 +45,20 @@ pub enum Command {
     Hangup,
     /// Send this request to the store. Pass the answer as [`Input::Answered`] with the same number.
     Send {
-        /// The number.
+        /// Identifies the request.
         id: RequestId,
         /// The request.
         request: Request,
     },
-    /// Set the guard's deadlines: SIGTERM at `stop_at`, SIGKILL at `kill_at`, until the next such command. Times that
-    /// have passed mean at once.
+    /// Set the guard's deadlines: SIGTERM at `stop_at`, SIGKILL at `kill_at`, until the next such command. A
+    /// time in the past means immediately.
     Arm {
-        /// SIGTERM.
+        /// When to send SIGTERM.
         stop_at: Duration,
-        /// SIGKILL.
+        /// When to send SIGKILL.
         kill_at: Duration,
     },
-    /// Start the child. The deadlines are set.
+    /// Start the child. Its deadlines have already been set.
     Start {
         /// The fencing token.
         token: u64,
@@ -68,11 +68,11 @@ pub enum Command {
 /// Why contending ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// As requested.
+    /// The caller stopped it, or a [`once`](super::Lease::once) contender is done.
     Stopped,
-    /// Others use the same id with another expiry.
+    /// Other contenders use the same id with a different expiry.
     OtherExpiry {
-        /// Theirs.
+        /// The expiry in the record.
         recorded: Duration,
     },
 }
@@ -87,7 +87,7 @@ pub enum State {
         /// The holder's address for messages; empty when unknown.
         holder: String,
     },
-    /// Pausing after a child that ended.
+    /// Backing off after giving up the lease.
     Away {
         /// When it contends again.
         until: Duration,
@@ -110,6 +110,6 @@ pub enum State {
     },
     /// The child is dead, and the lease is being released.
     Releasing,
-    /// Over.
+    /// Contending has ended.
     Ended(End),
 }

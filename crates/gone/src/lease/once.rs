@@ -6,9 +6,9 @@ use super::rules::{Standing, View};
 use super::state_machine::Lease;
 
 impl Lease {
-    /// Makes it end by itself when another runner has taken, renewed or released the lease since the first read, or
-    /// after it has held the lease itself. A lease that is not renewed belongs to a dead holder, and is taken after one
-    /// expiry as usual.
+    /// Makes the contender stop when another runner has acquired, renewed or released the lease since the
+    /// first read, or after it has held the lease itself. A lease that is not renewed belongs to a dead
+    /// holder, and is taken over after one expiry as usual.
     #[must_use]
     pub fn once(self) -> Self {
         Self { once: true, ..self }
@@ -20,8 +20,8 @@ impl Lease {
         before.state != view.seen && self.is_owned_by_another(view)
     }
 
-    /// Whether the store refused a takeover although the record was unchanged for long enough. The holder then is
-    /// alive.
+    /// Whether the store refused a takeover although the record was unchanged for long enough. That means
+    /// that the holder is alive.
     pub(super) fn is_refused(&self, sent: Duration, view: &View) -> bool {
         self.once && self.takeover_state(sent).is_some() && self.is_owned_by_another(view)
     }
@@ -30,8 +30,9 @@ impl Lease {
         !view.owner.is_empty() && view.owner != self.terms.owner
     }
 
-    /// Whether it may only read the record. It must not take a lease that was just released, so it reads an expired one
-    /// once more before it takes it, because earlier reads may have failed.
+    /// Whether the next request must be a read instead of an acquire. The contender must not acquire a lease
+    /// that was just released. So it reads an expired record once more before taking over, because earlier
+    /// reads may have failed.
     pub(super) fn may_only_read(&self, now: Duration) -> bool {
         self.once
             && self.observed.is_some()

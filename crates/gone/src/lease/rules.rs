@@ -1,14 +1,15 @@
 //! The rules of the store: how each request changes the record.
 //!
-//! A lease never ends by the store's clock, which can be set and changes with a fail-over. A runner takes over an
-//! unreleased lease only after it has seen the record unchanged for one expiry, on its own clock.
+//! A lease never expires by the store's clock, which can be stepped and changes with a fail-over. A runner
+//! takes over an unreleased lease only after it has seen the record unchanged for one expiry, on its own
+//! clock.
 //!
 //! [`decide`] defines the rules. The file driver and the simulated store call it. The Redis driver has the same rules
 //! as Lua scripts, and a test compares the two.
 
 use std::time::Duration;
 
-/// What the store keeps of one id, without a time to live.
+/// The lease record of one id. It has no TTL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The token of the last lease; every new lease has a greater one.
@@ -17,38 +18,38 @@ pub struct Record {
     pub owner: String,
     /// The owner's address for messages.
     pub address: String,
-    /// The expiry that the lease was taken with, in milliseconds.
+    /// The expiry that the lease was acquired with, in milliseconds.
     pub expiry_ms: u64,
     /// When the lease is likely to end, by the store's clock, in microseconds since 1970.
     pub end_us: u64,
-    /// When the record was last written, by the store's clock, but always later than the last time. Identifies the
-    /// state together with the token.
+    /// When the record was last written, by the store's clock, but strictly increasing. Together with the
+    /// token, it identifies the record's state.
     pub written_us: u64,
-    /// The owner gave the lease back.
+    /// Whether the owner released the lease.
     pub released: bool,
-    /// The run of the store (the server process) that wrote the record.
+    /// The run id of the server process that wrote the record.
     pub run: String,
 }
 
-/// The key for which legacy (go-one) nodes contend: a value with a time to live.
+/// The key for which legacy (go-one) nodes contend: a value with a TTL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LegacyKey {
     /// The address of the node that set it.
     pub value: String,
-    /// When it ends, by the store's clock.
+    /// When it expires, by the store's clock.
     pub end_us: u64,
 }
 
-/// All that the store has of one id.
+/// Everything stored for one id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kept {
-    /// The record.
+    /// `None` for a new id, or after a data loss.
     pub record: Option<Record>,
     /// The key of legacy nodes; only contenders with `compat` use it.
     pub legacy: Option<LegacyKey>,
 }
 
-/// The store at one moment.
+/// The store's time and run id while it handles a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Scene<'a> {
     /// Its clock, in microseconds since 1970.
@@ -62,7 +63,7 @@ pub struct Scene<'a> {
 pub struct Contender {
     /// Unique to this process and id; empty for a reader.
     pub owner: String,
-    /// Where it takes messages.
+    /// Its address for messages.
     pub address: String,
     /// Its expiry in milliseconds.
     pub expiry_ms: u64,
@@ -77,25 +78,25 @@ pub struct Seen(pub String);
 /// A request to the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// The lease, if it is free.
+    /// Acquires the lease if it is free.
     Acquire {
         /// The record had this state for a whole expiry on the contender's own clock, so it may be taken over.
         observed: Option<Seen>,
-        /// The greatest token that the contender has seen.
+        /// The highest token that the contender has seen.
         floor: u64,
-        /// Take the lease at once where there is no record.
+        /// Acquire the lease immediately if there is no record.
         fresh: bool,
     },
-    /// The lease for another expiry.
+    /// Extends the lease to one expiry from now.
     Renew {
-        /// Of the lease that is held.
+        /// The fencing token of the lease to renew.
         token: u64,
-        /// When it ends, as the store said.
+        /// The lease's end, as the store last reported it.
         end_us: u64,
     },
-    /// The end of the lease.
+    /// Releases the lease.
     Release {
-        /// Of the lease that was held.
+        /// The fencing token of the lease to release.
         token: u64,
     },
     /// Reads the record.
@@ -107,18 +108,18 @@ pub enum Request {
 pub enum Standing {
     /// There is no record: a new id, or a store that lost it.
     Unknown,
-    /// Anybody may take it.
+    /// Any contender may acquire it.
     Free,
     /// A runner holds it.
     Held,
-    /// Nobody may take it until the record is unchanged for its expiry. The holder did not renew it in time, or there
-    /// may be a lease that the store does not know of.
+    /// It cannot be acquired until the record has been unchanged for its expiry. The holder did not renew it
+    /// in time, or there may be a lease that the store does not know of.
     Quarantine,
     /// A legacy node holds its key.
     Foreign,
 }
 
-/// The record as one reply shows it.
+/// A snapshot of the record, as returned in a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     /// Status of the lease.
@@ -143,21 +144,21 @@ pub struct View {
 pub enum Reply {
     /// The contender holds the lease.
     Acquired {
-        /// Greater than every token before.
+        /// Greater than every earlier token.
         token: u64,
         /// When the lease ends, by the store's clock.
         end_us: u64,
     },
     /// The lease is not available now.
     Busy(View),
-    /// The lease is held, or quarantined, with another expiry.
+    /// The lease is held, or quarantined, with a different expiry.
     OtherExpiry {
         /// That expiry, in milliseconds.
         recorded_ms: u64,
     },
     /// The lease was renewed.
     Renewed {
-        /// When it ends now.
+        /// The new end of the lease, by the store's clock.
         end_us: u64,
     },
     /// The contender does not hold the lease any more, and must stop.
@@ -234,7 +235,7 @@ impl Kept {
     }
 }
 
-/// Decides a request, and changes the stored state. Returns the reply, and whether to announce a release.
+/// Applies a request to the stored state. Returns the reply, and whether to announce a release.
 pub fn decide(kept: &mut Kept, scene: &Scene<'_>, from: &Contender, request: &Request) -> (Reply, bool) {
     if kept.legacy.as_ref().is_some_and(|key| key.end_us <= scene.now_us) {
         kept.legacy = None;
@@ -260,14 +261,14 @@ fn acquire(
     let record = match &kept.record {
         None if fresh => None,
         Some(record) if record.run == scene.run && (record.token >= floor || fresh) => Some(record.clone()),
-        // No record, one of another server process, or one older than a lease that the contender has seen. This store
-        // may not know of all leases.
+        // There is no record, or it comes from another server process, or it is older than a lease that the
+        // contender has seen. So this store may have lost a lease.
         before => Some(Record::quarantine(before.as_ref(), floor, from.expiry_ms, scene)),
     };
     if let Some(record) = &record {
         kept.record = Some(record.clone());
         if !record.released && observed != Some(&record.seen()) {
-            // Once the holder is dead, its expiry no longer binds others. Nor does that of a quarantine.
+            // Only a live holder forces others to use its expiry; a dead one or a quarantine does not.
             let lives = !record.owner.is_empty() && scene.now_us < record.end_us;
             if lives && record.expiry_ms != from.expiry_ms {
                 return Reply::OtherExpiry { recorded_ms: record.expiry_ms };
@@ -278,7 +279,7 @@ fn acquire(
     if from.compat && kept.legacy.is_some() {
         return Reply::Busy(kept.view(scene, true));
     }
-    // No token is below the clock, even if the store has lost its data.
+    // The clock is a lower bound, so that tokens grow even after the store has lost its data.
     let above = record.map_or(0, |record| record.token).max(floor) + 1;
     let token = above.max(scene.now_us / 1000);
     Reply::Acquired { token, end_us: hold(kept, scene, from, token) }
@@ -290,7 +291,8 @@ fn renew(kept: &mut Kept, scene: &Scene<'_>, from: &Contender, token: u64, end_u
         Some(record) if record.run == scene.run && !record.owner.is_empty() => {
             record.token == token && record.owner == from.owner && !record.released
         }
-        // The store lost this lease, or knows only an older one. While this lease runs, nobody else can have one.
+        // The store lost this lease, or knows only an older one. Until this lease expires, no other contender
+        // can have one.
         Some(record) => record.token <= token && in_time,
         None => in_time,
     };

@@ -13,11 +13,12 @@ const FIRST_REDIAL: Duration = Duration::from_millis(10);
 /// Settings of a contender.
 #[derive(Clone, Debug)]
 pub struct Terms {
-    /// The times, without [problems](Timing::problems).
+    /// Lease timing, which must be free of [problems](Timing::problems).
     pub timing: Timing,
     /// The owner in the record; unique to this process.
     pub owner: String,
-    /// Take the lease at once where the store has no record and this runner has seen none: for demos and tests.
+    /// Acquire the lease immediately if the store has no record and this runner has never seen one. For demos
+    /// and tests.
     pub fresh: bool,
     /// Polling interval for a store without notifications.
     pub look_every: Option<Duration>,
@@ -46,12 +47,12 @@ pub(super) enum LeasePhase {
     BackingOff {
         until: Duration,
     },
-    /// Ending, but a request for the lease is pending.
+    /// Stopping, but an acquire request is still pending.
     Cancelling,
     Held(LeaseGrant),
     Stopping {
         grant: LeaseGrant,
-        /// End of the grace, unless the deadline comes first.
+        /// End of the grace period, unless the deadline comes first.
         kill_at: Duration,
         /// Another runner may hold it, so it is neither renewed nor released.
         lost: bool,
@@ -96,13 +97,14 @@ pub struct Lease {
     pub(super) connection: StoreConnection,
     pub(super) redial: Backoff,
     pub(super) last_id: RequestId,
-    /// The greatest token seen, so that a store that lost its data gives no smaller one.
+    /// The highest token seen, so that a store that lost its data cannot issue a lower one.
     pub(super) floor: u64,
     /// The token of the last lease that was held.
     pub(super) last_held: u64,
     pub(super) next_read_at: Duration,
     pub(super) observed: Option<ObservedRecord>,
-    /// The record names this process as owner, from a request whose answer was lost. It may be taken at once.
+    /// The record names this process as owner, from a request whose answer was lost. It may be acquired
+    /// immediately.
     pub(super) orphan: Option<Seen>,
     /// The record changed since the pending request was sent.
     pub(super) record_changed: bool,
@@ -119,7 +121,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Starts to contend at `now`.
+    /// Starts contending at `now`.
     pub fn new(terms: Terms, now: Duration) -> Self {
         let redial = Backoff::new(FIRST_REDIAL, terms.timing.longest_redial());
         let stop_grace = terms.timing.grace;
@@ -144,7 +146,8 @@ impl Lease {
         }
     }
 
-    /// Sets another grace for a requested stop. It may exceed the expiry, because the lease is renewed meanwhile.
+    /// Sets a separate grace period for a requested stop. It may exceed the expiry, because the lease is
+    /// renewed meanwhile.
     #[must_use]
     pub fn stop_within(self, stop_grace: Duration) -> Self {
         Self { stop_grace, ..self }
@@ -152,7 +155,7 @@ impl Lease {
 
     /// Handles one input at `now`, with `chance` from 0 to 1 for jitter, and returns the commands to perform.
     pub fn handle(&mut self, now: Duration, input: Input, chance: f64) -> Vec<Command> {
-        // First end what has expired, regardless of the input.
+        // Handle expired deadlines first, whatever the input.
         self.end_expired(now);
         match input {
             Input::Tick => {}
@@ -208,14 +211,14 @@ impl Lease {
         }
     }
 
-    /// The greatest token that was seen.
+    /// The highest fencing token seen so far.
     pub fn floor(&self) -> u64 {
         self.floor
     }
 
     fn answered(&mut self, now: Duration, id: RequestId, reply: Reply) {
         let StoreConnection::Up { pending } = &mut self.connection else { return };
-        // Ignore answers to requests that were given up.
+        // Ignore answers to requests that were abandoned.
         let Some(pending) = pending.take_if(|pending| pending.id == id) else { return };
         self.redial.reset();
         match reply {
@@ -264,7 +267,8 @@ impl Lease {
         self.floor = self.floor.max(view.token);
         self.last = Some((view.standing, view.address.clone()));
         let own = view.standing == Standing::Held && view.owner == self.terms.owner;
-        // Not a lease that is over: a delayed renewal restores it in a store that has lost a newer one.
+        // Exclude leases that we already held: a delayed renewal can restore one in a store that has lost a
+        // newer lease.
         let orphan = own && view.token > self.last_held;
         if let LeasePhase::Cancelling = self.phase {
             if !orphan {
@@ -292,7 +296,7 @@ impl Lease {
         };
     }
 
-    /// When to read the record again, if there is no notification before.
+    /// When to read the record again, unless a notification arrives first.
     fn next_read_after(&self, now: Duration, sent: Duration, view: &View) -> Duration {
         if let Some(every) = self.terms.look_every {
             return now + every;
@@ -311,7 +315,8 @@ impl Lease {
     fn renewed(&mut self, now: Duration, sent: Duration, end: u64) {
         let timing = self.terms.timing;
         let deadline = sent + timing.kill_after();
-        // Another runner may have held it since, and the store have lost that lease and restored this one.
+        // Another runner may have held the lease since then, and the store may have lost that lease and
+        // restored ours.
         let over = |grant: &LeaseGrant| now >= grant.sent + timing.kill_after();
         match &mut self.phase {
             LeasePhase::Stopping { grant, lost, .. } if over(grant) => *lost = true,

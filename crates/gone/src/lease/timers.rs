@@ -59,7 +59,7 @@ impl Lease {
             }
             _ => {}
         }
-        // A renewal would restore a lease that is over in a store that has lost a newer one.
+        // Stop renewing: in a store that has lost a newer lease, a renewal would restore this expired one.
         if let LeasePhase::Stopping { grant, .. } = &mut self.phase
             && now >= grant.sent + timing.kill_after()
         {
@@ -99,7 +99,8 @@ impl Lease {
         }
     }
 
-    /// The session is gone, and with it any pending answer. Connect and send the request again.
+    /// The session is lost, and with it any pending answer. Schedules a reconnect, after which the request is
+    /// sent again.
     pub(super) fn connection_lost(&mut self, now: Duration, chance: f64) {
         if let StoreConnection::Down { .. } = self.connection {
             return;
@@ -108,7 +109,7 @@ impl Lease {
         self.confirmed = false;
         match &self.phase {
             LeasePhase::Cancelling => self.end(End::Stopped),
-            // Notifications may have been missed, so read at once. A renewal that is due stays due.
+            // Notifications may have been missed, so read immediately. A renewal that is due stays due.
             _ => self.next_read_at = self.next_read_at.min(now),
         }
     }

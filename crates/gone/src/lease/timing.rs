@@ -3,13 +3,13 @@
 use std::fmt;
 use std::time::Duration;
 
-/// The shortest expiry. Below it, normal delays of a machine are as long as the lease.
+/// Minimum expiry. Below it, ordinary scheduling delays are as long as the lease.
 const SHORTEST: Duration = Duration::from_secs(1);
-/// The longest expiry. The end of a lease in microseconds is still an exact number in every store.
+/// Maximum expiry. Up to it, every store can represent a lease's end in microseconds exactly.
 const LONGEST: Duration = Duration::from_secs(24 * 3600);
-/// Fixed part of the margin: the time that a killed process takes to end.
+/// Fixed part of the margin: the time that a killed process takes to exit.
 const MARGIN_BASE: Duration = Duration::from_millis(50);
-/// The margin also has 1/100 of the expiry, because clocks may differ in rate by that much.
+/// The margin also includes 1/100 of the expiry, to cover clock drift.
 const MARGIN_SHARE: u32 = 100;
 /// Time from the release or end of a lease to a new holder.
 const HANDOVER: Duration = Duration::from_millis(100);
@@ -21,20 +21,20 @@ pub struct Timing {
     pub expiry: Duration,
     /// Interval between two renewals.
     pub extend_every: Duration,
-    /// From SIGTERM to SIGKILL.
+    /// Time between SIGTERM and SIGKILL.
     pub grace: Duration,
-    /// By how much the deadline comes before the expiry: 1 % of it and 50 ms, for clocks that differ in
-    /// rate, and the time a killed process takes to end.
+    /// How long before the expiry the deadline comes: 1% of the expiry for clock drift, plus 50 ms for a
+    /// killed process to exit.
     pub margin: Duration,
 }
 
-/// Why the timing is refused.
+/// Why a timing is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsafe {
-    /// Too short or too long.
+    /// The expiry is out of range.
     #[error("expiry {0:?} is not between {SHORTEST:?} and {LONGEST:?}")]
     Expiry(Duration),
-    /// The store cannot do it.
+    /// The store does not support this expiry.
     #[error("expiry {expiry:?} is not supported by this lock store: {why}")]
     Store {
         /// As configured.
@@ -48,7 +48,7 @@ pub enum Unsafe {
         /// Why, and what to do.
         why: &'static str,
     },
-    /// The child could not be given its grace within the lease.
+    /// The grace period does not fit within the lease.
     #[error("grace {grace:?} must be shorter than expiry {expiry:?} minus the margin {margin:?}")]
     Grace {
         /// As configured.
@@ -58,7 +58,7 @@ pub enum Unsafe {
         /// As derived from the expiry.
         margin: Duration,
     },
-    /// The child would be stopped before a renewal could have been repeated once.
+    /// The child would be stopped before a failed renewal could be retried.
     #[error(
         "extend-every {extend_every:?} is too long: the holder stops {stop_after:?} after its last renewal, \
          and needs time to retry a failed one; at most {most:?} is safe"
@@ -66,18 +66,19 @@ pub enum Unsafe {
     ExtendEvery {
         /// As configured.
         extend_every: Duration,
-        /// When SIGTERM comes.
+        /// Time from a renewal to SIGTERM.
         stop_after: Duration,
-        /// The longest that leaves time for a second attempt.
+        /// The longest interval that leaves time for a retry.
         most: Duration,
     },
-    /// Nothing would ever be renewed.
+    /// The renewal interval is below 10 ms.
     #[error("extend-every must be at least 10ms")]
     NoPause,
 }
 
 impl Timing {
-    /// The times for an expiry: renewed at a third of it, grace a quarter of it but at most 5 s.
+    /// Default timing for an expiry: the renewal interval is a third of it, and the grace period a quarter,
+    /// up to 5 s.
     pub fn of(expiry: Duration) -> Self {
         Self {
             expiry,
@@ -87,12 +88,12 @@ impl Timing {
         }
     }
 
-    /// With another renewal interval.
+    /// Overrides the renewal interval.
     pub fn extend_every(self, extend_every: Duration) -> Self {
         Self { extend_every, ..self }
     }
 
-    /// With another grace.
+    /// Overrides the grace period.
     pub fn grace(self, grace: Duration) -> Self {
         Self { grace, ..self }
     }
@@ -119,12 +120,12 @@ impl Timing {
         self.request_timeout()
     }
 
-    /// The longest pause between two connection attempts: a sixtieth of the expiry, from 50 to 500 ms.
+    /// Maximum reconnect back-off: a sixtieth of the expiry, from 50 to 500 ms.
     pub fn longest_redial(&self) -> Duration {
         (self.expiry / 60).clamp(Duration::from_millis(50), Duration::from_millis(500))
     }
 
-    /// The longest time between two reads of a waiting runner.
+    /// Maximum interval at which a waiting runner reads the record.
     pub fn longest_look(&self) -> Duration {
         self.expiry / 6
     }
@@ -147,7 +148,7 @@ impl Timing {
         if extend_every + second_try <= stop_after {
             return Vec::new();
         }
-        // request_timeout() is a quarter of the interval, or its bounds.
+        // request_timeout() is a quarter of the interval, unless it is clamped.
         let most = [
             (stop_after.saturating_sub(self.longest_redial())) * 2 / 3,
             stop_after.saturating_sub(self.longest_redial() + Duration::from_millis(200)),
@@ -160,20 +161,21 @@ impl Timing {
 /// How long a fail-over takes with a kind of lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failover {
-    /// The lock's kind, as in its URL.
+    /// The lock's URL scheme.
     pub kind: &'static str,
     /// After the holder was killed.
     pub after_death: Duration,
-    /// After the holder stopped in order, or its child ended.
+    /// After the holder shut down gracefully, or its child exited.
     pub after_release: Duration,
     /// After the store lost its data or restarted, with the holder dead.
     pub after_store_loss: Duration,
-    /// After the start of a runner, if none was waiting when the holder died; `None`: at once.
+    /// After the start of a runner, if none was waiting when the holder died; `None` if there is no delay.
     pub after_start: Option<Duration>,
 }
 
 impl Failover {
-    /// For a store whose leases end by its own clock. No current driver uses one.
+    /// For a store whose leases end by its own clock. No driver is of this kind; [`Failover::observed`]
+    /// builds on it.
     pub fn timed(kind: &'static str, timing: &Timing) -> Self {
         let after_death = timing.expiry + HANDOVER;
         let after_store_loss = after_death + timing.longest_redial();
@@ -187,13 +189,13 @@ impl Failover {
         Self { after_start: Some(timed.after_death), ..timed }
     }
 
-    /// For a lock of the kernel, which ends with the process that holds it.
+    /// For a kernel lock, which is released when the process that holds it exits.
     pub fn by_kernel(kind: &'static str) -> Self {
         let (after_death, after_release, after_store_loss) = (HANDOVER, HANDOVER, HANDOVER);
         Self { kind, after_death, after_release, after_store_loss, after_start: None }
     }
 
-    /// The table that `--check-config` prints: one line a time, with how it comes about.
+    /// The table that `--check-config` prints: one line per duration, with an explanation.
     pub fn table(&self, timing: &Timing) -> String {
         let rows: [(&str, Duration, &str); 9] = [
             ("expiry", timing.expiry, "the lease ends this long after a renewal reached the store"),

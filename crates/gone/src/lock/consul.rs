@@ -25,12 +25,12 @@ use crate::lease::{Failover, Timing, Unsafe};
 use super::cas_store::{CasSession, CasStore, LeaseRecord, StoredState, WriteMode, millis};
 use super::{Id, Listener, Lock, LockFuture, Session};
 
-/// Consul takes no session with a shorter TTL.
+/// Consul's minimum session TTL.
 const SHORTEST: Duration = Duration::from_secs(10);
-/// How long one blocking query waits for a change. A server keeps one that was given up for as long, and counts
-/// it as one of the 200 connections that an address may have.
+/// Wait time of a blocking query. The server keeps an abandoned query open for this long, and counts it
+/// against its limit of 200 connections per address.
 const WAIT: Duration = Duration::from_secs(10);
-/// A record is far smaller.
+/// Maximum response size; a record is far smaller.
 const LONGEST_ANSWER: usize = 1 << 20;
 
 /// Leases in Consul, over TCP or TLS.
@@ -121,7 +121,7 @@ impl Lock for ConsulLock {
 struct ConsulStore {
     consul: Consul,
     key: String,
-    /// The session's name, for people.
+    /// The session's name, shown to operators.
     name: String,
     /// The lock's address, for errors.
     lock: String,
@@ -161,7 +161,7 @@ impl CasStore for ConsulStore {
             WriteMode::Unowned => {
                 let put = self.consul.kv_put(&self.key, value, Put::Cas(version)).await;
                 let done = put.map_err(|error| self.failed(&error))?;
-                // Consul does not tell the index of such a write.
+                // Consul does not return the index of such a write.
                 let now = if done { self.read().await? } else { return Ok(None) };
                 return Ok((now.record.as_ref() == Some(record)).then_some(now.version));
             }

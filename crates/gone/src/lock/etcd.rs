@@ -19,9 +19,9 @@ use crate::lease::{Failover, Timing, Unsafe};
 use super::cas_store::{CasSession, CasStore, LeaseRecord, StoredState, WriteMode, millis};
 use super::{Id, Listener, Lock, LockFuture, Session};
 
-/// With its usual election time-out, etcd makes leases of 2 s at least.
+/// etcd's minimum lease TTL with its default election timeout.
 const SHORTEST: Duration = Duration::from_secs(2);
-/// A record is far smaller.
+/// Maximum response size; a record is far smaller.
 const LONGEST_ANSWER: usize = 1 << 20;
 
 /// Leases in etcd, over TCP or TLS.

@@ -29,7 +29,7 @@ pub use http_fetch::url::has_password;
 pub use redis::RedisLock;
 pub use redis_link::RedisUrl;
 
-/// The longest id, in bytes.
+/// Maximum length of an id, in bytes.
 const LONGEST_ID: usize = 200;
 
 /// A future that a driver returns.
@@ -73,8 +73,8 @@ pub trait Lock: fmt::Debug + Send + Sync + 'static {
         listener: Listener,
     ) -> LockFuture<'a, Box<dyn Session>>;
 
-    /// The descriptor that holds this id's lease, if the kernel keeps the lock. Pass it to the guard, which exits last.
-    /// While any copy is open the lease is held; `flock(LOCK_UN)` on one frees it for all.
+    /// The descriptor that holds this id's lease, if the lease is a kernel lock. Pass it to the guard, which
+    /// exits last. While any copy is open the lease is held; `flock(LOCK_UN)` on one frees it for all.
     fn descriptor(&self, id: &Id) -> Option<OwnedFd>;
 }
 
@@ -83,7 +83,7 @@ pub trait Session: Send {
     /// Sends a request.
     ///
     /// # Errors
-    /// [`LockError`]; the request may still have had its effect.
+    /// [`LockError`]; the request may still have taken effect.
     fn ask<'a>(&'a mut self, request: &'a Request) -> LockFuture<'a, Reply>;
 }
 
@@ -92,10 +92,10 @@ pub trait Session: Send {
 pub struct Id(String);
 
 impl Id {
-    /// Checks a name.
+    /// Validates an id.
     ///
     /// # Errors
-    /// The sentence that says what is wrong with it.
+    /// A message that says why it is invalid.
     pub fn new(id: &str) -> Result<Self, String> {
         if id.is_empty() || id.len() > LONGEST_ID || id.chars().any(char::is_control) {
             return Err(format!(
@@ -106,7 +106,7 @@ impl Id {
         Ok(Self(id.to_owned()))
     }
 
-    /// The name.
+    /// The id as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -118,18 +118,19 @@ impl fmt::Display for Id {
     }
 }
 
-/// Creates the lock for an address.
+/// Creates the lock for a URL.
 ///
 /// - `redis://[USER:PASSWORD@]HOST[:6379][/DB]`, `rediss://` with TLS
-/// - `redis://HOST1[:26379],HOST2/DB?sentinel=NAME`: the hosts are Sentinels, which name the master.
-///   They are queried without a user and a password; both are the server's
-/// - `consul://HOST[:8500][/PREFIX]`: an agent, best the host's own; records lie in its key-value store under
+/// - `redis://HOST1[:26379],HOST2/DB?sentinel=NAME`: the hosts are Sentinels, which locate the master.
+///   Their password is the server's, unless `?sentinel-password-file=PATH` is given
+/// - `consul://HOST[:8500][/PREFIX]`: an agent, preferably the local one; records are in its KV store under
 ///   the prefix (`gone`). Options: `?token-file=PATH` (else the environment's `CONSUL_HTTP_TOKEN`), `?dc=NAME`
 /// - `etcd://HOST1[:2379],HOST2/PREFIX`: members of one cluster, by their client addresses
 /// - `file:DIR`: one host, in a directory of its own
 ///
 /// Options of both Redis kinds: `?password-file=PATH`, `?ca=PATH`, `?cert=PATH&key=PATH`; of Consul and etcd:
-/// `?tls=1`, and with it `ca`, `cert` and `key`. Nothing is connected yet; files that are named are read.
+/// `?tls=1`, and with it `ca`, `cert` and `key`. Nothing is connected yet; the files that the URL names are
+/// read.
 ///
 /// # Errors
 /// [`UrlError`], which never shows a password.

@@ -1,4 +1,4 @@
-//! Addresses of locks. Passwords are never shown.
+//! Parses lock URLs. Errors never show passwords.
 
 use std::path::PathBuf;
 
@@ -35,7 +35,7 @@ pub(super) fn parse(url: &str) -> Result<Parsed, UrlError> {
             Ok(Parsed::File(PathBuf::from(folder)))
         }
         _ if kind.chars().all(|c| c.is_ascii_alphanumeric()) && !kind.is_empty() && !kind.contains('.') => {
-            // A host without a kind reads the same: `localhost:6379`.
+            // A host and port without a scheme, such as `localhost:6379`, looks like a scheme too.
             let host = !rest.starts_with("//") && rest.parse::<u16>().is_ok();
             Err(if host { UrlError::NoKind(shown(url)) } else { UrlError::UnknownKind(kind.to_owned()) })
         }

@@ -1,18 +1,19 @@
 //! Parses acknowledgements that the child writes to descriptor 3: lines `ack N`.
 
-/// The longest line that is read.
+/// Maximum line length, in bytes.
 const LONGEST: usize = 64;
 
-/// Reads lines `ack N` from pieces of any size. N counts the child's messages from 1 and acknowledges all up to it.
+/// Reads lines `ack N` from chunks of any size. N counts the child's messages from 1 and acknowledges all up
+/// to it.
 #[derive(Debug, Default)]
 pub struct AckLines {
     line: Vec<u8>,
     /// Skipping the rest of a line that is too long.
     skipping: bool,
     highest: u64,
-    /// The highest number before the last piece.
+    /// The highest number before the last chunk.
     before: u64,
-    /// The numbers of the last piece.
+    /// The numbers of the last chunk.
     numbers: Vec<u64>,
 }
 
@@ -28,7 +29,8 @@ pub enum AckError {
 }
 
 impl AckLines {
-    /// Reads the next piece. Returns the highest number so far if this piece raised it, and up to eight errors.
+    /// Reads the next chunk. Returns the highest number so far if this chunk raised it, and up to eight
+    /// errors.
     pub fn feed(&mut self, piece: &[u8]) -> (Option<u64>, Vec<AckError>) {
         let mut errors = Vec::new();
         self.before = self.highest;
@@ -61,8 +63,8 @@ impl AckLines {
         (self.refuse_beyond(u64::MAX), errors)
     }
 
-    /// Discards the last piece's acknowledgements beyond `given`, the last message that the child was given. Returns
-    /// the highest of the others, if it raises the number before that piece.
+    /// Discards the last chunk's acknowledgements beyond `given`, the last message that the child was given.
+    /// Returns the highest of the others, if it raises the number before that chunk.
     pub fn refuse_beyond(&mut self, given: u64) -> Option<u64> {
         let highest = self.numbers.iter().copied().filter(|number| *number <= given).max();
         self.highest = highest.unwrap_or_default().max(self.before);
@@ -104,7 +106,7 @@ mod tests {
         assert_eq!(lines.feed(b"ack 1\nack 50\n").0, Some(50));
         assert_eq!(lines.refuse_beyond(1), Some(1));
         assert_eq!(lines.feed(b"ack 2\n").0, Some(2));
-        // The child was given ten by now, and has taken fewer.
+        // The child was given ten by now, and has processed fewer.
         assert_eq!(lines.feed(b"ack 50\n").0, Some(50));
         assert_eq!(lines.refuse_beyond(10), None);
         assert_eq!(lines.feed(b"ack 3\n").0, Some(3));

@@ -7,7 +7,7 @@ use crate::message::frame::MAX_ID;
 const STRING: u8 = 0x02;
 const BINARY: u8 = 0x05;
 
-/// Why bytes are not such a document.
+/// Why a BSON document is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid go-one document: {0}")]
 pub struct BsonError(&'static str);

@@ -19,7 +19,7 @@ pub enum CompatError {
     Request {
         /// Its address.
         address: String,
-        /// The time that was given.
+        /// The timeout.
         within: Duration,
         /// Why it failed.
         source: RequestError,
@@ -38,7 +38,7 @@ impl OriginalHolder {
     /// Connects in the background. `max_message` bounds messages, in bytes.
     ///
     /// # Errors
-    /// [`LinkUpError`] when the address is none.
+    /// [`LinkUpError`] when the address is invalid.
     pub async fn connect(address: &str, max_message: usize) -> Result<Self, LinkUpError> {
         let link = Link::start("compat")?;
         let mut options = DealerOptions::new("to a legacy node", address, ServerSecurity::PlainText);
@@ -50,11 +50,11 @@ impl OriginalHolder {
         Ok(Self { requester, address: address.to_owned(), _link: link })
     }
 
-    /// Sends a message and waits for the reply. A legacy node replies before it handles the message, a node of ours
-    /// after its child took it.
+    /// Sends a message and waits for the reply. A legacy node replies before it handles the message, a
+    /// gone-runner only after its child has accepted it.
     ///
     /// # Errors
-    /// [`CompatError::Request`]; the message may have been taken anyway.
+    /// [`CompatError::Request`]; the message may have been delivered anyway.
     pub async fn send(&mut self, id: &str, data: &[u8], within: Duration) -> Result<(), CompatError> {
         let reply: Result<Vec<Bytes>, _> = self.requester.request([bson::encode(id, data)], within).await;
         reply.map(drop).map_err(|source| CompatError::Request {

@@ -1,4 +1,4 @@
-//! Errors of messages and of connections.
+//! Errors in sending messages and setting up connections.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ pub enum SendError {
     /// Nobody holds the lease.
     #[error("nobody holds {id} now: start a runner for it, or send with --wait{}", uncertainty(*.maybe_taken))]
     NoHolder {
-        /// The runner's id.
+        /// The id that the message was sent to.
         id: String,
         /// An earlier attempt may have reached the child.
         maybe_taken: bool,
@@ -18,7 +18,7 @@ pub enum SendError {
     /// The holder refuses all messages, and no other holder is known.
     #[error("the holder of {id} at {address} is not accepting messages: {why}{}", uncertainty(*.maybe_taken))]
     Refused {
-        /// The runner's id.
+        /// The id that the message was sent to.
         id: String,
         /// Its holder's address.
         address: String,
@@ -30,25 +30,25 @@ pub enum SendError {
     /// The holder refuses this message.
     #[error("{id} rejected the message: {}", content(*.why))]
     Content {
-        /// The runner's id.
+        /// The id that the message was sent to.
         id: String,
-        /// Why.
+        /// The holder's reason.
         why: Refusal,
     },
-    /// The message is larger than the sender's own bound.
+    /// The message exceeds the sender's own size limit.
     #[error("the message is too large: {bytes} bytes, the limit is {max}")]
     TooLarge {
-        /// Its size.
+        /// Its size in bytes.
         bytes: usize,
-        /// The bound.
+        /// The limit in bytes.
         max: usize,
     },
     /// No acknowledgement in time.
     #[error("{id} did not acknowledge within {within:?}: {trouble}{}", uncertainty(*.maybe_taken))]
     TimedOut {
-        /// The runner's id.
+        /// The id that the message was sent to.
         id: String,
-        /// The time that was given.
+        /// The timeout.
         within: Duration,
         /// The last problem.
         trouble: String,
@@ -64,7 +64,7 @@ pub enum SendError {
 }
 
 impl SendError {
-    /// Whether the child may have got the message anyway.
+    /// Whether the child may have received the message anyway.
     pub fn maybe_taken(&self) -> bool {
         match self {
             Self::NoHolder { maybe_taken, .. }
@@ -91,7 +91,7 @@ fn content(why: Refusal) -> &'static str {
 }
 
 impl Refusal {
-    /// In words.
+    /// The reason as text, for error messages.
     pub(crate) fn text(self) -> &'static str {
         match self {
             Self::NotHolder => "it does not hold the lease",

@@ -8,14 +8,14 @@ use zmq_link::Multipart;
 
 /// The protocol version.
 pub const VERSION: u8 = 1;
-/// The most messages of one frame.
+/// Maximum number of messages in one frame.
 pub const MAX_MESSAGES: usize = 1024;
-/// The longest id, in bytes.
+/// Maximum length of an id, in bytes.
 pub const MAX_ID: usize = 200;
-/// Bytes of the header that all frames have.
+/// Size of the header that all frames share.
 pub(crate) const COMMON: usize = 32;
 
-/// Identifies a sender: random, one for each process. Its messages are numbered for each id.
+/// Identifies a sender: random, one per process. Its messages are numbered per id.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct SenderId(pub [u8; 16]);
 
@@ -34,9 +34,9 @@ impl fmt::Debug for SenderId {
 /// Fields that every frame has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct About {
-    /// The runner's id.
+    /// The id of the lease.
     pub id: Arc<str>,
-    /// The sender, also in what the holder answers.
+    /// The sender; echoed in the holder's answers.
     pub sender: SenderId,
     /// The fencing token of the lease; 0 when unknown.
     pub token: u64,
@@ -60,30 +60,30 @@ pub enum Body {
     Data {
         /// The message before `first` that is neither acknowledged nor given up; 0 when there is none.
         previous: u64,
-        /// The sequence of the first message; the others follow on it.
+        /// The sequence number of the first message; the others are consecutive.
         first: u64,
-        /// At least one.
+        /// The payloads; never empty.
         messages: Vec<Bytes>,
     },
     /// The sender asks for an acknowledgement.
     Probe {
-        /// The last sequence sent before.
+        /// The last sequence number sent before this probe.
         sent: u64,
     },
     /// The holder's progress with this sender.
     Ack {
-        /// Up to here all are acknowledged.
+        /// All messages up to this sequence number are acknowledged.
         acked: u64,
-        /// Up to here all were given to the child.
+        /// All messages up to this sequence number were passed to the child.
         taken: u64,
         /// The number of the probe that this answers; 0 when it answers none.
         probed: u64,
     },
-    /// The holder refuses.
+    /// The holder refuses one message, or all of them.
     Refused {
-        /// Why.
+        /// The reason.
         why: Refusal,
-        /// The refused message; 0 when it is about none in particular.
+        /// The sequence number of the refused message; 0 if the refusal is not about a single message.
         sequence: u64,
     },
 }
@@ -95,7 +95,7 @@ pub enum Refusal {
     NotHolder,
     /// The child is being stopped or started.
     Stopping,
-    /// An earlier message is missing; the sequence is the next one that would be taken.
+    /// An earlier message is missing; the sequence is the next one expected.
     Gap,
     /// The frame is for an earlier lease. The token is that of the current one.
     Turn,
@@ -103,11 +103,11 @@ pub enum Refusal {
     Newline,
     /// This message is larger than the holder allows.
     TooLarge,
-    /// The holder speaks another version.
+    /// The holder uses a different protocol version.
     Version,
-    /// This child takes no messages any more: it closed its stdin.
+    /// The child closed its stdin, so it accepts no more messages.
     StdinClosed,
-    /// This child takes no messages any more: it closed the descriptor by which it acknowledges them.
+    /// The child closed its descriptor for acknowledgements, so it gets no more messages.
     AcksClosed,
 }
 
@@ -123,13 +123,13 @@ const REFUSALS: [Refusal; 9] = [
     Refusal::AcksClosed,
 ];
 
-/// Why a message is not a frame.
+/// Why a frame cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Another version of the protocol.
+    /// An unsupported protocol version.
     #[error("unsupported protocol version {0}, expected {VERSION}")]
     Version(u8),
-    /// The bytes are not those of a frame.
+    /// The frame is malformed.
     #[error("malformed frame: {0}")]
     Malformed(&'static str),
 }
@@ -152,7 +152,7 @@ impl Frame {
         Self { about, body: Body::Refused { why: Refusal::Version, sequence: 0 } }
     }
 
-    /// The bytes.
+    /// Encodes the frame as a ZeroMQ multipart message.
     pub fn encode(&self) -> Multipart {
         let id = self.about.id.as_bytes();
         let lengths = if let Body::Data { messages, .. } = &self.body { messages.len() } else { 0 };

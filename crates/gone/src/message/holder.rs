@@ -15,15 +15,16 @@ pub use crate::message::stdin::{Delivery, Origin};
 /// Limits of a holder, for each id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HolderLimits {
-    /// The most unacknowledged messages. At the limit, nothing is taken until the child acknowledges some. A child that
-    /// acknowledges messages itself must do so at least this often.
+    /// Maximum number of unacknowledged messages. At the limit, none is accepted until the child acknowledges
+    /// some. A child that acknowledges messages itself must do so at least once per this many messages.
     pub in_flight: usize,
-    /// The most bytes of unacknowledged messages. Both limits can be exceeded by one frame: 64 KiB, or one message.
+    /// Maximum size of unacknowledged messages. Both limits can be exceeded by one frame: 64 KiB, or one
+    /// message.
     pub in_flight_bytes: usize,
-    /// The largest message, in bytes.
+    /// Maximum message size, in bytes.
     pub max_message: usize,
-    /// The most senders that are remembered. If a forgotten one repeats a message, because the acknowledgement was
-    /// lost, the child gets that message twice.
+    /// Maximum number of senders tracked. If an evicted sender resends a message because the acknowledgement
+    /// was lost, the child gets that message twice.
     pub senders: usize,
 }
 
@@ -53,7 +54,7 @@ impl HolderLimits {
 /// An answer to a sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// To a sender of ours.
+    /// A frame, to a sender that uses the native protocol.
     Frame(Frame),
     /// The empty reply to a legacy node.
     Empty,
@@ -84,7 +85,7 @@ struct SenderProgress<R> {
     acked: u64,
     attempt: u32,
     route: R,
-    /// When it last sent something. The oldest senders are forgotten first.
+    /// When it last sent something. The least recently active senders are evicted first.
     used: u64,
 }
 
@@ -101,7 +102,7 @@ struct UnackedDelivery<R> {
     cost: usize,
 }
 
-/// One id at one node.
+/// The receiver's state machine for one id on one node.
 #[derive(Debug)]
 pub struct Holder<R> {
     id: Arc<str>,
@@ -155,7 +156,7 @@ impl<R: Clone + PartialEq> Holder<R> {
         self.end_child(HolderPhase::NotHolder, Refusal::NotHolder);
     }
 
-    /// Whether nothing can be taken until the child has acknowledged something.
+    /// Whether the limits are reached, so that no message can be accepted until the child acknowledges some.
     pub fn is_full(&self) -> bool {
         self.phase == HolderPhase::Holding
             && (self.pending.len() >= self.limits.in_flight
@@ -167,7 +168,7 @@ impl<R: Clone + PartialEq> Holder<R> {
         (self.pending.len(), self.pending_bytes)
     }
 
-    /// Handles a frame from a sender of ours, and passes messages for the child to `deliver`, in order.
+    /// Handles a frame of the native protocol, and passes messages for the child to `deliver`, in order.
     pub fn take(&mut self, from: R, frame: Frame, mut deliver: impl FnMut(Delivery)) {
         let about = frame.about;
         if let Some(why) = self.refusal(&about) {
@@ -201,7 +202,7 @@ impl<R: Clone + PartialEq> Holder<R> {
         deliver(Delivery { n, origin: Origin::Original, data });
     }
 
-    /// The child has taken its messages up to `n`; `held` is whether the lease is held at this moment.
+    /// The child has accepted its messages up to `n`; `held` is whether the lease is held at this moment.
     ///
     /// # Errors
     /// [`NotGiven`], and nothing is acknowledged.
@@ -274,7 +275,7 @@ impl<R: Clone + PartialEq> Holder<R> {
             } else if !self.form.takes(&data) {
                 self.refuse(from.clone(), about, Refusal::Newline, sequence);
             } else if previous > taken {
-                // Check the rest too, so that messages that can never be taken are refused at once.
+                // Check the rest too, so that messages that can never be accepted are refused immediately.
                 gap = true;
             } else {
                 taken = sequence;
@@ -293,7 +294,7 @@ impl<R: Clone + PartialEq> Holder<R> {
         }
     }
 
-    /// Records the sender of a frame. Returns the last of its messages that was taken.
+    /// Records the sender of a frame. Returns the last of its messages that was accepted.
     fn note_sender(&mut self, from: &R, about: &About) -> u64 {
         self.clock += 1;
         if !self.senders.contains_key(&about.sender) && self.senders.len() >= self.limits.senders {
@@ -314,7 +315,7 @@ impl<R: Clone + PartialEq> Holder<R> {
         progress.taken
     }
 
-    /// Forgets the quarter of senders that was silent longest, except those with unacknowledged messages.
+    /// Evicts the least recently active quarter of the senders, except those with unacknowledged messages.
     fn forget(&mut self) {
         let mut ages: Vec<u64> = self.senders.values().map(|progress| progress.used).collect();
         let quarter = ages.len() / 4;

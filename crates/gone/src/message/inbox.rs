@@ -27,7 +27,7 @@ const REFUSAL_PERIOD: Duration = Duration::from_millis(100);
 /// Settings of an inbox.
 #[derive(Clone, Debug)]
 pub struct InboxOptions {
-    /// `tcp://IP:PORT`; port 0 or `*` takes a free one.
+    /// `tcp://IP:PORT`; port 0 or `*` picks a free one.
     pub listen: String,
     /// The key that all nodes share, or plain text.
     pub encryption: Encryption,
@@ -40,8 +40,8 @@ pub struct InboxOptions {
 /// Whether the lease is held at the moment of the call. It must not block.
 pub type Held = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// Receives messages for any number of ids. When dropped, it ends all receivers and takes no more. Pending answers may
-/// then be lost, which [`Inbox::close`] avoids.
+/// Receives messages for any number of ids. When dropped, it ends all receivers and accepts no more. Pending
+/// answers may then be lost, which [`Inbox::close`] avoids.
 #[derive(Debug)]
 pub struct Inbox {
     shared: Arc<InboxShared>,
@@ -147,8 +147,8 @@ impl Inbox {
         &self.endpoint
     }
 
-    /// Starts to receive messages for `id`: this node holds its lease with this token, and its child can take messages.
-    /// Ends an earlier receiver of the id. `held` is called before each acknowledgement.
+    /// Starts receiving messages for `id`: this node holds its lease with this token, and its child can
+    /// accept messages. Ends an earlier receiver of the id. `held` is called before each acknowledgement.
     pub fn begin(&self, id: &str, token: u64, form: Form, held: Held) -> Turn {
         let id: Arc<str> = id.into();
         let number = self.shared.last_receiver.fetch_add(1, Relaxed) + 1;
@@ -182,7 +182,7 @@ impl Inbox {
         }
     }
 
-    /// The counters.
+    /// Counts of invalid requests and dropped answers.
     pub fn counts(&self) -> InboxCounts {
         let InboxShared { malformed, unanswered, .. } = &*self.shared;
         InboxCounts { malformed: malformed.load(Relaxed), unanswered: unanswered.load(Relaxed) }
@@ -211,8 +211,8 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// Waits for messages and appends all that have arrived; `false` when this node is not the holder any more, or when
-    /// [`Inbox::begin`] was called again for this id. Safe to cancel.
+    /// Waits for messages and appends all that have arrived; `false` when this node is not the holder any
+    /// more, or when [`Inbox::begin`] was called again for this id. Cancel-safe.
     pub async fn recv(&mut self, into: &mut Vec<Delivery>) -> bool {
         loop {
             {

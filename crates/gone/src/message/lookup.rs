@@ -51,10 +51,10 @@ impl Lookup for InLock {
     }
 }
 
-/// The holder's address for messages, if there is a holder that takes messages.
+/// The holder's address for messages, if there is a holder that accepts messages.
 #[must_use]
 pub fn whereabouts(view: &View) -> Option<Whereabouts> {
-    // A holder that takes no messages may have recorded a name instead of an address.
+    // A holder that accepts no messages may have recorded a name instead of an address.
     let held = view.standing == Standing::Held && view.address.contains("://");
     held.then(|| Whereabouts { address: view.address.clone(), token: view.token })
 }

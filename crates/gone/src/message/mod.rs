@@ -1,4 +1,4 @@
-//! Messages to the holder of a lease: in the order of each sender, acknowledged when the child has taken them.
+//! Messages to the holder of a lease: ordered per sender, and acknowledged once the child has accepted them.
 //!
 //! | module | what it is |
 //! | --- | --- |
@@ -8,7 +8,7 @@
 //! | [`Outbox`], [`Inbox`] | both ends with real connections |
 //! | [`compat`] | sending to a legacy node |
 //!
-//! `docs/design/cluster.md` says what is promised and what is not.
+//! `docs/design/cluster.md` lists the guarantees and their limits.
 
 pub mod acks;
 pub mod bson;
@@ -47,11 +47,11 @@ pub enum Encryption {
 pub struct OutboxOptions {
     /// The key that all nodes share, or plain text.
     pub encryption: Encryption,
-    /// The most unacknowledged messages for each id; further sends wait.
+    /// Maximum number of unacknowledged messages per id; further sends wait.
     pub window: usize,
-    /// Their bytes.
+    /// Maximum size of unacknowledged messages per id, in bytes.
     pub window_bytes: usize,
-    /// The largest message, in bytes.
+    /// Maximum message size, in bytes.
     pub max_message: usize,
 }
 

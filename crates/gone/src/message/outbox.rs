@@ -22,8 +22,8 @@ struct SendQueue {
     messages: mpsc::UnboundedSender<QueuedMessage>,
 }
 
-/// Sends messages to the holder of each id, in order for each id. When dropped, it gives up all unacknowledged
-/// messages.
+/// Sends messages to the holder of each id, in order for each id. When dropped, it abandons all
+/// unacknowledged messages.
 pub struct Outbox {
     me: SenderId,
     link: Arc<Link>,
@@ -43,8 +43,8 @@ impl fmt::Debug for Outbox {
 pub struct Receipt(oneshot::Receiver<Result<Delivered, SendError>>);
 
 impl Receipt {
-    /// Waits until the message is acknowledged or has failed. Safe to cancel, but must not be called again after it
-    /// returned.
+    /// Waits until the message is acknowledged or has failed. Cancel-safe, but must not be called again after
+    /// it returned.
     ///
     /// # Errors
     /// [`SendError`].
@@ -76,7 +76,7 @@ impl Outbox {
     /// Sends a message and waits until it is acknowledged.
     ///
     /// # Errors
-    /// [`SendError`]; it says whether the message may have been taken.
+    /// [`SendError`]; it says whether the message may have been delivered.
     pub async fn send_data(
         &self,
         id: &str,
@@ -86,8 +86,9 @@ impl Outbox {
         self.enqueue(id, data, options).await?.settled().await
     }
 
-    /// Starts to send a message, after waiting for capacity. Messages are sent in the order of the calls, without
-    /// waiting for the acknowledgement of earlier ones. A future that is dropped while it waits has sent nothing.
+    /// Enqueues a message, after waiting for capacity. Messages are sent in the order of the calls, without
+    /// waiting for the acknowledgement of earlier ones. A future that is dropped while it waits has sent
+    /// nothing.
     ///
     /// # Errors
     /// [`SendError`] if the message cannot be sent at all.
@@ -102,7 +103,8 @@ impl Outbox {
             return Err(SendError::TooLarge { bytes: data.len(), max });
         }
         let queue = self.queue(id)?;
-        // One semaphore for both limits: a small message counts with a minimum size that limits the number of messages.
+        // One semaphore enforces both limits: each message costs a minimum number of bytes, which caps the
+        // message count.
         let share = self.options.window_bytes.div_ceil(self.options.window);
         let cost = u32::try_from(data.len().max(share)).unwrap_or(u32::MAX);
         let waiting = queue.capacity.acquire_many_owned(cost);

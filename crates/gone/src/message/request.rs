@@ -1,4 +1,4 @@
-//! Requests to a holder: a frame of ours, or a request from a legacy (go-one) node.
+//! Decodes requests to a holder: native frames, and requests from legacy (go-one) nodes.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use zmq_link::{Multipart, PeerId};
 use crate::message::bson::{self, BsonError};
 use crate::message::frame::{COMMON, Frame, FrameError};
 
-/// The most parts before the empty one in a request from a legacy node.
+/// Maximum number of parts before the empty delimiter in a legacy request.
 const MAX_ENVELOPE_PARTS: usize = 8;
 
 /// Where to send an answer.
@@ -25,7 +25,7 @@ pub(crate) enum HolderRequest {
     Legacy(ReplyRoute, Arc<str>, Bytes),
 }
 
-/// Why it is neither.
+/// Why a request cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidRequest {
     #[error("unsupported protocol version {0}")]
@@ -41,7 +41,7 @@ pub(crate) enum InvalidRequest {
 impl HolderRequest {
     /// Decodes a message. Requests from legacy nodes are only accepted with `compat`.
     pub(crate) fn decode(from: &PeerId, message: &Multipart, compat: bool) -> Result<Self, InvalidRequest> {
-        // An envelope is empty or short, and all frames of ours begin with a long part.
+        // An envelope is empty or short, and every native frame begins with a long part.
         let ours = message.first().is_some_and(|head| head.len() >= COMMON);
         if compat && !ours {
             return decode_legacy(from, message);

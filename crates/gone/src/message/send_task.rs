@@ -17,7 +17,7 @@ use crate::message::lookup::Lookup;
 use crate::message::sender::{Action, Delivered, SendOptions, Sender, Whereabouts};
 use crate::message::{Encryption, OutboxOptions};
 
-/// The most messages that are handled at once.
+/// Maximum number of messages handled in one batch.
 const BATCH_SIZE: usize = 1024;
 /// An idle connection is closed after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ pub(crate) struct AckTicket {
 }
 
 impl AckTicket {
-    /// A ticket for a message that has got this capacity, and the receiver of its outcome.
+    /// Returns a ticket that holds this capacity, and the receiver for the message's outcome.
     pub(crate) fn new(capacity: OwnedSemaphorePermit) -> (Self, oneshot::Receiver<Outcome>) {
         let (outcome_sender, outcome) = oneshot::channel();
         (Self { outcome_sender, _capacity: capacity }, outcome)

@@ -12,7 +12,7 @@ use crate::message::frame::SenderId;
 /// A message for the child.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
-    /// Counts this child's messages from 1.
+    /// Its position among this child's messages, from 1.
     pub n: u64,
     /// Its sender.
     pub origin: Origin,
@@ -27,10 +27,10 @@ pub enum Origin {
     Sender {
         /// Its identity.
         sender: SenderId,
-        /// Its number for this message, from 1.
+        /// Its sequence number for this message, from 1.
         sequence: u64,
     },
-    /// A legacy (go-one) node, which sends neither.
+    /// A legacy (go-one) node, which sends no identity or sequence number.
     Original,
 }
 
@@ -77,7 +77,7 @@ impl Form {
         self != Self::Lines || !data.contains(&b'\n')
     }
 
-    /// Appends a message as the child reads it. `id` is the runner's.
+    /// Appends a message as the child reads it. `id` is the id of the lease.
     pub fn write(self, id: &str, delivery: &Delivery, to: &mut BytesMut) {
         let data = &delivery.data;
         match self {

@@ -11,8 +11,7 @@ use testkit::{ConsulServer, FaultLink, TempDir, eventually, http, scaled};
 use crate::support::servers::Server;
 use crate::support::{LIMIT, REQUEST_TIMEOUT};
 
-/// How much longer than its expiry a hand-over may take: the promise is 100 ms, but of a machine that does nothing
-/// else.
+/// Allowance for a hand-over beyond the expiry. The guaranteed 100 ms assume an idle machine.
 const SLACK: Duration = Duration::from_secs(5);
 
 fn contend(url: &str, expiry: Duration) -> Handle {
@@ -21,7 +20,7 @@ fn contend(url: &str, expiry: Duration) -> Handle {
     Keeper::new(dial(url).unwrap(), "it", options).unwrap().start().unwrap()
 }
 
-/// The token, as soon as the lease is held.
+/// Waits until the lease is held, and returns its token.
 async fn held(handle: &mut Handle) -> u64 {
     let orders = async {
         loop {
@@ -43,7 +42,7 @@ fn waits(state: &State) -> bool {
     matches!(state, State::Waiting { standing: Some(Standing::Held), .. })
 }
 
-/// A holder in a runtime of its own: dropped with it, it is a runner that was killed.
+/// A holder on its own runtime. Dropping the runtime simulates a killed runner.
 fn contend_apart(url: &str, expiry: Duration) -> (tokio::runtime::Runtime, Handle) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let handle = {
@@ -91,8 +90,8 @@ async fn replaces_the_dead(server: Server) {
     eprintln!("{url}: replaced {:?} after the death, expiry {expiry:?}", died.elapsed());
     assert!(died.elapsed() < scaled(expiry + SLACK), "{:?}", died.elapsed());
 
-    // Nobody waited, and the next one comes with another expiry: refused while the holder's TTL session lives, and
-    // not for ever.
+    // No runner was waiting, and the next one uses a different expiry. It is rejected only while the holder's
+    // TTL session lives.
     let look = async || {
         gone::keeper::look(&*dial(&url).unwrap(), &Id::new("it").unwrap(), false, REQUEST_TIMEOUT).await
     };
@@ -128,7 +127,7 @@ async fn an_ended_ttl_session_is_no_overlap(server: Server) {
     let stopped = clock::now();
     assert!(stopped - killed < scaled(expiry / 2), "{:?}", stopped - killed);
     assert!(matches!(*b.watch().borrow(), State::Waiting { .. }), "b began before a had to stop");
-    // a's child takes its time and is killed at the deadline; b does not begin before.
+    // a's child is slow to exit and is killed at the deadline; b must not start before that.
     let second = held(&mut b).await;
     assert!(clock::now() - killed > expiry - Timing::of(expiry).extend_every, "b began at once");
     assert!(second > first);
@@ -169,7 +168,7 @@ async fn lost_data_is_waited_out(mut server: Server) {
     let second = held(&mut b).await;
     assert!(clock::now() - lost > expiry - Duration::from_secs(1), "an empty store was trusted");
     assert!(second > first, "{second} after {first}: the store forgot, the waiter did not");
-    // Nobody remembers: the server's clock is the floor then.
+    // No runner remembers a token, so the server's clock is the lower bound.
     b.stop();
     b.child_dead();
     drop(a);
@@ -198,7 +197,7 @@ async fn a_dead_link_ends_it_in_time(server: Server) {
     a.child_dead();
     link.heal();
     until(&a, "a waits again", waits).await;
-    // A link that is cut and comes back at once costs nothing.
+    // A connection that is reset and comes back immediately does no harm.
     let (token, _) = b.held().unwrap();
     link.reset();
     b.stop();

@@ -1,4 +1,4 @@
-//! Single decisions that a random run meets too seldom: of the rules, and of the machine.
+//! Edge cases of the store's rules and the lease state machine that random runs rarely reach.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ fn acquired(reply: Reply) -> (u64, u64) {
     }
 }
 
-/// A store in which `a` holds the lease from second 1000 on, of the run "one".
+/// A store with the run id "one" in which `a` holds the lease from second 1000.
 fn held_by_a() -> (Kept, u64, u64) {
     let mut kept = Kept::default();
     assert!(matches!(ask(&mut kept, 990, "one", "a", &acquire()), Reply::Busy(_)));
@@ -53,7 +53,7 @@ fn a_clock_that_is_set_forward_frees_nothing() {
         ask(&mut kept, 100_000, "one", "a", &Request::Renew { token, end_us }),
         Reply::Renewed { .. }
     ));
-    // Back again: a renewal shows all the same.
+    // The clock goes back; a renewal must still be visible.
     assert!(matches!(
         ask(&mut kept, 1012, "one", "a", &Request::Renew { token, end_us }),
         Reply::Renewed { .. }
@@ -112,7 +112,7 @@ fn a_release_frees_nothing_in_another_run() {
     let release = Request::Release { token };
     assert!(matches!(ask(&mut kept, 1005, "two", "a", &release), Reply::Lost(_)));
     assert!(matches!(ask(&mut kept, 1005, "two", "b", &acquire()), Reply::Busy(_)));
-    // And one that the old run recorded is not believed.
+    // A release recorded by an earlier run of the store is not trusted.
     let (mut kept, token, _) = held_by_a();
     assert_eq!(ask(&mut kept, 1005, "one", "a", &Request::Release { token }), Reply::Released);
     let Reply::Busy(view) = ask(&mut kept, 1006, "two", "b", &acquire()) else { panic!() };
@@ -157,7 +157,8 @@ fn a_token_is_above_every_known_one_even_if_the_clock_went_back() {
     assert!(matches!(ask(&mut kept, 1, "two", "d", &request), Reply::Busy(_)));
     let request = observing(&kept, last);
     assert!(acquired(ask(&mut kept, 1, "two", "d", &request)).0 > last);
-    // Another one, who knows less, was faster: it has to hear of that token before it takes the lease.
+    // A contender with a lower floor got there first: it must learn the higher token before it acquires the
+    // lease.
     let mut kept = Kept::default();
     for (owner, floor) in [("e", last - 1), ("d", last)] {
         let request = observing(&kept, floor);
@@ -171,7 +172,7 @@ const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// A machine with an expiry of 30 s and what it said last.
+/// A lease state machine with an expiry of 30 s, driven by hand.
 struct Driven(Lease);
 
 impl Driven {
@@ -207,7 +208,8 @@ fn the_deadline_counts_from_the_sending_and_late_answers_count_nothing() {
     assert_eq!(driven.reply(11_000, renewal, Reply::Renewed { end_us: 2 }), [arm(10_000)]);
     assert_eq!(driven.reply(11_001, renewal, Reply::Renewed { end_us: 2 }), [], "the same once more");
 
-    // Then silence: given up after the timeout, dialled again, and stopped by the clock alone.
+    // The store goes silent: the request times out, the runner reconnects, and the clock alone stops the
+    // child.
     driven.input(20_000, Input::Tick);
     assert_eq!(driven.input(22_000, Input::Tick), [Command::Hangup]);
     assert_eq!(driven.reply(22_001, renewal + 1, Reply::Renewed { end_us: 3 }), []);
@@ -219,7 +221,7 @@ fn the_deadline_counts_from_the_sending_and_late_answers_count_nothing() {
 #[test]
 fn late_grant_starts_no_child() {
     let (mut driven, id) = Driven::connected();
-    // Everything stood still meanwhile, the clock did not.
+    // The runner was suspended meanwhile, but the clock kept running.
     let commands = driven.reply(24_650, id, Reply::Acquired { token: 7, end_us: 1 });
     let [Command::Send { request: Request::Release { token: 7 }, .. }] = commands[..] else {
         panic!("{commands:?}")
@@ -249,7 +251,7 @@ fn a_lease_that_somebody_else_has_ends_the_child_at_once() {
 fn an_own_lease_that_is_over_is_not_taken_again_at_once() {
     let (mut kept, ..) = held_by_a();
     let Reply::Busy(other) = ask(&mut kept, 1001, "one", "b", &acquire()) else { panic!("it is held") };
-    // One that was acquired by a request whose answer was lost is.
+    // A lease acquired by a request whose answer was lost is taken again immediately.
     for (token, at_once) in [(7, false), (other.token + 1, true)] {
         let (mut driven, id) = Driven::connected();
         driven.reply(1, id, Reply::Acquired { token: 7, end_us: 1 });
@@ -312,7 +314,7 @@ fn waiter_takes_a_lease_unchanged_for_one_expiry_on_its_own_clock() {
         other => panic!("{other:?}"),
     };
     driven.reply(10, id, Reply::Busy(busy(&mut kept, 1009)));
-    // It looks now and then, whatever the store's clock says of the end.
+    // It polls periodically, whenever the lease ends by the store's clock.
     assert_eq!(driven.0.wake_at(), Some(ms(5010)));
     let looks = |driven: &mut Driven, at| match &driven.input(at, Input::Tick)[..] {
         [Command::Send { id, request: Request::Acquire { observed, .. } }] => (*id, observed.clone()),
@@ -320,7 +322,7 @@ fn waiter_takes_a_lease_unchanged_for_one_expiry_on_its_own_clock() {
     };
     let (id, observed) = looks(&mut driven, 5010);
     assert_eq!(observed, None);
-    // A renewal: all over again.
+    // A renewal restarts the wait.
     ask(&mut kept, 1009, "one", "a", &Request::Renew { token, end_us });
     let view = busy(&mut kept, 1010);
     driven.reply(5020, id, Reply::Busy(view.clone()));

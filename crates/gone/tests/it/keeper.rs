@@ -13,8 +13,7 @@ use testkit::{FaultLink, RedisServer, TempDir, eventually, scaled};
 use crate::support::{LIMIT, REQUEST_TIMEOUT, Raw};
 
 const EXPIRY: Duration = Duration::from_millis(1200);
-/// How much longer than its expiry a hand-over may take: the promise is 100 ms, but of a machine that does nothing
-/// else.
+/// Allowance for a hand-over beyond the expiry. The guaranteed 100 ms assume an idle machine.
 const SLACK: Duration = Duration::from_secs(5);
 
 fn options(fresh: bool) -> Options {
@@ -30,7 +29,7 @@ fn contend_for(url: &str, timing: Timing) -> Handle {
     Keeper::new(dial(url).unwrap(), "it", options).unwrap().start().unwrap()
 }
 
-/// The token, as soon as the lease is held.
+/// Waits until the lease is held, and returns its token.
 async fn held(handle: &mut Handle) -> u64 {
     let orders = async {
         loop {
@@ -107,7 +106,7 @@ async fn a_holder_that_dies_is_replaced_when_its_lease_is_over() {
     let server = RedisServer::start().await;
     urls.push((server.url(), EXPIRY));
     for (url, lasts) in urls {
-        // A runtime that is dropped is a runner that was killed: nothing is released.
+        // Dropping the runtime simulates a killed runner: nothing is released.
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let mut a = {
@@ -120,7 +119,7 @@ async fn a_holder_that_dies_is_replaced_when_its_lease_is_over() {
             .await;
         let (_, deadline) = a.held().unwrap();
         runtime.shutdown_background();
-        // The lock's own descriptor goes with the process.
+        // The lock's descriptor is closed with the process.
         drop(a);
         let (died, died_at) = (Instant::now(), clock::now());
         let second = held(&mut b).await;
@@ -148,7 +147,7 @@ async fn a_holder_that_is_cut_off_stops_before_another_starts() {
         panic!("it is stopping")
     };
     assert!(a.held().is_none());
-    // A renewal may have been under way when the link died.
+    // A renewal may have been in flight when the link died.
     let latest = deadline + EXPIRY / 2;
     assert!(
         clock::now() < latest,
@@ -182,7 +181,7 @@ async fn holder_survives_store_faults() {
     let contend = |url: &str| contend_for(url, timing);
     let mut a = contend(&format!("redis://{}", link.addr()));
     let token = held(&mut a).await;
-    // One that would take a store without a record at once, if it had not observed a holder.
+    // b would acquire an empty store's lease immediately if it had not observed a holder.
     let b = contend(&server.url());
     until(&b, "b waits", |state| matches!(state, State::Waiting { standing: Some(Standing::Held), .. }))
         .await;
@@ -240,7 +239,7 @@ async fn a_new_store_is_waited_out_unless_fresh_is_set() {
     );
 }
 
-/// Work inside the process: never two at once, and again and again while links break.
+/// In-process work never overlaps, and keeps restarting while connections break.
 #[tokio::test]
 async fn work_runs_one_at_a_time_while_links_break() {
     let server = RedisServer::start().await;
@@ -284,7 +283,7 @@ async fn work_runs_one_at_a_time_while_links_break() {
     assert!(tasks.iter().all(|task| !task.is_finished()), "no contender ended");
 }
 
-/// Counts one in, and out when the guard is dropped. Panics when another is in, or has had this token.
+/// Marks work as running until the guard is dropped. Panics if other work is running or has had this token.
 fn enter(running: &Arc<Mutex<(u32, u64)>>, token: u64) -> impl Drop + use<> {
     struct Leave(Arc<Mutex<(u32, u64)>>);
     impl Drop for Leave {

@@ -1,5 +1,5 @@
-//! Three contenders under random faults on real servers whose clocks are set at random: never two of them at once, and
-//! one again afterwards.
+//! Three contenders under random faults, on real servers whose clocks are stepped at random: two never hold
+//! the lease together, and one always holds it afterwards.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ use crate::support::Raw;
 use crate::support::clock::{ClockedLink, ClockedRedis};
 use crate::support::servers::Server;
 
-/// When, with which token, who.
+/// A heartbeat: time, token and contender.
 type Beat = (Duration, u64, usize);
 
 /// A contender on a link of its own, in a runtime that is dropped to kill it.
@@ -35,7 +35,7 @@ impl Runner {
         runtime.spawn(handle.run_while_held(move |lease| {
             let beats = beats.clone();
             async move {
-                // As a child that does not hear SIGTERM: it ends where it is dropped.
+                // Like a child that ignores SIGTERM: it runs until it is dropped.
                 loop {
                     beats.lock().unwrap().push((clock::now(), lease.token, who));
                     tokio::time::sleep(Duration::from_millis(2)).await;
@@ -111,7 +111,7 @@ impl Store {
     }
 }
 
-/// Up to four expiries before or after the true time, and now and then up to a day.
+/// A clock offset of up to four expiries either way, and occasionally up to a day.
 fn any_clock(rng: &mut Rng, expiry: Duration) -> i64 {
     let furthest = if rng.percent(10) { 86_400_000 } else { expiry.as_millis() as u64 * 4 };
     rng.within(0..2 * furthest) as i64 - furthest as i64
@@ -170,7 +170,7 @@ async fn faults(mut server: Store, usual: u64) {
     let mut terms: Vec<Beat> = beats.clone();
     terms.dedup_by_key(|(_, token, who)| (*token, *who));
     for pair in terms.windows(2) {
-        // Grown, and never back: two at once would alternate.
+        // Tokens must strictly increase: two concurrent holders would alternate.
         assert!(pair[0].1 < pair[1].1, "two at once, or a token that did not grow: {pair:?}");
     }
     eprintln!("kills={kills} terms={} beats={}", terms.len(), beats.len());

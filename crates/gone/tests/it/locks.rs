@@ -12,10 +12,10 @@ use testkit::{ConsulServer, EtcdServer, NewerConsul, RedisServer, TempDir, event
 
 use crate::support::{LIMIT, REQUEST_TIMEOUT, listener};
 
-/// For the tests of files alone.
+/// The expiry in milliseconds for the tests of the file driver.
 const EXPIRY: u64 = 1500;
 
-/// One contender with its session. `dial` anew for each, so that nothing is shared but the store.
+/// One contender with its session. Each calls `dial` itself, so that they share only the store.
 struct TestContender {
     lock: Arc<dyn Lock>,
     session: Box<dyn Session>,
@@ -77,7 +77,7 @@ impl TestContender {
     }
 }
 
-/// `expiry` in milliseconds, one that the lock can do.
+/// `expiry` is in milliseconds, and the lock must support it.
 async fn suite(url: &str, expiry: u64) {
     one_holds_and_the_token_grows(url, expiry).await;
     a_renewal_goes_on_and_one_of_another_does_not(url, expiry).await;
@@ -102,7 +102,7 @@ async fn one_holds_and_the_token_grows(url: &str, expiry: u64) {
     assert_eq!(a.ask(Request::Release { token: first }).await, Reply::Released);
     let (second, _) = b.try_acquire(0).await.unwrap();
     assert!(second > first, "{second} after {first}");
-    // A runner that has seen a greater one gets one above it, whatever the store knows.
+    // A runner that has seen a higher token gets one above it, whatever the store knows.
     assert_eq!(b.ask(Request::Release { token: second }).await, Reply::Released);
     let floor = second + 5_000_000_000;
     let (third, _) = a.try_acquire(floor).await.unwrap();
@@ -166,7 +166,7 @@ async fn of_many_at_once_one_gets_it(url: &str, expiry: u64) {
             match got {
                 Ok((token, _)) => {
                     tokens.push(token);
-                    // At the end of the line, so that it is still held while the others ask.
+                    // Put it last, so that it still holds the lease while the others ask.
                     parties.push(party);
                 }
                 Err(Reply::Busy(_)) => parties.insert(0, party),
@@ -187,7 +187,7 @@ async fn two_never_get_the_same_token(url: &str, expiry: u64) {
         asking.spawn(async move {
             let mut tokens = Vec::new();
             while tokens.len() < 5 {
-                // Given back at once, while others are between looking and taking.
+                // Release immediately, while others are between their read and their write.
                 if let Ok((token, _)) = party.try_acquire(0).await {
                     tokens.push(token);
                     assert_eq!(party.ask(Request::Release { token }).await, Reply::Released);
@@ -249,7 +249,8 @@ async fn a_lease_outlives_the_session_it_was_taken_on(url: &str) {
     let mut b = TestContender::new(url, "session", "b", 60_000).await;
     assert!(matches!(b.try_acquire(0).await, Err(Reply::Busy(_))));
     assert!(matches!(a.ask(Request::Renew { token, end_us }).await, Reply::Renewed { .. }));
-    // One whose answer was lost is found by its owner's name and taken again, with another token.
+    // If the answer to an acquire was lost, the owner recognizes its name and acquires again, with a new
+    // token.
     let Err(Reply::Busy(view)) = b.try_acquire(0).await else { panic!() };
     assert_eq!(view.owner, "a");
     let again = Request::Acquire { observed: Some(view.seen), floor: token, fresh: false };
@@ -280,7 +281,7 @@ async fn etcd() {
     let lock = dial(&server.url()).unwrap();
     assert_eq!(lock.address(), format!("{}/gone", server.url()));
     suite(&server.url(), 2000).await;
-    // Another member's address that leads nowhere costs its share of the time, once.
+    // An unreachable endpoint uses up its share of the timeout only once.
     suite(&format!("etcd://127.0.0.1:1,{}/a/b", server.addr()), 2000).await;
 }
 
@@ -290,7 +291,7 @@ async fn consul() {
     let lock = dial(&server.url()).unwrap();
     assert_eq!(lock.address(), format!("{}/gone", server.url()));
     suite(&server.url(), 10_000).await;
-    // One that takes no percent signs in keys, beside one that does.
+    // A Consul that rejects percent signs in keys, next to one that accepts them.
     let newer = NewerConsul::before(server.addr());
     let url = format!("consul://{}", newer.addr());
     let mut old = TestContender::new(&server.url(), "nightly-report", "old", 10_000).await;
@@ -332,13 +333,13 @@ async fn a_file_is_held_as_long_as_any_copy_of_its_descriptor() {
         TestContender::new(&url, "it", "b", EXPIRY).await,
     );
     a.try_acquire(0).await.unwrap();
-    // The guard's copy: the runner goes, the guard is still busy with the child.
+    // The guard's copy keeps the lock after the runner is gone, while the guard is still stopping the child.
     let guard = a.lock.descriptor(&Id::new("it").unwrap()).unwrap();
     drop(a);
     assert!(matches!(b.try_acquire(0).await, Err(Reply::Busy(_))));
     drop(guard);
     let (token, _) = b.try_acquire(0).await.unwrap();
-    // And in order: a release frees the guard's copy too.
+    // A graceful release unlocks the guard's copy too.
     let _guard = b.lock.descriptor(&Id::new("it").unwrap()).unwrap();
     let mut c = TestContender::new(&url, "it", "c", EXPIRY).await;
     assert!(matches!(c.try_acquire(0).await, Err(Reply::Busy(_))));
@@ -358,7 +359,7 @@ async fn two_in_one_process_do_not_share_a_file() {
     assert!(matches!(reply, Reply::Busy(_)), "another contender on the same lock value: {reply:?}");
     assert!(matches!(a.ask(Request::Renew { token, end_us }).await, Reply::Renewed { .. }));
     assert_eq!(a.ask(Request::Release { token }).await, Reply::Released);
-    // A record that cannot be read is said so, and nobody gets the lease on top of it.
+    // An unreadable record is reported, and no contender gets the lease.
     std::fs::write(folder.join("it.lease"), "{\"format\":9}").unwrap();
     let mut c = TestContender::new(&url, "it", "c", EXPIRY).await;
     let error = c.session.ask(&Request::Acquire { observed: None, floor: 0, fresh: true }).await.unwrap_err();
@@ -372,7 +373,7 @@ async fn a_file_that_another_is_taking_has_no_expiry_yet() {
     let mut a = TestContender::new(&url, "it", "a", EXPIRY).await;
     let (token, _) = a.try_acquire(0).await.unwrap();
     assert_eq!(a.ask(Request::Release { token }).await, Reply::Released);
-    // It has the kernel's lock, and has not written its record.
+    // A new holder has the kernel's lock, but has not written its record yet.
     let taking = std::fs::File::open(folder.join("it.lock")).unwrap();
     rustix::fs::flock(&taking, rustix::fs::FlockOperation::NonBlockingLockExclusive).unwrap();
     let mut b = TestContender::new(&url, "it", "b", EXPIRY * 2).await;
@@ -400,7 +401,7 @@ async fn deleted_lock_files_free_nothing_and_are_restored() {
     let mut a = TestContender::new(&url, "it", "a", EXPIRY).await;
     let (token, end_us) = a.try_acquire(0).await.unwrap();
     std::fs::remove_dir_all(&locks).unwrap();
-    // One that does not know of the lease, and one that does.
+    // One contender has never seen the lease, the other has.
     let ask = |floor| Request::Acquire { observed: None, floor, fresh: false };
     let mut b = TestContender::new(&url, "it", "b", EXPIRY).await;
     let Reply::Busy(view) = b.ask(ask(0)).await else { panic!("a second holder") };
@@ -408,11 +409,11 @@ async fn deleted_lock_files_free_nothing_and_are_restored() {
     std::fs::remove_dir_all(&locks).unwrap();
     let mut c = TestContender::new(&url, "it", "c", EXPIRY).await;
     assert!(matches!(c.ask(ask(token)).await, Reply::Busy(_)));
-    // The holder puts them back, and goes on with its token.
+    // The holder restores the files, and keeps its token.
     assert!(matches!(a.ask(Request::Renew { token, end_us }).await, Reply::Renewed { .. }));
     let Reply::Busy(view) = b.ask(ask(0)).await else { panic!("a second holder") };
     assert_eq!((view.standing, view.token, view.owner.as_str()), (Standing::Held, token, "a"));
-    // Also where only the record is gone.
+    // The same if only the record is deleted.
     std::fs::remove_file(locks.join("it.lease")).unwrap();
     assert!(matches!(a.ask(Request::Renew { token, end_us }).await, Reply::Renewed { .. }));
     let view = b.show().await;
@@ -420,7 +421,7 @@ async fn deleted_lock_files_free_nothing_and_are_restored() {
     assert_eq!(a.ask(Request::Release { token }).await, Reply::Released);
     let Reply::Acquired { token: next, .. } = b.ask(ask(0)).await else { panic!("it is free") };
     assert!(next > token);
-    // Where the holder does not come back, the lost record is waited out.
+    // If the holder does not come back, contenders wait one expiry.
     drop(b);
     std::fs::remove_dir_all(&locks).unwrap();
     let mut c = TestContender::new(&url, "it", "c", EXPIRY).await;

@@ -1,4 +1,4 @@
-//! Leases, locks and messages: single decisions, simulations, and real stores, links and processes.
+//! Leases, locks and messages: edge cases, simulations, and real stores, links and processes.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(
     clippy::print_stderr,

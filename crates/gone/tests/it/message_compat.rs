@@ -77,7 +77,7 @@ async fn our_requests_reach_a_legacy_holder() {
         \x20   assert socket.recv() == document(b'wire', text)\n\
         \x20   socket.send(b'')\n\
         socket.recv()\n";
-    // It lives on: an answer that is followed by the end of the connection may be lost with it.
+    // Keep it running: a reply that is followed by a disconnect may be lost.
     let _holder = Python::start(python, &[&address], program);
     let mut way = OriginalHolder::connect(&address, 1000).await.unwrap();
     for text in ["eins", "zwei"] {
@@ -98,7 +98,7 @@ async fn our_requests_and_our_frames_reach_our_holder_side_by_side() {
     assert_eq!(texts(&next(&mut receiver, 1).await), ["as a legacy node"]);
     let mut receipt = outbox.enqueue("job", "as ourselves", NOW).await.unwrap();
     assert_eq!(texts(&next(&mut receiver, 1).await), ["as ourselves"]);
-    // An empty one has an empty second part, as requests have.
+    // An empty message has an empty second part, like a legacy request.
     let mut empty = outbox.enqueue("job", "", NOW).await.unwrap();
     assert_eq!(texts(&next(&mut receiver, 1).await), [""]);
     receiver.acknowledge(3).unwrap();

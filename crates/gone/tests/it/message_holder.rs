@@ -1,4 +1,4 @@
-//! Single decisions of both ends that a random run meets too seldom.
+//! Edge cases of sender and holder that random runs rarely reach.
 
 use std::time::Duration;
 
@@ -116,7 +116,7 @@ fn a_refusal_during_a_look_up_is_checked_by_another_one() {
     sender.tick(at(0));
     let here = || Ok(Some(Whereabouts { address: "tcp://a".into(), token: 7 }));
     sender.looked_up(at(1), here());
-    // Silent for long, so that the lock is read; then the refusal comes before the lock's answer.
+    // A long silence triggers a lookup; the refusal then arrives before the lookup's result.
     sender.tick(at(300));
     let refused = Body::Refused { why: Refusal::NotHolder, sequence: 0 };
     sender.received(at(301), Frame { about: about(1, 7), body: refused.clone() });
@@ -136,7 +136,7 @@ fn a_refusal_during_a_look_up_is_checked_by_another_one() {
     }
     assert_eq!(failed, [(1, true)]);
     assert_eq!(sender.unsettled(), 0);
-    // That was about others: the next one is refused for the first time.
+    // That refusal concerned earlier messages: for the next one, it is the first.
     sender.offer(at(5000), Bytes::new(), 2, at_once);
     sender.tick(at(5000));
     sender.looked_up(at(5001), here());
@@ -188,7 +188,7 @@ fn a_large_message_fails_when_the_connection_ends_at_it_each_time_and_not_by_sil
     }
 }
 
-/// The ids of those that timed out.
+/// The tickets of the messages that timed out.
 fn timed_out(sender: &mut Sender<u32>) -> Vec<u32> {
     let mut all = Vec::new();
     while let Some(action) = sender.next_action() {
@@ -212,7 +212,7 @@ fn only_absence_timeout_pauses_while_a_holder_is_available() {
         sender.looked_up(at(0), here(7));
         sender
     };
-    // Nobody lets us in: the time counts for both.
+    // No connection is established, so the timeout runs for both.
     let mut shut = fresh();
     shut.tick(at(11));
     assert_eq!(timed_out(&mut shut), [1, 2]);
@@ -231,7 +231,7 @@ fn only_absence_timeout_pauses_while_a_holder_is_available() {
                 let about = About { id: "job".into(), sender: SenderId([1; 16]), token: 7, attempt: 1 };
                 let body = Body::Refused { why: Refusal::StdinClosed, sequence: 0 };
                 sender.received(at(105), Frame { about, body });
-                // That the lock names the same holder again does not make it one that takes messages.
+                // A lookup that returns the same holder does not make that holder available.
                 sender.looked_up(at(106), here(7));
                 sender.looked_up(at(107), here(7));
             }

@@ -17,8 +17,8 @@ use crate::support::message::*;
 
 const SENDERS: usize = 4;
 
-/// Not a test of its own: the process that the test below starts again and again. Its child is a file, in which
-/// each message is recorded before it is acknowledged.
+/// Not a test: the holder process that the test below keeps restarting. A file stands in for its child, and
+/// records each message before it is acknowledged.
 #[tokio::test(flavor = "multi_thread")]
 async fn holder_process() {
     let Some(file) = std::env::var_os("MESSAGE_TEST_RECORD") else { return };
@@ -29,7 +29,7 @@ async fn holder_process() {
     println!("endpoint {}", inbox.endpoint());
     let mut taken = Vec::new();
     while receiver.recv(&mut taken).await {
-        // Not all of it at once, so that some is always recorded and not acknowledged.
+        // In small batches, so that some messages are always recorded but not acknowledged.
         for portion in taken.chunks(37) {
             let mut lines = String::new();
             for delivery in portion {
@@ -47,7 +47,7 @@ async fn holder_process() {
     }
 }
 
-/// With its output, which it may go on writing to.
+/// Keeps the process's stdout open, because it may still write to it.
 struct Process(Child, #[expect(dead_code, reason = "it keeps the pipe open")] Lines<BufReader<ChildStdout>>);
 
 impl Process {
@@ -80,7 +80,7 @@ impl Drop for Process {
 fn recorded(file: &Path) -> HashMap<String, Vec<u64>> {
     let mut all: HashMap<String, Vec<u64>> = HashMap::new();
     let text = fs::read_to_string(file).unwrap();
-    // A last line without its end was not written whole, and not acknowledged.
+    // A last line without a newline was only partly written, and not acknowledged.
     for line in text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')) {
         let words: Vec<&str> = line.split(' ').collect();
         assert_eq!(words[1], words[2], "the message is the one that was sent under this number");
@@ -128,7 +128,7 @@ async fn kills_of_holders_lose_nothing_and_repeat_only_what_was_in_flight() {
     for number in 0..=kills {
         let (process, endpoint) = Process::start(&file(number), number + 1);
         store.set(&endpoint, number + 1);
-        // Killed at any moment while messages flow; the last one lives until all are through.
+        // Killed at any moment while messages flow; the last one lives until all are delivered.
         let goal = if number == kills { all } else { (all * number + rng.within(1..all)) / (kills + 1) };
         let what = format!("{goal} messages acknowledged by holder {number}");
         eventually(what, 4 * LIMIT, async || (acknowledged.load(SeqCst) >= goal).then_some(())).await;

@@ -1,5 +1,5 @@
-//! Senders and holders in a world that loses, delays, repeats and reorders, in which holders die, pause and
-//! come back. Nothing of it takes real time; a seed plays it again.
+//! Deterministic simulation of senders and holders. The network loses, delays, duplicates and reorders
+//! frames; holders die, pause and come back. Time is simulated, and a seed replays a run.
 
 mod faults;
 mod senders;
@@ -26,7 +26,7 @@ fn order_and_acknowledgements_hold_through_faults() {
     );
 }
 
-/// Without any one of its rules the world notices; so the test above can fail.
+/// The simulation detects the removal of each rule, which shows that the test above can fail.
 #[test]
 fn each_rule_is_needed() {
     for broken in [Broken::HeldCheck, Broken::TokenCheck, Broken::GapCheck, Broken::Duplicates] {

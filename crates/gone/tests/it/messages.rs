@@ -88,7 +88,7 @@ async fn a_message_that_no_child_acknowledges_is_reported_as_maybe_taken() {
     let error = outbox.send_data("job", "x", soon).await.unwrap_err();
     assert!(matches!(error, SendError::TimedOut { maybe_taken: true, .. }), "{error:?}");
     assert!(error.to_string().contains("the child has not accepted the message"), "{error}");
-    // What was given up leaves a hole that nobody waits for.
+    // An abandoned message leaves a gap that does not block later ones.
     let (after, taken) = tokio::join!(outbox.enqueue("job", "y", NOW), next(&mut receiver, 2));
     assert_eq!(texts(&taken), ["x", "y"]);
     receiver.acknowledge(2).unwrap();
@@ -194,7 +194,7 @@ async fn a_full_child_is_waited_for_even_by_a_sender_that_has_received_no_answer
     let absence = SendOptions { timeout: Some(time), only_absence: true, wait: false };
     let mut first = early.enqueue("job", "first", absence).await.unwrap();
     assert_eq!(texts(&next(&mut receiver, 1).await), ["first"]);
-    // The holder reads nothing any more, so that this one gets no answer at all.
+    // The holder has stopped reading, so this message gets no answer at all.
     let mut second = late.enqueue("job", "second", absence).await.unwrap();
     tokio::time::sleep(time * 3 / 2).await;
     receiver.acknowledge(1).unwrap();
@@ -202,7 +202,7 @@ async fn a_full_child_is_waited_for_even_by_a_sender_that_has_received_no_answer
     assert_eq!(texts(&next(&mut receiver, 1).await), ["second"]);
     receiver.acknowledge(2).unwrap();
     second.settled().await.unwrap();
-    // Once the holder is unreachable the time counts.
+    // The timeout runs once the holder is unreachable.
     let mut third = late.enqueue("job", "third", SendOptions { wait: true, ..absence }).await.unwrap();
     next(&mut receiver, 1).await;
     store.clear();
@@ -249,7 +249,7 @@ async fn shared_key_admits_all_nodes_and_no_others() {
     receipt.settled().await.unwrap();
 }
 
-/// What this process has in memory.
+/// The resident memory of this process.
 fn resident_kib() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap();
     statm.split(' ').nth(1).unwrap().parse::<u64>().unwrap() * 4

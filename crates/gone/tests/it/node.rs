@@ -13,7 +13,7 @@ use zmq_link::KeyPair;
 const SOON: Duration = Duration::from_secs(30);
 const ID: &str = "job";
 
-/// What handlers saw: who ran under which token, and each message with its node.
+/// What the handlers saw: which node ran under which token, and which node got each message.
 #[derive(Default)]
 struct Record {
     leases: Mutex<Vec<(usize, u64)>>,
@@ -84,7 +84,7 @@ async fn one_node_runs_the_handler_and_messages_find_it() {
     }
     let taken = record.taken.lock().unwrap().clone();
     assert_eq!(taken, (0..50).map(|number| (1, format!("m{number}"))).collect::<Vec<_>>());
-    // Stopped in order, the other takes over, and a message rides through it.
+    // After a graceful stop the other node takes over, and a message survives the hand-over.
     let waiting = SendOptions { timeout: Some(SOON), only_absence: false, wait: true };
     let (sent, ()) = tokio::join!(second.send_with(ID, "after", waiting), one.stop());
     sent.unwrap();
@@ -113,7 +113,7 @@ async fn a_handler_that_ends_is_run_again_under_a_higher_token() {
     assert!(observed[1].1 > observed[0].1, "{observed:?}");
     assert!(!running.is_over());
     running.stop().await;
-    // Stopped, it may be run here again.
+    // Once stopped, the id can be run on this node again.
     run(&gone, 2, &record).stop().await;
 }
 

@@ -1,4 +1,4 @@
-//! A job that every host starts at the same time: which of them runs it, in a simulation of the decisions alone.
+//! Simulates the state machines of `once`: every host starts a job at the same time, and one must run it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -13,10 +13,10 @@ type Millis = u64;
 
 const HOSTS: usize = 10;
 const EXPIRY: Millis = 30_000;
-/// How far the hosts' clocks are apart, and how long the lease is kept at least.
+/// The clock skew between hosts, and the minimum time to hold the lease.
 const APART: Millis = 5_000;
 const AT_LEAST: Millis = 10_000;
-/// From one time that the table of jobs names to the next.
+/// The interval between scheduled runs.
 const EVERY: Millis = 300_000;
 
 enum Event {
@@ -24,9 +24,9 @@ enum Event {
     Input(Input),
     /// The request arrives at the store.
     Ask(u64, Request),
-    /// The job, and the time for which the lease is kept at least, are over.
+    /// The job has finished and the minimum hold time has passed.
     Done,
-    /// The host dies with all that is on it.
+    /// The host dies with all its processes.
     Die,
 }
 
@@ -36,7 +36,7 @@ struct Host {
     owner: String,
     /// Number of the last requested wake-up; earlier ones are ignored.
     wake: u64,
-    /// Nothing that it asks arrives until then.
+    /// Its requests do not arrive until this time.
     cut_until: Millis,
 }
 
@@ -81,7 +81,7 @@ impl World {
         self.at(self.now + trip, host, event);
     }
 
-    /// One time of the table: every host starts within the difference of the clocks. Gives how often the job ran.
+    /// One scheduled run: all hosts start within the clock skew. Returns how many times the job ran.
     fn round(&mut self) -> usize {
         self.runs = 0;
         let begin = self.now + APART;
@@ -195,7 +195,7 @@ fn ten_hosts_run_a_job_once_and_a_host_that_dies_stops_it_for_one_expiry_at_most
     for seed in first..first + 40 {
         let mut world = World::new(seed);
         for round in 0..25 {
-            // The first one finds a new id; after each fifth the lease was left by a host that died.
+            // The first round starts with a new id; every fifth leaves behind the lease of a dead host.
             world.deadly = round % 5 == 4;
             let (deadly, runs) = (world.deadly, world.round());
             let expected = if deadly { 1..=2 } else { 1..=1 };

@@ -1,5 +1,5 @@
-//! What only Redis has: notifications, lost data, restarts, the legacy key, passwords, TLS, Sentinels, dead
-//! connections.
+//! Redis-specific behaviour: notifications, lost data, restarts, the legacy key, passwords, TLS, Sentinels,
+//! dead connections.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,7 +46,7 @@ async fn every_change_is_notified_to_waiters() {
                 })
                 .await;
                 observed = changes.load(Ordering::SeqCst);
-                // Ours again: the record is gone, but its lease is not over.
+                // The renewal succeeds: the record is gone, but the lease has not expired.
                 assert!(matches!(
                     holder.ask(&Request::Renew { token, end_us }).await,
                     Ok(Reply::Renewed { .. })
@@ -78,7 +78,7 @@ async fn a_store_that_lost_its_memory_is_waited_out_by_all_but_the_holder() {
     let mut raw = Raw::connect(&server.url()).await;
     let _: i64 = raw.ask(&["HSET", "gone:{it}", "released", "1"]).await;
     let Reply::Acquired { token, end_us } = a.ask(&acquire()).await.unwrap() else { panic!() };
-    // Restarted with its data: another run, so the recorded end says nothing.
+    // Restarted with its data: the run id has changed, so the recorded end is not trusted.
     server.restart().await;
     let (mut a, mut b) = (session(&server.url(), "a", false).await, session(&server.url(), "b", false).await);
     let Reply::Busy(view) = b.ask(&acquire()).await.unwrap() else { panic!() };
@@ -86,7 +86,7 @@ async fn a_store_that_lost_its_memory_is_waited_out_by_all_but_the_holder() {
     assert!(matches!(a.ask(&Request::Renew { token, end_us }).await, Ok(Reply::Renewed { .. })));
     let Reply::Busy(view) = b.ask(&acquire()).await.unwrap() else { panic!() };
     assert_eq!((view.standing, view.owner.as_str()), (Standing::Held, "a"));
-    // A release that another run recorded counts for nothing either.
+    // A release recorded by an earlier run is not trusted either.
     assert_eq!(a.ask(&Request::Release { token }).await.unwrap(), Reply::Released);
     server.restart().await;
     let mut b = session(&server.url(), "b", false).await;
@@ -201,7 +201,7 @@ async fn why_a_server_refuses_is_repeated() {
     assert!(error.contains("no Redis: it says \"HTTP/1.1 400"), "{error}");
 }
 
-/// The list of docs/design/lease.md.
+/// Uses the access rights listed in docs/design/lease.md.
 #[tokio::test]
 async fn a_user_with_the_rights_of_the_docs_can_do_all() {
     let server = RedisServer::start().await;
@@ -209,7 +209,7 @@ async fn a_user_with_the_rights_of_the_docs_can_do_all() {
     let rights =
         "~gone:{it} &gone:{it}:* +evalsha +script|load +hmget +hset +hdel +time +info +publish +subscribe";
     let info: String = raw.ask(&["INFO", "server"]).await;
-    // Redis 6.0 has none for channels.
+    // Redis 6.0 has no ACLs for channels.
     let is_known = |right: &&str| !right.starts_with('&') || !info.contains("redis_version:6.0");
     let rights = rights.split(' ').filter(is_known).collect::<Vec<_>>();
     let words = [&["ACL", "SETUSER", "runner", "on", ">pw"][..], &rights].concat();
@@ -237,7 +237,7 @@ async fn sentinels_name_the_master_also_after_a_failover() {
     );
     let path = folder.write("sentinel.conf", config);
     let _sentinel = Program::new("redis-server").arg(path.as_os_str()).arg("--sentinel").start();
-    // The first is not there; the second knows, and asks for a password of its own.
+    // The first Sentinel is down; the second knows the master, and requires its own password.
     let secret = folder.write("secret", "watch\n");
     let url = format!(
         "redis://127.0.0.1:{},127.0.0.1:{sentinel_port}?sentinel=jobs&sentinel-password-file={}",
@@ -262,7 +262,7 @@ async fn sentinels_name_the_master_also_after_a_failover() {
     })
     .await;
     drop(master);
-    // The replica has the record, but of another run: a new contender waits for one expiry.
+    // The replica has the record, but with another run id: a new contender waits for one expiry.
     let view = eventually("the new master to answer", LIMIT * 2, async || {
         match open("b").await?.ask(&acquire()).await {
             Ok(Reply::Busy(view)) => Some(view),
@@ -273,7 +273,7 @@ async fn sentinels_name_the_master_also_after_a_failover() {
     assert_eq!((view.standing, view.token), (Standing::Quarantine, token));
 }
 
-/// Makes a certificate authority and a server certificate of it for 127.0.0.1.
+/// Creates a CA, and a server certificate for 127.0.0.1 signed by it.
 fn certificates(folder: &TempDir) -> bool {
     let openssl = |args: &[&str]| {
         let run = std::process::Command::new("openssl").args(args).current_dir(&**folder).output();

@@ -1,4 +1,5 @@
-//! The scripts in Redis do what the rules say: random requests on random records, compared step by step.
+//! Differential test of the Lua scripts against the rules in Rust: random requests on random records,
+//! compared step by step.
 
 use gone::lease::rules::{Contender, Kept, LegacyKey, Record, Reply, Request, Scene, Seen, decide};
 use gone::lock::{Id, dial};
@@ -9,10 +10,10 @@ use crate::support::{REQUEST_TIMEOUT, Raw, listener};
 
 /// Requests of one round.
 const STEPS: usize = 500;
-/// The kinds of replies. Some are rare, so rounds go on until each was compared.
+/// The kinds of replies. Some are rare, so rounds continue until each has been compared.
 const KINDS: [&str; 7] = ["acquired", "busy", "renewed", "lost", "Released", "OtherExpiry", "shown"];
 
-/// What Redis has, read by hand. The clock of `TIME` moves, so legacy keys are compared by value.
+/// Reads the stored state directly. The clock of `TIME` moves, so legacy keys are compared by value.
 async fn stored(raw: &mut Raw) -> (Option<Record>, Option<String>) {
     let fields: Vec<Option<String>> = raw
         .ask(&[
@@ -93,10 +94,11 @@ fn random_request(rng: &mut Rng, now_us: u64, record: Option<&Record>) -> Reques
     }
 }
 
-/// Times of the reply and of the record that follow from the clock, which the test cannot read at the same moment.
+/// Removes clock-derived times from the reply and the record, because the test cannot read the clock at the
+/// same moment as Redis.
 fn without_times(mut kept: Kept, reply: Reply, before: u64) -> (Kept, String) {
     if let Some(record) = &mut kept.record {
-        // Written in this step: how long it lasts is what counts.
+        // Written in this step, so compare only its duration.
         if record.written_us > before && record.written_us < before + 60_000_000 {
             record.end_us = record.end_us.saturating_sub(record.written_us);
             record.written_us = 0;

@@ -1,7 +1,8 @@
-//! A seeded simulation of runners, network and store: no two children at one true time, tokens that only
-//! grow, and a holder again after the last fault.
+//! A seeded simulation of runners, network and store. It checks that children never overlap in true time,
+//! that tokens only grow, and that there is a holder again after the last fault.
 //!
-//! `SEED=N` plays one seed with its trace; `MUSTER_SIM_FAULTS=1000000` makes so many faults over seeds.
+//! `SEED=N` replays one seed with its trace; `MUSTER_SIM_FAULTS=1000000` sets the total number of faults
+//! across seeds.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use gone::lease::Timing;
 
 use crate::sim::{Plan, Report, Violation, run};
 
-/// How many faults a plain run makes.
+/// The default number of faults.
 const FAULTS: u64 = 10_000;
 const FAULTS_A_SEED: u64 = 50;
 
@@ -30,7 +31,7 @@ fn a_fleet_of_this_and_the_first_release_has_one_holder() {
     let first = testkit::seed();
     for seed in first..first + 100 {
         let plan = Plan::of(seed, FAULTS_A_SEED);
-        // The release trusts the store's clock.
+        // The first release trusts the store's clock.
         let plan = Plan { clock_steps: false, released: plan.runners / 2, ..plan };
         check(&plan, &run(plan.clone()));
     }
@@ -72,7 +73,7 @@ fn a_seed_gives_the_same_trace() {
     }
 }
 
-/// Runs seeds with a broken rule until the fault shows, and panics when it never does.
+/// Runs seeds with a broken rule until the expected violation appears, and panics if it never does.
 fn shows(what: &str, broken: impl Fn(Plan) -> Plan, expected: impl Fn(&Violation) -> bool) {
     for seed in 0..4000 {
         let report = run(broken(Plan::of(seed, FAULTS_A_SEED)));
@@ -90,7 +91,7 @@ fn overlap(violation: &Violation) -> bool {
 
 #[test]
 fn a_lease_counted_from_the_reply_overlaps() {
-    // Where a request may take longer than the margin: not with the shortest expiries.
+    // A request must be able to take longer than the margin, which rules out the shortest expiries.
     let timing = Timing::of(Duration::from_secs(10));
     shows("counted from the reply", |plan| Plan { count_from_reply: true, timing, ..plan }, overlap);
 }

@@ -1,4 +1,4 @@
-//! Consul and etcd over TLS: the given authority is trusted, and no other.
+//! Consul and etcd over TLS: only the configured CA is trusted.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use testkit::{ConsulServer, Program, TempDir, eventually, free_port};
 
 use crate::support::{LIMIT, REQUEST_TIMEOUT};
 
-/// An authority with a certificate for loopback, as files.
+/// The files of a CA and of a certificate for loopback.
 struct Files {
     folder: TempDir,
     ca: PathBuf,

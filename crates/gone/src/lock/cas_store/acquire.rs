@@ -1,4 +1,4 @@
-//! Decides which contender may take the lease. Pure.
+//! Decides whether a contender may acquire the lease. No I/O.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use crate::lease::rules::{Contender, Reply, Request, Seen, Standing, View};
 
 use super::record::LeaseRecord;
 
-/// What the store has for one id.
+/// Everything stored for one id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredState {
     pub(crate) record: Option<LeaseRecord>,
@@ -20,14 +20,15 @@ pub(crate) struct StoredState {
     pub(crate) clock_ms: u64,
 }
 
-/// The decision about a request for the lease.
+/// The outcome of an acquire request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireDecision {
-    /// The store lost data. Write this record without an owner; others must wait until it was unchanged for its expiry.
+    /// The store lost data. Write this record without an owner; others must wait until it has been unchanged
+    /// for its expiry.
     Quarantine {
         /// The record to write.
         record: LeaseRecord,
-        /// Take the lease at once.
+        /// Acquire the lease immediately (`fresh`).
         take: bool,
     },
     /// The lease is not available now.
@@ -36,7 +37,7 @@ pub(crate) enum AcquireDecision {
     Take(LeaseRecord),
 }
 
-/// Decides a request for the lease; `nonce` is random.
+/// Decides an acquire request; `nonce` is random.
 pub(crate) fn decide_acquire(
     state: &StoredState,
     from: &Contender,
@@ -76,7 +77,7 @@ pub(crate) fn decide_acquire(
     AcquireDecision::Refuse(Reply::Busy(state.view()))
 }
 
-/// Identifies a state. Without the version, which also changes when a TTL session ends.
+/// Identifies a record's state. Excludes the version, which also changes when a TTL session ends.
 fn state_id(record: &LeaseRecord) -> Seen {
     Seen(format!("{}/{}/{}", record.token, record.written, record.released))
 }
@@ -198,14 +199,14 @@ mod tests {
             panic!("an empty store is trusted")
         };
         assert_eq!((record.token, record.expiry_ms, record.owner.as_str()), (40, 10_000, ""));
-        // A released record that is older than the contender's last lease does not count.
+        // A released record that is older than the contender's last lease is not trusted.
         let old = state(LeaseRecord::held(5, "a", "", 10_000, 1).rewritten(true), false);
         assert!(matches!(
             decide_acquire(&old, &from, &ask(None, 6, false), 2),
             AcquireDecision::Quarantine { take: false, .. }
         ));
         assert!(matches!(decide_acquire(&old, &from, &ask(None, 5, false), 2), AcquireDecision::Take(_)));
-        // The contender was told to take the risk.
+        // With `fresh`, the contender accepts the risk.
         let fresh = decide_acquire(&StoredState::default(), &from, &ask(None, 0, true), 2);
         assert!(matches!(fresh, AcquireDecision::Quarantine { take: true, .. }));
     }

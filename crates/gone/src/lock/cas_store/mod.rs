@@ -1,10 +1,10 @@
-//! Leases in stores with compare-and-set and TTL sessions, such as Consul and etcd. A TTL session is a Consul session
-//! or an etcd lease: it ends by itself unless it is renewed.
+//! Leases in stores with compare-and-set and TTL sessions, such as Consul and etcd. A TTL session is a Consul
+//! session or an etcd lease: it expires unless it is renewed.
 //!
-//! The record is changed by compare-and-set on its version, and rewritten with each renewal. Another runner may take an
-//! unreleased lease only after the record was unchanged for one expiry on that runner's own clock. It does not trust
-//! the store's clock, the store's memory, or that TTL sessions end on time. The TTL session only shows whether the
-//! holder is alive, for users and for contenders with another expiry.
+//! The record is changed by compare-and-set on its version, and rewritten with each renewal. Another runner
+//! may take an unreleased lease only after the record has been unchanged for one expiry on that runner's own
+//! clock. It does not trust the store's clock, the store's memory, or that TTL sessions end on time. The TTL
+//! session only shows whether the holder is alive, for users and for contenders with a different expiry.
 
 mod acquire;
 mod record;
@@ -22,7 +22,7 @@ use acquire::{AcquireDecision, decide_acquire};
 pub(super) use acquire::StoredState;
 pub(super) use record::LeaseRecord;
 
-/// Retries for writing a record whose version keeps changing.
+/// Maximum attempts to write a record whose version keeps changing.
 const MAX_CONFLICT_RETRIES: usize = 3;
 
 /// How a record is written.
@@ -50,7 +50,7 @@ pub(super) trait CasStore: Send + Sync + 'static {
         hold: WriteMode<'_>,
     ) -> impl Future<Output = Result<Option<u64>, LockError>> + Send;
 
-    /// Creates a TTL session that ends after this time, or somewhat later.
+    /// Creates a TTL session that expires after this time, or somewhat later.
     fn create_ttl_session(&self, expiry: Duration) -> impl Future<Output = Result<String, LockError>> + Send;
 
     /// Renews the TTL session; false when it has ended.
@@ -77,7 +77,7 @@ pub(super) struct CasSession<S> {
     listener: Listener,
     /// Index of the store when the session was opened.
     index: u64,
-    /// Watches for changes from there on, and ends with the session. Started by the first request for the lease,
+    /// Watches for changes from there on, and ends with the session. Started by the first acquire request,
     /// because a reader does not need it.
     follower: Option<tokio::task::JoinHandle<()>>,
 }
@@ -148,7 +148,7 @@ impl<S: CasStore> CasSession<S> {
                 }
                 None => self.store.read().await?,
             };
-            // It may only be taken at once if this request wrote it.
+            // It may only be acquired immediately if this request wrote it.
             if *take && written.is_some() {
                 again = state.as_if_observed(request);
             }
@@ -162,7 +162,7 @@ impl<S: CasStore> CasSession<S> {
         }
     }
 
-    /// Takes the lease, unless another contender was faster.
+    /// Acquires the lease, unless another contender wins the race.
     async fn take(&mut self, mut state: StoredState, record: LeaseRecord) -> Result<Reply, LockError> {
         if let Some(old) = &state.ttl_session {
             // It outlived its lease, or it is our own, from a request whose answer was lost.
@@ -179,9 +179,10 @@ impl<S: CasStore> CasSession<S> {
             Some(version) => version,
             None => {
                 let now = self.store.read().await?;
-                // If a server does not answer, the client asks the next one, which may have this very write already.
+                // After a timeout the client retries on the next server, which may already have this very
+                // write.
                 if now.record.as_ref() != Some(&record) || now.ttl_session.as_ref() != Some(&ttl_session) {
-                    // It ends by itself, too.
+                    // If this fails, the session expires anyway.
                     let _ = self.store.end_ttl_session(&ttl_session).await;
                     return Ok(Reply::Busy(now.view()));
                 }
@@ -208,7 +209,7 @@ impl<S: CasStore> CasSession<S> {
     async fn release(&mut self, token: u64) -> Result<Reply, LockError> {
         let Some(mine) = self.own(token).await? else { return self.lost().await };
         let Some(mine) = self.rewrite(mine, true).await? else { return self.lost().await };
-        // The lease is already released; a remaining TTL session ends by itself.
+        // The lease is already released; a remaining TTL session will expire.
         if let Err(error) = self.store.end_ttl_session(&mine.ttl_session).await {
             tracing::debug!(%error, "the lease is released, but its TTL session was not ended: it will expire");
         }
@@ -271,7 +272,7 @@ impl<S: CasStore> Session for CasSession<S> {
     }
 }
 
-/// Milliseconds of the date in a server's answer, as a lower bound for tokens.
+/// The `Date` of a server's response in Unix milliseconds, as a lower bound for tokens.
 pub(super) fn millis(date: Option<SystemTime>) -> u64 {
     let since = date.and_then(|date| date.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -286,7 +287,7 @@ mod tests {
     /// A store in which the holder renews its lease just before another contender ends its TTL session.
     struct RenewedMeanwhile {
         state: Mutex<StoredState>,
-        /// Each write comes twice, and only the second answer arrives.
+        /// Each write is sent twice, and only the second response arrives.
         duplicates: bool,
     }
 

@@ -1,4 +1,4 @@
-//! The record in such a store: JSON, without a time to live.
+//! The lease record in Consul and etcd: JSON, without a TTL.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ pub(crate) struct LeaseRecord {
     pub(crate) owner: String,
     /// The owner's address for messages.
     pub(crate) address: String,
-    /// The expiry that the lease was taken with, in milliseconds.
+    /// The expiry that the lease was acquired with, in milliseconds.
     pub(crate) expiry_ms: u64,
     /// The owner released it.
     pub(crate) released: bool,
@@ -24,18 +24,18 @@ pub(crate) struct LeaseRecord {
 }
 
 impl LeaseRecord {
-    /// A quarantine: nobody may take the lease until the record was unchanged for the expiry.
+    /// A quarantine: nobody may take the lease until the record has been unchanged for the expiry.
     pub(crate) fn unowned(token: u64, expiry_ms: u64, nonce: u32) -> Self {
         Self { format: FORMAT, token, expiry_ms, written: u64::from(nonce), ..Self::default() }
     }
 
-    /// A lease.
+    /// The record of a lease that `owner` holds.
     pub(crate) fn held(token: u64, owner: &str, address: &str, expiry_ms: u64, nonce: u32) -> Self {
         let (owner, address) = (owner.to_owned(), address.to_owned());
         Self { owner, address, ..Self::unowned(token, expiry_ms, nonce) }
     }
 
-    /// The same lease, written once more.
+    /// The record for the next write: a renewal or a release.
     pub(crate) fn rewritten(self, released: bool) -> Self {
         Self { written: self.written.wrapping_add(1), released, ..self }
     }
@@ -44,7 +44,7 @@ impl LeaseRecord {
         serde_json::to_vec(self).expect("numbers, strings and booleans always serialize")
     }
 
-    /// Parses the value of a key; the error is a sentence.
+    /// Parses the value of a key; the error is a message for the user.
     pub(crate) fn from_json(key: &str, bytes: &[u8]) -> Result<Self, String> {
         let wrong = |what: String| {
             let text: String = String::from_utf8_lossy(bytes).chars().take(100).collect();

@@ -1,4 +1,4 @@
-//! Shows that a lease is held even if its files were deleted, by an abstract socket, which nobody can delete.
+//! An abstract Unix socket that marks a lease as held. Unlike the lease's files, it cannot be deleted.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;

@@ -1,7 +1,8 @@
 //! Leases in a directory of one host: the kernel's file lock protects the lease, and a second file stores the token.
 //!
-//! `DIR/NAME.lock` is locked (`flock`) as long as any copy of the holder's descriptor is open. `DIR/NAME.lease`
-//! is the record as JSON, written whole: temporary file, sync, rename, sync of the directory.
+//! `DIR/NAME.lock` is locked (`flock`) as long as any copy of the holder's descriptor is open.
+//! `DIR/NAME.lease` is the record as JSON, written atomically: temporary file, sync, rename, sync of the
+//! directory.
 //!
 //! Both files may be deleted while a job runs. The holder restores them at its next renewal. A runner that finds no
 //! files, but has seen the lease before or finds the [`holder_socket`], waits one expiry, as with any store that lost
@@ -32,7 +33,7 @@ use super::{Id, Listener, Lock, LockFuture, Session};
 
 /// Interval at which a waiter tries the kernel's lock: well within the 100 ms of a hand-over.
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
-/// The run of the store, always the same: the kernel never loses a lock while its holder lives.
+/// The store's run id. It is constant, because the kernel never loses a lock while its holder lives.
 const RUN: &str = "file";
 
 /// Attempts, and the pause between them, to lock a file that the holder has restored. Waiters may lock it for a moment.
@@ -55,7 +56,7 @@ struct HeldLock {
 #[derive(Debug)]
 pub struct FileLock {
     folder: PathBuf,
-    /// Shared by all sessions, so that a lease outlives the session it was taken on.
+    /// Shared by all sessions, so that a lease outlives the session that acquired it.
     held: Arc<Mutex<HeldLocks>>,
 }
 
@@ -99,7 +100,7 @@ impl Lock for FileLock {
                 id: id.clone(),
                 held: self.held.clone(),
             };
-            // What a reader created could belong to another user than the runners'.
+            // A reader must not create the directory: it may run as a different user than the runners.
             if !from.owner.is_empty() {
                 files.make_folder()?;
             }
@@ -292,7 +293,7 @@ impl LeaseFiles {
         Ok(Some(file))
     }
 
-    /// Writes the record of a lease that is held; `false` if there is one of a newer lease.
+    /// Rewrites the record of a held lease; `false` if the record belongs to a newer lease.
     fn restore_record(&self, from: &Contender, token: u64, now_us: u64) -> Result<bool, LockError> {
         let mut kept = Kept { record: self.load()?, legacy: None };
         let request = Request::Renew { token, end_us: u64::MAX };

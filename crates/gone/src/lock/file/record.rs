@@ -9,7 +9,7 @@ use crate::lease::rules::{Kept, Record};
 
 use super::{LeaseFiles, RUN, file_error};
 
-/// The format of the record's file; another one is refused.
+/// Format version of the record file; other versions are rejected.
 const FORMAT: u32 = 1;
 
 #[derive(serde::Serialize, serde::Deserialize)]

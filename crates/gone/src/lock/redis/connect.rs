@@ -1,4 +1,4 @@
-//! Connections with notifications about one record.
+//! Opens a Redis connection that reports changes of one record.
 
 use std::time::Duration;
 
@@ -48,7 +48,8 @@ pub(super) async fn open(
 /// Older versions ignore `min-replicas-to-write` in scripts.
 pub(super) const SAFE_SCRIPTS: (u32, u32) = (7, 0);
 
-/// Refuses old servers with replicas: a cut-off master would still renew a lease that its successor grants to another.
+/// Rejects old servers with replicas: a partitioned master would keep renewing a lease that the new master
+/// grants to another runner.
 fn check(url: &RedisUrl, server: &Server) -> Result<(), LockError> {
     if server.version >= SAFE_SCRIPTS || !server.wants_replicas {
         return Ok(());

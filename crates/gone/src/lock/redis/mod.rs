@@ -24,11 +24,11 @@ use crate::lease::{Failover, Timing, Unsafe};
 
 use super::{Id, Listener, Lock, LockFuture, RedisUrl, Session};
 
-/// Leases in Redis, over TCP or TLS, found directly or by Sentinels.
+/// Leases in Redis, over TCP or TLS, directly or through Sentinel.
 pub struct RedisLock {
     url: RedisUrl,
     scripts: Scripts,
-    /// Limits the warning about an old server to one.
+    /// Ensures that the warning about an old server is logged only once.
     old: Once,
 }
 
@@ -56,7 +56,7 @@ impl RedisLock {
     /// A lock at this address; nothing is connected yet.
     ///
     /// # Errors
-    /// When a certificate of the address cannot be used.
+    /// When a certificate that the URL names cannot be used.
     pub fn new(url: RedisUrl) -> Result<Self, UrlError> {
         redis_link::check(&url)?;
         Ok(Self { url, scripts: Scripts::new(), old: Once::new() })

@@ -20,7 +20,7 @@ pub(super) fn read(fields: &[String]) -> Option<Reply> {
         }),
         _ => return None,
     };
-    // A key without a time to live is read again after the default interval.
+    // A key without a TTL is treated as expiring in one second, so that it is read again then.
     let left_us = u64::try_from(left_ms.parse::<i64>().ok()?).unwrap_or(1000) * 1000;
     let end_us = scene.now_us + left_us;
     let legacy = (!value.is_empty()).then(|| LegacyKey { value: value.clone(), end_us });

@@ -10,7 +10,7 @@ use crate::message::frame::{Frame, SenderId};
 pub struct Whereabouts {
     /// `tcp://HOST:PORT`.
     pub address: String,
-    /// Its fencing token; 0 where it is not known.
+    /// Its fencing token; 0 if unknown.
     pub token: u64,
 }
 
@@ -19,10 +19,11 @@ pub struct Whereabouts {
 pub struct SendOptions {
     /// The message fails after this time; `None` for no timeout.
     pub timeout: Option<Duration>,
-    /// The timeout counts only while no holder is available: nobody holds the lease, or the holder refuses or cannot be
-    /// reached. So a slow child slows its senders down, but does not make them fail.
+    /// The timeout runs only while no holder is available: nobody holds the lease, or the holder refuses or
+    /// cannot be reached. So a slow child slows its senders down, but does not make them fail.
     pub only_absence: bool,
-    /// Wait while there is no holder. Otherwise the message fails as soon as it is known that nobody takes it.
+    /// Wait while there is no holder. Otherwise the message fails as soon as it is clear that no holder will
+    /// accept it.
     pub wait: bool,
 }
 
@@ -35,13 +36,13 @@ pub type Patience = SendOptions;
 pub struct Delivered {
     /// The sender.
     pub sender: SenderId,
-    /// Its number.
+    /// The message's sequence number.
     pub sequence: u64,
     /// The token of the holder that acknowledged it.
     pub token: u64,
 }
 
-/// What the caller has to do.
+/// What the caller must do.
 #[derive(Debug)]
 pub enum Action<T> {
     /// Look up the holder in the lock, and pass the result to [`Sender::looked_up`].

@@ -1,4 +1,4 @@
-//! Whether there is a holder that can take messages, as far as the sender knows.
+//! Tracks whether a holder can accept messages, as far as the sender knows.
 
 use std::time::Duration;
 
@@ -6,8 +6,9 @@ use crate::message::frame::Refusal;
 
 /// A new holder refuses messages for a moment while its child starts. After this time, a refusal is final.
 const STARTUP_GRACE: Duration = Duration::from_secs(1);
-/// A holder closes the connection at a message far above its limit. A message at which that many connections in a row
-/// ended is too large. Longer ones do not count: they can have ended because a full holder was silent.
+/// A holder closes the connection when it gets a message far above its limit. A message is considered too
+/// large after this many consecutive connections ended on it. Connections that outlast `CUT_OFF_WITHIN` are
+/// not counted: they may have ended because a full holder was silent.
 const MAX_CUT_OFFS: u32 = 5;
 const CUT_OFF_WITHIN: Duration = Duration::from_secs(2);
 
@@ -18,7 +19,7 @@ pub(super) struct HolderAvailability {
     pub(super) up_since: Duration,
     /// The message at which the holder seems to close the connection, and how many times it did.
     pub(super) cut_off: (u64, u32),
-    /// The lock has said that nobody holds the lease.
+    /// The last lookup found no holder.
     pub(super) vacant: bool,
     /// Since when the holder has refused all messages.
     pub(super) refusing: Option<Duration>,
@@ -26,7 +27,7 @@ pub(super) struct HolderAvailability {
 }
 
 impl HolderAvailability {
-    /// When a holder was last available. An available holder that takes no messages has a slow child. Must also be
+    /// When a holder was last available. A holder that only has a slow child is available. Must also be
     /// called before any field changes.
     pub(super) fn last_available(&mut self, now: Duration) -> Duration {
         if self.up && !self.vacant && self.refusing.is_none() {
@@ -35,7 +36,8 @@ impl HolderAvailability {
         self.available_at
     }
 
-    /// Records that the connection ended after this message was sent. Whether it is too large for the holder.
+    /// Records that the connection ended after this message was sent. Returns whether the message is too
+    /// large for the holder.
     pub(super) fn is_cut_off(&mut self, now: Duration, sequence: u64) -> bool {
         if self.up && now < self.up_since + CUT_OFF_WITHIN {
             let before = if self.cut_off.0 == sequence { self.cut_off.1 } else { 0 };

@@ -1,7 +1,7 @@
-//! Sending side for one id: decides what to send where, when to repeat it, and when it has failed.
+//! Sending side for one id: decides what to send where, when to resend it, and when it has failed.
 //!
-//! Pure: messages, answers, what the lock says and the time come in; [`Action`]s come out. `T` is a
-//! value that the caller gets back with the outcome of a message. Times count from any fixed moment.
+//! Pure: messages, answers, lookup results and the time come in; [`Action`]s come out. `T` is a value that
+//! the caller gets back with the outcome of a message. Times count from any fixed moment.
 
 mod action;
 mod availability;
@@ -23,16 +23,16 @@ use crate::message::frame::{About, Body, Frame, Refusal, SenderId};
 use crate::message::sender::availability::HolderAvailability;
 use crate::message::sender::window::{MessageBatch, UnackedMessage, Window};
 
-/// Pauses between attempts without progress; there is none before the first attempt.
+/// Back-off between attempts without progress; the first attempt is immediate.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 /// Interval between lookups of a holder that has not answered yet.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(250);
 /// A holder that has sent nothing for this long is looked up again and probed.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longest time between two probes of a silent holder.
+/// Maximum interval between probes of a silent holder.
 const LONGEST_PROBE: Duration = Duration::from_secs(10);
 
-/// One sender. The caller must limit the number of messages.
+/// The sender's state machine for one id. The caller must limit the number of messages.
 #[derive(Debug)]
 pub struct Sender<T> {
     id: Arc<str>,
@@ -96,7 +96,7 @@ impl<T> Sender<T> {
         }
     }
 
-    /// Takes a message; [`Sender::tick`] then sends it.
+    /// Queues a message and returns its sequence number; [`Sender::tick`] then sends it.
     pub fn offer(&mut self, now: Duration, data: Bytes, ticket: T, options: SendOptions) -> u64 {
         let sequence = self.next;
         self.next += 1;
@@ -134,7 +134,7 @@ impl<T> Sender<T> {
         self.actions.pop_front()
     }
 
-    /// Time has passed, or messages were offered.
+    /// Handles timeouts, lookups and sending. Call it when it is due, and after offering messages.
     pub fn tick(&mut self, now: Duration) {
         if now >= self.window.earliest {
             self.fail_timed_out(now);
@@ -152,7 +152,7 @@ impl<T> Sender<T> {
         self.send(now);
     }
 
-    /// The result of a lookup.
+    /// Handles the result of a lookup.
     pub fn looked_up(&mut self, now: Duration, found: Result<Option<Whereabouts>, String>) {
         self.availability.last_available(now);
         self.looking_up = false;
@@ -214,7 +214,7 @@ impl<T> Sender<T> {
         self.tick(now);
     }
 
-    /// The connection is established.
+    /// Reports that the connection is established.
     pub fn line_up(&mut self, now: Duration) {
         self.availability.last_available(now);
         if !self.availability.up {
@@ -223,7 +223,7 @@ impl<T> Sender<T> {
         self.availability.up = self.has_connection;
     }
 
-    /// The connection ended. The next one is made after a new lookup.
+    /// Reports that the connection ended. The next one is made after a new lookup.
     pub fn line_down(&mut self, now: Duration, why: &str) {
         if self.has_connection {
             if let Some(largest) = self.window.largest_above_limit(self.cursor)
@@ -240,7 +240,7 @@ impl<T> Sender<T> {
         }
     }
 
-    /// The holder refused the connection, which keeps retrying.
+    /// Reports that the handshake with the holder failed. The socket keeps retrying.
     pub fn line_refused(&mut self, now: Duration, why: &str) {
         self.availability.last_available(now);
         self.availability.up = false;
@@ -317,7 +317,7 @@ impl<T> Sender<T> {
         self.halt(now);
     }
 
-    /// Fails a message that the holder does not take; `false` when it is acknowledged or has failed already.
+    /// Fails a message that the holder rejects; `false` when it is acknowledged or has failed already.
     fn fail_content(&mut self, sequence: u64, why: Refusal) -> bool {
         let Some(entry) = self.window.remove(sequence) else { return false };
         let id = self.id.to_string();
@@ -354,7 +354,7 @@ impl<T> Sender<T> {
         }
     }
 
-    /// Starts to send all unacknowledged messages.
+    /// Starts a new attempt, which sends all unacknowledged messages.
     fn begin(&mut self, now: Duration) {
         self.attempt = self.attempt.wrapping_add(1);
         self.cursor = 0;

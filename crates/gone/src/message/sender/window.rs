@@ -11,7 +11,7 @@ use crate::message::sender::SendOptions;
 
 /// Messages are packed together up to this many bytes.
 const PACK: usize = 64 << 10;
-/// Every holder reads frames of this size, and refuses what exceeds its limit with a reason.
+/// Every holder reads frames up to this size, and answers with a refusal if a message exceeds its limit.
 const ALWAYS_READ: usize = 1 << 20;
 
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl<T> Window<T> {
         });
     }
 
-    /// The first one, if it is not above `acked`.
+    /// Removes the oldest message if `acked` covers it.
     pub(super) fn pop_acknowledged(&mut self, acked: u64) -> Option<UnackedMessage<T>> {
         self.entries.pop_front_if(|entry| entry.sequence <= acked)
     }
@@ -96,7 +96,7 @@ impl<T> Window<T> {
         (largest.data.len() > ALWAYS_READ).then_some(largest.sequence)
     }
 
-    /// Whether the holder, which has taken all up to `taken`, misses a message up to `probed`.
+    /// Whether the holder, which has accepted everything up to `taken`, is missing a message up to `probed`.
     pub(super) fn misses(&self, taken: u64, probed: u64) -> bool {
         let sent = self.entries.iter().take_while(|entry| entry.sequence <= probed);
         sent.into_iter().any(|entry| entry.sequence > taken)
@@ -127,7 +127,7 @@ impl<T> Window<T> {
         given_up
     }
 
-    /// The next consecutive messages from `cursor` on; moves the cursor behind them.
+    /// The next consecutive messages from `cursor` on; advances the cursor past them.
     pub(super) fn pack(&mut self, cursor: &mut u64) -> Option<MessageBatch> {
         let from = self.entries.partition_point(|entry| entry.sequence < *cursor);
         let first = self.entries.get(from)?.sequence;

@@ -1,4 +1,4 @@
-//! What goes wrong with nodes and connections, and who holds the lease.
+//! Injects node and connection faults, and moves the lease between nodes.
 
 use gone::message::frame::Refusal;
 use gone::message::holder::Holder;
@@ -23,7 +23,7 @@ impl World {
                 self.later(back, Event::Notice(node));
                 self.expire(node, 300_000..1_500_000);
             }
-            // It is paused, loses the lease meanwhile, and notices only a while after it goes on.
+            // It is paused, loses the lease meanwhile, and notices only a while after it resumes.
             1 => {
                 let pause = self.rng.within(500_000..3_000_000);
                 self.nodes[node].awake_at = self.now + pause;
@@ -31,7 +31,7 @@ impl World {
                 self.later(pause + notices, Event::Notice(node));
                 self.expire(node, 100_000..1_000_000);
             }
-            // It stops in order.
+            // It shuts down gracefully.
             2 if self.nodes[node].awake_at <= self.now => {
                 self.nodes[node].core.refuse_all(Refusal::Stopping);
                 self.forget_child(node);
@@ -39,7 +39,7 @@ impl World {
                 self.expire(node, 1000..100_000);
                 self.later(150_000, Event::Notice(node));
             }
-            // Its child ends and another one begins under the same lease.
+            // Its child exits and is restarted under the same lease.
             3 if self.holder == Some((node, self.nodes[node].token))
                 && self.nodes[node].awake_at <= self.now =>
             {

@@ -17,7 +17,7 @@ impl World {
                 break;
             }
             sender.offered += 1;
-            // A few are given up at some time, so that there are holes.
+            // A few messages time out, which leaves gaps in the sequence.
             let timeout = self.rng.percent(10).then(|| Duration::from_millis(self.rng.within(5..1500)));
             let data = vec![0; self.rng.within(0..900) as usize];
             let number = sender.offered;
@@ -97,7 +97,8 @@ impl World {
         self.travel(index, conn, true, &frame, |frame| Event::ToNode(node, conn, frame));
     }
 
-    /// A frame arrives later, in order with the others of its connection; or never, or once more, out of order.
+    /// Delivers a frame after a delay, in order within its connection. It may also be lost, or duplicated out
+    /// of order.
     pub(crate) fn travel(
         &mut self,
         index: usize,

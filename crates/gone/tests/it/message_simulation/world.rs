@@ -14,23 +14,23 @@ use testkit::Rng;
 pub(crate) const NODES: usize = 3;
 pub(crate) const SENDERS: usize = 3;
 pub(crate) const MESSAGES: u64 = 150;
-/// No fault begins after this; all is well soon after.
+/// No fault starts after this time; the system recovers soon after.
 pub(crate) const FAULTS_END: u64 = 20_000_000;
 pub(crate) const END: u64 = 90_000_000;
 pub(crate) const LIMITS: HolderLimits =
     HolderLimits { in_flight: 6, in_flight_bytes: 4000, max_message: 1000, senders: 12 };
 
-/// Which rule is taken out.
+/// The rule that is disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Broken {
     Nothing,
     /// Acknowledge without asking whether the lease is held.
     HeldCheck,
-    /// Take frames for an earlier lease.
+    /// Accept frames for an earlier lease.
     TokenCheck,
-    /// Take messages out of order.
+    /// Accept messages out of order.
     GapCheck,
-    /// Take messages again.
+    /// Accept duplicates.
     Duplicates,
 }
 
@@ -38,7 +38,7 @@ pub(crate) enum Broken {
 pub(crate) struct Report {
     pub(crate) faults: u64,
     pub(crate) acknowledged: u64,
-    /// Deliveries of a message to a further child.
+    /// Redeliveries of a message to a later child.
     pub(crate) again: u64,
     pub(crate) given_up: u64,
     pub(crate) full: u64,
@@ -99,7 +99,7 @@ pub(crate) struct World {
     pub(crate) counter: u64,
     pub(crate) nodes: Vec<Node>,
     pub(crate) senders: Vec<SimulatedSender>,
-    /// Who holds the lease by truth, and its token; what the lock said before.
+    /// The actual holder and its token; `before` is the previous holder, which a stale lookup returns.
     pub(crate) holder: Option<(usize, u64)>,
     pub(crate) before: Option<(usize, u64)>,
     pub(crate) token: u64,
@@ -233,7 +233,7 @@ impl World {
         }
     }
 
-    /// The node reads what came while it has capacity and is awake.
+    /// The node reads its incoming frames while it is awake and has capacity.
     pub(crate) fn read(&mut self, node: usize) {
         while self.nodes[node].awake_at <= self.now {
             if self.nodes[node].core.is_full() {

@@ -204,7 +204,7 @@ impl World {
         self.hosts[host].child = Some(Child { number, got_sigterm: false, fenced: false });
     }
 
-    /// The guard looks at its clock.
+    /// The guard checks its deadlines.
     pub(super) fn guard(&mut self, host: usize) {
         let at = &self.hosts[host];
         if at.frozen || (self.plan.guard_asleep && at.stopped) {
@@ -220,7 +220,7 @@ impl World {
             if let Some(child) = &mut self.hosts[host].child {
                 child.got_sigterm = true;
             }
-            // Some do not listen and are killed in the end.
+            // Some children ignore SIGTERM and are killed at the deadline.
             if self.rng.percent(70) {
                 let grace = self.plan.timing.grace.as_nanos() as u64;
                 let ends = self.now + self.rng.within(MS..grace);
@@ -232,7 +232,7 @@ impl World {
     fn died(&mut self, host: usize, child: u64) {
         let at = &mut self.hosts[host];
         if at.frozen {
-            // Once more when the host runs again.
+            // Retry when the host resumes.
             let later = self.now + MS;
             return self.at(later, Event::Died { host, child });
         }
@@ -275,7 +275,7 @@ impl World {
         self.at(time, event);
     }
 
-    /// When something that is sent now arrives.
+    /// The arrival time of a packet sent now.
     fn delay(&mut self, host: usize, outward: bool) -> u64 {
         let at = &self.hosts[host];
         let cut = if outward { at.cut_out_until } else { at.cut_in_until };
@@ -284,7 +284,7 @@ impl World {
             time += self.rng.within(0..400) * MS;
         }
         if self.faulty && self.rng.percent(1) {
-            // Lost and sent again, or held up somewhere: up to longer than a lease.
+            // Retransmitted or delayed, possibly for longer than a lease.
             time += self.rng.within(0..self.expiry() * 3 / 2);
         }
         if time > self.now + 10 * MS {

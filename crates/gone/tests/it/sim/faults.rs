@@ -1,4 +1,4 @@
-//! What goes wrong.
+//! Fault injection.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use super::MS;
 use super::world::{Event, World};
 
 impl World {
-    /// A fault lasts until then.
+    /// Records that a fault lasts until `time`.
     pub(super) fn fault_until(&mut self, time: u64) {
         self.sound_from = self.sound_from.max(time);
     }
 
-    /// One fault now, and the next one planned; after the last one everything is well.
+    /// Injects one fault and schedules the next, unless it was the last.
     pub(super) fn fault(&mut self) {
         self.report.faults += 1;
         let (host, expiry) = (self.rng.within(0..self.hosts.len() as u64) as usize, self.expiry());
@@ -40,7 +40,7 @@ impl World {
             12 => self.slow_until = self.now + expiry / 2,
             13 => {
                 let pause = Duration::from_nanos(self.rng.within(0..expiry / 2));
-                // A child that ended or is not well; it pauses as long.
+                // The child exited or is unhealthy; the fault lasts as long as the runner's pause.
                 self.fault_until(self.now + pause.as_nanos() as u64 * 101 / 100 + self.grace());
                 self.input_to_runner(host, Input::GiveUp { pause });
             }
@@ -54,7 +54,7 @@ impl World {
             self.faulty = false;
             return;
         }
-        // Often while the one before still lasts, sometimes after a quiet time.
+        // The next fault often overlaps this one, and sometimes follows a quiet period.
         let next = self.now
             + if self.rng.percent(80) {
                 self.rng.within(0..expiry)
@@ -101,7 +101,7 @@ impl World {
         self.at(until, Event::Thaw { host });
     }
 
-    /// Nothing passes, in one direction or in both; what was sent arrives afterwards.
+    /// Partitions the host in one direction or both; what was sent arrives afterwards.
     fn cut(&mut self, host: usize, until: u64) {
         let way = self.rng.within(0..3);
         let at = &mut self.hosts[host];
@@ -134,7 +134,7 @@ impl World {
     fn store_restarts(&mut self, writes_ago: Option<usize>) {
         self.store.restart(writes_ago);
         self.store.up = false;
-        // The clock of another host.
+        // The new server has a different clock.
         self.step_clock();
         let until = self.now + self.rng.within(0..self.expiry());
         self.fault_until(until);
@@ -148,7 +148,8 @@ impl World {
         }
     }
 
-    /// Sets the store's clock to any time within some expiries; where it is trusted, within half of the margin.
+    /// Steps the store's clock by up to a few expiries, or by up to half the margin if the plan trusts that
+    /// clock.
     fn step_clock(&mut self) {
         let most = if self.plan.clock_steps {
             self.plan.timing.expiry.as_micros() as u64 * 4

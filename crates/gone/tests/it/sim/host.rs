@@ -38,8 +38,8 @@ pub(super) struct Connection {
 pub(super) struct Child {
     pub(super) number: u64,
     pub(super) got_sigterm: bool,
-    /// Its host stood still until after its lease: on waking it runs until the guard's kill is done, and
-    /// only its token keeps it from doing harm.
+    /// Its host was frozen past the end of the lease. On waking it runs until the guard has killed it, and
+    /// only the fencing token prevents harm.
     pub(super) fenced: bool,
 }
 
@@ -59,20 +59,20 @@ pub(super) struct Host {
     pub(super) connection: Option<Connection>,
     pub(super) child: Option<Child>,
     pub(super) guard: Option<Guard>,
-    /// The runner takes nothing in; the guard works.
+    /// The runner is stopped (SIGSTOP); the guard still runs.
     pub(super) stopped: bool,
     /// Nothing on the host runs.
     pub(super) frozen: bool,
-    /// What came meanwhile.
+    /// Inputs that arrived while the runner was not running.
     pub(super) inbox: VecDeque<Input>,
-    /// What is sent stays on the way until then, by direction.
+    /// Packets are held back until this time, per direction.
     pub(super) cut_out_until: u64,
     pub(super) cut_in_until: u64,
     /// Only the last requested wake-up counts.
     pub(super) wake: u64,
-    /// How long the last answer took, on the host's clock.
+    /// The last round-trip time, on the host's clock.
     pub(super) last_trip: Duration,
     pub(super) requested_at: Duration,
-    /// After this it ends for good, or comes back.
+    /// Whether the runner is restarted after it ends.
     pub(super) comes_back: bool,
 }

@@ -1,4 +1,4 @@
-//! A world of runners, a store and a network under a true time that none of them knows.
+//! Simulates runners, a store and a network. Each has its own clock; only the simulation knows the true time.
 
 mod events;
 mod faults;
@@ -24,15 +24,15 @@ pub(super) struct Plan {
     pub(crate) runners: usize,
     pub(crate) faults: u64,
     pub(crate) timing: Timing,
-    /// How far the clocks' rates are from the true one at most, in parts of a million.
+    /// Maximum clock drift, in parts per million.
     pub(crate) skew_ppm: i64,
     /// Deadlines count from the arrival of the answer.
     pub(crate) count_from_reply: bool,
-    /// A store without a record, or of another run, is trusted.
+    /// A missing record, or one from another run of the store, is trusted.
     pub(crate) trust_store: bool,
     /// Guards do nothing while their runner is stopped.
     pub(crate) guard_asleep: bool,
-    /// The store's clock is set at random.
+    /// The store's clock is stepped at random.
     pub(crate) clock_steps: bool,
     /// Number of runners of the first release.
     pub(crate) released: usize,

@@ -1,23 +1,23 @@
-//! What a run showed.
+//! The results of a simulation run.
 
 /// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Violation {
-    /// Two children at one true time.
+    /// Two children ran at the same true time.
     Overlap { at: u64, first: usize, second: usize },
     /// A lease with a token that is not greater than all before.
     Token { at: u64, before: u64, token: u64 },
     /// There was no holder for this long after the last fault, in nanoseconds.
     NoHolder { since: u64, bound: u64 },
-    /// A holder was replaced though nothing was wrong any more.
+    /// A holder was replaced after the last fault had ended.
     Unsteady { at: u64 },
-    /// Events without end.
+    /// Events never stop.
     Livelock { at: u64 },
-    /// A runner that ended by itself.
+    /// A runner stopped contending on its own.
     Ended { at: u64, host: usize },
 }
 
-/// What a run showed.
+/// Violations, counters and the trace of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Report {
     pub(crate) violations: Vec<Violation>,
@@ -28,14 +28,14 @@ pub(crate) struct Report {
     pub(crate) events: u64,
     /// From the end of the last fault to the next holder, in nanoseconds.
     pub(crate) gap: u64,
-    /// What happened, in order, when it was requested; its hash in any case.
+    /// The events in order, if tracing was requested. The hash is always computed.
     pub(crate) trace: Vec<String>,
     pub(crate) hash: u64,
 }
 
 impl Report {
     pub(crate) fn note(&mut self, at: u64, keep: bool, what: impl FnOnce() -> String) {
-        // FNV-1a over the time, and over the words when they are kept: cheap, and enough to compare two runs.
+        // FNV-1a over the time, and over the text if it is traced: cheap, and enough to compare two runs.
         let mut mix = |bytes: &[u8]| {
             for byte in bytes {
                 self.hash = (self.hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);

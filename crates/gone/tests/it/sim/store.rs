@@ -1,4 +1,4 @@
-//! The store: the rules of the Redis driver over a record in memory, which can be lost in every way.
+//! The simulated store: the Redis driver's rules on an in-memory record, with every kind of data loss.
 
 use gone::lease::rules::{Contender, Kept, Reply, Request, Scene, decide};
 
@@ -16,7 +16,8 @@ pub(super) struct Store {
     trust: bool,
     last_token: u64,
     lost: bool,
-    /// A token may be smaller than one before: the store lost that one, and its clock was set back behind it.
+    /// A token may be lower than an earlier one: the store lost that one, and its clock was set back to
+    /// before it.
     pub(super) may_fall: bool,
 }
 

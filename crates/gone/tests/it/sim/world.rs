@@ -1,4 +1,4 @@
-//! True time, and what happens in it.
+//! The simulation's event queue and true time.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -83,7 +83,7 @@ pub(super) struct World {
     pub(super) numbers: u64,
     /// True while faults still happen.
     pub(super) faulty: bool,
-    /// When everything that a fault did is over.
+    /// When the effects of all faults so far are over.
     pub(super) sound_from: u64,
     pub(super) token: u64,
     /// Until then messages are slow.
@@ -187,7 +187,7 @@ impl World {
         while self.faulty {
             let event = self.next().expect("a fault is always to come");
             self.handle_event(event);
-            // The first is the one to look at; what follows may come of it.
+            // Stop at the first violation; later ones may be its consequences.
             if !self.report.violations.is_empty() {
                 return;
             }
@@ -195,11 +195,12 @@ impl World {
         self.ends_well();
     }
 
-    /// After the last fault: a holder within the bound, who then stays.
+    /// Checks that after the last fault a holder appears within the bound, and keeps the lease.
     fn ends_well(&mut self) {
         let timing = self.plan.timing;
         let rate = (self.expiry() as i64 * 3 * self.plan.skew_ppm / 1_000_000) as u64;
-        // The expiry, 100 ms, and a request and a dial that were under way when the fault ended.
+        // The expiry, 100 ms, and a request and a connection attempt that were in flight when the fault
+        // ended.
         let bound = self.expiry()
             + rate
             + 100 * MS
@@ -209,7 +210,7 @@ impl World {
             let held = (0..self.hosts.len()).any(|host| self.holds(host));
             let late = self.now > self.sound_from + bound;
             if !held && !late {
-                // The one who holds when the last fault ends may have lost its lease by it already.
+                // The holder at the end of the last fault may already have lost its lease to that fault.
                 self.report.gap = self.now.saturating_sub(self.sound_from);
             }
             match begins {
@@ -226,8 +227,8 @@ impl World {
             if self.hosts.iter().any(|host| host.connection.as_ref().is_some_and(|c| c.dead)) {
                 self.sound_from = self.sound_from.max(self.now);
             }
-            // One that pauses after its child ended may know a newer token than a store that lost its data. When it
-            // asks again, the store waits for one expiry from then.
+            // A runner that backs off after its child exited may know a newer token than a store that lost
+            // its data. When it asks again, the store waits for one expiry from then.
             if (0..self.hosts.len()).any(|host| self.is_pausing(host)) {
                 self.sound_from = self.sound_from.max(self.now);
             }

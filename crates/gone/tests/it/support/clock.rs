@@ -14,11 +14,11 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::LIMIT;
 
-/// What comes before the time in the answers of etcd and Consul.
+/// The start of the `Date` header in responses of etcd and Consul.
 const DATE: &[u8] = b"\r\nDate: ";
 const DATE_LENGTH: usize = "Sun, 06 Nov 1994 08:49:37 GMT".len();
 
-/// A Redis that runs by a clock of its own, and keeps its data like `testkit::RedisServer`.
+/// A Redis with an adjustable clock, which persists its data like `testkit::RedisServer`.
 pub(crate) struct ClockedRedis {
     addr: SocketAddr,
     process: Process,
@@ -72,14 +72,15 @@ impl ClockedRedis {
     }
 }
 
-/// A way to an HTTP server on which the time in its answers is another: all that its clients see of its clock.
+/// A proxy that shifts the `Date` header of an HTTP server's responses, which is all that clients see of its
+/// clock.
 pub(crate) struct ClockedLink {
     addr: SocketAddr,
     ahead_s: Arc<AtomicI64>,
 }
 
 impl ClockedLink {
-    /// Works while the runtime does.
+    /// Runs until the runtime shuts down.
     pub(crate) async fn to(target: SocketAddr) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let link = Self { addr: listener.local_addr().unwrap(), ahead_s: Arc::default() };

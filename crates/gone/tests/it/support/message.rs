@@ -1,4 +1,4 @@
-//! What the tests of messages share: a lock in a variable, both ends, waiting.
+//! Helpers for the message tests: an in-memory lock, inbox and outbox, and waiting.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(crate) const WAIT: SendOptions = SendOptions { timeout: None, only_absence: 
 pub(crate) const NOW: SendOptions =
     SendOptions { timeout: Some(Duration::from_secs(20)), only_absence: false, wait: false };
 
-/// A lock as far as senders need one.
+/// A stand-in for the lock that only supports holder lookups.
 #[derive(Clone, Default)]
 pub(crate) struct Store(Arc<Mutex<Option<Whereabouts>>>);
 

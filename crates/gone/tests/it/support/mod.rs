@@ -1,4 +1,4 @@
-//! What the tests of locks share.
+//! Helpers for the lock tests.
 
 pub(crate) mod clock;
 pub(crate) mod message;
@@ -27,13 +27,13 @@ pub(crate) fn listener() -> (Listener, Arc<AtomicUsize>, Arc<AtomicUsize>) {
     (listener, changes, breaks)
 }
 
-/// A plain connection to Redis, for looking behind the scenes.
+/// A plain connection to Redis, to inspect and change its state directly.
 pub(crate) struct Raw(redis::aio::MultiplexedConnection);
 
 impl Raw {
     pub(crate) async fn connect(url: &str) -> Self {
         let client = redis::Client::open(url).expect("the test's own address");
-        // Its own limit is half a second, which a slow disk exceeds.
+        // The client's default timeout is half a second, which a slow disk exceeds.
         let settings = redis::AsyncConnectionConfig::new();
         let settings = settings.set_connection_timeout(Some(LIMIT)).set_response_timeout(Some(LIMIT));
         let connection = client.get_multiplexed_async_connection_with_config(&settings).await;

@@ -39,7 +39,7 @@ impl Server {
         format!("{kind}://{addr}/jobs")
     }
 
-    /// The shortest expiry that it can do and that outlives its restart.
+    /// The shortest supported expiry that outlasts a restart of the server.
     pub(crate) fn expiry(&self) -> Duration {
         Duration::from_secs(if matches!(self, Self::Etcd(_)) { 4 } else { 10 })
     }
@@ -63,7 +63,7 @@ impl Server {
         Etcd::new(etcd_gateway::Config { endpoints, tls: None, login: None, timeout, limits }).unwrap()
     }
 
-    /// Ends the holder's session or lease, if somebody holds, as an operator can.
+    /// Ends the holder's session or lease, if there is one, as an operator can.
     pub(crate) async fn end_the_holders_ttl_session(&self) {
         match self {
             Self::Etcd(_) => {
