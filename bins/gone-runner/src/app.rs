@@ -1,4 +1,4 @@
-//! The subcommands.
+//! Dispatches to the subcommands.
 
 use std::io::Write;
 

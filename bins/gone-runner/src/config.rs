@@ -1,4 +1,4 @@
-//! Turns the values of settings into the typed configuration, and reports every problem at once.
+//! Parses the settings into the typed configuration, and reports all problems together.
 
 mod command;
 mod health_check;
@@ -23,15 +23,15 @@ pub use health_check::{HealthCheck, HttpUrl};
 pub struct Config {
     /// The id of the job; present for every subcommand that needs it.
     pub id: Option<Id>,
-    /// Where the lease is kept.
+    /// The lock store.
     pub lock: Arc<dyn Lock>,
-    /// Legacy (go-one) nodes take part.
+    /// Whether legacy (go-one) nodes share the lock.
     pub compat: bool,
-    /// Encrypts messages.
+    /// The key that encrypts messages; `None` for plain text.
     pub key: Option<KeyPair>,
     /// Timeout of `send`, `status` and `once`.
     pub timeout: Duration,
-    /// The largest message, in bytes.
+    /// Maximum message size, in bytes.
     pub max_message: usize,
     /// The HTTP API of `run`.
     pub api: Option<ApiConfig>,
@@ -44,68 +44,68 @@ pub struct Config {
 /// The HTTP API of `run`.
 #[derive(Clone, Debug)]
 pub struct ApiConfig {
-    /// Where it listens.
+    /// The listen address.
     pub address: Address,
     /// The bearer token that `/status` requires.
     pub token: Option<Token>,
-    /// Its certificate.
+    /// TLS settings; `None` for plain HTTP.
     pub tls: Option<ListenerTls>,
 }
 
 /// Settings of `run`.
 #[derive(Clone, Debug)]
 pub struct RunConfig {
-    /// The times of the lease.
+    /// Lease timing: expiry, renewal interval and grace period.
     pub timing: Timing,
     /// Time between SIGTERM and SIGKILL for a planned stop.
     pub stop_grace: Duration,
-    /// Take the lease at once if the store has no record of it.
+    /// Acquire the lease immediately if the store has no record of it.
     pub fresh: bool,
     /// The command after `--`, or else from the file.
     pub command: Vec<String>,
-    /// Listens for messages here; `None` to find the address automatically.
+    /// Listen address for messages; `None` to choose one automatically.
     pub listen: Option<SocketAddr>,
-    /// Host and port that others connect to; port 0 stands for the port that was bound.
+    /// Host and port advertised to senders; port 0 means the port that was bound.
     pub advertise: Option<Address>,
     /// Format of messages on the child's stdin; `None` leaves stdin empty.
     pub form: Option<Form>,
-    /// The child acknowledges messages itself.
+    /// Whether the child acknowledges messages itself (`--ack child`).
     pub child_acknowledges: bool,
     /// Limits for messages.
     pub limits: HolderLimits,
-    /// Settings that a reload changes.
+    /// Settings that can be reloaded.
     pub reloadable: ReloadableConfig,
 }
 
 /// Settings of `once`.
 #[derive(Clone, Debug)]
 pub struct OnceConfig {
-    /// The times of the lease.
+    /// Lease timing: expiry, renewal interval and grace period.
     pub timing: Timing,
-    /// Take the lease at once if the store has no record of it.
+    /// Acquire the lease immediately if the store has no record of it.
     pub fresh: bool,
     /// The command after `--`, or else from the file.
     pub command: Vec<String>,
-    /// The shortest time for which the lease is held, from the command's start.
+    /// Minimum time to hold the lease, counted from the command's start.
     pub at_least: Duration,
-    /// The id of the record of the last success, and the shortest time between two runs.
+    /// The id of the last-success record, and the interval between runs (`--every`).
     pub every: Option<(Id, Duration)>,
 }
 
-/// Settings that a reload changes.
+/// Settings that can be reloaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReloadableConfig {
-    /// What happens when the child ends or is unhealthy.
+    /// What happens when the child exits or is unhealthy.
     pub policy: ChildPolicy,
     /// The health check of the child.
     pub check: Option<HealthCheck>,
     /// Interval between two checks, and the timeout of each.
     pub check_interval: Duration,
-    /// How long the runner tries to release the lease when it ends.
+    /// Timeout for releasing the lease at shutdown.
     pub release_timeout: Duration,
 }
 
-/// What happens to the lease when the child ends by itself.
+/// What happens to the lease when the child exits on its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnExit {
     /// Release it, and contend for it again after a pause.
@@ -116,17 +116,17 @@ pub enum OnExit {
     Exit,
 }
 
-/// What to do about a child that ends or is unhealthy. A reload can change it.
+/// What to do when the child exits or is unhealthy. Can be reloaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChildPolicy {
-    /// When the child ends by itself.
+    /// Applies when the child exits on its own.
     pub on_exit: OnExit,
     /// Consecutive failed checks after which the lease is released.
     pub failures: u32,
-    /// Time from the child's start in which failed checks do not count, until one succeeds.
+    /// Startup period in which failed checks are ignored, until one succeeds.
     pub check_start: Duration,
-    /// With [`OnExit::Exit`]: the lease is held for at least this long from the child's start, even if the child ends
-    /// earlier.
+    /// With [`OnExit::Exit`]: the lease is held for at least this long from the child's start, even if the
+    /// child exits earlier.
     pub at_least: Duration,
 }
 
@@ -378,7 +378,7 @@ fn limits(values: &Values, problems: &mut Problems, max_message: usize) -> Optio
         in_flight,
         in_flight_bytes: usize::try_from(values.opt_size(key!("max-pending-bytes"))?).ok()?,
         max_message,
-        // Each message in flight can be another sender's.
+        // Each message in flight can come from a different sender.
         senders: usual.senders.max(in_flight.saturating_mul(2)),
     };
     if let Err(error) = limits.check() {

@@ -11,15 +11,15 @@ use tokio::time::Instant;
 
 /// Pause between two attempts to read or write the record.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Requests per attempt, while the store has no record yet.
+/// Maximum number of requests in one attempt to write the record.
 const MAX_ATTEMPTS: usize = 4;
 
 /// A run that succeeded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SuccessfulRun {
-    /// Its start, by the clock of its host, since 1970.
+    /// Its start as Unix time, by its host's clock.
     pub began: Duration,
-    /// The host.
+    /// The name of the host that ran it.
     pub host: String,
 }
 
@@ -33,34 +33,35 @@ impl SuccessfulRun {
         Some(Self { began: Duration::from_millis(began.parse().ok()?), host: host.to_owned() })
     }
 
-    /// Whether this run makes another one at `now` unnecessary, if the job runs every `every`. Counted from start to
-    /// start, with a tenth of slack. A start that is further in the future comes from a wrong clock and does not count.
+    /// Whether this run makes another one at `now` unnecessary, for a job with the interval `every`. Measured
+    /// from start to start, with 10% slack. A start further in the future than that comes from a wrong clock
+    /// and is ignored.
     pub fn is_recent(&self, now: Duration, every: Duration) -> bool {
         let slack = every / 10;
         self.began <= now + slack && now < self.began + every - slack
     }
 }
 
-/// Access to the record of the last success.
+/// Reads and writes the last-success record.
 #[derive(Clone, Debug)]
 pub struct LastSuccess {
     lock: Arc<dyn Lock>,
     id: Id,
     /// The current run.
     run: SuccessfulRun,
-    /// The job runs this often.
+    /// The interval between runs.
     every: Duration,
     expiry: Duration,
     timeout: Duration,
 }
 
-/// This host's time since 1970.
+/// The current Unix time on this host.
 pub fn wall_clock() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 impl LastSuccess {
-    /// For a run that begins now on this host. `id` is that of the record.
+    /// For a run that starts now on this host. `id` is the record's id, not the job's.
     pub fn new(
         lock: Arc<dyn Lock>,
         id: Id,
@@ -125,7 +126,7 @@ impl LastSuccess {
                     return Err(LockError::Answer { lock: self.lock.address(), what: format!("{other:?}") });
                 }
             };
-            // Claim to have watched the record for a whole expiry, so that it can be taken at once.
+            // Claim to have watched the record for a whole expiry, so that it can be acquired immediately.
             request = Request::Acquire { observed: Some(view.seen), floor: 0, fresh: true };
         }
         Err(LockError::Answer { lock: self.lock.address(), what: "busy".to_owned() })

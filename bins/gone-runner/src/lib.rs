@@ -2,7 +2,7 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`settings`], [`config`] | the table of settings; its values as types, with every problem reported |
+//! | [`settings`], [`config`] | the table of settings; the typed, validated configuration |
 //! | [`app`] | the subcommands |
 //! | [`run`] | `run`: the lease, the child under its guard, health checks, messages, API |
 //! | [`once`] | `once`: the same, for jobs that every host starts at the same time |

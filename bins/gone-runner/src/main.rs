@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // A guard is this same program, started again. This call runs the guard there and never returns.
+    // The guard is a re-exec of this program. In the guard process, this call never returns.
     supervise::enter();
     daemon::main(&gone_runner::settings::PROGRAM, gone_runner::app::run)
 }

@@ -1,4 +1,4 @@
-//! `once`: of all hosts that call it at the same time, one runs the command.
+//! `once`: runs the command on only one of the hosts that call it at the same time.
 
 use std::io::Write;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
     }
 }
 
-/// How a call ended.
+/// The outcome of `once`.
 enum Outcome {
     /// The command ran here, with this exit code.
     Ran(u8),
@@ -117,7 +117,7 @@ async fn contend(
         None
     };
     let (started, acquired) = (metrics.starts.get() > 0, metrics.acquisitions.get() > 0);
-    // With the lease, the event loop starts nothing if another host has just succeeded.
+    // Even with the lease, the event loop starts nothing if another host has just succeeded.
     if acquired
         && !started
         && ended_by.is_none()
@@ -164,8 +164,8 @@ async fn recent_success(
     }))
 }
 
-/// Why the command did not run to its end, unless another host has the job. `ended_by` is what ended the call, if that
-/// was not the lease.
+/// Why the command did not run to completion; `None` if another host has the job. `ended_by` is what
+/// interrupted the call, unless it was the lease.
 fn problem(started: bool, acquired: bool, ended_by: Option<String>) -> Option<String> {
     match (started, ended_by) {
         (true, why) => {
@@ -180,7 +180,7 @@ fn problem(started: bool, acquired: bool, ended_by: Option<String>) -> Option<St
 
 async fn end_on_signal(mut signals: Signals, drain: Drain) {
     let foreground = Foreground::now();
-    // There is nothing to reload. SIGHUP only counts when it means that the terminal was closed.
+    // There is nothing to reload, so SIGHUP is ignored unless the terminal was closed.
     while signals.next().await == Request::Reload && !foreground.is_closed() {}
     drain.begin();
     // While `signals` lives, a second signal ends the process.
@@ -188,8 +188,8 @@ async fn end_on_signal(mut signals: Signals, drain: Drain) {
     drop(signals);
 }
 
-/// Ends the call when nothing runs and the store has not answered by `deadline`, or later for `timeout`. Returns the
-/// reason.
+/// Aborts the call if the store has not answered by `deadline`, or is later unreachable for `timeout` while
+/// nothing runs. Returns the reason.
 async fn give_up_when_unreachable(
     mut states: watch::Receiver<State>,
     mut outages: watch::Receiver<Option<String>>,

@@ -1,4 +1,4 @@
-//! Every flag, variable and key of gone-runner, in one table.
+//! The settings table: every flag, environment variable and file key of gone-runner.
 
 use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit};
 

@@ -22,7 +22,7 @@ pub fn run(
     to: &mut impl Write,
 ) -> anyhow::Result<()> {
     if let Some(folder) = lock.address().strip_prefix("file:") {
-        // Reading takes a missing directory for an empty one, because the first runner creates it.
+        // The driver treats a missing directory as empty, because the first runner creates it.
         std::fs::metadata(folder).with_context(|| {
             format!("the lock directory {folder} cannot be read; correct --lock, or start a runner, which creates it")
         })?;
@@ -35,7 +35,7 @@ pub fn run(
     to.write_all(text.as_bytes()).context("writing to standard output")
 }
 
-/// Whether somebody holds the lease, a legacy node included.
+/// Whether the lease is held, by a runner or a legacy node.
 fn is_held(view: &View) -> bool {
     matches!(view.standing, Standing::Held | Standing::Foreign)
 }

@@ -1,4 +1,4 @@
-//! The command that is run.
+//! Reads and checks the child's command line.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -19,7 +19,8 @@ pub(super) fn words(values: &Values, problems: &mut Problems) -> Option<Vec<Stri
     Some(words)
 }
 
-/// Additional check of `--check-config`: warns if this host cannot run the command. The service may run on another one.
+/// Extra check for `--check-config`: warns if this host cannot run the command. Only a warning, because the
+/// service may run on another host.
 pub(super) fn check(values: &Values, problems: &mut Problems) {
     if let Some(program) = values.texts(key!("command")).first().filter(|program| !is_executable(program)) {
         let what = format!(
@@ -30,7 +31,7 @@ pub(super) fn check(values: &Values, problems: &mut Problems) {
 }
 
 fn is_executable(program: &str) -> bool {
-    // For any user, because the service may have another one.
+    // Any execute bit will do, because the service may run as a different user.
     let is_program =
         |path: &Path| path.metadata().is_ok_and(|found| found.is_file() && found.mode() & 0o111 != 0);
     if program.contains('/') {

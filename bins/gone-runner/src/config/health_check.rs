@@ -1,11 +1,11 @@
-//! What a health check of the child does.
+//! Health check settings: a shell command or an HTTP URL.
 
 /// A health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HealthCheck {
     /// Healthy if `sh -c LINE` exits with 0.
     Command(String),
-    /// Healthy if the answer is 2xx.
+    /// Healthy if the response is 2xx.
     Url(HttpUrl),
 }
 
@@ -19,10 +19,10 @@ pub struct HttpUrl {
 }
 
 impl HttpUrl {
-    /// Parses one.
+    /// Parses the URL. The default port is 80.
     ///
     /// # Errors
-    /// The sentence that says what is wrong with it.
+    /// A message that says why it is invalid.
     pub fn parse(text: &str) -> Result<Self, String> {
         let uri: http::Uri = text.parse().map_err(|error| format!("'{text}' is not a URL: {error}"))?;
         if uri.scheme_str() != Some("http") {

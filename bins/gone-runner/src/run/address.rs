@@ -1,4 +1,4 @@
-//! The addresses on which a runner listens for messages, and which it advertises.
+//! Chooses the addresses that a runner listens on and advertises for messages.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -7,11 +7,11 @@ use common::Backoff;
 use daemon::settings::Address;
 use tokio::net::UdpSocket;
 
-/// The first and the longest pause between two attempts to find a route to the lock.
+/// Initial and maximum back-off while there is no route to the lock store.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
-/// Each `HOST:PORT` of a lock's address; none for a lock of this host.
+/// Each `HOST:PORT` in a lock URL; empty for a `file:` lock.
 fn lock_servers(lock: &str) -> Vec<&str> {
     let Some((_, rest)) = lock.split_once("://") else { return Vec::new() };
     let authority = rest.split(['/', '?']).next().unwrap_or_default();
@@ -27,9 +27,9 @@ pub fn with_ipv4_fallback(addr: SocketAddr) -> SocketAddr {
     }
 }
 
-/// This host's address on the route to the first server of this lock that is elsewhere. Retries until there is a route.
-/// Loopback, which nobody else reaches, for a local lock, or if all servers are on this host. One that has no route yet
-/// gets some seconds: its name may be known later.
+/// The local address on the route to the lock's first remote server. Retries until there is a route. Returns
+/// loopback, which other hosts cannot reach, for a local lock or if all servers are on this host. A server
+/// without a route gets a few seconds first, because its name may resolve later.
 pub async fn address_towards_lock(lock: &str) -> IpAddr {
     let servers = lock_servers(lock);
     if servers.is_empty() {
@@ -106,7 +106,7 @@ mod tests {
     #[tokio::test]
     async fn loopback_is_taken_once_the_other_servers_had_some_seconds() {
         let start = std::time::Instant::now();
-        // The second one fails without a question to a name server.
+        // The second one fails without a DNS query.
         let found = address_towards_lock("etcd://127.0.0.1:9,unknown:port/gone").await;
         assert_eq!(found, IpAddr::V4(Ipv4Addr::LOCALHOST));
         assert!(start.elapsed() > LONGEST_PAUSE);

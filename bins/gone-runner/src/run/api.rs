@@ -20,10 +20,10 @@ use tokio::sync::watch;
 use super::status::RunnerStatus;
 use crate::config::ApiConfig;
 
-/// The most concurrent connections.
+/// Maximum number of concurrent connections.
 const CONNECTIONS: usize = 256;
 
-/// What a client needs to read `/status`.
+/// The credentials that `/status` requires.
 #[derive(Clone, Debug, Default)]
 pub struct ApiAccess {
     token: Option<Token>,
@@ -31,13 +31,13 @@ pub struct ApiAccess {
 }
 
 impl ApiAccess {
-    /// As configured.
+    /// Takes the token and the client certificate requirement from `config`.
     pub fn new(config: &ApiConfig) -> Self {
         let certificate = config.tls.as_ref().is_some_and(|tls| tls.asks);
         Self { token: config.token.clone(), certificate }
     }
 
-    /// Whether this request gets the status.
+    /// Checks the path, method and credentials of a request.
     fn check(&self, request: &Request<Incoming>, has_certificate: bool) -> Result<(), Refusal> {
         if request.uri().path() != "/status" {
             return Err(Refusal::not_found("no such route; this API serves /status and the admin routes"));
@@ -64,7 +64,7 @@ pub struct BoundApi {
     watched: watch::Receiver<ApiAccess>,
 }
 
-/// What a reload changes of the API.
+/// The reloadable parts of the API.
 #[derive(Debug)]
 pub struct Api {
     access: watch::Sender<ApiAccess>,
@@ -72,7 +72,7 @@ pub struct Api {
 }
 
 impl BoundApi {
-    /// Binds the address. Called before contending, so that a failure needs no release.
+    /// Binds the address. Called before contending, so that there is no lease to release if it fails.
     ///
     /// # Errors
     /// When the address cannot be bound, or the certificate is invalid.
@@ -115,7 +115,7 @@ impl Api {
     /// Replaces the token and the certificate.
     ///
     /// # Errors
-    /// Why it was refused. Nothing has changed then.
+    /// Why the new settings were rejected. The old ones stay in effect.
     pub fn reload(&self, config: &ApiConfig) -> Result<(), String> {
         Tls::can_become(self.tls.as_ref(), config.tls.as_ref())?;
         if let (Some(tls), Some(new)) = (&self.tls, &config.tls) {

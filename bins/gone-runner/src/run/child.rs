@@ -12,7 +12,7 @@ use super::state_machine::Event;
 
 /// The child's descriptor for acknowledgements.
 const ACK_DESCRIPTOR: i32 = 3;
-/// The variable that may name the store with its password.
+/// The environment variable with the lock URL, which may contain a password.
 const LOCK_VARIABLE: &str = "GONE_RUNNER_LOCK";
 
 /// How the command is started.
@@ -24,15 +24,15 @@ pub struct ChildCommand {
     pub id: String,
     /// The lease's expiry.
     pub expiry: Duration,
-    /// Between SIGTERM and SIGKILL.
+    /// Time between SIGTERM and SIGKILL.
     pub grace: Duration,
-    /// The same for a planned stop.
+    /// Time between SIGTERM and SIGKILL for a planned stop.
     pub stop_grace: Duration,
     /// Its limit of open files, if it differs from the runner's.
     pub open_files: Option<u64>,
     /// Where its stdin comes from; a pipe for messages.
     pub stdin: Io,
-    /// It acknowledges messages itself.
+    /// Whether it acknowledges messages itself, on descriptor 3.
     pub acknowledges: bool,
 }
 
@@ -61,7 +61,7 @@ impl ChildCommand {
         for variable in ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"] {
             spec = spec.env_remove(variable);
         }
-        // The store's password is the runner's secret.
+        // Do not leak the store's password to the child.
         if std::env::var(LOCK_VARIABLE).is_ok_and(|url| gone::lock::has_password(&url)) {
             spec = spec.env_remove(LOCK_VARIABLE);
         }
@@ -88,7 +88,7 @@ pub fn message_pipes(child: &mut Child) -> Option<MessagePipes> {
     Some(MessagePipes { stdin: child.stdin()?, acks: child.output(ACK_DESCRIPTOR) })
 }
 
-/// The event for a command that was not started.
+/// Maps a spawn error to an event of the state machine.
 pub fn start_error_event(error: &Error) -> Event {
     match error {
         Error::TooLate { .. } => Event::TooLate,

@@ -24,7 +24,7 @@ use super::status::RunnerStatus;
 use crate::config::ReloadableConfig;
 use crate::last_success::LastSuccess;
 
-/// A store that answers frees the lease within this time, also with `--drain-timeout 0s`.
+/// Leaves a reachable store enough time to release the lease, even with `--drain-timeout 0s`.
 const MIN_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs one child at a time while the lease is held.
@@ -37,21 +37,21 @@ pub struct EventLoop {
     pub command: ChildCommand,
     /// Messages for the child, if it gets any.
     pub messages: Option<StdinMessages>,
-    /// Knows and records successes, if the job needs that.
+    /// The last-success record, with `once --every`.
     pub last_success: Option<LastSuccess>,
     /// Status, metrics and readiness.
     pub runner_status: RunnerStatus,
-    /// Settings that a reload changes.
+    /// Settings that can be reloaded.
     pub reloadable: watch::Receiver<ReloadableConfig>,
-    /// Begins when the runner must end.
+    /// Begins when the runner must shut down.
     pub drain: Drain,
     /// Signals to forward to the child.
     pub forwarded: Forwarded,
 }
 
-/// The child's messages.
+/// Where the child's messages come from, and their format.
 pub struct StdinMessages {
-    /// Receives them.
+    /// Receives them from senders.
     pub inbox: Arc<Inbox>,
     /// Their format on its stdin; `None` for a child that reads none. Senders then get a refusal.
     pub form: Option<Form>,
@@ -70,7 +70,7 @@ struct CurrentChild {
     health: Option<HealthMonitor>,
     pause_until: Option<Instant>,
     wait_until: Option<Instant>,
-    /// The state machine knows that the runner must end.
+    /// The state machine has been told to quit.
     quit: bool,
     /// The lease handle gives no more orders.
     over: bool,
@@ -86,7 +86,7 @@ enum WakeReason {
 }
 
 impl EventLoop {
-    /// Runs until contending has ended. Returns the child's exit code if the runner ends with it.
+    /// Runs until contending has ended. Returns the child's exit code if the runner exits with it.
     pub async fn run(mut self) -> Option<u8> {
         let mut current = CurrentChild::default();
         loop {
@@ -191,7 +191,7 @@ impl EventLoop {
             Action::ChildDead => {
                 current.pause_until = None;
                 (current.delivery, current.refusing) = (None, None);
-                // The time for the release begins when the child is dead.
+                // The release timeout starts when the child is dead.
                 current.wait_until = current.wait_until.map(|_| self.release_deadline());
                 self.handle.child_dead();
             }
@@ -233,7 +233,7 @@ impl EventLoop {
         }
     }
 
-    /// When the runner ends even if the lease could not be released by then.
+    /// When the runner exits even if it has not managed to release the lease.
     fn release_deadline(&self) -> Instant {
         Instant::now() + self.reloadable.borrow().release_timeout.max(MIN_RELEASE_TIMEOUT)
     }
@@ -276,7 +276,7 @@ impl CurrentChild {
     fn command_guard(&self, what: &str, order: impl FnOnce(&Child) -> Result<(), Error>) {
         let Some(child) = &self.child else { return };
         match order(child) {
-            // The event for its end follows.
+            // If the guard is gone, the child's exit event follows.
             Ok(()) | Err(Error::Gone) => {}
             Err(error) => {
                 tracing::error!(%error, "cannot send {what} to the guard; its deadline still applies")
@@ -303,7 +303,8 @@ impl CurrentChild {
     }
 }
 
-/// Whether the job still has to run. Another host may have succeeded between the first question and this lease.
+/// Whether the job is still due. Another host may have succeeded between the first check and the acquisition
+/// of this lease.
 async fn is_due(last_success: Option<&LastSuccess>, drain: &Drain) -> bool {
     let Some(last_success) = last_success else { return true };
     tokio::select! {

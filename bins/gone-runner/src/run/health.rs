@@ -85,7 +85,8 @@ async fn run_checks(
     }
 }
 
-/// Why the check failed; `None` when the child is healthy. Takes `limit` at most, and a little for killing.
+/// Why the check failed; `None` when the child is healthy. Takes at most `limit`, plus the time to kill a
+/// check command.
 async fn problem(check: &HealthCheck, limit: Duration, environment: &[(String, String)]) -> Option<String> {
     match check {
         HealthCheck::Command(line) => command(line, limit, environment).await.err(),
@@ -101,9 +102,9 @@ async fn command(line: &str, limit: Duration, environment: &[(String, String)]) 
     let spec = Spec::new("/bin/sh").arg("-c").arg(line).stdout(Io::Null).stderr(Io::Null);
     let spec = environment.iter().fold(spec, |spec, (key, value)| spec.env(key, value));
     let check = spec.spawn(Boottime::now() + STARTING + limit).await.map_err(|error| error.to_string())?;
-    // Its time counts from here: a busy host may take longer to start it than it may run.
+    // Start the timeout only now: on a busy host, spawning can take longer than `limit`.
     match check.rearm(Boottime::now() + limit) {
-        // If it has ended already, its exit follows below.
+        // If it has already exited, its status is collected below.
         Ok(()) | Err(supervise::Error::Gone) => {}
         Err(error) => return Err(error.to_string()),
     }

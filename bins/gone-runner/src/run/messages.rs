@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 
 use super::status::RunnerMetrics;
 
-/// The most bytes that are encoded before they are written.
+/// Maximum number of bytes encoded for one write.
 const MAX_BATCH_BYTES: usize = 64 << 10;
 /// Timeout for reading the last acknowledgements of a dead child.
 const FINAL_ACK_TIMEOUT: Duration = Duration::from_millis(100);
@@ -30,7 +30,7 @@ pub struct MessagePipes {
     pub acks: Option<pipe::Receiver>,
 }
 
-/// Delivers messages to one child. When dropped, this node takes no more.
+/// Delivers messages to one child. Once it is dropped, this node accepts no more.
 #[derive(Debug)]
 pub struct MessageDelivery {
     gate: Arc<AckGate>,
@@ -78,8 +78,8 @@ impl MessageDelivery {
         Self { gate, task: tokio::spawn(task.run(pipes)) }
     }
 
-    /// Reads the remaining acknowledgements of a dead child. They count only before [`MessageDelivery::close`], and
-    /// while the lease is held.
+    /// Reads the remaining acknowledgements of a dead child. They take effect only before
+    /// [`MessageDelivery::close`], and while the lease is held.
     pub async fn read_remaining_acks(&self) {
         self.gate.ended.notify_one();
         // The task may have ended already.
@@ -213,7 +213,8 @@ impl DeliveryTask {
         last
     }
 
-    /// Acknowledges what the child wrote, but no message that it was not given. Returns the lines that are invalid.
+    /// Forwards the child's acknowledgements, except for messages that it was not given. Returns an error for
+    /// each invalid line.
     fn acknowledge_lines(&self, lines: &mut AckLines, piece: &[u8]) -> Vec<AckError> {
         let (number, errors) = lines.feed(piece);
         if let Some(given) = number.and_then(|number| self.acknowledge(number))

@@ -36,13 +36,13 @@ use state_machine::StateMachine;
 use status::RunnerStatus;
 use terminal::Foreground;
 
-/// How long the API may still answer after the child ended.
+/// How long the API keeps serving after the child has exited.
 const API_DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// How long the event loop may take beyond the child's grace.
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(1);
 
-/// Runs until it is stopped, or until the child ends with `--on-exit exit`.
+/// Runs until it is stopped, or until the child exits with `--on-exit exit`.
 ///
 /// # Errors
 /// Why it did not start, or the child's exit code with `--on-exit exit`.
@@ -95,7 +95,7 @@ async fn open_inbox(config: &Config, run: &RunConfig) -> anyhow::Result<Inbox> {
     Inbox::listen(options).await.context("cannot listen for messages")
 }
 
-/// Everything that is needed to contend for the lease.
+/// Everything needed to contend for the lease.
 struct RunSetup<'a> {
     config: &'a Config,
     run: &'a RunConfig,
@@ -152,14 +152,14 @@ impl RunSetup<'_> {
         let (drain, running) = (lifecycle.drain.clone(), lifecycle.drain.guard());
         let driven = tokio::spawn(async move {
             let code = event_loop.run().await;
-            // With `--on-exit exit`, the runner ends with the child.
+            // With `--on-exit exit`, the runner exits with the child.
             drain.begin();
             drop(running);
             code
         });
         let (foreground, hung_up) = (Foreground::now(), lifecycle.drain.clone());
         let apply = move |new: Config, _: &Values| reload(&new, &reloadable, api.as_ref());
-        // Checked after each reload, because one that fails does not apply anything.
+        // Checked after every SIGHUP and not in `apply`, which a failed reload skips.
         let end_with_terminal = move || {
             if foreground.is_closed() {
                 tracing::info!("the terminal was closed: shutting down");
@@ -168,7 +168,7 @@ impl RunSetup<'_> {
             true
         };
         lifecycle.run_and(apply, end_with_terminal).await;
-        // Waits even for a child that the kernel does not let die.
+        // Waits even for a child that is stuck in the kernel.
         let code = tokio::select! {
             code = driven => code.context("the runner's event loop failed")?,
             () = another_signal(Signals::install()?) => end_at_once(),
@@ -216,7 +216,7 @@ fn reload(
     Ok(())
 }
 
-/// Fails if contending ended because other runners use another expiry.
+/// Fails if contending ended because other runners use a different expiry.
 pub(crate) fn check_expiry_conflict(states: &watch::Receiver<State>) -> anyhow::Result<()> {
     match &*states.borrow() {
         State::Ended(End::OtherExpiry { recorded }) => Err(Failure::configuration(format!(

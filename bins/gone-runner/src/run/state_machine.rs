@@ -1,4 +1,4 @@
-//! Decides what a runner does about events of the lease, the child and its health. Pure.
+//! The runner's state machine: turns lease, child and health events into actions. No I/O.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use supervise::{Status, Why};
 
 use crate::config::{ChildPolicy, OnExit};
 
-/// What happened.
+/// An input of the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The lease's deadlines for SIGTERM and SIGKILL, until the next event of this kind.
     Armed {
-        /// SIGTERM.
+        /// When to send SIGTERM.
         stop_at: Duration,
-        /// SIGKILL.
+        /// When to send SIGKILL.
         kill_at: Duration,
     },
     /// The lease is held; the child must start.
@@ -22,20 +22,20 @@ pub enum Event {
         /// The fencing token.
         token: u64,
     },
-    /// The command runs.
+    /// The command is running.
     Started,
-    /// The command did not start, and nothing is left of it. The code is that of a shell.
+    /// The command did not start and left no process behind. The code follows shell conventions.
     NotStarted {
         /// 127 for a command that was not found, 126 for one that cannot be executed, 1 if the guard did not start.
         code: u8,
     },
-    /// It was too late to start it.
+    /// The stop deadline passed before the command could start.
     TooLate,
     /// The child and all its descendants are dead.
     Ended {
         /// How the child itself ended.
         status: Status,
-        /// Why.
+        /// What ended it.
         why: Why,
     },
     /// Result of a health check.
@@ -43,17 +43,17 @@ pub enum Event {
         /// Whether the child is healthy.
         healthy: bool,
     },
-    /// The pause after the child's end is over.
+    /// The pause after the child's exit has elapsed.
     PauseOver,
-    /// The runner must end.
+    /// The runner must shut down.
     Quit,
-    /// The time for releasing the lease is over.
+    /// Releasing the lease has timed out.
     StopTimedOut,
     /// Contending has ended.
     LeaseOver,
 }
 
-/// What to do, in order.
+/// An output of the state machine. Actions must be performed in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Start the command under a guard.
@@ -65,46 +65,46 @@ pub enum Action {
     },
     /// Move the guard's deadline.
     Rearm {
-        /// To this instant.
+        /// The new deadline.
         kill_at: Duration,
     },
-    /// Start to deliver messages to the child, and to check its health.
+    /// Start message delivery and health checks.
     Open {
         /// The fencing token.
         token: u64,
     },
     /// Stop acknowledging messages.
     Close,
-    /// SIGTERM, and SIGKILL after the grace.
+    /// Send SIGTERM, then SIGKILL after the grace period.
     Stop,
-    /// SIGKILL.
+    /// Send SIGKILL.
     Kill,
-    /// Report to the lease that no child runs.
+    /// Tell the lease handle that no child is running.
     ChildDead,
     /// Release the lease when the child is dead, and contend again after a pause.
     GiveUp {
-        /// How long.
+        /// The length of the pause.
         pause: Duration,
     },
     /// Release the lease when the child is dead, and stop contending.
     StopContending,
     /// Restart the child after a pause, if the lease is still held.
     RestartAfter {
-        /// How long.
+        /// The length of the pause.
         pause: Duration,
     },
-    /// The child has ended; hold the lease for this long.
+    /// The child has exited; keep the lease until `--at-least` has passed.
     HoldLeaseFor {
-        /// How long.
+        /// The length of the pause.
         pause: Duration,
     },
-    /// Say that the lease is still held although the runner should end.
+    /// Log that the runner delays its exit to keep the lease.
     ReportHold,
     /// Count a lease that was lost while the child was healthy.
     CountLoss,
     /// Count a lease that is released because health checks failed.
     CountUnhealthy,
-    /// End the runner.
+    /// Exit the runner.
     Finish {
         /// The child's exit code, if the runner exits with it.
         code: Option<u8>,
@@ -117,11 +117,11 @@ enum ChildPhase {
     NoChild,
     /// The guard is starting it.
     Starting { stop: bool },
-    /// It runs and may take messages.
+    /// It is running and may receive messages.
     Running { since: Duration, failures: u32, was_healthy: bool },
     /// It is being stopped.
     Ending,
-    /// It ended. It will be restarted, or the lease is held for a while.
+    /// It has exited. Either a restart is pending, or the lease is kept for `--at-least`.
     Pausing,
 }
 
@@ -186,7 +186,7 @@ impl StateMachine {
             Event::PauseOver if self.phase == ChildPhase::Pausing => self.spawn(now, chance),
             Event::PauseOver => {}
             Event::Quit if self.quitting => {}
-            // Released now, it would let a host whose clock is late run the command again.
+            // Releasing now would let a host whose clock is behind run the command again.
             Event::Quit if self.phase == ChildPhase::Pausing && self.code.is_some() => {
                 self.push(Action::ReportHold);
             }
@@ -274,7 +274,8 @@ impl StateMachine {
         self.push(Action::ChildDead);
     }
 
-    /// If this host cannot start the command, it leaves the lease to others, whatever the policy for a child that ends.
+    /// If this host cannot start the command, it leaves the lease to others, whatever the policy for a child
+    /// that exits.
     fn not_started(&mut self, code: u8, chance: f64) {
         if !self.releasing && !self.quitting {
             match self.policy.on_exit {

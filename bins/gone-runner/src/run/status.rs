@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use supervise::Status;
 use tokio::sync::watch;
 
-/// Metrics.
+/// The runner's Prometheus metrics.
 #[derive(Clone, Debug, Default)]
 pub struct RunnerMetrics {
     /// Renewals of a lease that was held.
@@ -36,7 +36,7 @@ pub struct RunnerMetrics {
     pub held: Gauge,
     /// The fencing token while the lease is held, else 0.
     pub token: Gauge,
-    /// 1 while the lock store answers.
+    /// 1 while the lock store is reachable.
     pub reachable: Gauge,
     /// Outages of the lock store.
     pub outages: Counter,
@@ -77,7 +77,7 @@ pub struct RunnerStatus {
     address: Arc<str>,
     states: watch::Receiver<State>,
     child: Arc<Mutex<ChildStatus>>,
-    /// Metrics.
+    /// Shared by all clones.
     pub metrics: RunnerMetrics,
 }
 
@@ -97,7 +97,7 @@ impl RunnerStatus {
         self.child.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records that a child runs.
+    /// Records that a child has started.
     pub fn started(&self, pid: i32) {
         self.child().pid = Some(pid);
         self.metrics.starts.inc();

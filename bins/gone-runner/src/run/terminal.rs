@@ -1,4 +1,4 @@
-//! Notices that the terminal in which this run was started was closed.
+//! Detects a hangup of the controlling terminal.
 
 /// Whether this process was started in the foreground of a terminal.
 #[derive(Clone, Copy, Debug)]
@@ -12,7 +12,8 @@ struct Terminal {
 }
 
 impl Terminal {
-    /// The process name in the second field can contain anything, so fields are counted from its last bracket.
+    /// The process name in the second field can contain anything, so fields are counted from its last closing
+    /// parenthesis.
     fn of(stat: &str) -> Option<Self> {
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().take(6).collect();
         let [_state, _parent, group, _session, terminal, foreground] = fields[..] else { return None };
@@ -30,7 +31,8 @@ impl Foreground {
         Self(Terminal::now().is_some_and(|terminal| terminal.exists && terminal.in_foreground))
     }
 
-    /// Whether the terminal was closed. SIGHUP then means the end, as for every command in a terminal.
+    /// Whether the terminal was closed. SIGHUP then means exit instead of reload, as for any foreground
+    /// command.
     pub fn is_closed(self) -> bool {
         self.0 && Terminal::now().is_some_and(|terminal| !terminal.exists)
     }

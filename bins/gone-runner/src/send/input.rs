@@ -7,7 +7,7 @@ use bytes::Bytes;
 use daemon::Failure;
 use tokio::sync::mpsc;
 
-/// Lines that are read ahead.
+/// Maximum number of lines read ahead.
 const MAX_BUFFERED_LINES: usize = 64;
 
 /// Lines of standard input, in order.
@@ -35,7 +35,7 @@ pub(super) fn source(data: Option<&str>, each_line: bool) -> Result<MessageSourc
     }
 }
 
-/// All of standard input, without one final newline.
+/// All of standard input, minus one trailing newline.
 ///
 /// # Errors
 /// More than `max` bytes, or a failure to read.

@@ -74,7 +74,7 @@ impl MixedFleetSender {
             None => OriginalHolder::connect(address, self.max_message).await?,
         };
         holder.send(self.id.as_str(), message, left).await?;
-        // Kept only after a success, so that a failed connection is replaced.
+        // Reuse the connection only after a success, so that a failed one is replaced.
         self.legacy_holder = Some((address.to_owned(), holder));
         Ok(())
     }

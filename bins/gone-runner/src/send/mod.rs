@@ -1,4 +1,4 @@
-//! `send`: messages to the child, wherever it runs.
+//! `send`: sends messages to the child, wherever it runs.
 
 mod input;
 mod mixed_fleet;
@@ -19,7 +19,7 @@ use input::{Lines, MessageSource};
 use mixed_fleet::MixedFleetSender;
 use outcomes::LineOutcomes;
 
-/// The most bytes of unacknowledged messages.
+/// Maximum size of unacknowledged messages.
 const WINDOW_BYTES: usize = 8 << 20;
 
 /// Sends the messages, and waits until all are acknowledged.
@@ -139,7 +139,7 @@ async fn stream(
             Err(error) => Err(error),
         });
         if outcomes.has_failed() {
-            // Lines that it has not enqueued yet were not sent.
+            // Lines that the task has not enqueued yet are never sent.
             sending.abort();
         }
     }

@@ -1,4 +1,4 @@
-//! Outcome of the lines of `--each-line`.
+//! Tracks and reports which lines of `--each-line` were delivered.
 
 use std::fmt::Write;
 
@@ -40,7 +40,7 @@ impl LineOutcomes {
     }
 
     /// # Errors
-    /// The sentence that says which lines were not delivered, and why the first one was not.
+    /// A message that lists the undelivered lines, and says why the first one failed.
     pub(super) fn finish(self) -> anyhow::Result<()> {
         let Some((line, error)) = self.first else { return Ok(()) };
         let mut ranges = String::new();

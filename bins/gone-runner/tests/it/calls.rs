@@ -1,4 +1,4 @@
-//! The command line: what is refused, and what is printed.
+//! The command line: usage errors and output.
 
 use testkit::{Act, RecorderNode, Rule, TempDir};
 
@@ -214,7 +214,7 @@ async fn the_unit_runs_the_runner_and_gives_it_time_to_end() {
     let install = ["service", "install", "--root", root, "--config", config, "--user", "www"];
     done(&install, "").await;
     let text = unit(&dir);
-    // The grace of the file, ten seconds of drain, and the margin.
+    // The grace period from the file, ten seconds of drain, and the margin.
     let start = format!("ExecStart={} run --config {config}", env!("CARGO_BIN_EXE_gone-runner"));
     for line in [start.as_str(), "KillMode=mixed", "User=www", "TimeoutStopSec=340s"] {
         assert!(text.lines().any(|found| found == line), "{line} in {text}");

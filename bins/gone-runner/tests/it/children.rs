@@ -1,11 +1,11 @@
-//! What happens to a child that ends, and what reaches it.
+//! The child's life cycle: its environment, signals, and what happens when it exits.
 
 use rustix::process::Signal;
 use testkit::{TempDir, eventually};
 
 use crate::harness::{SOON, Setup, fails, folder_lock, holds, lines, prints, record, status};
 
-/// Signals that come within less are one.
+/// Signals that arrive closer together than this are merged.
 const MOMENT: std::time::Duration = std::time::Duration::from_millis(300);
 
 #[tokio::test]
@@ -32,7 +32,8 @@ async fn a_child_that_ends_frees_the_lease_for_another() {
     let (_first, _second) = (setup.start("first"), setup.start("second"));
     let runs =
         eventually("four runs", SOON, async || Some(lines(&file)).filter(|runs| runs.len() >= 4)).await;
-    // Each run has a guard of its own; that of the first two are different runners', as the first one rests.
+    // Each run has its own guard. The first two belong to different runners, because the first runner backs
+    // off.
     assert_ne!(runs[0], runs[1]);
 }
 
@@ -100,7 +101,7 @@ async fn signals_are_passed_on_and_hup_reloads() {
     dir.write("runner.toml", "on-exit = 'exit'\n");
     runner.hup();
     runner.logs("reloaded").await;
-    // The new rule counts for the child that runs.
+    // The new policy applies to the running child.
     let child = holds(&mut runner).await;
     rustix::process::kill_process(rustix::process::Pid::from_raw(child).unwrap(), Signal::KILL).unwrap();
     assert_eq!(runner.ended(SOON).await.code(), Some(137));
@@ -145,7 +146,7 @@ async fn drained_is_logged_once_the_child_is_dead_and_the_lease_free() {
 async fn as_pid_1_it_reaps_orphaned_processes() {
     let dir = TempDir::new();
     let lock = folder_lock(&dir);
-    // The shell is process 1 and is handed the orphan; then the runner takes its place.
+    // The shell is PID 1 and adopts the orphan; then it execs the runner.
     let begin = "export ORPHAN=$(sh -c 'sleep 0.5 >/dev/null & echo $!'); exec \"$@\"";
     let job = "while [ -e /proc/$ORPHAN ]; do sleep 0.05; done; echo reaped; exec sleep 100";
     let inner =
@@ -186,7 +187,8 @@ async fn leftover_processes_are_named_and_a_shell_line_is_not_taken_for_a_comman
 async fn closing_the_terminal_ends_an_interactive_run_and_hup_alone_does_not() {
     let dir = TempDir::new();
     let file = dir.write("runner.toml", "on-exit = 'release'\n");
-    // The runner leads a session of its own on a terminal, whose other end is then closed. The reload fails by then.
+    // The runner is the session leader on a terminal whose master side is then closed. By then, a reload
+    // would fail.
     let script = "import os, pty, sys, time
 pid, terminal = pty.fork()
 if pid == 0:

@@ -1,7 +1,8 @@
-//! Random faults against three runners and a real Redis: never two children at a time, and always one again.
+//! Random faults against three runners and a real Redis: two children never overlap, and one always comes
+//! back.
 //!
-//! `MUSTER_KILLS` is the number of faults, `SEED` plays a run again. With `MUSTER_KILLS` the contract's bound on
-//! each gap is asserted, with [`SLACK`] for a machine that shares its processors; without, ten times that.
+//! `MUSTER_KILLS` is the number of faults; `SEED` replays a run. With `MUSTER_KILLS`, each gap must meet the
+//! guaranteed bound plus [`SLACK`] for a shared machine; without it, ten times that.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use crate::harness::{EXPIRY, SHARED, Setup, tell_redis};
 
 /// From the end of the last fault: the lease's expiry, the hand-over, and the child's start.
 const BOUND: Duration = Duration::from_millis(1000 + 100 + 150);
-/// How much later this machine may wake, start and write, while others use it.
+/// Allowance for scheduling, process start and writes on a loaded machine.
 const SLACK: Duration = Duration::from_millis(300);
 
 struct Field {
@@ -38,13 +39,13 @@ impl Field {
         Self { redis, links, runners, beats, rng }
     }
 
-    /// The child that beats now, if one does.
+    /// The child that is writing heartbeats, if any.
     fn beating(&self) -> Option<i32> {
         let recent = now() - 50_000_000;
         self.beats.lives().into_iter().find(|life| life.last > recent).map(|life| life.pid)
     }
 
-    /// The guard of the child that beats now, and its runner. An orphan has neither: its parent is a stranger.
+    /// The guard and the runner of the child that is writing heartbeats. An orphan has neither.
     fn guard(&self) -> Option<(i32, usize)> {
         let guard = parent(self.beating()?)?;
         let runner = parent(guard)?;
@@ -52,7 +53,7 @@ impl Field {
         Some((guard, found))
     }
 
-    /// The runner whose child beats; else any.
+    /// The runner whose child is writing heartbeats, or else a random one.
     fn holder(&mut self) -> usize {
         self.guard().map_or_else(|| self.any(), |(_, runner)| runner)
     }
@@ -65,7 +66,7 @@ impl Field {
         tokio::time::sleep(Duration::from_millis(self.rng.within(5..most_ms))).await;
     }
 
-    /// One fault from its begin to its end; its name.
+    /// Injects one fault, waits until it is over, and returns its name.
     async fn fault(&mut self) -> &'static str {
         let victim = if self.rng.within(0..4) == 0 { self.any() } else { self.holder() };
         match self.rng.within(0..12) {
@@ -158,7 +159,7 @@ async fn random_faults_never_give_two_children_and_always_one_again() {
     for number in 0..count {
         field.a_while(1200).await;
         let fault = field.fault().await;
-        // A second one upon the first, of the store, so that what a waiter believes is attacked too.
+        // Sometimes add a store fault on top, so that a waiter's view of the record is challenged too.
         let fault = if field.rng.within(0..4) == 0 { field.store_fault().await } else { fault };
         let ended = now();
         let waiting = Instant::now();

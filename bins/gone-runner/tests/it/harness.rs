@@ -1,4 +1,4 @@
-//! Runners, senders, and what can be seen of them.
+//! Helpers to start and observe runners and senders.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,15 +13,14 @@ use crate::role;
 
 /// Long enough for anything that is not stuck.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
-/// The shortest expiry that there is.
+/// The minimum expiry.
 pub(crate) const EXPIRY: Duration = Duration::from_secs(1);
-/// How much longer than the contract's bound a hand-over may take where the machine is shared with builds.
+/// Factor by which a hand-over may exceed its guaranteed bound on a machine shared with builds.
 pub(crate) const SHARED: u32 = 10;
 
 const EXE: &str = env!("CARGO_BIN_EXE_gone-runner");
 
-/// A runner to be started: `run --id job` over this lock, with an API and an expiry that a machine which pauses does
-/// not exceed.
+/// Builder for a runner: `run --id job` on this lock, with an API and an expiry that outlasts machine stalls.
 #[derive(Clone)]
 pub(crate) struct Setup {
     flags: Vec<String>,
@@ -90,13 +89,13 @@ pub(crate) fn folder_lock(dir: &Path) -> String {
     format!("file:{}", dir.display())
 }
 
-/// What `/status` says.
+/// The response of `/status`.
 pub(crate) async fn status(runner: &mut Process) -> Value {
     let api: SocketAddr = runner.listening("api").await;
     get(api, "/status").await.json()
 }
 
-/// Waits until the runner holds the lease and its child runs; gives the child's process id.
+/// Waits until the runner holds the lease and its child runs. Returns the child's pid.
 pub(crate) async fn holds(runner: &mut Process) -> i32 {
     let api = runner.listening("api").await;
     eventually("the runner to hold the lease", SOON, async || {
@@ -115,14 +114,14 @@ pub(crate) async fn prints(runner: &Process, line: &str) {
     .await;
 }
 
-/// Runs to its end, on a thread that may wait.
+/// Runs gone-runner to completion, on a blocking thread.
 pub(crate) async fn call(args: &[&str], input: &str) -> Output {
     let (args, input) = (args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>(), input.to_owned());
     tokio::task::spawn_blocking(move || {
         let mut command = Command::new(EXE);
         command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        // One that fails early does not read it.
+        // A call that fails early does not read its stdin.
         let _ = std::io::Write::write_all(&mut child.stdin.take().unwrap(), input.as_bytes());
         child.wait_with_output().unwrap()
     })
@@ -144,19 +143,19 @@ pub(crate) async fn fails(code: i32, args: &[&str], input: &str) -> String {
     String::from_utf8(output.stderr).unwrap()
 }
 
-/// One inline command; gives the first line of the answer.
+/// Sends one inline command, and returns the first line of the response.
 pub(crate) async fn tell_redis(addr: SocketAddr, command: &str) -> String {
     let mut raw = Raw::try_connect(addr).await.unwrap();
     raw.send(format!("{command}\r\n")).await;
     String::from_utf8(raw.read_until(b"\r\n").await.unwrap()).unwrap()
 }
 
-/// The lines of a file that may not be there yet.
+/// The lines of a file that may not exist yet.
 pub(crate) fn lines(file: &Path) -> Vec<String> {
     std::fs::read_to_string(file).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
-/// A folder, and a file in it that is not there yet.
+/// A temporary directory, and the path of a file in it that does not exist yet.
 pub(crate) fn record() -> (TempDir, std::path::PathBuf) {
     let dir = TempDir::new();
     let file = dir.join("record");

@@ -1,4 +1,4 @@
-//! A child that is not well loses the lease.
+//! Health checks: an unhealthy child loses the lease.
 
 use testkit::{TempDir, eventually};
 
@@ -37,12 +37,12 @@ async fn a_check_command_that_hangs_has_failed_and_leaves_nothing() {
 #[tokio::test]
 async fn a_url_has_to_answer_2xx() {
     let dir = TempDir::new();
-    // Another runner's readiness will do as a server: 200 here, 404 there.
+    // Another runner's API serves as the endpoint: one path returns 200, another 404.
     let mut server = Setup::in_folder(&dir.join("server")).shell("exec sleep 100").start("server");
     let addr = server.listening("api").await;
     let setup = Setup::in_folder(&dir.join("lock")).flags(&["--check-interval", "50ms"]);
     let url = format!("http://{addr}/livez");
-    // So many that a server which stalls for a while is no failure.
+    // Enough that a brief stall of the server does not release the lease.
     let flags = ["--check-url", &url, "--check-failures", "60"];
     let mut well = setup.clone().flags(&flags).shell("exec sleep 100").start("well");
     let child = holds(&mut well).await;

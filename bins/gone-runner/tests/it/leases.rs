@@ -1,4 +1,4 @@
-//! Who runs when, with whole runners and real locks.
+//! Mutual exclusion and fail-over, with real runners and real locks.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ fn is_gone(pid: i32) -> bool {
     !std::path::Path::new(&format!("/proc/{pid}")).exists()
 }
 
-/// The child, which may have been started some time before its first beat.
+/// Waits for the child's first heartbeat, which may come well after its start. Returns its pid.
 async fn holds_and_beats(runner: &mut Process, beats: &Beats) -> i32 {
     let child = holds(runner).await;
     beats.after(0, SOON).await;
@@ -138,7 +138,7 @@ async fn a_killed_guard_takes_the_child_along_and_the_lease_goes_on_to_another()
     beats.assert_one_at_a_time();
 }
 
-/// The runner renews on, so that only its guard's silence can tell it that something is wrong.
+/// The runner keeps renewing, so only the guard's silence tells it that something is wrong.
 #[tokio::test]
 async fn a_stopped_guard_releases_the_lease_whether_its_child_lives_or_not() {
     for ends in [false, true] {
@@ -210,7 +210,7 @@ async fn another_expiry_for_the_same_id_is_refused() {
     assert!(said.contains("with an expiry of 10s"), "{said}");
 }
 
-/// Kills the holder; another one has to follow, after the child's death and within this time.
+/// Kills the holder. Another runner must take over after the child's death and within this time.
 async fn fails_over(lock: &str, expiry: &str, within: Duration) {
     let beats = Beats::new();
     let setup = Setup::over(lock).flags(&["--fresh", "--expiry", expiry]).beating(&beats);
@@ -237,7 +237,7 @@ async fn fails_over(lock: &str, expiry: &str, within: Duration) {
 #[tokio::test]
 async fn a_killed_holder_is_followed_by_another_over_consul() {
     let consul = ConsulServer::start().await;
-    // Twice the expiry and Consul's lock delay, by the contract.
+    // A generous bound: the guarantee is the expiry plus 100 ms.
     fails_over(&consul.url(), "10s", Duration::from_secs(35)).await;
 }
 

@@ -1,4 +1,4 @@
-//! gone-runner as processes: who runs when, what messages become of, and what faults do.
+//! End-to-end tests of gone-runner: leases, messages and faults.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -6,7 +6,7 @@ use testkit::{TempDir, eventually};
 
 use crate::harness::{SOON, Setup, done, fails, folder_lock, holds, lines, record};
 
-/// The arguments of `send` to the runner over a lock in this folder.
+/// The arguments of `send` to the runner that uses this lock.
 fn send<'a>(lock: &'a str, rest: &[&'a str]) -> Vec<&'a str> {
     [&["send", "--id", "job", "--lock", lock], rest].concat()
 }
@@ -153,7 +153,7 @@ async fn a_child_that_closes_its_stdin_takes_no_messages() {
     assert!(said.contains("line 1 was not delivered: ") && said.contains("closed its stdin"), "{said}");
     let said = fails(1, &send(&lock, &["--wait", "--timeout", "1s", "z"]), "").await;
     assert!(said.contains("did not acknowledge within 1s") && said.contains("closed its stdin"), "{said}");
-    // It is this child that takes none: the next one does.
+    // Only this child refuses messages: the next one accepts them.
     rustix::process::kill_process(
         rustix::process::Pid::from_raw(child).unwrap(),
         rustix::process::Signal::KILL,
@@ -187,7 +187,7 @@ async fn the_error_for_refused_lines_says_which_ones_were_delivered() {
     let first =
         "gone-runner: line 3 was not delivered: job rejected the message: it is larger than the holder";
     assert!(said.starts_with(first), "{said}");
-    // Those behind it were on their way already, or not sent any more.
+    // Later lines were either already in flight or never sent.
     let endings = [
         ("3, 5, nothing sent after line 5", 3),
         ("3, nothing sent after line 4", 3),

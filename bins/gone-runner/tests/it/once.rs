@@ -9,7 +9,7 @@ use testkit::{ConsulServer, EtcdServer, FaultLink, RedisServer, Rng, TempDir, ev
 use crate::harness::{SOON, call, done, fails, folder_lock, lines, record, tell_redis};
 
 const HOSTS: usize = 10;
-/// How far the clocks of the hosts are apart, and how long the lease is kept.
+/// The clock skew between hosts, and how long the lease is held.
 const APART_MS: u64 = 5000;
 const AT_LEAST: &str = "12s";
 
@@ -23,7 +23,7 @@ fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// `MUSTER_ROUNDS=200` makes a long run of it.
+/// `MUSTER_ROUNDS=200` turns this into a soak test.
 #[tokio::test]
 async fn ten_hosts_with_one_crontab_line_run_the_job_once_each_time() {
     let redis = RedisServer::start().await;
@@ -55,7 +55,7 @@ async fn ten_hosts_with_one_crontab_line_run_the_job_once_each_time() {
         }
         let runs = lines(&file);
         let last = &runs[runs.len().saturating_sub(2)..];
-        // On a machine that starts a program only after seconds, a host can be later than the lease is kept.
+        // If the machine takes seconds to start a program, a host can arrive after the lease was released.
         assert_eq!((called.len(), runs.len()), (1, round), "one ran it: {last:?}, called at {called:?}");
     }
 }
@@ -108,7 +108,7 @@ async fn a_signal_after_the_command_has_ended_does_not_let_it_run_again() {
         .args(crontab(&lock, &flags, "echo first"))
         .start();
     eventually("the command to end", SOON, async || (first.stdout() == ["first"]).then_some(())).await;
-    // Its output may be there before its end is known.
+    // Its output may appear before the runner notices its exit.
     tokio::time::sleep(Duration::from_millis(500)).await;
     first.signal(Signal::INT);
     first.logs("holding the lease so").await;
@@ -162,7 +162,8 @@ async fn what_keeps_the_job_from_running_is_an_error() {
     let lock = format!("redis://127.0.0.1:{}", testkit::free_port());
     let said = fails(1, &crontab(&lock, &["--timeout", "500ms"], "true"), "").await;
     assert!(said.contains("the command was not run: ") && said.contains(&lock), "{said}");
-    // It takes connections and says nothing, which counts from the start and not from the first failure, after 2 s.
+    // The server accepts connections but never responds. The timeout runs from the start, not from the first
+    // failure at 2 s.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let lock = format!("redis://{}", silent.local_addr().unwrap());
     let said = fails(1, &crontab(&lock, &["--timeout", "500ms"], "true"), "").await;

@@ -4,13 +4,13 @@ use std::fs::{File, OpenOptions};
 use std::io::{BufRead, Write};
 use std::time::Duration;
 
-/// The words that start it.
+/// The command line that starts it.
 pub(crate) fn words() -> Vec<String> {
     let exe = std::env::current_exe().unwrap().to_str().unwrap().to_owned();
     [exe.as_str(), "--exact", "role::child", "--nocapture"].map(str::to_owned).to_vec()
 }
 
-/// In a plain run there is nothing to do.
+/// Does nothing when run as an ordinary test.
 #[test]
 fn child() {
     match std::env::var("ROLE").as_deref() {
@@ -28,8 +28,8 @@ fn append(path: &str) -> File {
     OpenOptions::new().append(true).create(true).open(path).unwrap()
 }
 
-/// Each line of stdin goes to `RECORD` with the token and its number; then it is acknowledged where `ACK` says
-/// so. `DELAY_US` makes it slow.
+/// Appends each line of stdin to `RECORD` with the token and its number, then acknowledges it if `ACK` is
+/// `child`. `DELAY_US` slows it down.
 fn record() {
     let (token, delay) = (variable("GONE_FENCING_TOKEN"), variable("DELAY_US").parse().unwrap_or(0));
     let mut file = append(&variable("RECORD"));

@@ -1,4 +1,5 @@
-//! Many messages: none acknowledged is lost while holders are killed, and a slow child slows its senders.
+//! Message streams: no acknowledged message is lost when holders are killed, and a slow child slows its
+//! senders.
 
 use std::collections::{HashMap, HashSet};
 use std::io::Write;
@@ -25,7 +26,7 @@ impl Sending {
         let mut child = command.stdin(Stdio::piped()).stderr(Stdio::inherit()).spawn().unwrap();
         let (mut input, name) = (child.stdin.take().unwrap(), name.to_owned());
         std::thread::spawn(move || {
-            // A sender that is killed early does not read on.
+            // A sender that is killed early stops reading.
             let _ = (1..=count).try_for_each(|number| writeln!(input, "{name}-{number}"));
         });
         Self { child }
@@ -62,8 +63,8 @@ fn killed() -> bool {
     std::env::var_os("MUSTER_KILLS").is_some()
 }
 
-/// Nothing lost; each child's view of each sender is in order; a message twice only with different children.
-/// Gives how many came twice.
+/// Checks that nothing is lost, that each child sees each sender's messages in order, and that duplicates go
+/// only to different children. Returns the number of duplicates.
 fn check(records: &[(u64, String)], names: &[&str], count: u64, seed: u64) -> usize {
     let mut received: HashSet<&str> = HashSet::new();
     let mut last: HashMap<(u64, &str), u64> = HashMap::new();
@@ -91,7 +92,7 @@ async fn kills_of_holders_lose_nothing_that_was_acknowledged() {
     let (_dir, file) = record();
     let flags = ["--expiry", "1s", "--ack", "child", "--max-pending", "256"];
     let setup = Setup::over(&redis.url()).flags(&flags).recording(&file);
-    // Slow enough that the pipe is never empty, so that each kill takes along what was not read.
+    // Slow enough that the pipe is never empty, so that each kill discards unread messages.
     let setup = setup.env("ACK", "child").env("DELAY_US", "50");
     let mut runners = [setup.start("a"), setup.start("b")];
     let names = ["w", "x", "y", "z"];
@@ -99,7 +100,7 @@ async fn kills_of_holders_lose_nothing_that_was_acknowledged() {
     let mut senders = names.map(|name| Sending::start(&url, name, count));
     let (mut least, total) = (0, count * 4);
     for _ in 0..kills {
-        // Some more messages, so that each kill falls into the stream, and into a lease of its own.
+        // Wait for more messages, so that each kill hits mid-stream and under a different lease.
         least += total / (kills + 2) + rng.within(0..50);
         eventually("messages to come", SOON * 4, async || (lines(&file).len() as u64 >= least).then_some(()))
             .await;
@@ -116,7 +117,7 @@ async fn kills_of_holders_lose_nothing_that_was_acknowledged() {
     }
     let records = recorded(&file);
     let doubles = check(&records, &names, count, seed);
-    // At each kill, no more than what may be in flight can come again: the bound, and the rest of one frame.
+    // Each kill can duplicate at most the messages in flight: the limit, plus the rest of one frame.
     assert!(doubles as u64 <= kills * (256 + 1024), "{doubles} doubles");
     eprintln!("kills={kills} messages={total} doubles={doubles}");
 }
@@ -153,7 +154,7 @@ async fn a_slow_child_slows_its_senders_and_memory_stays_flat() {
     assert!((40..400).contains(&taken), "{taken} messages in 5 s of one each 50 ms");
 }
 
-/// The times are such that each message takes longer than a sender's time-out, and the whole several of them.
+/// Each message takes longer than the sender's timeout, and the whole stream takes several timeouts.
 #[tokio::test]
 async fn a_child_that_takes_longer_than_the_time_out_is_waited_for() {
     let ((_dir, file), lock_dir) = (record(), TempDir::new());
@@ -167,7 +168,7 @@ async fn a_child_that_takes_longer_than_the_time_out_is_waited_for() {
         ([&send[..], &["--each-line"]].concat(), [&send[..], &["--wait", "single"]].concat());
     let expected: Vec<String> = (1..=3).map(|number| format!("line-{number}")).collect();
     let input = expected.join("\n");
-    // The single one has to wait until the lines before it are taken, of which it hears nothing.
+    // The single message must wait for the lines ahead of it, and its sender sees no progress meanwhile.
     let (lines, late) = tokio::join!(crate::harness::call(&each_line, &input), async {
         eventually("the first line", SOON, async || (!crate::harness::lines(&file).is_empty()).then_some(()))
             .await;
@@ -178,7 +179,7 @@ async fn a_child_that_takes_longer_than_the_time_out_is_waited_for() {
         recorded(&file).into_iter().partition(|(_, text)| text == "single");
     assert_eq!(lines.into_iter().map(|(_, text)| text).collect::<Vec<_>>(), expected);
     assert_eq!(single.len(), 1);
-    // Without --wait it fails, and may have been taken.
+    // Without --wait it fails, and may have been delivered.
     let at_once = |word| [&send[..], &["--timeout", "400ms", word]].concat();
     crate::harness::call(&at_once("first"), "").await;
     let said = crate::harness::fails(1, &at_once("second"), "").await;

@@ -15,7 +15,7 @@ fn runner(on_exit: OnExit) -> StateMachine {
     StateMachine::new(ChildPolicy { on_exit, failures: 2, ..RULES })
 }
 
-/// The lease of token 7 at 0 s: SIGTERM at 20 s, SIGKILL at 25 s; the child runs from 1 s on.
+/// Acquires token 7 at 0 s, with SIGTERM at 20 s and SIGKILL at 25 s. The child starts at 1 s.
 fn running(on_exit: OnExit) -> StateMachine {
     let mut runner = runner(on_exit);
     assert_eq!(at(&mut runner, 0, Event::Armed { stop_at: s(20), kill_at: s(25) }), []);
@@ -170,7 +170,7 @@ fn quitting_stops_in_order() {
     assert_eq!(at(&mut runner, 5, Event::Quit), []);
     assert_eq!(at(&mut runner, 5, due(5, 10)), [Close, Stop, Rearm { kill_at: s(10) }]);
     assert_eq!(at(&mut runner, 5, Event::StopTimedOut), [], "not before the child is dead");
-    // It makes no difference that the child ended by itself meanwhile.
+    // It makes no difference that the child exited on its own meanwhile.
     assert_eq!(at(&mut runner, 6, EXITED), [Close, ChildDead]);
     assert_eq!(at(&mut runner, 6, Event::LeaseOver), [Finish { code: None }]);
     let mut unreachable = running(OnExit::Release);
