@@ -25,13 +25,13 @@ pub enum ClusterError {
     #[error("{}", .0.join("; "))]
     Settings(Vec<String>),
     /// Neither a secret nor a key was given.
-    #[error("node {0} has neither a secret nor a key: give it one, so that others know it")]
+    #[error("node {0} has neither a secret nor a key: it needs one to authenticate to its peers")]
     NoIdentity(Arc<str>),
     /// It listens already.
-    #[error("this node listens on {0} already")]
+    #[error("this node is already listening on {0}")]
     Listening(String),
     /// The system gave no thread.
-    #[error("the thread of the cluster could not be started: {0}")]
+    #[error("cannot start the cluster thread: {0}")]
     Thread(io::Error),
     /// The node was shut down.
     #[error("this node was shut down")]
@@ -43,17 +43,18 @@ pub enum ClusterError {
 pub enum NodeError {
     /// No name for a node.
     #[error(
-        "{0:?} is not a valid node name: 1 to 128 characters, none of them white space, control, '/' or '*'"
+        "{0:?} is not a valid node name: use 1 to 128 characters, without white space, control characters, \
+         '/' or '*'"
     )]
     Name(String),
     /// Its own name.
     #[error("{0} is this node's own name")]
     Own(Arc<str>),
     /// One name for two peers.
-    #[error("{0} is there twice")]
+    #[error("node {0} is listed twice")]
     Twice(Arc<str>),
     /// No address.
-    #[error("{address:?} is not an address of node {name}: it has to be tcp://HOST:PORT or ipc://PATH")]
+    #[error("invalid address {address:?} for node {name}: expected tcp://HOST:PORT or ipc://PATH")]
     Address {
         /// The node.
         name: Arc<str>,
@@ -64,7 +65,7 @@ pub enum NodeError {
     #[error("node {0} has no public key, and this node has no secret to derive it from: give its key")]
     NoKey(Arc<str>),
     /// The key of another node.
-    #[error("the public key given for node {name} is that of node {other}: each node has a key of its own")]
+    #[error("the public key given for node {name} belongs to node {other}: each node needs its own key")]
     KeyTwice {
         /// The node.
         name: Arc<str>,
@@ -75,7 +76,7 @@ pub enum NodeError {
     #[error("no node {0} is configured")]
     Unknown(Arc<str>),
     /// No key could be made for it.
-    #[error("no key could be made for node {name}: {reason}")]
+    #[error("cannot derive a key for node {name}: {reason}")]
     Derivation {
         /// The node.
         name: Arc<str>,
@@ -88,7 +89,7 @@ pub enum NodeError {
 #[derive(Debug, thiserror::Error)]
 pub enum KeyringError {
     /// The system refused the reading.
-    #[error("the secret file {} cannot be read: {source}", path.display())]
+    #[error("cannot read the secret file {}: {source}", path.display())]
     Read {
         /// The file.
         path: PathBuf,
@@ -110,7 +111,9 @@ pub enum KeyringError {
         path: PathBuf,
     },
     /// A secret that can be guessed.
-    #[error("the secret on line {line} has {bytes} bytes; 16 at least are needed, 32 random ones are good")]
+    #[error(
+        "the secret on line {line} is too short: {bytes} bytes; use at least 16, ideally 32 random bytes"
+    )]
     Short {
         /// Counted from 1.
         line: usize,
@@ -118,7 +121,7 @@ pub enum KeyringError {
         bytes: usize,
     },
     /// The same one twice.
-    #[error("the secret on line {line} is the same as that on line {first}")]
+    #[error("the secret on line {line} duplicates the one on line {first}")]
     Twice {
         /// Counted from 1.
         line: usize,
@@ -127,14 +130,14 @@ pub enum KeyringError {
     },
     /// No secret at all.
     #[error(
-        "there is no secret: a line each, which does not begin with #; the first is used and all are accepted"
+        "no secret found: write one per line, not starting with #; the first is used and all are accepted"
     )]
     Empty,
     /// More than are of use.
-    #[error("there are more than {0} secrets, and each is a key that opens the door: remove the old ones")]
+    #[error("more than {0} secrets, and each one grants access: remove the old ones")]
     TooMany(usize),
     /// The derivation refused.
-    #[error("no key can be derived from the secret on line {line}: {reason}")]
+    #[error("cannot derive a key from the secret on line {line}: {reason}")]
     Derivation {
         /// Counted from 1.
         line: usize,
@@ -158,7 +161,8 @@ impl From<text_file::Error> for KeyringError {
 pub enum SendError {
     /// The window of a peer that acknowledges is full; try again in a moment.
     #[error(
-        "the window of {0} is full: it acknowledges, but slower than messages come; try again in a moment"
+        "the window of {0} is full: it acknowledges messages more slowly than they are sent; try again in a \
+         moment"
     )]
     Full(Arc<str>),
     /// The node is unreachable for longer than messages are kept.
@@ -168,7 +172,7 @@ pub enum SendError {
     #[error("no node {0} is configured")]
     Unknown(Arc<str>),
     /// Larger than a message may be.
-    #[error("the message has {bytes} bytes, and {limit} are allowed")]
+    #[error("the message is too large: {bytes} bytes; the limit is {limit}")]
     TooLarge {
         /// Its bytes.
         bytes: usize,
@@ -176,7 +180,7 @@ pub enum SendError {
         limit: usize,
     },
     /// The text that says what it is, or which action is requested.
-    #[error("a content type, or the name of an action, has at most 255 bytes")]
+    #[error("the content type or action name is longer than 255 bytes")]
     ContentType,
     /// The node was shut down.
     #[error("this node was shut down")]

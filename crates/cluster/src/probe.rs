@@ -51,14 +51,14 @@ pub enum Verdict {
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Ok => f.write_str("ok: the keys fit, and a node answers"),
+            Self::Ok => f.write_str("ok: the keys match and the node answers"),
             Self::NotConfiguredThere => f.write_str(describe_mismatch(KeyMismatch::OursRefused)),
             Self::OtherKeyThere => f.write_str(describe_mismatch(KeyMismatch::TheirsDiffers)),
-            Self::NoNode => f.write_str("what listens there is no node: it does not answer as a node does"),
-            Self::Unreachable(why) => f.write_str(why),
-            Self::Silent => {
-                f.write_str("nothing came in time: it hangs, or something on the way swallows messages")
+            Self::NoNode => {
+                f.write_str("the remote end is not a node: it does not speak the cluster protocol")
             }
+            Self::Unreachable(why) => f.write_str(why),
+            Self::Silent => f.write_str("timed out: the peer hangs, or the network drops its traffic"),
         }
     }
 }
@@ -152,7 +152,7 @@ async fn dial(link: &Arc<Link>, node: &Node, attempt: &Attempt, within: Duration
             DialerEvent::KeyMismatch(KeyMismatch::OursRefused) => return Verdict::NotConfiguredThere,
             DialerEvent::KeyMismatch(KeyMismatch::TheirsDiffers) => return Verdict::OtherKeyThere,
             DialerEvent::KeyMismatch(KeyMismatch::NoCurve) => return Verdict::NoNode,
-            DialerEvent::Ended => return Verdict::Unreachable("the connection ended".to_owned()),
+            DialerEvent::Ended => return Verdict::Unreachable("the connection closed".to_owned()),
         }
     }
     Verdict::Silent

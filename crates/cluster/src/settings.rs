@@ -89,21 +89,18 @@ impl Settings {
         ];
         times.into_iter().for_each(|(time, sentence)| check(time > LONGEST_TIME, sentence));
         check(self.ping_interval < short, "ping-interval is below 10ms");
-        check(
-            self.silence() <= self.ping_interval,
-            "read-timeout, less a tenth, has to be longer than ping-interval",
-        );
+        check(self.silence() <= self.ping_interval, "90% of read-timeout must be longer than ping-interval");
         check(self.connect_interval < short, "connect-interval is below 10ms");
         check(self.connect_timeout < short, "connect-timeout is below 10ms");
-        check(self.expect == Some(0), "expect counts this node too, so it is 1 at least");
-        check(self.max_message == 0, "a longest message of 0 bytes lets nothing through");
-        check(self.max_message > LARGEST_MESSAGE, "messages of more than 64 MiB are not carried");
+        check(self.expect == Some(0), "expect must be at least 1: it includes this node");
+        check(self.max_message == 0, "max-message must be at least 1 byte");
+        check(self.max_message > LARGEST_MESSAGE, "max-message must be at most 64 MiB");
         check(
             self.window_bytes < self.max_message.saturating_add(MESSAGE_COST + LONGEST_LABEL)
                 || self.window_messages == 0,
-            "the window has to hold one message of the longest kind: max-message and 319 bytes more",
+            "the window must hold at least one message of the maximum size: max-message plus 319 bytes",
         );
-        check(self.buffer == 0 || self.buffer_bytes == 0, "a buffer of nothing lets nothing through");
+        check(self.buffer == 0 || self.buffer_bytes == 0, "buffer and buffer-bytes must be greater than 0");
         problems
     }
 }

@@ -260,7 +260,7 @@ fn line(event: Event) -> Option<LogLine> {
     match event {
         Event::Log(line) => Some(line),
         Event::Gap(count) => {
-            let message = format!("{count} lines are left out here: they came faster than they were read");
+            let message = format!("{count} lines were dropped: the reader is too slow");
             Some(LogLine { level: Level::Warn, message })
         }
         _ => None,

@@ -92,15 +92,16 @@ impl Refusal {
     /// The message for the refused peer.
     pub(crate) fn sentence(self) -> &'static str {
         match self {
-            Self::Unknown => "it does not know this node: configure it there",
-            Self::AdminDown => "its link to this node was taken down by hand there",
-            Self::Duplicate => "another link between the two is being made",
+            Self::Unknown => "the peer does not know this node: add this node to its peers",
+            Self::AdminDown => "the link is administratively down at the peer (admindown)",
+            Self::Duplicate => "another link to the peer is being established",
             Self::Replaced => {
-                "another process of this node's name has its place there, so the name is used twice: stop one of the two"
+                "the name is used twice: a newer process with the same name is already connected; stop one \
+                 of the two"
             }
-            Self::DuplicateName => "another process of this node's name wants its place there",
-            Self::Stopping => "it is shutting down",
-            Self::Other(_) => "it refused for a reason that this version does not know",
+            Self::DuplicateName => "another process tried to connect to the peer under this node's name",
+            Self::Stopping => "the peer is shutting down",
+            Self::Other(_) => "the peer refused the link for a reason unknown to this version",
         }
     }
 }
@@ -159,11 +160,11 @@ pub(crate) enum Frame {
 /// Not a frame of this protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WireError {
-    #[error("it speaks version {0} of the protocol, and this node version 1")]
+    #[error("the peer uses protocol version {0}, but this node uses version 1")]
     Version(u8),
-    #[error("it sent what is not a frame of the protocol")]
+    #[error("the peer sent a malformed frame")]
     Malformed,
-    #[error("it acknowledged what was never sent")]
+    #[error("the peer acknowledged messages that were never sent")]
     Acknowledged,
 }
 

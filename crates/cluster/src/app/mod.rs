@@ -47,7 +47,7 @@ pub enum AppError {
     #[error("{0}")]
     Link(Arc<str>),
     /// The node refused, and says why.
-    #[error("the node refused: {0}")]
+    #[error("the node refused the request: {0}")]
     Refused(Arc<str>),
     /// The client was dropped.
     #[error("the client was closed")]
@@ -128,7 +128,7 @@ impl Sender {
     pub async fn send(&self, target: Target, payload: impl Into<Payload>) -> Result<Answer, AppError> {
         let (payload, (reply, outcome)) = (payload.into(), oneshot::channel());
         if payload.bytes.len() > LARGEST_MESSAGE {
-            let why = format!("{} bytes, and a message has 64 MiB at most", payload.bytes.len());
+            let why = format!("the message is too large: {} bytes; the limit is 64 MiB", payload.bytes.len());
             return Err(AppError::Refused(why.into()));
         }
         self.0.send((target, payload, reply)).await.map_err(|_| AppError::Closed)?;

@@ -166,7 +166,7 @@ impl Task {
                 if let Some(ready) = ready.take() {
                     return drop(ready.send(Err(AppError::Refused(why.clone()))));
                 }
-                tracing::warn!("the node refuses this application, retrying: {why}");
+                tracing::warn!("the node refused this application, retrying: {why}");
                 tokio::time::sleep(RETRY_REFUSED_AFTER).await;
             }
             if self.bounds.0 > 0
@@ -179,7 +179,7 @@ impl Task {
             if ended || refused.is_some() || std::mem::take(&mut self.left) {
                 match dial(&self.link, &self.endpoint).await {
                     Ok(dealer) => (self.link_events, self.dealer) = (dealer.events(), dealer),
-                    Err(error) => return tracing::error!(%error, "no connection to the node can be made"),
+                    Err(error) => return tracing::error!(%error, "cannot connect to the node, giving up"),
                 }
                 self.say_hello();
             }

@@ -87,9 +87,9 @@ impl Core {
             return self.forget(conn);
         }
         match peer.connection {
-            ConnectionState::Up(_) => self.link_lost(at, "the connection ended", now),
+            ConnectionState::Up(_) => self.link_lost(at, "the connection closed", now),
             _ => {
-                let why = "the connection ended before the link was made".to_owned();
+                let why = "the connection closed during the handshake".to_owned();
                 self.dial_again(at, why, self.settings.connect_interval, now);
             }
         }
@@ -175,7 +175,7 @@ impl Core {
         self.send(conn, &Frame::Closed);
         if peer_uses(self.peers[at].as_ref(), conn) {
             match self.peers[at].as_ref().map(|peer| &peer.connection) {
-                Some(ConnectionState::Up(_)) => self.link_lost(at, "it broke the protocol", now),
+                Some(ConnectionState::Up(_)) => self.link_lost(at, "the peer violated the protocol", now),
                 _ => self.refused(at, error.to_string(), now),
             }
         } else {
@@ -193,9 +193,9 @@ impl Core {
         peer.violation_logged_at = Some(now);
         let more = match std::mem::take(&mut peer.unlogged_violations) {
             0 => String::new(),
-            more => format!(" (and {more} times before, not logged)"),
+            more => format!(" (and {more} times since the last report)"),
         };
-        let line = format!("{} breaks the protocol: {what}{more}", peer.name);
+        let line = format!("protocol violation by {}: {what}{more}", peer.name);
         self.log(Level::Warn, line);
     }
 
@@ -253,7 +253,8 @@ impl Core {
             Frame::Goodbye(position) => self.goodbye(at, position, now),
             Frame::Refuse(Refusal::DuplicateName) => {
                 let line = format!(
-                    "another process uses the name of this node, {}: {} refuses it; stop one of the two, or give it another name",
+                    "another process uses the name of this node, {}, and {} refused that process; stop or \
+                     rename one of the two",
                     self.name, peer.name
                 );
                 self.log(Level::Warn, line);
@@ -278,21 +279,21 @@ impl Core {
             }
             self.log_violation(at, &violation, now);
             self.send(conn, &Frame::Closed);
-            self.link_lost(at, "it broke the protocol", now);
+            self.link_lost(at, "the peer violated the protocol", now);
         }
     }
 
     /// A frame was lost. The peer sends it again over the next link.
     fn on_lost_frame(&mut self, at: usize, conn: Conn, now: Time) {
         self.send(conn, &Frame::Closed);
-        self.link_lost(at, "a frame was lost on the way", now);
+        self.link_lost(at, "a frame was lost in transit", now);
     }
 
     fn acked(&mut self, at: usize, position: u64, now: Time) {
         let bounds = self.bounds();
         let Some(peer) = self.peers[at].as_mut() else { return };
         if peer.outbound.ack(position, now).is_none() {
-            return self.link_lost(at, "it acknowledged what was never sent", now);
+            return self.link_lost(at, "the peer acknowledged messages that were never sent", now);
         }
         if peer.blocked && !peer.is_blocking(now, bounds) {
             peer.blocked = false;

@@ -29,7 +29,7 @@ impl Core {
         let Some(&at) = self.by_name.get(name) else { return false };
         let Some(peer) = self.peers[at].as_mut() else { return false };
         peer.admin_down = true;
-        "taken down by hand".clone_into(&mut peer.error);
+        "administratively down (admindown)".clone_into(&mut peer.error);
         self.close_connection(at, None, now);
         self.leave(at);
         true
@@ -87,7 +87,7 @@ impl Core {
         let is_link =
             self.peers[at].as_ref().is_some_and(|peer| peer.link().is_some_and(|link| link.conn == conn));
         if is_link {
-            self.link_lost(at, "its key is not allowed any more", now);
+            self.link_lost(at, "the link's key is no longer allowed", now);
         } else {
             self.disconnected(conn, now);
         }

@@ -40,7 +40,8 @@ impl Core {
         let Some(peer) = self.peers[at].as_ref() else { return };
         let link = peer.link().map(|link| link.conn);
         let line = format!(
-            "two processes use the name {}: the one that came last is taken for it, and the other one is refused; stop one of them, or give it another name",
+            "two processes use the name {}: keeping the one that connected last and refusing the other; \
+             stop or rename one of them",
             peer.name
         );
         self.log(Level::Warn, line);

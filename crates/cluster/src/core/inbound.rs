@@ -20,12 +20,12 @@ pub(crate) fn open() -> Frame {
 /// Why a data frame is not taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Violation {
-    #[error("it sent what is not a record")]
+    #[error("the peer sent a malformed record")]
     Malformed,
-    #[error("it sent more than it was allowed to")]
+    #[error("the peer exceeded the receive window")]
     TooMuch,
     /// Not the peer's fault: what is missing has to be sent again, over another link.
-    #[error("a frame was lost on the way")]
+    #[error("a frame was lost in transit")]
     LostFrame,
 }
 

@@ -106,7 +106,7 @@ impl Core {
     fn timed_out(&mut self, at: usize, now: Time) {
         let wait = self.settings.connect_interval;
         if let Some(peer) = self.peers[at].as_mut() {
-            "nothing came from it for longer than the read timeout".clone_into(&mut peer.error);
+            "timed out: nothing received within read-timeout".clone_into(&mut peer.error);
         }
         self.close_connection(at, Some(now + wait), now);
         self.leave(at);
@@ -115,7 +115,7 @@ impl Core {
     fn dial_timed_out(&mut self, at: usize, now: Time) {
         let wait = self.settings.connect_interval;
         if let Some(peer) = self.peers[at].as_mut() {
-            "it did not answer within the connect timeout".clone_into(&mut peer.error);
+            "timed out: no answer within connect-timeout".clone_into(&mut peer.error);
         }
         self.close_connection(at, Some(now + wait), now);
     }

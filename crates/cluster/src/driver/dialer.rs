@@ -79,10 +79,11 @@ async fn resolve(endpoint: &str) -> Result<Vec<String>, String> {
     let Some(to) = endpoint.strip_prefix("tcp://").filter(|to| !to.starts_with('[')) else {
         return Ok(vec![endpoint.to_owned()]);
     };
-    let found =
-        tokio::net::lookup_host(to).await.map_err(|error| format!("its name is not known: {error}"))?;
+    let found = tokio::net::lookup_host(to)
+        .await
+        .map_err(|error| format!("cannot resolve the host name: {error}"))?;
     let found: Vec<_> = found.map(|addr| format!("tcp://{addr}")).collect();
-    if found.is_empty() { Err("its name has no address".to_owned()) } else { Ok(found) }
+    if found.is_empty() { Err("the host name resolves to no address".to_owned()) } else { Ok(found) }
 }
 
 /// Runs until the connection fails, ends, or `stop` goes.
@@ -233,7 +234,7 @@ fn to_dialer_event(kind: &EventKind, since: Option<Instant>) -> Option<DialerEve
         }
         EventKind::HandshakeFailed(_) => Some(DialerEvent::KeyMismatch(KeyMismatch::TheirsDiffers)),
         EventKind::Retried { .. } if since.is_some_and(|since| since.elapsed() > RETRY_REFUSED_FOR) => {
-            Some(DialerEvent::Unreachable("nobody listens there, or it cannot be reached".to_owned()))
+            Some(DialerEvent::Unreachable("connection refused or host unreachable".to_owned()))
         }
         _ => None,
     }

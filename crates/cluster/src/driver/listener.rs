@@ -53,7 +53,7 @@ async fn listen_with(
 ) -> Result<(), (KeyPair, LinkError)> {
     server_key.set(None);
     if let Err(error) = router.rebind(key.clone()).await {
-        tracing::error!(address = router.endpoint(), %error, "peers cannot connect, retrying each second");
+        tracing::error!(address = router.endpoint(), %error, "cannot listen for peers, retrying each second");
         return Err((key, error));
     }
     server_key.set(Some(key.public()));
@@ -95,7 +95,7 @@ pub(crate) async fn run(
             () = tokio::time::sleep(RETRY_AFTER), if failed.is_some() => {
                 let Some(key) = failed.take() else { continue };
                 match listen_with(&router, key, &server_key).await {
-                    Ok(()) => tracing::info!(address = router.endpoint(), "peers can connect again"),
+                    Ok(()) => tracing::info!(address = router.endpoint(), "listening for peers again"),
                     Err((key, _)) => failed = Some(key),
                 }
                 None

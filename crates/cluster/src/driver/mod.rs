@@ -382,12 +382,14 @@ impl Driver {
 pub(crate) fn describe_mismatch(mismatch: KeyMismatch) -> &'static str {
     match mismatch {
         KeyMismatch::OursRefused => {
-            "the peer refuses our key: the secret is the right one, but this node is not configured there under its name"
+            "the peer rejected our key: the secret is correct, but this node is not configured there under \
+             its name"
         }
         KeyMismatch::TheirsDiffers => {
-            "the peer hung up in the handshake: it has just ended, it has another secret or key, or another node listens there"
+            "the peer hung up during the handshake: it has just stopped, it has a different secret or key, \
+             or another node listens there"
         }
-        KeyMismatch::NoCurve => "what listens there does not encrypt as a node does",
+        KeyMismatch::NoCurve => "the remote end does not use CURVE encryption",
     }
 }
 
@@ -397,17 +399,19 @@ fn refusal(kind: &zmq_link::EventKind) -> String {
     match kind {
         HandshakeFailed(Auth { key: Some(key) }) => {
             format!(
-                "its key {key} is that of no configured node: another secret, or a node that is not configured"
+                "its key {key} matches no configured node: it has a different secret, or is not configured \
+                 here"
             )
         }
-        HandshakeFailed(Auth { key: None }) => "its key is that of no configured node".to_owned(),
+        HandshakeFailed(Auth { key: None }) => "its key matches no configured node".to_owned(),
         HandshakeFailed(WrongServerKey) => {
-            "it expects another key here: it has another secret, or means another node".to_owned()
+            "it expects a different server key: it has a different secret, or meant to reach another node"
+                .to_owned()
         }
-        HandshakeFailed(MechanismMismatch) => "it does not encrypt as a node does".to_owned(),
+        HandshakeFailed(MechanismMismatch) => "it does not use CURVE encryption".to_owned(),
         HandshakeFailed(Protocol(code)) => format!("it does not speak ZeroMQ (code {code:#x})"),
-        HandshakeFailed(NoDetail { error }) => format!("it ended before it was made: {error}"),
-        AcceptFailed { error } => format!("it could not be accepted: {error}"),
+        HandshakeFailed(NoDetail { error }) => format!("the connection closed during the handshake: {error}"),
+        AcceptFailed { error } => format!("cannot accept the connection: {error}"),
         _ => String::new(),
     }
 }

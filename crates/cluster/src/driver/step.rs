@@ -154,7 +154,7 @@ impl Driver {
                 }
                 Action::Dial { conn, node, addr } => {
                     let Some(attempt) = self.shared.keys().attempt(&node) else {
-                        let why = "there is no key for it".to_owned();
+                        let why = "no key is known for the peer".to_owned();
                         core.dial_failed(conn, DialFailure::Unreachable(why), now);
                         continue;
                     };
@@ -182,11 +182,11 @@ fn log(node: &str, event: &Event, traffic: bool) {
     match event {
         Event::Join(name) => tracing::info!(node, peer = &**name, "joined"),
         Event::Leave(name) => tracing::warn!(node, peer = &**name, "left"),
-        Event::Quorum(true) => tracing::info!(node, "there is a quorum"),
-        Event::Quorum(false) => tracing::warn!(node, "there is no quorum"),
+        Event::Quorum(true) => tracing::info!(node, "this node has a quorum"),
+        Event::Quorum(false) => tracing::warn!(node, "this node has no quorum"),
         Event::Undelivered(lost) => {
             let (peer, from, to, count) = (&*lost.node, lost.from, lost.to, lost.count);
-            tracing::warn!(node, peer, from, to, count, "messages are not delivered");
+            tracing::warn!(node, peer, from, to, count, "messages to a peer were not delivered");
         }
         Event::Log(line) => match line.level {
             Level::Debug => tracing::debug!(node, "{}", line.message),

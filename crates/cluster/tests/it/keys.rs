@@ -31,7 +31,7 @@ async fn wrong_secret_is_refused_and_logged_on_both_sides_with_back_off() {
         line(event).filter(|line| line.starts_with("refused") && line.contains("127.0.0.1"))
     })
     .await;
-    assert!(nodes[0].0.status()[0].error.contains("another secret"), "{:?}", nodes[0].0.status());
+    assert!(nodes[0].0.status()[0].error.contains("different secret"), "{:?}", nodes[0].0.status());
     tokio::time::sleep(Duration::from_secs(4)).await;
     assert_eq!((members(&nodes[0].0), members(&nodes[1].0)), (0, 0));
     // 0.4 s, 0.8, 1.6, ...: four or five attempts, not twenty.
@@ -73,7 +73,7 @@ async fn a_key_per_node_binds_a_name_against_members_too() {
     liar.add_node(Node::new("n2", two).with_key(k2.public())).unwrap();
     let mut events = liar.events();
     wait_for(&mut events, "the liar is refused", |event| match event {
-        Event::Log(line) if line.message.contains("refuses our key") => Some(()),
+        Event::Log(line) if line.message.contains("rejected our key") => Some(()),
         _ => None,
     })
     .await;

@@ -63,7 +63,7 @@ async fn a_link_taken_down_stays_down_on_both_sides() {
     nodes[1].admin("n1", "admindown", "").unwrap();
     eventually("n1 knows why", LIMIT, async || {
         let status = nodes[0].status().remove(0);
-        (status.status == Status::Offline && status.error.contains("by hand")).then_some(())
+        (status.status == Status::Offline && status.error.contains("admindown")).then_some(())
     })
     .await;
     tokio::time::sleep(Duration::from_millis(500)).await;
