@@ -24,6 +24,6 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             let config = config.clone();
             run::run(start, &config)
         }
-        (Config::Node(_), Some(other)) => Err(Failure::usage(format!("{other} is unknown")).into()),
+        (Config::Node(_), Some(other)) => Err(Failure::usage(format!("unknown subcommand {other}")).into()),
     }
 }

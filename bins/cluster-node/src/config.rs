@@ -123,7 +123,8 @@ impl DaemonConfig for Config {
             problems.report(
                 values,
                 key!("secret-file"),
-                "is needed, or a --key-file: a file with a line of 16 bytes or more, the same on all nodes, mode 0600",
+                "is required unless --key-file is set: a file of mode 0600 with a secret of at least 16 \
+                 bytes, the same on all nodes",
             );
         }
         let ring = secrets.as_ref().and_then(Option::as_ref).map(|secrets| secrets.ring.clone());
@@ -174,7 +175,7 @@ impl NodeConfig {
 
 fn name(values: &Values, problems: &mut Problems) -> Option<Arc<str>> {
     let Some(name) = values.opt_text(key!("name")) else {
-        problems.report(values, key!("name"), "is needed: the name by which the peers of this node know it");
+        problems.report(values, key!("name"), "is required: the name by which peers know this node");
         return None;
     };
     if let Err(problem) = check_name(&name) {
@@ -206,7 +207,7 @@ fn listen(values: &Values, problems: &mut Problems) -> Option<String> {
         problems.report(
             values,
             key!("listen"),
-            format!("'{text}' names no address of this host; write tcp://IP:PORT or tcp://*:PORT"),
+            format!("'{text}' is not an IP address and port; write tcp://IP:PORT or tcp://*:PORT"),
         );
         return None;
     }
@@ -282,12 +283,10 @@ const LONGEST_PATH: usize = 107;
 fn endpoint(text: &str) -> Result<AppEndpoint, String> {
     if let Some(path) = text.strip_prefix("ipc://") {
         if !path.starts_with('/') {
-            return Err(format!("'{text}' needs a whole path, as in ipc:///run/cluster-node/app.sock"));
+            return Err(format!("'{text}' needs an absolute path, as in ipc:///run/cluster-node/app.sock"));
         }
         if path.len() > LONGEST_PATH {
-            return Err(format!(
-                "'{text}' is too long: the path of a socket has at most {LONGEST_PATH} bytes"
-            ));
+            return Err(format!("'{text}' is too long: a socket path is limited to {LONGEST_PATH} bytes"));
         }
         return Ok(AppEndpoint::Ipc(path.into()));
     }
@@ -299,11 +298,12 @@ fn endpoint(text: &str) -> Result<AppEndpoint, String> {
     match rest.parse::<SocketAddr>() {
         Ok(addr) if addr.ip().to_canonical().is_loopback() => Ok(AppEndpoint::Tcp(addr)),
         Ok(_) => Err(format!(
-            "'{text}' can be reached by others, and applications show no key: write ipc:///PATH or tcp://127.0.0.1:PORT, and give each host a node of its own"
+            "'{text}' is reachable from other hosts, and applications do not authenticate: write \
+             ipc:///PATH or tcp://127.0.0.1:PORT, and run a node on each host"
         )),
-        Err(_) => {
-            Err(format!("'{text}' names no loopback address; write ipc:///PATH or tcp://127.0.0.1:PORT"))
-        }
+        Err(_) => Err(format!(
+            "'{text}' is not a loopback address and port; write ipc:///PATH or tcp://127.0.0.1:PORT"
+        )),
     }
 }
 
@@ -347,7 +347,7 @@ fn password(path: &Path) -> Result<Zeroizing<String>, String> {
     if password.len() < SHORTEST_PASSWORD {
         let path = path.display();
         return Err(format!(
-            "{path}: its first secret is the password, and has at least {SHORTEST_PASSWORD} bytes"
+            "{path}: the password (the first secret in the file) must have at least {SHORTEST_PASSWORD} bytes"
         ));
     }
     Ok(password)

@@ -43,7 +43,7 @@ fn line(config: &NodeConfig, node: &Node, finding: &Finding) -> String {
     } else {
         format!("secret {secret}")
     };
-    format!("{with}: our key {own_key}, expected of it {peer_key}: {verdict}")
+    format!("{with}: our key {own_key}, expected peer key {peer_key}: {verdict}")
 }
 
 /// What to do about the findings, and on which node.
@@ -52,13 +52,15 @@ fn advice(config: &NodeConfig, node: &Node, findings: &[Finding]) -> String {
     let any = |verdict: &Verdict| findings.iter().any(|finding| finding.verdict == *verdict);
     if any(&Verdict::NotConfiguredThere) {
         return format!(
-            "{peer} has our secret but does not know {own}: configure the peer {own} there, with its key if it has one of its own"
+            "{peer} has our secret but does not know {own}: add {own} as a peer there, with its public key \
+             if it uses --key-file"
         );
     }
     if any(&Verdict::OtherKeyThere) {
         return match node.key {
             Some(_) => format!(
-                "{peer} has another key than the one given here: compare with `cluster-node keygen --public-of` there, and see that it is {peer} that listens on {}",
+                "the key of {peer} differs from the one configured here: compare it with `cluster-node \
+                 keygen --public-of` there, and check that {peer} is the node listening on {}",
                 node.addr
             ),
             None => format!(
@@ -68,14 +70,14 @@ fn advice(config: &NodeConfig, node: &Node, findings: &[Finding]) -> String {
         };
     }
     match findings.first().map(|finding| &finding.verdict) {
-        Some(Verdict::NoNode) => format!("what listens on {} is not a cluster-node", node.addr),
+        Some(Verdict::NoNode) => format!("the program listening on {} is not a cluster-node", node.addr),
         Some(Verdict::Silent) => {
             format!(
-                "{} takes connections and says nothing: the node hangs, or a firewall swallows what is sent",
+                "{} accepts connections but does not answer: the node hangs, or a firewall drops the traffic",
                 node.addr
             )
         }
         Some(Verdict::Unreachable(why)) => format!("cannot be reached on {}: {why}", node.addr),
-        _ => "there is nothing to dial it with".to_owned(),
+        _ => "no secret or key to connect with".to_owned(),
     }
 }

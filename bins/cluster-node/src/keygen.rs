@@ -15,7 +15,7 @@ pub fn run(public_of: Option<&Path>, to: &mut impl Write) -> anyhow::Result<()> 
     match public_of {
         Some(path) => writeln!(to, "{}", key_file::read(path)?.public()).context(said)?,
         None => {
-            let pair = KeyPair::generate().context("no key could be made")?;
+            let pair = KeyPair::generate().context("cannot generate a key")?;
             to.write_all(key_file::render(&pair).as_bytes()).context(said)?;
         }
     }

@@ -53,7 +53,10 @@ pub fn node(name: &str, addr: &str, key: Option<&str>) -> Result<Node, String> {
         None => Ok(node),
         Some(text) => {
             let key: PublicKey = text.parse().map_err(|_| {
-                format!("'{text}' is not a public key: `cluster-node keygen --public-of FILE` prints it, 40 characters")
+                format!(
+                    "'{text}' is not a public key: expected the 40 characters that \
+                     `cluster-node keygen --public-of FILE` prints"
+                )
             })?;
             Ok(node.with_key(key))
         }
@@ -103,7 +106,8 @@ impl Stored {
         let damaged = |why: String| {
             let path = path.display();
             Failure::running(format!(
-                "{path} is damaged ({why}): restore it, or remove it, and then tell this node anew which peers the API had added or removed"
+                "{path} is damaged ({why}): restore it, or delete it and repeat the peer changes that were \
+                 made through the API"
             ))
         };
         let Head { format } = serde_json::from_slice(text).map_err(|error| damaged(error.to_string()))?;
@@ -187,7 +191,8 @@ impl Store {
             // The working directory may belong to another user. Then this node has never written there.
             Err(error) if std::fs::metadata(&dir).is_err() => {
                 tracing::warn!(
-                    "{} cannot be entered ({error}): if the API changed the members in an earlier run, that is not in force",
+                    "cannot access {} ({error}): ignoring any membership changes made through the API in an \
+                     earlier run",
                     dir.display()
                 );
                 None

@@ -97,8 +97,11 @@ async fn serve(start: &Start<Config>, config: &NodeConfig) -> anyhow::Result<()>
         drain: lifecycle.drain.clone(),
     };
     let dispatched = tokio::spawn(dispatcher.run(events, own_calls));
-    let bound = manager.listen(config.listen.as_str()).await.context("peers cannot connect (--listen)")?;
-    log_listening("link", bound.trim_start_matches("tcp://").parse().context("the link's address")?);
+    let bound = manager.listen(config.listen.as_str()).await.context("cannot listen for peers (--listen)")?;
+    log_listening(
+        "link",
+        bound.trim_start_matches("tcp://").parse().context("parsing the bound address of --listen")?,
+    );
 
     let runtime_config = Arc::new(RuntimeConfig::new(Arc::clone(&manager), config, members.peers, store));
     let streams = api_counters.streams.clone();

@@ -39,7 +39,7 @@ impl RuntimeState {
         let current = Members { peers: self.peers.clone(), expect };
         let saved = block_in_place(|| self.store.save(&configured, &current));
         saved.inspect_err(|why| {
-            tracing::warn!("this change of the members is forgotten at the next start: {why}")
+            tracing::warn!("cannot save the membership change; it will be lost on restart: {why}")
         })
     }
 }
@@ -128,7 +128,10 @@ impl RuntimeConfig {
         };
         let problems = tunables.problems();
         if !problems.is_empty() {
-            return Err(format!("with what the API changed: {}", problems.join("; ")));
+            return Err(format!(
+                "the configuration conflicts with settings changed through the API: {}",
+                problems.join("; ")
+            ));
         }
         let (names, nodes, other_secrets) = {
             let state = self.lock();
@@ -140,10 +143,7 @@ impl RuntimeConfig {
         };
         if other_secrets {
             let Some(ring) = config.keyring.clone() else {
-                return Err(
-                    "secret-file: a node that has had secrets cannot do without from now on; restart it"
-                        .to_owned(),
-                );
+                return Err("secret-file: cannot be removed by a reload; restart the node".to_owned());
             };
             match self.manager.reconfigure(ring, &names, nodes.clone()).await {
                 // In force, but for the listening: the cluster logs that, and tries again until it works.

@@ -31,7 +31,7 @@ pub static PROGRAM: Program = Program {
     unit: Unit { state_flag: Some("data-dir"), extra: &["RuntimeDirectory=cluster-node"], ..Unit::DEFAULT },
     ..Program::new(
         "cluster-node",
-        "Knows who is a member of a cluster and whether there is a quorum, and carries authenticated messages between its nodes",
+        "Tracks cluster membership and quorum, and carries authenticated messages between nodes",
         env!("CARGO_PKG_VERSION"),
     )
 };
@@ -49,7 +49,7 @@ const INTERVAL: Kind = Kind::Duration { min: Duration::from_millis(10), max: Dur
 const LARGEST: u64 = 64 << 20;
 
 static SETTINGS: &[Setting] = &[
-    Setting::new("name", Kind::Text, "This node's name, by which its peers know it; needed")
+    Setting::new("name", Kind::Text, "Name by which peers know this node; required")
         .flag("name")
         .value_name("NAME")
         .group(CLUSTER)
@@ -63,18 +63,18 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "secret-file",
         Kind::Path,
-        "Secrets that all nodes share, one a line: the first is used, all are accepted; a reload reads it again",
+        "Secrets shared by all nodes, one per line: the first is used, all are accepted; reread on reload",
     )
     .flag("secret-file")
     .group(CLUSTER),
-    Setting::new("key-file", Kind::Path, "Key of this node's own, made by keygen; peers then give its public key")
+    Setting::new("key-file", Kind::Path, "This node's own key, from keygen; peers then need its public key")
         .flag("key-file")
         .group(CLUSTER)
         .at_start(),
     Setting::new(
         "peers",
         Kind::Tables(PEER),
-        "Another node, NAME=tcp://HOST:PORT[,key=PUBLIC KEY]; can be repeated; a reload adds and removes",
+        "Another node, NAME=tcp://HOST:PORT[,key=PUBLIC KEY]; repeatable; a reload adds and removes peers",
     )
     .flag("peer")
     .value_name("NAME=ADDR")
@@ -82,37 +82,37 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "expect",
         Kind::Integer { min: 1, max: 1_000_000 },
-        "Nodes of the whole cluster, this one included: quorum is more than half of them",
+        "Cluster size, including this node; a quorum is more than half",
     )
     .flag("expect")
     .group(CLUSTER)
-    .default_note("by the configured peers; two nodes always have it"),
+    .default_note("the configured nodes; two nodes always have a quorum"),
     Setting::new(
         "data-dir",
         Kind::Path,
-        "Directory for what the API changes of peers and `expect`; only made when it does",
+        "Directory that stores API changes to peers and `expect`; created on first use",
     )
     .flag("data-dir")
     .group(CLUSTER)
     .default("cluster-data")
     .at_start(),
-    Setting::new("ping-interval", INTERVAL, "Time between signs of life on each link")
+    Setting::new("ping-interval", INTERVAL, "Time between pings on each link")
         .flag("ping-interval")
         .group(TIMES)
         .default("1s"),
-    Setting::new("join-delay", Kind::DURATION, "How long a link has to stand before its node joins")
+    Setting::new("join-delay", Kind::DURATION, "How long a link must be up before its node joins")
         .flag("join-delay")
         .group(TIMES)
         .default("100ms"),
-    Setting::new("read-timeout", INTERVAL, "A peer that is silent for this long has left")
+    Setting::new("read-timeout", INTERVAL, "Silence after which a peer counts as having left")
         .flag("read-timeout")
         .group(TIMES)
         .default("3s"),
-    Setting::new("connect-interval", INTERVAL, "Wait before a peer that cannot be reached is dialed again")
+    Setting::new("connect-interval", INTERVAL, "Delay before an unreachable peer is redialed")
         .flag("connect-interval")
         .group(TIMES)
         .default("1s"),
-    Setting::new("connect-timeout", INTERVAL, "How long an attempt to connect may take")
+    Setting::new("connect-timeout", INTERVAL, "Timeout for each connection attempt")
         .flag("connect-timeout")
         .group(TIMES)
         .default("5s"),
@@ -124,26 +124,30 @@ static SETTINGS: &[Setting] = &[
     .flag("resend-for")
     .group(MESSAGES)
     .default("30s"),
-    Setting::new("window", Kind::Size { min: 65, max: 1 << 40 }, "Bytes kept for each peer until it has acknowledged them")
+    Setting::new("window", Kind::Size { min: 65, max: 1 << 40 }, "Maximum unacknowledged bytes per peer")
         .flag("window")
         .group(MESSAGES)
         .default("64MiB"),
     Setting::new(
         "window-messages",
         Kind::Integer { min: 1, max: 1_000_000_000 },
-        "Messages kept for each peer until it has acknowledged them",
+        "Maximum unacknowledged messages per peer",
     )
     .flag("window-messages")
     .group(MESSAGES)
     .default("500000"),
-    Setting::new("max-message", Kind::Size { min: 1, max: LARGEST }, "Longest message; a longer one is 413")
-        .flag("max-message")
-        .group(MESSAGES)
-        .default("4MiB"),
+    Setting::new(
+        "max-message",
+        Kind::Size { min: 1, max: LARGEST },
+        "Maximum message size; larger messages get 413",
+    )
+    .flag("max-message")
+    .group(MESSAGES)
+    .default("4MiB"),
     Setting::new(
         "buffer",
         Kind::Integer { min: 1, max: 100_000_000 },
-        "Messages that wait for each application before peers are slowed",
+        "Messages buffered per application before peers are slowed",
     )
     .flag("buffer")
     .group(MESSAGES)
@@ -151,7 +155,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "buffer-bytes",
         Kind::Size { min: 65, max: 1 << 40 },
-        "Their bytes",
+        "Bytes buffered per application before peers are slowed",
     )
     .flag("buffer-bytes")
     .group(MESSAGES)
@@ -162,12 +166,12 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "app.endpoint",
         Kind::Text,
-        "Where applications of this host connect: ipc:///PATH, or tcp://127.0.0.1:PORT",
+        "Where local applications connect: ipc:///PATH, or tcp://127.0.0.1:PORT",
     )
     .flag("app")
     .value_name("ENDPOINT")
     .group(APPS)
-    .default_note("nowhere")
+    .default_note("disabled")
     .at_start(),
     Setting::new(
         "app.patience",
@@ -178,63 +182,91 @@ static SETTINGS: &[Setting] = &[
     .group(APPS)
     .default("2s")
     .at_start(),
-    Setting::new("app.max", Kind::Integer { min: 1, max: 100_000 }, "Applications at a time")
-        .flag("max-apps")
-        .group(APPS)
-        .default("64")
-        .at_start(),
+    Setting::new(
+        "app.max",
+        Kind::Integer { min: 1, max: 100_000 },
+        "Maximum number of connected applications",
+    )
+    .flag("max-apps")
+    .group(APPS)
+    .default("64")
+    .at_start(),
     Setting::new("api.address", Kind::Address, "Where the API listens")
         .flag("api")
         .group(API)
         .default("127.0.0.1:9480")
         .at_start(),
-    Setting::new("no-api", Kind::Switch, "Have no API").flag("no-api").group(API).at_start(),
+    Setting::new("no-api", Kind::Switch, "Disable the API").flag("no-api").group(API).at_start(),
     Setting::new(
         "api.secret-file",
         Kind::Path,
-        "File with the password of logins; give all nodes the same to have one login for all",
+        "File with the login password; a login is valid on all nodes that share it",
     )
     .flag("api-secret-file")
     .group(API)
     .default_note("the first secret of --secret-file, over loopback or TLS only"),
-    Setting::new("api.token-file", Kind::Path, "File with a bearer token that is as good as a login, for programs")
-        .flag("api-token-file")
-        .group(API),
-    Setting::new("api.insecure", Kind::Switch, "Let everybody who reaches the API do everything, without a login")
-        .flag("insecure-api")
-        .group(API),
-    Setting::new("token-duration", Kind::Duration { min: Duration::from_secs(1), max: Duration::from_secs(31_536_000) }, "How long a login lasts")
-        .flag("token-duration")
-        .group(API)
-        .default("1h"),
-    Setting::new("tls.cert", Kind::Path, "Certificate chain of the API, PEM; a reload reads it again")
+    Setting::new(
+        "api.token-file",
+        Kind::Path,
+        "File with a bearer token that programs can use instead of a login",
+    )
+    .flag("api-token-file")
+    .group(API),
+    Setting::new(
+        "api.insecure",
+        Kind::Switch,
+        "Give anyone who can reach the API full access without a login",
+    )
+    .flag("insecure-api")
+    .group(API),
+    Setting::new(
+        "token-duration",
+        Kind::Duration { min: Duration::from_secs(1), max: Duration::from_secs(31_536_000) },
+        "How long a login lasts",
+    )
+    .flag("token-duration")
+    .group(API)
+    .default("1h"),
+    Setting::new("tls.cert", Kind::Path, "Certificate chain of the API, PEM; reread on reload")
         .flag("tls-cert")
         .group(API),
     Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM").flag("tls-key").group(API),
-    Setting::new("tls.client-ca", Kind::Path, "Only clients with a certificate of these authorities, PEM; they need no login")
-        .flag("tls-client-ca")
-        .group(API),
-    Setting::new("max-streams", Kind::Integer { min: 1, max: 1_000_000 }, "Event streams at a time")
-        .flag("max-streams")
-        .group(LIMITS)
-        .default("256")
-        .at_start(),
+    Setting::new(
+        "tls.client-ca",
+        Kind::Path,
+        "Require client certificates from these CAs, PEM; such clients need no login",
+    )
+    .flag("tls-client-ca")
+    .group(API),
+    Setting::new(
+        "max-streams",
+        Kind::Integer { min: 1, max: 1_000_000 },
+        "Maximum number of open event streams",
+    )
+    .flag("max-streams")
+    .group(LIMITS)
+    .default("256")
+    .at_start(),
     Setting::new("body-timeout", Kind::WAIT, "How long a request's body may pause")
         .flag("body-timeout")
         .group(LIMITS)
         .default("10s")
         .at_start(),
-    Setting::new("max-buffer", Kind::Size { min: 1 << 20, max: 1 << 40 }, "Memory for the bodies of all requests")
-        .flag("max-buffer")
-        .group(LIMITS)
-        .default("256MiB")
-        .at_start(),
+    Setting::new(
+        "max-buffer",
+        Kind::Size { min: 1 << 20, max: 1 << 40 },
+        "Memory for the bodies of all requests",
+    )
+    .flag("max-buffer")
+    .group(LIMITS)
+    .default("256MiB")
+    .at_start(),
 ];
 
 const PEER: &[Setting] = &[
     Setting::new("name", Kind::Text, "Its name"),
     Setting::new("addr", Kind::Text, "Where it listens: tcp://HOST:PORT"),
-    Setting::new("key", Kind::Text, "Its public key, where it has one of its own"),
+    Setting::new("key", Kind::Text, "Its public key, if it uses a key file"),
 ];
 
 const DOCTOR: Subcommand = Subcommand {
@@ -246,7 +278,7 @@ const DOCTOR: Subcommand = Subcommand {
 
 const KEYGEN: Subcommand = Subcommand {
     name: "keygen",
-    about: "Print a fresh key file: `(umask 077; cluster-node keygen > n1.key)`, one for each node",
+    about: "Print a new key file, one for each node: `(umask 077; cluster-node keygen > n1.key)`",
     settings: &[Setting::new("public-of", Kind::Path, "Print the public key of this key file instead")
         .flag("public-of")
         .group(CLUSTER)

@@ -88,7 +88,7 @@ pub fn quorum_detail(manager: &Manager) -> String {
     let few = if of > status.len() {
         ""
     } else {
-        "; fewer are expected than configured, so parts of a split can each have a quorum"
+        "; expect is below the number of configured nodes, so both sides of a partition can have a quorum"
     };
     format!("{word}: {} of {of} nodes{offline}{few}", online + 1)
 }
@@ -104,8 +104,8 @@ impl Collector for ClusterCollector {
         gauge(&mut encoder, "quorum", "Whether there is a quorum", manager.quorum())?;
         let totals = manager.counters();
         for (name, help, value) in [
-            ("sent", "Messages taken from callers and applications", totals.sent),
-            ("received", "Messages handed to callers and applications", totals.received),
+            ("sent", "Messages accepted from API callers and applications", totals.sent),
+            ("received", "Messages delivered to API callers and applications", totals.received),
             ("joins", "Peers that joined", totals.joins),
             ("leaves", "Peers that left", totals.leaves),
             ("denied", "Connections refused because of their key", totals.denied),
@@ -137,16 +137,22 @@ fn gauges(encoder: &mut DescriptorEncoder<'_>, nodes: &[NodeStatus]) -> fmt::Res
         ("peer_up", "Whether the peer is online", |node| {
             Some(f64::from(u8::from(node.status == Status::Online)))
         }),
-        ("peer_lag_seconds", "Half the time of the last ping and its answer", |node| {
+        ("peer_lag_seconds", "Half the round-trip time of the last ping", |node| {
             node.lag.map(|lag| lag.as_secs_f64())
         }),
         ("peer_queue_messages", "Messages for the peer that it has not acknowledged", |node| {
             Some(node.queue as f64)
         }),
-        ("peer_queue_bytes", "Their bytes, with 64 for each", |node| Some(node.queue_bytes as f64)),
-        ("peer_stalled", "Whether the peer has stopped acknowledging and is not waited for", |node| {
-            Some(f64::from(u8::from(node.stalled)))
-        }),
+        (
+            "peer_queue_bytes",
+            "Bytes that the peer has not acknowledged, including 64 of overhead per message",
+            |node| Some(node.queue_bytes as f64),
+        ),
+        (
+            "peer_stalled",
+            "Whether the peer has stopped acknowledging and no longer causes back-pressure",
+            |node| Some(f64::from(u8::from(node.stalled))),
+        ),
     ];
     for (name, help, of) in all {
         let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
@@ -160,11 +166,15 @@ fn gauges(encoder: &mut DescriptorEncoder<'_>, nodes: &[NodeStatus]) -> fmt::Res
 fn counters(encoder: &mut DescriptorEncoder<'_>, nodes: &[NodeStatus]) -> fmt::Result {
     type Of = fn(&NodeStatus) -> u64;
     let all: [(&str, &str, Of); 5] = [
-        ("peer_packets", "Messages that came from the peer", |node| node.packets),
-        ("peer_resent", "Messages sent to the peer again after a link was lost", |node| node.resent),
-        ("peer_refused", "Times that the peer's full window held a sender up", |node| node.refused),
-        ("peer_undelivered", "Messages of ours that the peer will not get", |node| node.undelivered),
-        ("peer_missed", "Messages of the peer that did not come", |node| node.missed),
+        ("peer_packets", "Messages received from the peer", |node| node.packets),
+        ("peer_resent", "Messages resent to the peer after a link was lost", |node| node.resent),
+        ("peer_refused", "Times that a sender was blocked because the peer's window was full", |node| {
+            node.refused
+        }),
+        ("peer_undelivered", "Messages to the peer that were reported as undelivered", |node| {
+            node.undelivered
+        }),
+        ("peer_missed", "Messages from the peer that were lost", |node| node.missed),
     ];
     for (name, help, of) in all {
         let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;

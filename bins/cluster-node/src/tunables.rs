@@ -102,7 +102,7 @@ impl Tunables {
     fn change(&mut self, key: &str, value: &Value) -> Result<(), String> {
         let wrong = |what: &str| format!("{key}: {value} is not {what}");
         if let Some((_, of)) = DURATIONS.iter().find(|(known, _)| known.name() == key) {
-            let text = value.as_str().ok_or_else(|| wrong("a time such as \"500ms\""))?;
+            let text = value.as_str().ok_or_else(|| wrong("a duration such as \"500ms\""))?;
             *of(self) = parse_duration(text, None).map_err(|error| format!("{key}: {error}"))?;
         } else if let Some((_, of)) = SIZES.iter().find(|(known, _)| known.name() == key) {
             let bytes = match value {
@@ -124,7 +124,7 @@ impl Tunables {
             let known = known.chain(SIZES.iter().chain(COUNTS).map(|(key, _)| *key));
             let known: Vec<&str> = known.chain([LOG_TRAFFIC, EXPECT]).map(Key::name).collect();
             return Err(format!(
-                "'{key}' cannot be changed while the node runs: there are {}",
+                "'{key}' is not a setting that can be changed at run time; those are {}",
                 known.join(", ")
             ));
         }

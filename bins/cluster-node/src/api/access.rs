@@ -20,7 +20,7 @@ use crate::config::{AccessConfig, ApiConfig};
 pub const COOKIE_NAME: &str = "session";
 /// Changes with the derivation: nodes that differ in it do not take each other's tokens.
 const SALT: &[u8] = b"muster cluster-node api v1";
-const UNSIGNED: &str = "the token is not signed with HS512, the only way that is taken";
+const UNSIGNED: &str = "the token is not signed with HS512, the only accepted algorithm";
 
 /// What a token says.
 #[derive(Debug, Serialize, Deserialize, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl fmt::Debug for Password {
 
 impl Password {
     fn new(text: &str, is_secret: bool) -> anyhow::Result<Self> {
-        let key = cluster::stretch::<64>(text, SALT).context("deriving the key of tokens")?;
+        let key = cluster::stretch::<64>(text, SALT).context("deriving the token signing key")?;
         let (sign, verify) = (EncodingKey::from_secret(key.as_ref()), DecodingKey::from_secret(key.as_ref()));
         Ok(Self { digest: Sha256::digest(text).into(), sign, verify, is_secret })
     }
@@ -92,7 +92,7 @@ impl Password {
             // An algorithm that is not known at all, such as `none`.
             ErrorKind::Json(_) if decode_header(token).is_err() => UNSIGNED,
             ErrorKind::MissingRequiredClaim(_) | ErrorKind::Json(_) => {
-                "the token lacks one of sub, username, exp and expire"
+                "the token lacks a required claim: sub, username, exp or expire"
             }
             _ => "the token was not signed with the password of this API",
         })?;
@@ -198,11 +198,12 @@ impl Access {
         self.is_open(caller)?;
         own_page(headers, caller)?;
         let Some(password) = &self.password else {
-            return Err(Refusal::forbidden("there is no password to log in with: set --api-secret-file"));
+            return Err(Refusal::forbidden("no login password is configured: set --api-secret-file"));
         };
         if password.is_secret && !caller.tls && !is_loopback(caller.peer.ip()) {
             return Err(Refusal::forbidden(
-                "the password is the cluster's secret, which must not go over an open connection: set --api-secret-file, or --tls-cert and --tls-key",
+                "the password is the cluster secret, which must not be sent unencrypted: set \
+                 --api-secret-file, or --tls-cert and --tls-key",
             ));
         }
         Ok(password)
@@ -223,7 +224,9 @@ impl Access {
             return Ok(());
         }
         Err(Refusal::forbidden(format!(
-            "changes are not allowed on {}: set --api-secret-file, --api-token-file, TLS or --tls-client-ca to know who calls, listen on 127.0.0.1 (--api), or let everybody do everything with --insecure-api",
+            "changes are not allowed on {}: authenticate callers with --api-secret-file, --api-token-file, \
+             TLS or --tls-client-ca, listen on 127.0.0.1 (--api), or turn authentication off with \
+             --insecure-api",
             caller.local
         )))
     }
@@ -234,11 +237,12 @@ impl Access {
         }
         let Some(given) = credential(headers) else {
             return Err(Refusal::unauthorized(
-                "a login is needed: POST /api/v1/login, then send its token as Authorization: Bearer or as the cookie",
+                "login required: POST /api/v1/login, then send the token as Authorization: Bearer or as the \
+                 session cookie",
             ));
         };
         let Some(password) = &self.password else {
-            return Err(Refusal::forbidden("the token is not the one of --api-token-file"));
+            return Err(Refusal::forbidden("the token does not match --api-token-file"));
         };
         password.read(&given, now).map_err(Refusal::forbidden)
     }

@@ -72,10 +72,14 @@ impl Counters {
     /// Registers them.
     pub fn register(&self, registry: &mut Registry) {
         let counters = [
-            ("api_forbidden", "Calls that were not allowed", &self.forbidden),
-            ("api_refused", "Calls refused because a bound was reached", &self.refused),
+            ("api_forbidden", "API requests denied by access control", &self.forbidden),
+            ("api_refused", "API requests refused because a limit was reached", &self.refused),
             ("api_failed_logins", "Logins with a wrong password", &self.failed_logins),
-            ("stream_events_left_out", "Events that readers of streams were too slow for", &self.left_out),
+            (
+                "stream_events_left_out",
+                "Events dropped because a stream's reader was too slow",
+                &self.left_out,
+            ),
         ];
         for (name, help, counter) in counters {
             registry.register(name, help, counter.clone());
@@ -195,7 +199,7 @@ impl Api {
         let read = read_body(body, limits, &mut self.buffer.reserve(), self.max_buffer).await;
         read.map_err(|fault| match fault {
             BodyFault::TooLarge { limit } => {
-                let sentence = format!("the body is larger than the {limit} bytes that are taken here");
+                let sentence = format!("the body exceeds the limit of {limit} bytes");
                 Refusal { sentence, ..fault.into() }
             }
             _ => fault.into(),
@@ -215,11 +219,11 @@ impl Api {
         let fields = object(&self.read(body, LONGEST_CALL).await?).map_err(Refusal::bad)?;
         let field = |name: &str| {
             let text = fields.get(name).and_then(Value::as_str);
-            text.ok_or_else(|| Refusal::bad(format!("the body needs the text '{name}'")))
+            text.ok_or_else(|| Refusal::bad(format!("the body needs the string field '{name}'")))
         };
         let (username, given) = (field("username")?, field("password")?);
         if username.is_empty() || username.chars().count() > LONGEST_NAME {
-            return Err(Refusal::bad(format!("a username has 1 to {LONGEST_NAME} characters")));
+            return Err(Refusal::bad(format!("the username must have 1 to {LONGEST_NAME} characters")));
         }
         let limiter = || self.limiter.lock().unwrap_or_else(PoisonError::into_inner);
         let ticket = limiter().begin(caller.peer.ip(), Instant::now(), WRONG_PASSWORDS).map_err(|wait| {
@@ -261,7 +265,7 @@ impl Api {
         let content_type = match head.headers.get(CONTENT_TYPE).map(HeaderValue::to_str) {
             None => None,
             Some(Ok(text)) => Some(text),
-            Some(Err(_)) => return Err(Refusal::bad("the Content-Type is not text")),
+            Some(Err(_)) => return Err(Refusal::bad("Content-Type is not printable ASCII")),
         };
         let mut payload = Payload::from(self.read(body, self.max_message()).await?);
         if let Some(content_type) = content_type {
@@ -282,12 +286,13 @@ impl Api {
         let reader = match head.headers.get(LAST_EVENT_ID).map(HeaderValue::to_str) {
             None => self.ring.from_now(),
             Some(Ok(id)) => self.ring.after(id.trim()).map_err(Refusal::bad)?,
-            Some(Err(_)) => return Err(Refusal::bad("Last-Event-ID is not text")),
+            Some(Err(_)) => return Err(Refusal::bad("Last-Event-ID is not printable ASCII")),
         };
-        let place =
-            self.streams.clone().try_acquire_owned().map_err(|_| {
-                Refusal::unavailable("there are as many event streams as may be (--max-streams)")
-            })?;
+        let place = self
+            .streams
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| Refusal::unavailable("too many event streams (--max-streams)"))?;
         if head.method == Method::HEAD {
             return Ok(answer::events(mpsc::channel(1).1));
         }
@@ -310,7 +315,7 @@ impl Api {
         if node == self.manager.name() {
             if matches!(action, "reconnect" | "admindown" | "adminup") {
                 return Err(Refusal::bad(format!(
-                    "{action} acts on the link to another node; this is {node}"
+                    "{action} applies to the link to another node, but {node} is this node"
                 )));
             }
             // At once: events may be waiting for an application.
@@ -331,18 +336,18 @@ impl Api {
         let fields = object(body).map_err(Refusal::bad)?;
         if let Some(unknown) = fields.keys().find(|key| !matches!(key.as_str(), "addr" | "key")) {
             return Err(Refusal::bad(format!(
-                "'{unknown}' is unknown: a node has addr, and key where it has its own"
+                "unknown field '{unknown}': expected addr and, optionally, key"
             )));
         }
         let Some(addr) = fields.get("addr").and_then(Value::as_str) else {
             return Err(Refusal::bad(
-                "the body needs the text 'addr', as in {\"addr\":\"tcp://10.0.0.2:9654\"}",
+                "the body needs the string field 'addr', as in {\"addr\":\"tcp://10.0.0.2:9654\"}",
             ));
         };
         let key = match fields.get("key") {
             None | Some(Value::Null) => None,
             Some(Value::String(text)) => Some(text.as_str()),
-            Some(_) => return Err(Refusal::bad("'key' is not text")),
+            Some(_) => return Err(Refusal::bad("'key' is not a string")),
         };
         let node = members::node(name, addr, key).map_err(Refusal::bad)?;
         let kept = self.runtime_config.put_node(node).await.map_err(not_changed)?;
@@ -355,7 +360,8 @@ impl Api {
 fn with_kept(mut data: Value, kept: Result<(), String>) -> Value {
     data["kept"] = kept.is_ok().into();
     if let Err(why) = kept {
-        data["warning"] = format!("this is forgotten at the next start (--data-dir): {why}").into();
+        data["warning"] =
+            format!("this change was not saved and will be lost on restart (--data-dir): {why}").into();
     }
     data
 }

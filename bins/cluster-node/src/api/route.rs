@@ -47,7 +47,7 @@ impl Route {
             ["api", "v1", "cluster", name, rest @ ..] => {
                 let name = decoded(name)?;
                 if name != own {
-                    return Err(Refusal::not_found(format!("this is node {own}, there is no '{name}' here")));
+                    return Err(Refusal::not_found(format!("this is node {own}, not '{name}'")));
                 }
                 rest
             }
@@ -86,7 +86,9 @@ pub fn is_read(method: &Method) -> bool {
 
 fn unknown() -> Refusal {
     Refusal::not_found(
-        "there are /api/v1/cluster, /api/v1/cluster/NAME with events, broadcast, send/NODE, admin/NODE/ACTION, nodes/NODE, settings and statedump below it, and /api/v1/login, beside the admin routes",
+        "no such route; besides the admin routes, there are /api/v1/login, /api/v1/cluster, \
+         /api/v1/cluster/NAME and, below it, events, broadcast, send/NODE, admin/NODE/ACTION, nodes/NODE, \
+         settings and statedump",
     )
 }
 

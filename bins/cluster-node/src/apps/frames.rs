@@ -74,21 +74,22 @@ pub fn read(mut message: Multipart) -> Result<AppMessage, String> {
             Ok(AppMessage::SendAll(target, message.into_frames().skip(2).collect()))
         }
         [kind, rest @ ..] => Err(format!(
-            "'{}' with {} more frames is not understood: there are hello [CREDIT [batches [CURSOR]]], credit N, send TARGET PAYLOAD [CONTENT-TYPE], messages TARGET PAYLOAD...",
+            "invalid request '{}' with {} more frames: expected hello [CREDIT [batches [CURSOR]]], credit \
+             N, send TARGET PAYLOAD [CONTENT-TYPE], or messages TARGET PAYLOAD...",
             String::from_utf8_lossy(&kind[..kind.len().min(32)]),
             rest.len()
         )),
-        [] => Err("a message of no frames is not understood".to_owned()),
+        [] => Err("invalid request: the message has no frames".to_owned()),
     }
 }
 
 fn text(frame: &Bytes) -> Result<&str, String> {
-    std::str::from_utf8(frame).map_err(|_| "a frame that has to be text is not UTF-8".to_owned())
+    std::str::from_utf8(frame).map_err(|_| "a text frame is not valid UTF-8".to_owned())
 }
 
 fn number(frame: &Bytes) -> Result<u64, String> {
     let text = text(frame)?;
-    text.parse().map_err(|_| format!("'{text}' is not a number: credit is written in decimal digits"))
+    text.parse().map_err(|_| format!("'{text}' is not a number: write credit in decimal digits"))
 }
 
 fn to(frame: &Bytes) -> Result<Target, String> {

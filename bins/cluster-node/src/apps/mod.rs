@@ -58,17 +58,17 @@ pub struct Counters {
 impl Counters {
     /// Registers them.
     pub fn register(&self, registry: &mut Registry) {
-        registry.register("apps", "Applications that are connected", self.sessions.clone());
-        registry.register("app_events", "Events for applications", self.events.clone());
+        registry.register("apps", "Connected applications", self.sessions.clone());
+        registry.register("app_events", "Events sent to applications", self.events.clone());
         registry.register(
             "app_events_left_out",
-            "Events that applications were too slow for",
+            "Events dropped because an application was too slow",
             self.left_out.clone(),
         );
         registry.register("app_messages", "Messages from applications", self.messages.clone());
         registry.register(
             "app_refused",
-            "What applications said and was refused: not understood, too large, or without a hello",
+            "Application requests refused: invalid, too large, or sent before a hello",
             self.refused.clone(),
         );
     }
@@ -94,17 +94,17 @@ pub async fn open(link: &Link, config: &AppConfig) -> anyhow::Result<Router> {
     socket.outbound = Limits { messages: 10_000, bytes: LARGEST + 64 * FRAMES };
     socket.high_water_mark = HELD_BY_ZMQ;
     socket.heartbeat_timeout = SILENCE;
-    let router = link.router(options).await.context("applications cannot connect (--app)")?;
+    let router = link.router(options).await.context("cannot listen for applications (--app)")?;
     match &config.endpoint {
         AppEndpoint::Ipc(path) => {
             // Any process that can open it can send in this node's name.
             std::fs::set_permissions(path, Permissions::from_mode(0o660))
-                .with_context(|| format!("{}: its permissions cannot be set", path.display()))?;
+                .with_context(|| format!("cannot set the permissions of {}", path.display()))?;
             tracing::info!(role = "app", addr = %router.endpoint(), "listening");
         }
         AppEndpoint::Tcp(_) => {
             let addr = router.endpoint().trim_start_matches("tcp://");
-            log_listening("app", addr.parse().context("the address for applications")?);
+            log_listening("app", addr.parse().context("parsing the bound address of --app")?);
         }
     }
     Ok(router)
@@ -113,12 +113,12 @@ pub async fn open(link: &Link, config: &AppConfig) -> anyhow::Result<Router> {
 /// libzmq would take the path away from a process that serves it.
 fn refuse_taken(path: &Path) -> anyhow::Result<()> {
     if UnixStream::connect(path).is_ok() {
-        bail!("another process serves {}: stop it, or give --app another path", path.display());
+        bail!("another process is listening on {}: stop it, or give --app another path", path.display());
     }
     if let Ok(meta) = std::fs::symlink_metadata(path) {
         use std::os::unix::fs::FileTypeExt;
         if !meta.file_type().is_socket() {
-            bail!("{} is there and is not a socket: give --app another path", path.display());
+            bail!("{} exists and is not a socket: give --app another path", path.display());
         }
     }
     Ok(())

@@ -82,7 +82,7 @@ fn log_failure(id: &PeerId, sent: Result<(), SendError>) {
     match sent {
         Ok(()) | Err(SendError::Unreachable | SendError::Closed) => {}
         Err(error) => {
-            tracing::error!(app = %id, %error, "cannot send to an application: it misses answers or events")
+            tracing::error!(app = %id, %error, "cannot send to an application; dropping answers or events")
         }
     }
 }
@@ -267,8 +267,7 @@ impl Apps {
             Err(sentence) => return self.refuse(id, &sentence),
         };
         let Some(session) = self.sessions.get_mut(id) else {
-            return self
-                .refuse(id, "say hello first: this node does not know this connection, or not any more");
+            return self.refuse(id, "say hello first: this node has no session for this connection");
         };
         match message {
             AppMessage::Send(..) | AppMessage::SendAll(..) if self.ends_by.is_some() => {}
@@ -291,7 +290,8 @@ impl Apps {
         let before = self.sessions.get(id);
         if before.is_none() && self.sessions.len() >= self.server.most {
             let most = self.server.most;
-            return self.refuse(id, &format!("{most} applications are connected already (--max-apps)"));
+            return self
+                .refuse(id, &format!("too many applications: {most} are already connected (--max-apps)"));
         }
         // Without events there is no cursor.
         let cursor = subscription.cursor.as_deref().filter(|_| subscription.credit.is_some());
@@ -335,14 +335,14 @@ impl Apps {
         match event.map(|event| event.kind) {
             Ok(EventKind::Undelivered { to, .. }) => {
                 if self.sessions.remove(&to).is_some() {
-                    tracing::info!(app = %to, "an application has gone");
+                    tracing::info!(app = %to, "an application disconnected");
                 }
                 self.count();
             }
             Ok(EventKind::Discarded { from, .. }) => {
                 self.refuse(
                     &from,
-                    &format!("no message may have more than {FRAMES} frames or {LARGEST} bytes"),
+                    &format!("the message exceeds the limit of {FRAMES} frames or {LARGEST} bytes"),
                 );
             }
             // libzmq does not say which application disconnected: a ping to each finds out.
@@ -379,11 +379,12 @@ impl Apps {
             }
         };
         if tokio::time::timeout(LINGER, last).await.is_err() {
-            tracing::debug!("applications did not take all that was for them");
+            tracing::debug!("applications did not read all pending answers and events");
         }
         if self.sessions.values().any(Session::has_to_send) {
             tracing::warn!(
-                "shutting down: messages that applications had not handed over in time were not accepted and get no answer"
+                "shutting down: some messages from applications could not be accepted in time and get no \
+                 answer"
             );
         }
         self.writes.abort_all();

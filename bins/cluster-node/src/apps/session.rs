@@ -12,7 +12,7 @@ use super::frames::{self, Outcome};
 
 /// Why a message that came over the bounds of the welcome was not taken.
 const OVER: &str =
-    "more messages are unanswered than the welcome allows: wait for their answers, then send this one again";
+    "too many unanswered messages (see the limits in the welcome): wait for answers, then resend this one";
 
 /// At shutdown, an application that reads nothing for this long gets no more messages.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -25,13 +25,21 @@ pub(super) fn read(
                 let other = node.key.filter(|key| identity.is_some_and(|own| !own.has_key(&node.name, key)));
                 if let Some(key) = other {
                     let id = key.id();
-                    problems.at(&row.place(), format!("this is {} itself, and {id} is not its key: peers with this list would refuse it", node.name));
+                    problems.at(
+                        &row.place(),
+                        format!(
+                            "this entry names this node, {}, but {id} is not its key: \
+                             peers that use this list would refuse it",
+                            node.name
+                        ),
+                    );
                     sound = false;
                 }
             }
             // A program that was killed and started anew is in a store twice for a while.
             Ok(node) if nodes.contains(&node) => {
-                problems.warn_at(&row.place(), format!("{} is there twice: it counts once", node.name));
+                problems
+                    .warn_at(&row.place(), format!("{} is listed twice; ignoring the duplicate", node.name));
             }
             Ok(node) => {
                 nodes.push(node);
@@ -67,7 +75,7 @@ fn of_text(text: &str) -> Result<Node, String> {
 
 fn of_table(values: &Values) -> Result<Node, String> {
     let (Some(name), Some(addr)) = (values.opt_text(key!("name")), values.opt_text(key!("addr"))) else {
-        return Err("a peer has a name and an addr".to_owned());
+        return Err("a peer needs both name and addr".to_owned());
     };
     node(&name, &addr, values.opt_text(key!("key")).as_deref())
 }

@@ -112,7 +112,7 @@ async fn the_frames_are_those_of_the_reference() {
     assert_eq!(outcomes[1], json!({"count":1,"error":"no node n9 is configured"}));
 
     one.say(&["what"]).await;
-    assert!(one.next("error").await[1].contains("there are hello"));
+    assert!(one.next("error").await[1].contains("expected hello"));
     let mut stranger = App::connect(&endpoint(&plan, 1)).await;
     stranger.say(&["send", "*", "x"]).await;
     assert!(stranger.next("error").await[1].contains("say hello first"));
@@ -342,12 +342,16 @@ async fn disconnected_applications_free_their_place_and_a_path_has_one_owner() {
     let mut taken = other.lone(1).args(["--app", &at]).start();
     let status = taken.ended(SOON).await;
     assert_eq!(status.code(), Some(1), "{:?}", taken.log());
-    assert!(taken.log().iter().any(|line| line.contains("another process serves")), "{:?}", taken.log());
+    assert!(
+        taken.log().iter().any(|line| line.contains("another process is listening")),
+        "{:?}",
+        taken.log()
+    );
     // One that was killed leaves its path to the next.
     nodes[0].restart().await;
     App::hello(&at, "1").await;
     let open = run(words(&["--name", "n1", "--app", "tcp://0.0.0.0:5000"])).await;
-    assert!(String::from_utf8_lossy(&open.stderr).contains("reached by others"), "{open:?}");
+    assert!(String::from_utf8_lossy(&open.stderr).contains("reachable from other hosts"), "{open:?}");
     assert!(!open.status.success());
 }
 

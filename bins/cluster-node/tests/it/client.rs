@@ -307,7 +307,7 @@ async fn the_client_in_rust_waits_while_a_receiver_is_slow() {
             answer.await.unwrap();
         }
         let refused = sender.send(Target::Cluster, vec![0; (64 << 20) + 1]).await.unwrap_err();
-        assert!(refused.to_string().contains("64 MiB at most"), "{refused}");
+        assert!(refused.to_string().contains("the limit is 64 MiB"), "{refused}");
     });
     loop {
         tokio::select! {

@@ -25,9 +25,9 @@ async fn all_problems_are_reported_at_once() {
     let output = run(words(&["--check-config", "--config", file.to_str().unwrap()])).await;
     let said = text(&output);
     assert_eq!(output.status.code(), Some(78), "{said}");
-    for part in ["16 at least", "tcp://IP:PORT", "peerz", "peers", "read-timeout", "h:1", "loopback"] {
+    for part in ["at least 16", "tcp://IP:PORT", "peerz", "peers", "read-timeout", "h:1", "loopback"] {
         assert!(
-            said.contains(part) || part == "loopback" && said.contains("reached by others"),
+            said.contains(part) || part == "loopback" && said.contains("reachable from other hosts"),
             "{part} in {said}"
         );
     }
@@ -37,7 +37,7 @@ async fn all_problems_are_reported_at_once() {
 async fn missing_or_unsafe_settings_are_named() {
     let output = run(words(&["--name", "n1"])).await;
     assert_eq!(output.status.code(), Some(2), "{}", text(&output));
-    assert!(text(&output).contains("--secret-file: is needed"), "{}", text(&output));
+    assert!(text(&output).contains("--secret-file: is required"), "{}", text(&output));
     let dir = TempDir::new();
     let secret = dir.write("secret", "a secret that all may read");
     let output = run(words(&["--name", "n1", "--secret-file", secret.to_str().unwrap()])).await;
@@ -54,7 +54,7 @@ async fn missing_or_unsafe_settings_are_named() {
     assert!(text(&output).contains("give its key"), "{}", text(&output));
     let own = format!("{peer},key={}", public.trim());
     let output = run(words(&["--check-config", "--name", "n1", "--key-file", key, "--peer", &own])).await;
-    assert!(text(&output).contains("is that of node n1"), "{}", text(&output));
+    assert!(text(&output).contains("belongs to node n1"), "{}", text(&output));
     let other = private(&dir, "other", &String::from_utf8_lossy(&run(words(&["keygen"])).await.stdout));
     let public = text(&run(words(&["keygen", "--public-of", other.to_str().unwrap()])).await);
     let peer = format!("{peer},key={}", public.trim());

@@ -204,7 +204,7 @@ async fn wrong_secret_is_reported_on_both_sides() {
     plan.secret(2, OTHER);
     let mut process = plan.program(2).start();
     let api = process.listening("api").await;
-    let there = process.logs("it has another secret or key").await;
+    let there = process.logs("it has a different secret or key").await;
     assert!(there.contains("our key is") && there.contains(&plan.address(1)), "{there}");
     // A client that has hung up already has no address: a later one is reported with its own.
     let here = testkit::eventually("who is refused", SOON, async || {

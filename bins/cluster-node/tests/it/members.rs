@@ -60,10 +60,7 @@ async fn unsaved_member_changes_are_reported() {
     let n1 = Node::start(&plan.lone(1), 1).await;
     let added: Value = n1.done("PUT", "/nodes/n2", body(&plan, 2)).await;
     assert_eq!(added["kept"], false);
-    assert!(
-        added["warning"].as_str().unwrap().contains("forgotten at the next start (--data-dir): "),
-        "{added}"
-    );
+    assert!(added["warning"].as_str().unwrap().contains("lost on restart (--data-dir): "), "{added}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

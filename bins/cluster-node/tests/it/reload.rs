@@ -32,7 +32,7 @@ async fn peers_and_settings_follow_the_file() {
     assert_eq!((&settings["expect"], &settings["buffer"]), (&json!(3), &json!(77)), "the API's change stays");
     nodes[0].done("PUT", "/settings", r#"{"expect":2}"#).await;
     testkit::eventually("the mistake to be reported", SOON, async || {
-        testkit::http::get(nodes[0].api, "/readyz").await.text().contains("fewer are expected").then_some(())
+        testkit::http::get(nodes[0].api, "/readyz").await.text().contains("expect is below").then_some(())
     })
     .await;
     nodes[0].done("PUT", "/settings", r#"{"expect":3}"#).await;
@@ -137,5 +137,5 @@ async fn peers_can_exchange_their_keys_and_one_key_for_two_is_refused() {
     write(1, 1);
     node.process.hup();
     let refused = node.process.logs("reload failed").await;
-    assert!(refused.contains("n1.toml:5") && refused.contains("is that of node n2"), "{refused}");
+    assert!(refused.contains("n1.toml:5") && refused.contains("belongs to node n2"), "{refused}");
 }
