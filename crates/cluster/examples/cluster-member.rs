@@ -1,6 +1,7 @@
-//! A member as a process of its own, for the tests: `cluster-member NAME LISTEN [PEER=ADDRESS]...`, the secret in the
-//! variable SECRET, messages and bytes of its windows in WINDOWS. Prints a line for each event but messages, answers a
-//! message `report` with one about them, and floods the others with messages when it receives `flood COUNT BYTES`.
+//! A cluster member as a separate process, for tests: `cluster-member NAME LISTEN [PEER=ADDRESS]...`. The
+//! variable SECRET holds the secret, and WINDOWS the window size in messages and bytes. Prints a line for
+//! each event except messages. The message `report` makes it print message statistics, and
+//! `flood COUNT BYTES` makes it flood the others.
 
 #![expect(clippy::print_stdout, clippy::unwrap_used, reason = "a program for tests")]
 
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use cluster::{Event, Keyring, Manager, Message, Node, Payload, Settings, Target};
 
-/// The messages of one node so far.
+/// Statistics of the messages received from one node.
 #[derive(Debug, Default)]
 struct SenderStats {
     count: u64,
@@ -41,8 +42,8 @@ impl SenderStats {
     }
 }
 
-/// Sends so many messages of so many bytes to all, as fast as they are taken: `COUNT BYTES`. Gives how many were not
-/// taken for somebody.
+/// Broadcasts messages as fast as they are accepted; `order` is `COUNT BYTES`. Returns how many were
+/// undelivered to some peer.
 async fn flood(manager: &Manager, order: &str) -> u64 {
     let (count, bytes) = order.split_once(' ').unwrap();
     let (mut left, mut lost) = (count.parse::<usize>().unwrap(), 0);

@@ -1,7 +1,7 @@
-//! Messages a second from one node to two others, in one process:
+//! Measures messages per second from one node to two others, in one process:
 //! `cargo run --release -p cluster --example cluster-rate -- [BYTES] [MESSAGES] [ROUNDS]`
 //!
-//! All are sent as fast as they are taken; both receivers check that none is missing and that they are in order.
+//! Messages are sent as fast as they are accepted; both receivers check that none is missing or out of order.
 
 #![expect(clippy::print_stdout, clippy::unwrap_used, reason = "a measuring program")]
 
@@ -24,7 +24,7 @@ async fn main() {
     }
 }
 
-/// Messages a second, from the first one sent until both have the last one.
+/// Messages per second, measured from the first send until both receivers have the last message.
 async fn round(bytes: usize, count: usize, at_once: usize) -> f64 {
     let mut nodes = Vec::new();
     for name in ["n1", "n2", "n3"] {

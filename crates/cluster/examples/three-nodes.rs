@@ -1,5 +1,5 @@
-//! Three managers in one process: who is there, a message to all, one to one, a leave.
-//! `cargo run -p cluster --example three-nodes`
+//! Three managers in one process: joins, a broadcast, a direct message and a leave. Run it with
+//! `cargo run -p cluster --example three-nodes`.
 
 #![expect(clippy::print_stdout, reason = "an example shows what happens")]
 
@@ -24,7 +24,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
 
-    // What the second node sees, in one order.
+    // Print the second node's events, in order.
     let mut events = managers[1].0.events();
     let watching = tokio::spawn(async move {
         while let Some(event) = events.next().await {

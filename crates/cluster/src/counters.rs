@@ -1,17 +1,18 @@
-//! What a node counts.
+//! A node's counters.
 
-/// Totals since the start of the node; they only grow. Per node, see [`NodeStatus`](crate::NodeStatus).
+/// Totals since the node started; they only grow. For figures per peer, see
+/// [`NodeStatus`](crate::NodeStatus).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Messages taken from this process's application.
+    /// Messages accepted from the application.
     pub sent: u64,
-    /// Messages handed to it.
+    /// Messages delivered to the application.
     pub received: u64,
-    /// Times that a message was not taken because a peer's window was full.
+    /// Times that a message was refused because a peer's window was full.
     pub refused: u64,
-    /// Messages, counted per peer, that peers will not get.
+    /// Messages reported as undelivered, counted once per peer.
     pub undelivered: u64,
-    /// Messages of peers that did not come.
+    /// Messages from peers that were lost.
     pub missed: u64,
     /// Messages sent again after a link was lost.
     pub resent: u64,

@@ -1,4 +1,4 @@
-//! Everything that can go wrong.
+//! Error types.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use zmq_link::{KeyError, LinkError};
 
-/// Why a node could not be started or does not listen.
+/// Why a node could not start, listen or be reconfigured.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// ZeroMQ or the system refused.
+    /// A ZeroMQ or system error.
     #[error(transparent)]
     Link(#[from] LinkError),
-    /// No key could be made.
+    /// A key could not be created.
     #[error(transparent)]
     Key(#[from] KeyError),
     /// The secrets cannot be used.
@@ -21,16 +21,16 @@ pub enum ClusterError {
     /// A node cannot be configured.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// Settings that contradict each other.
+    /// Invalid or conflicting settings.
     #[error("{}", .0.join("; "))]
     Settings(Vec<String>),
     /// Neither a secret nor a key was given.
     #[error("node {0} has neither a secret nor a key: it needs one to authenticate to its peers")]
     NoIdentity(Arc<str>),
-    /// It listens already.
+    /// The node is already listening, on this address.
     #[error("this node is already listening on {0}")]
     Listening(String),
-    /// The system gave no thread.
+    /// The driver thread could not be started.
     #[error("cannot start the cluster thread: {0}")]
     Thread(io::Error),
     /// The node was shut down.
@@ -41,46 +41,46 @@ pub enum ClusterError {
 /// Why a node cannot be configured.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NodeError {
-    /// No name for a node.
+    /// The name is invalid.
     #[error(
         "{0:?} is not a valid node name: use 1 to 128 characters, without white space, control characters, \
          '/' or '*'"
     )]
     Name(String),
-    /// Its own name.
+    /// The peer has this node's own name.
     #[error("{0} is this node's own name")]
     Own(Arc<str>),
-    /// One name for two peers.
+    /// Two peers have the same name.
     #[error("node {0} is listed twice")]
     Twice(Arc<str>),
-    /// No address.
+    /// The address is invalid.
     #[error("invalid address {address:?} for node {name}: expected tcp://HOST:PORT or ipc://PATH")]
     Address {
         /// The node.
         name: Arc<str>,
-        /// What was given.
+        /// The invalid address.
         address: String,
     },
-    /// With a key per node, each peer's is needed.
+    /// The peer has no public key, and there is no secret to derive one from.
     #[error("node {0} has no public key, and this node has no secret to derive it from: give its key")]
     NoKey(Arc<str>),
-    /// The key of another node.
+    /// The key belongs to another node.
     #[error("the public key given for node {name} belongs to node {other}: each node needs its own key")]
     KeyTwice {
         /// The node.
         name: Arc<str>,
-        /// Whose key it is.
+        /// The node that owns the key.
         other: Arc<str>,
     },
-    /// Not configured.
+    /// No such node is configured.
     #[error("no node {0} is configured")]
     Unknown(Arc<str>),
-    /// No key could be made for it.
+    /// The node's key could not be derived.
     #[error("cannot derive a key for node {name}: {reason}")]
     Derivation {
         /// The node.
         name: Arc<str>,
-        /// Why.
+        /// The underlying error.
         reason: String,
     },
 }
@@ -88,7 +88,7 @@ pub enum NodeError {
 /// Why secrets cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyringError {
-    /// The system refused the reading.
+    /// The file cannot be read.
     #[error("cannot read the secret file {}: {source}", path.display())]
     Read {
         /// The file.
@@ -96,7 +96,7 @@ pub enum KeyringError {
         /// The underlying error.
         source: io::Error,
     },
-    /// Others may read it.
+    /// Other users can read or change the file.
     #[error("the secret file {0} can be read or changed by others (mode {mode:04o}): run  chmod 600 {0}", path.display())]
     Exposed {
         /// The file.
@@ -104,28 +104,28 @@ pub enum KeyringError {
         /// Its permission bits.
         mode: u32,
     },
-    /// Too big to be one.
+    /// The file is larger than 64 KiB.
     #[error("the secret file {} is larger than 64 KiB", path.display())]
     TooBig {
         /// The file.
         path: PathBuf,
     },
-    /// A secret that can be guessed.
+    /// A secret is shorter than 16 bytes.
     #[error(
         "the secret on line {line} is too short: {bytes} bytes; use at least 16, ideally 32 random bytes"
     )]
     Short {
-        /// Counted from 1.
+        /// Its line, counted from 1.
         line: usize,
         /// Its length.
         bytes: usize,
     },
-    /// The same one twice.
+    /// A secret is listed twice.
     #[error("the secret on line {line} duplicates the one on line {first}")]
     Twice {
-        /// Counted from 1.
+        /// The line of the duplicate, counted from 1.
         line: usize,
-        /// Where it was first.
+        /// The line of the first occurrence.
         first: usize,
     },
     /// No secret at all.
@@ -133,15 +133,15 @@ pub enum KeyringError {
         "no secret found: write one per line, not starting with #; the first is used and all are accepted"
     )]
     Empty,
-    /// More than are of use.
+    /// There are more secrets than this limit.
     #[error("more than {0} secrets, and each one grants access: remove the old ones")]
     TooMany(usize),
-    /// The derivation refused.
+    /// Key derivation failed.
     #[error("cannot derive a key from the secret on line {line}: {reason}")]
     Derivation {
-        /// Counted from 1.
+        /// The secret's line, counted from 1.
         line: usize,
-        /// Why.
+        /// The underlying error.
         reason: String,
     },
 }
@@ -156,7 +156,7 @@ impl From<text_file::Error> for KeyringError {
     }
 }
 
-/// Why a message was not taken.
+/// Why a message was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     /// The window of a peer that acknowledges is full; try again in a moment.
@@ -165,21 +165,21 @@ pub enum SendError {
          moment"
     )]
     Full(Arc<str>),
-    /// The node is unreachable for longer than messages are kept.
+    /// The node has been unreachable for longer than messages are kept.
     #[error("node {0} has been unreachable for longer than messages are kept for it")]
     Gone(Arc<str>),
-    /// Not configured.
+    /// No such node is configured.
     #[error("no node {0} is configured")]
     Unknown(Arc<str>),
-    /// Larger than a message may be.
+    /// The message exceeds the size limit.
     #[error("the message is too large: {bytes} bytes; the limit is {limit}")]
     TooLarge {
-        /// Its bytes.
+        /// Its size in bytes.
         bytes: usize,
-        /// The most.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// The text that says what it is, or which action is requested.
+    /// The content type or action name is longer than 255 bytes.
     #[error("the content type or action name is longer than 255 bytes")]
     ContentType,
     /// The node was shut down.

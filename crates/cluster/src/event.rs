@@ -1,4 +1,4 @@
-//! Events of the cluster for the application.
+//! The events that the application receives, and the types for sending messages.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::settings::MESSAGE_COST;
 /// Names of nodes.
 pub type Names = Arc<[Arc<str>]>;
 
-/// Something that happened. [`Manager::events`](crate::Manager::events) gives all of them in one order.
+/// A cluster event. [`Manager::events`](crate::Manager::events) yields all kinds in a single order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A message came in.
@@ -20,13 +20,13 @@ pub enum Event {
     Leave(Arc<str>),
     /// Whether there is a quorum: at start and at each change.
     Quorum(bool),
-    /// Messages from this node that a peer will not get, or of which it is not known whether it got them.
+    /// Messages from this node that a peer did not get, or may not have got.
     Undelivered(Undelivered),
     /// A node requests an action of this process.
     Api(ApiCall),
-    /// A line for people.
+    /// A human-readable log line.
     Log(LogLine),
-    /// The reader was too slow: this many events other than messages were left out here.
+    /// The reader was too slow: this many events were dropped here. Messages are never among them.
     Gap(u64),
 }
 
@@ -35,34 +35,34 @@ pub enum Event {
 pub struct Message {
     /// The sending node, identified by the key of its link.
     pub node: Arc<str>,
-    /// The sender's number of it, the one in its [`Receipt`]. Grows with each message of one run of the sender, by
-    /// more than one where others were meant for others.
+    /// The sender's sequence number, as in its [`Receipt`]. It increases within one run of the sender, and
+    /// skips the numbers of messages sent to other nodes.
     pub sequence: u64,
-    /// Number of messages for us that were lost just before this one; the sender knows.
+    /// Number of messages to this node that were lost just before this one. The sender knows of the loss.
     pub missed: u64,
     /// Whether it was sent to us alone.
     pub direct: bool,
-    /// What the payload is, if the sender said so.
+    /// The payload's content type, if the sender gave one.
     pub content_type: Option<Arc<str>>,
     /// The bytes.
     pub payload: Bytes,
 }
 
-/// Messages that a node will not get.
+/// A range of messages that a peer did not get, or may not have got.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Undelivered {
     /// The node.
     pub node: Arc<str>,
-    /// The first sequence number that it misses.
+    /// The first affected sequence number.
     pub from: u64,
     /// The last one.
     pub to: u64,
-    /// How many messages for it were among these.
+    /// How many messages in this range were lost for this peer.
     pub count: u64,
 }
 
-/// An action that another node requests of this process: `shutdown`, `reload`, or anything else that was given to
-/// [`Manager::admin`](crate::Manager::admin) there.
+/// An action that another node requests of this process: `shutdown`, `reload`, or any other that it passed to
+/// [`Manager::admin`](crate::Manager::admin).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiCall {
     /// The node that requests it.
@@ -73,7 +73,7 @@ pub struct ApiCall {
     pub data: Bytes,
 }
 
-/// How much a line matters.
+/// Severity of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Level {
     /// Details.
@@ -95,26 +95,26 @@ impl Level {
     }
 }
 
-/// A line for people.
+/// A human-readable log line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {
-    /// How much it matters.
+    /// Its severity.
     pub level: Level,
-    /// The sentence.
+    /// Its text.
     pub message: String,
 }
 
-/// What is sent: bytes, and what they are.
+/// The content of a message: bytes and an optional content type.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Payload {
     /// The bytes.
     pub bytes: Bytes,
-    /// What they are: at most 255 bytes.
+    /// The content type, at most 255 bytes long.
     pub content_type: Option<Arc<str>>,
 }
 
 impl Payload {
-    /// What it takes of a window.
+    /// Bytes that it occupies in a window.
     pub(crate) fn cost(&self) -> usize {
         self.bytes.len() + self.content_type.as_ref().map_or(0, |text| text.len()) + MESSAGE_COST
     }
@@ -142,13 +142,14 @@ pub enum Target {
     Node(Arc<str>),
 }
 
-/// Outcome of a message that was taken.
+/// Outcome of an accepted message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Receipt {
-    /// Its number: grows with each message of this process.
+    /// Its sequence number, which increases with each message that this process sends.
     pub sequence: u64,
-    /// For these it was taken: they get it, in order, or an `undelivered` event tells that they may not have.
+    /// Peers for which it was queued. Each gets it in order, or an `undelivered` event reports that it may
+    /// not have.
     pub accepted: Names,
-    /// These will not get it.
+    /// Peers that will not get it.
     pub undelivered: Names,
 }

@@ -1,7 +1,7 @@
 //! Membership, quorum, and authenticated messages between named nodes.
 //!
-//! A [`Manager`] is this process's place in the cluster. It runs on a thread of its own, so that it answers its peers
-//! however busy the application is; its calls and streams work on any async runtime.
+//! A [`Manager`] makes this process a node of the cluster. It runs on its own thread, so it answers its peers
+//! however busy the application is. Its calls and streams work on any async runtime.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -29,20 +29,20 @@
 //! | call | what it does |
 //! | --- | --- |
 //! | [`Manager::new`], [`Manager::builder`] | starts a node of this name; the builder takes settings, a keyring, a key pair, nodes |
-//! | [`Manager::listen`] | listens; gives the address with the real port |
-//! | [`Manager::add_node`], [`Manager::remove_node`] | which nodes are configured; only they join, count and may send |
-//! | [`Manager::to_cluster`], [`Manager::to_node`] | sends, waiting for capacity; `try_` gives [`SendError::Full`] instead; [`Manager::send_batch`] for the full rate |
-//! | [`Manager::events`] | everything that happens, in one order: [`Event`] |
-//! | [`Manager::from_cluster`], [`Manager::from_api`], [`Manager::node_join`], [`Manager::node_leave`], [`Manager::quorum_state`], [`Manager::log`] | one kind of it each |
+//! | [`Manager::listen`] | listens; returns the address with the real port |
+//! | [`Manager::add_node`], [`Manager::remove_node`] | configure peers; only they can join, count for the quorum and send |
+//! | [`Manager::to_cluster`], [`Manager::to_node`] | sends, waiting for capacity; `try_` returns [`SendError::Full`] instead; [`Manager::send_batch`] for the full rate |
+//! | [`Manager::events`] | all events, in a single order: [`Event`] |
+//! | [`Manager::from_cluster`], [`Manager::from_api`], [`Manager::node_join`], [`Manager::node_leave`], [`Manager::quorum_state`], [`Manager::log`] | one kind of event each |
 //! | [`Manager::status`], [`Manager::quorum`], [`Manager::counters`] | the current state |
-//! | [`Manager::settings`], [`Manager::update_settings`], [`Manager::set_keyring`], [`Manager::reconfigure`] | changes while it runs |
-//! | [`Manager::admin`] | `reconnect`, `admindown`, `adminup` act on the link here; any other action is an event at the node |
-//! | [`Manager::stop_receiving`] | before the end: peers keep what they have for this node, for its next run |
+//! | [`Manager::settings`], [`Manager::update_settings`], [`Manager::set_keyring`], [`Manager::reconfigure`] | changes at run time |
+//! | [`Manager::admin`] | `reconnect`, `admindown`, `adminup` act on the local link; any other action is an event at the node |
+//! | [`Manager::stop_receiving`] | before a shutdown: peers keep their messages for this node's next run |
 //! | [`Manager::shutdown`] | sends what is queued, says goodbye, ends all streams |
-//! | [`app::App`] | for programs beside a cluster-node: events and messages through its `--app` |
+//! | [`app::App`] | for programs that use a local cluster-node: events and messages through its `--app` |
 //! | [`probe`] | dials a peer once with each secret and says what is wrong |
 //!
-//! `docs/design/cluster.md` has the invariants, the frames and the arithmetic.
+//! `docs/design/cluster.md` describes the invariants, frames and limits.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! This process's place in the cluster.
+//! The application's handle to its node, and the builder that starts one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -21,10 +21,10 @@ use crate::stream::{self, Events, Stream, Topic};
 
 /// Interval between checks that everything sent by the peers has arrived.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
-/// An end is not waited for longer than this.
+/// Upper bound on the wait in `stop_receiving`.
 const LONGEST_WAIT: Duration = Duration::from_secs(86_400);
 
-/// What a node starts with.
+/// Configures a node before it starts.
 #[derive(Debug)]
 pub struct Builder {
     name: Arc<str>,
@@ -34,28 +34,28 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Other settings than the defaults.
+    /// Replaces the default settings.
     #[must_use]
     pub fn settings(mut self, settings: Settings) -> Self {
         self.settings = settings;
         self
     }
 
-    /// The secrets that all nodes share.
+    /// Sets the secrets that all nodes share.
     #[must_use]
     pub fn keyring(mut self, keyring: Keyring) -> Self {
         self.identity.keyring = Some(keyring);
         self
     }
 
-    /// A key of this node's own.
+    /// Sets this node's own key.
     #[must_use]
     pub fn key(mut self, key: KeyPair) -> Self {
         self.identity.key = Some(key);
         self
     }
 
-    /// One more peer.
+    /// Adds a peer.
     #[must_use]
     pub fn node(mut self, node: Node) -> Self {
         self.nodes.push(node);
@@ -66,8 +66,8 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// When a name, an address or a setting cannot be used, there is neither a secret nor a key, libzmq has no CURVE,
-    /// or the system gives no thread.
+    /// When a name, address or setting is invalid, there is neither a secret nor a key, libzmq lacks CURVE,
+    /// or the thread cannot be started.
     pub fn start(self) -> Result<Manager, ClusterError> {
         let Self { name, settings, identity, nodes } = self;
         check_name(&name)?;
@@ -89,7 +89,8 @@ impl Builder {
     }
 }
 
-/// This process's place in the cluster. Without [`Manager::shutdown`], dropping it says goodbye too, without waiting.
+/// A running node of the cluster. Dropping it without [`Manager::shutdown`] also says goodbye to the peers,
+/// but does not wait.
 #[derive(Debug)]
 pub struct Manager {
     shared: Arc<Shared>,
@@ -98,12 +99,13 @@ pub struct Manager {
 
 impl Drop for Manager {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The driver may have stopped already.
         let _ = self.commands.send(Command::Shutdown { drain: Duration::ZERO });
     }
 }
 
-/// Takes another identity, forgets peers and configures others, in the keys and in the rules: one change after the other.
+/// Replaces the identity, removes peers and configures others, in both the keys and the core. Calls are
+/// serialized.
 fn change(
     shared: &Shared,
     identity: Option<Identity>,
@@ -133,7 +135,7 @@ impl Manager {
         Self::builder(name).keyring(Keyring::new([secret])?).start()
     }
 
-    /// A node with more than the defaults.
+    /// A builder for a node with custom settings, keys or peers.
     pub fn builder(name: impl Into<Arc<str>>) -> Builder {
         let (settings, identity) = (Settings::default(), Identity::default());
         Builder { name: name.into(), settings, identity, nodes: Vec::new() }
@@ -148,7 +150,7 @@ impl Manager {
     ///
     /// # Errors
     ///
-    /// When the address cannot be bound, or the node listens already.
+    /// When the address cannot be bound, or the node is already listening.
     pub async fn listen(&self, addr: impl Into<String>) -> Result<String, ClusterError> {
         let (reply, answer) = oneshot::channel();
         let command = Command::Listen(addr.into(), reply);
@@ -162,22 +164,22 @@ impl Manager {
     ///
     /// # Errors
     ///
-    /// When its name or address cannot be used, or there is no key for it. Then nothing changes.
+    /// When its name or address is invalid, or there is no key for it. Nothing changes on error.
     pub fn add_node(&self, node: Node) -> Result<(), NodeError> {
         change(&self.shared, None, &[], vec![node])
     }
 
-    /// Forgets some peers, as [`Manager::remove_node`] does, and configures others or changes them, as
-    /// [`Manager::add_node`] does: all at once. What is to be forgotten and is not configured is passed over.
+    /// Atomically removes some peers, like [`Manager::remove_node`], and adds or changes others, like
+    /// [`Manager::add_node`]. Unknown names in `removed` are ignored.
     ///
     /// # Errors
     ///
-    /// As [`Manager::add_node`]. Then nothing changes.
+    /// As [`Manager::add_node`]. Nothing changes on error.
     pub fn change_nodes(&self, removed: &[Arc<str>], nodes: Vec<Node>) -> Result<(), NodeError> {
         change(&self.shared, None, removed, nodes)
     }
 
-    /// Forgets a peer: it leaves, and what was on its way to it is reported as undelivered.
+    /// Removes a peer: it leaves, and its pending messages are reported as undelivered.
     ///
     /// # Errors
     ///
@@ -227,7 +229,7 @@ impl Manager {
         self.send(&Target::Cluster, &payload.into()).await
     }
 
-    /// The same without waiting.
+    /// Sends to all peers without waiting.
     ///
     /// # Errors
     ///
@@ -240,13 +242,13 @@ impl Manager {
     ///
     /// # Errors
     ///
-    /// [`SendError::Gone`] when it is unreachable for longer than messages are kept, [`SendError::Unknown`], and as
-    /// [`Manager::to_cluster`].
+    /// [`SendError::Gone`] when it has been unreachable for longer than messages are kept,
+    /// [`SendError::Unknown`], and as [`Manager::to_cluster`].
     pub async fn to_node(&self, node: &str, payload: impl Into<Payload>) -> Result<Receipt, SendError> {
         self.send(&Target::Node(node.into()), &payload.into()).await
     }
 
-    /// The same without waiting.
+    /// Sends to one peer without waiting.
     ///
     /// # Errors
     ///
@@ -283,8 +285,8 @@ impl Manager {
         self.shared.with(|core, now| core.offer(target, payload, now))
     }
 
-    /// Sends several messages with less overhead: takes as many from the front as there is capacity for, and returns
-    /// the outcome of each. A message that fails for another reason than a full window does not stop the others.
+    /// Sends several messages with less overhead. Accepts messages from the front until a window is full, and
+    /// returns the outcome of each. Any other error does not stop the remaining messages.
     pub fn send_batch(&self, messages: &[(Target, Payload)]) -> Vec<Result<Receipt, SendError>> {
         if self.shared.ended.load(SeqCst) {
             return Vec::new();
@@ -301,8 +303,8 @@ impl Manager {
         })
     }
 
-    /// Resolves when a message that was refused with [`SendError::Full`] may fit. To be called before the message is
-    /// sent, so that no notification is missed.
+    /// Resolves when a message that was refused with [`SendError::Full`] may fit. Call it before sending, so
+    /// that no notification is missed.
     pub fn room(&self) -> impl Future<Output = ()> + '_ {
         let mut capacity = Box::pin(self.shared.capacity_freed.notified());
         capacity.as_mut().enable();
@@ -311,24 +313,24 @@ impl Manager {
 
     // --- streams
 
-    /// Everything that happens, in one order. It begins with a [`Event::Join`](crate::Event::Join) for each member
-    /// and the quorum. Messages wait, and are not acknowledged, until somebody reads them here or by
-    /// [`Manager::from_cluster`].
+    /// All events, in a single order. The stream begins with an [`Event::Join`](crate::Event::Join) for each
+    /// member, and the quorum. Messages stay unacknowledged until this stream or [`Manager::from_cluster`]
+    /// has a reader.
     pub fn events(&self) -> Events {
         self.shared.hub.open(Topic::All)
     }
 
-    /// The messages.
+    /// Incoming messages.
     pub fn from_cluster(&self) -> Stream<Message> {
         stream::messages(self.shared.hub.open(Topic::Messages))
     }
 
-    /// What nodes ask of this process.
+    /// Actions that other nodes request of this process.
     pub fn from_api(&self) -> Stream<ApiCall> {
         stream::calls(self.shared.hub.open(Topic::Api))
     }
 
-    /// Nodes that joined; begins with the members.
+    /// Nodes that join, starting with the current members.
     pub fn node_join(&self) -> Stream<Arc<str>> {
         stream::joins(self.shared.hub.open(Topic::Joins))
     }
@@ -343,7 +345,7 @@ impl Manager {
         stream::quorums(self.shared.hub.open(Topic::Quorum))
     }
 
-    /// Lines for people.
+    /// Human-readable log lines.
     pub fn log(&self) -> Stream<LogLine> {
         stream::lines(self.shared.hub.open(Topic::Log))
     }
@@ -355,11 +357,11 @@ impl Manager {
         self.shared.core().settings().clone()
     }
 
-    /// Other settings, from now on. The listening end keeps its `connect_timeout`.
+    /// Replaces the settings, effective immediately. The listener keeps its original `connect_timeout`.
     ///
     /// # Errors
     ///
-    /// [`ClusterError::Settings`] with everything that is wrong with them; then nothing changes.
+    /// [`ClusterError::Settings`], which lists every problem. Nothing changes on error.
     pub fn update_settings(&self, settings: Settings) -> Result<(), ClusterError> {
         let problems = settings.problems();
         if !problems.is_empty() {
@@ -369,10 +371,11 @@ impl Manager {
         Ok(())
     }
 
-    /// Other secrets: the first is used, all are accepted. To rotate without a gap, add the new one to every node,
-    /// then move it to the front on every node, then remove the old one from every node.
+    /// Replaces the secrets: the first is used, all are accepted. To rotate without downtime, add the new one
+    /// to every node, then move it to the front on every node, then remove the old one from every node.
     ///
-    /// When the first one changes, the listener is bound again and links are replaced; messages go on where they were.
+    /// When the first secret changes, the listener is rebound and links are replaced; messages resume where
+    /// they left off.
     ///
     /// # Errors
     ///
@@ -381,11 +384,12 @@ impl Manager {
         self.reconfigure(keyring, &[], Vec::new()).await
     }
 
-    /// Other secrets, as [`Manager::set_keyring`], and other peers, as [`Manager::change_nodes`]: all at once.
+    /// Atomically replaces the secrets, like [`Manager::set_keyring`], and changes peers, like
+    /// [`Manager::change_nodes`].
     ///
     /// # Errors
     ///
-    /// As both. Nothing changes then, unless the node cannot listen on its address again.
+    /// The errors of both. Nothing changes on error, unless it is a failure to rebind the listener.
     pub async fn reconfigure(
         &self,
         keyring: Keyring,
@@ -401,12 +405,12 @@ impl Manager {
         outcome
     }
 
-    /// `reconnect`, `admindown` and `adminup` act on the link to the node here; any other action is sent to it, in
-    /// order with messages, and is an [`ApiCall`] there.
+    /// Runs an admin action. `reconnect`, `admindown` and `adminup` act on this end of the link to the node.
+    /// Any other action is sent to the node, in order with messages, and arrives as an [`ApiCall`].
     ///
     /// # Errors
     ///
-    /// [`SendError::Unknown`]; for what is sent, as [`Manager::try_to_node`].
+    /// [`SendError::Unknown`]; for an action that is sent, as [`Manager::try_to_node`].
     pub fn admin(&self, node: &str, action: &str, data: impl Into<Bytes>) -> Result<(), SendError> {
         let known = match action {
             "reconnect" => self.shared.with(|core, now| core.reconnect(node, now)),
@@ -421,10 +425,10 @@ impl Manager {
         if known { Ok(()) } else { Err(SendError::Unknown(node.into())) }
     }
 
-    /// Asks all peers to send no more messages, and waits until all that they had sent was handed to the streams, or
-    /// until `within` has passed. For a process that is about to end: what peers have for it from now on waits there
-    /// for its next run, as long as [`Settings::resend_for`](crate::Settings::resend_for) says, or is reported there as
-    /// undelivered. Sending goes on as before.
+    /// Asks all peers to stop sending, and waits up to `within` until everything they sent has reached the
+    /// streams. Call it before shutting down: peers keep further messages for this node's next run, for up to
+    /// [`Settings::resend_for`](crate::Settings::resend_for), or report them as undelivered. This node can
+    /// still send.
     pub async fn stop_receiving(&self, within: Duration) {
         let by = tokio::time::Instant::now() + within.min(LONGEST_WAIT);
         self.shared.with(Core::close_intake);
@@ -436,12 +440,13 @@ impl Manager {
         }
     }
 
-    /// Takes nothing more, says goodbye to each linked peer when it has acknowledged all, or to the rest after
-    /// `drain` (a day at most), and ends all streams. What was not acknowledged is reported as undelivered before they end.
+    /// Stops accepting messages, says goodbye to each linked peer once it has acknowledged everything, or
+    /// after `drain` (a day at most), and ends all streams. Unacknowledged messages are reported as
+    /// undelivered before the streams end.
     pub async fn shutdown(&self, drain: Duration) {
         let mut end = std::pin::pin!(self.shared.end.notified());
         end.as_mut().enable();
-        // It may have ended already.
+        // The driver may have stopped already.
         let _ = self.commands.send(Command::Shutdown { drain });
         if !self.shared.ended.load(SeqCst) {
             end.await;

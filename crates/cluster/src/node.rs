@@ -1,4 +1,4 @@
-//! A node as it is configured.
+//! A peer's configuration, and validation of node names and addresses.
 
 use std::net::Ipv6Addr;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::error::NodeError;
 /// Longest name of a node, in characters.
 const LONGEST_NAME: usize = 128;
 
-/// A peer: its name, where it listens, and its key when it has one of its own.
+/// A peer: its name, its address, and its public key if that is not derived from the secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
     /// Its name, which is its identity.
@@ -27,14 +27,14 @@ impl Node {
         Self { name: name.into(), addr: addr.into(), key: None }
     }
 
-    /// The same with a key of its own.
+    /// Pins the node's public key.
     #[must_use]
     pub fn with_key(mut self, key: PublicKey) -> Self {
         self.key = Some(key);
         self
     }
 
-    /// Refuses what could not be a node's.
+    /// Validates the name and address.
     ///
     /// # Errors
     ///
@@ -60,14 +60,14 @@ fn is_address(addr: &str) -> bool {
     };
     let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let is_host = match bracketed {
-        // With the zone of a link-local address, which is the system's to judge.
+        // A link-local address may have a zone; the system validates that.
         Some(ip) => ip.split('%').next().is_some_and(|ip| ip.parse::<Ipv6Addr>().is_ok()),
         None => !host.is_empty() && !host.contains(['*', '/', ':', '[', ']']),
     };
     is_host && port.parse::<u16>().is_ok_and(|port| port != 0)
 }
 
-/// Refuses what could not be a node's name.
+/// Validates a node name.
 ///
 /// # Errors
 ///

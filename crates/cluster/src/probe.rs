@@ -1,4 +1,4 @@
-//! Finds out what is wrong between this node and a peer: one attempt with each secret.
+//! Diagnoses the connection to a peer by dialing it once with each secret.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use crate::wire::Frame;
 /// Result of one attempt to connect to a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// Which secret, counted from 1; 1 with a key of its own.
+    /// Index of the secret, counted from 1; 1 for a node with its own key.
     pub secret: usize,
-    /// The key with which this node showed itself.
+    /// The key that this node presented.
     pub own_key: KeyId,
     /// The key that was expected of the peer.
     pub peer_key: KeyId,
@@ -34,17 +34,17 @@ pub struct Finding {
 /// Outcome of an attempt to connect to a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// The keys fit, and a node answers.
+    /// The keys match, and a node answers.
     Ok,
     /// The peer has this secret, and does not know this node under its name.
     NotConfiguredThere,
-    /// The peer has another secret or key, or another node listens there.
+    /// The peer has a different secret or key, or another node listens there.
     OtherKeyThere,
-    /// What listens there is no node: it does not answer as one.
+    /// The program listening there is not a node.
     NoNode,
-    /// Nothing could be reached.
+    /// The address is unreachable, for this reason.
     Unreachable(String),
-    /// A connection was made, and nothing came over it in time.
+    /// The connection was accepted, but nothing arrived in time.
     Silent,
 }
 
@@ -63,12 +63,12 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Dials the peer once with each secret, as the node `own`, each time for at most `within`. A node of this name that
-/// is running is not disturbed.
+/// Dials the peer once with each secret, as the node `own`, with a timeout of `within` each. Does not disturb
+/// a running node of the same name.
 ///
 /// # Errors
 ///
-/// When the peer cannot be configured so, or libzmq cannot be used.
+/// When the peer's configuration is invalid, or libzmq cannot be used.
 pub async fn probe(
     own: &str,
     identity: &Identity,
@@ -85,7 +85,8 @@ pub async fn probe(
         let (own_key, peer_key) = (attempt.own.public().id(), attempt.server.id());
         findings.push(Finding { secret, own_key, peer_key, verdict });
     }
-    // Only then: a node takes this for a broken handshake and says so in its log, as it has for those that failed.
+    // Check the greeting only if every attempt was inconclusive: a node logs this check as a broken
+    // handshake, as it already did for the failed attempts.
     let inconclusive =
         |finding: &Finding| matches!(finding.verdict, Verdict::OtherKeyThere | Verdict::Silent);
     if findings.iter().all(inconclusive)
@@ -96,11 +97,12 @@ pub async fn probe(
     Ok(findings)
 }
 
-/// What every ZeroMQ connection begins with, in both directions: the signature, the version, the mechanism.
+/// Length of the greeting that opens every ZeroMQ connection in both directions: signature, version,
+/// mechanism.
 const GREETING: usize = 64;
 
-/// Checks whether the program that listens at `addr` greets as a node does. `None`: it does, or it cannot be reached.
-/// Waits for the greeting without a limit: the caller sets one.
+/// Checks whether the program at `addr` sends a node's greeting. `None` if it does or is unreachable. The
+/// caller must apply a timeout.
 async fn probe_greeting(addr: &str) -> Option<Verdict> {
     if let Some(path) = addr.strip_prefix("ipc://") {
         return check_greeting(UnixStream::connect(path).await.ok()?).await;
@@ -120,7 +122,7 @@ async fn check_greeting(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Opti
             Ok(0) | Err(_) => return Some(Verdict::NoNode),
             Ok(more) => length += more,
         }
-        // A banner, or an answer to what it took for a request: the rest of a greeting will not come.
+        // Another protocol's banner or error reply: the rest of a greeting will not follow.
         if theirs[0] != 0xff || (length > 9 && theirs[9] & 1 == 0) {
             return Some(Verdict::NoNode);
         }
@@ -139,7 +141,7 @@ async fn dial(link: &Arc<Link>, node: &Node, attempt: &Attempt, within: Duration
         match event {
             DialerEvent::Opened(opened) => sender = Some(opened),
             DialerEvent::Connected => {
-                // Not a hello, which would take the place of the link that may be up: a node answers this too.
+                // Send a ping, which a node also answers. A hello would replace any established link.
                 let ping = Multipart::single(Frame::Ping(0, 0).encode());
                 if let Some(sender) = &sender
                     && let Err(refused) = sender.try_send(ping)

@@ -1,22 +1,23 @@
-//! What can be set, with its defaults.
+//! A node's settings, their defaults and their validation.
 
 use std::time::Duration;
 
-/// Times, windows and bounds of a node. Each can be changed while it runs.
+/// Timeouts, windows and limits of a node. Each can be changed at run time. The docs of a field give its
+/// default.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// Time between pings on each link. 1 s.
     pub ping_interval: Duration,
     /// How long a link has to be up before its node joins. 100 ms.
     pub join_delay: Duration,
-    /// A peer that hangs has left within this time. 3 s; less a tenth, longer than `ping_interval`.
+    /// A hung peer leaves within this time. 3 s. 90% of it must be longer than `ping_interval`.
     pub read_timeout: Duration,
     /// Wait before an unreachable peer is dialed again. 1 s.
     pub connect_interval: Duration,
     /// Timeout of an attempt to connect. 5 s.
     pub connect_timeout: Duration,
-    /// All nodes of the cluster, this one included: quorum is then more than half of them, without the exception
-    /// for two. `None`: the configured nodes and the formula of mercury's cluster.
+    /// Cluster size, including this node. A quorum is then more than half of it, with no exception for two
+    /// nodes. `None`: mercury's rule, applied to the configured nodes.
     pub expect: Option<usize>,
     /// How long messages for an unreachable peer are kept. 30 s.
     pub resend_for: Duration,
@@ -24,7 +25,7 @@ pub struct Settings {
     pub window_bytes: usize,
     /// Messages kept for each peer until it acknowledges them. 500,000.
     pub window_messages: usize,
-    /// The longest message. 4 MiB.
+    /// Maximum message size. 4 MiB.
     pub max_message: usize,
     /// Messages that wait in each of the application's streams before peers are slowed. 10,000.
     pub buffer: usize,
@@ -54,23 +55,23 @@ impl Default for Settings {
     }
 }
 
-/// The longest message that any settings allow: a link carries no more.
+/// Upper bound of `max_message`: the largest message that a link carries.
 pub(crate) const LARGEST_MESSAGE: usize = 64 << 20;
-/// The longest of all times: what is added to the clock never overflows.
+/// Upper bound of all durations, so that adding one to the clock never overflows.
 const LONGEST_TIME: Duration = Duration::from_secs(31_536_000);
-/// Counted for each message in a window beside its bytes.
+/// Bytes of overhead counted for each message in a window.
 pub(crate) const MESSAGE_COST: usize = 64;
 /// The longest content type or action, in bytes.
 pub(crate) const LONGEST_LABEL: usize = 255;
 
 impl Settings {
-    /// Silence after which a peer counts as gone: a tenth less than `read_timeout`, so that it has
-    /// left within that time also when a tick comes late.
+    /// Silence after which a peer leaves: 90% of `read_timeout`, so that it leaves in time even if a tick is
+    /// late.
     pub(crate) fn silence(&self) -> Duration {
         self.read_timeout - self.read_timeout / 10
     }
 
-    /// What is wrong with them, a sentence each; empty when they can be used.
+    /// Validates the settings. Returns one message per problem.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         let mut check = |wrong: bool, sentence: &str| {

@@ -10,7 +10,7 @@ pub enum Status {
     /// No link.
     #[default]
     Offline,
-    /// A link is being made, or is up for less than the join delay.
+    /// A link is being established, or has been up for less than the join delay.
     Authenticating,
     /// It joined.
     Online,
@@ -45,24 +45,24 @@ pub struct NodeStatus {
     pub error: String,
     /// When it joined, by the wall clock; `None` while it is not online.
     pub jointime: Option<SystemTime>,
-    /// Half the time of the last ping and its answer.
+    /// Half the round-trip time of the last ping.
     pub lag: Option<Duration>,
-    /// Messages that came from it.
+    /// Messages received from it.
     pub packets: u64,
-    /// Messages that were taken for it and that it has not acknowledged.
+    /// Messages queued for it that it has not acknowledged.
     pub queue: usize,
-    /// Their bytes, with 64 for each.
+    /// Their size in bytes, counting 64 of overhead each.
     pub queue_bytes: usize,
     /// Messages that were sent again after a link was lost.
     pub resent: u64,
-    /// Times that it held a sender up because its window was full.
+    /// Times that a sender was blocked because this peer's window was full.
     pub refused: u64,
-    /// Messages from this node that it will not get.
+    /// Messages to it that were reported as undelivered.
     pub undelivered: u64,
-    /// Messages of its that we did not get.
+    /// Messages from it that were lost.
     pub missed: u64,
     /// Whether it has stopped acknowledging, so that senders no longer wait for it.
     pub stalled: bool,
-    /// Whether it was taken down by hand.
+    /// Whether its link is administratively down (`admindown`).
     pub admin_down: bool,
 }

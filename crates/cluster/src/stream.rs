@@ -73,7 +73,7 @@ impl Hub {
             if state.closed {
                 queue.close();
             }
-            // Those of readers that are gone.
+            // Drop the queues whose readers are gone.
             state.queues.retain(|queue| queue.strong_count() > 0);
             state.queues.push(Arc::downgrade(&queue));
         }
@@ -94,8 +94,8 @@ impl Hub {
         state.each(|queue| queue.add(events.iter().cloned()));
     }
 
-    /// What all readers of messages and calls have capacity for. Without a reader of messages, none: they wait for the
-    /// first one, and calls behind them.
+    /// The free capacity that all readers of messages and calls have in common. It is zero without a reader
+    /// of messages: messages wait for the first one, and calls queue behind them.
     pub(crate) fn capacity(&self, most: Room) -> Room {
         let mut capacity = most;
         let mut readers = 0;
@@ -124,12 +124,12 @@ impl Hub {
     }
 }
 
-/// Everything that happens, in order. Ends when the node is shut down.
+/// The stream of all events, in order. Ends when the node is shut down.
 ///
-/// A reader that is slow slows the senders of messages and calls: [`Settings::buffer`](crate::Settings::buffer) of them
-/// wait here, and what comes beyond is not acknowledged. Of other events, 4096 wait. Beyond that, joins, leaves and the
-/// quorum are reported in their latest state, so that they still alternate, and what is left out is counted in a
-/// [`Event::Gap`].
+/// A slow reader causes back-pressure on the senders of messages and calls: up to
+/// [`Settings::buffer`](crate::Settings::buffer) of those are buffered, and further ones are not
+/// acknowledged. Up to 4096 other events are buffered. Beyond that, joins, leaves and the quorum collapse to
+/// their latest state, so that they still alternate, and an [`Event::Gap`] counts the dropped events.
 pub struct Events {
     queue: Arc<Queue>,
     refill: Refill,
@@ -147,7 +147,8 @@ impl Events {
         std::future::poll_fn(|context| self.poll(context)).await
     }
 
-    /// Waits for events and appends those that are there, up to `most`; 0 after the end. Safe to cancel.
+    /// Waits for events and appends up to `most` of them. Returns their number; 0 after the end. Safe to
+    /// cancel.
     pub async fn next_many(&mut self, into: &mut Vec<Event>, most: usize) -> usize {
         let Some(first) = self.next().await else { return 0 };
         into.push(first);
@@ -168,7 +169,7 @@ impl Events {
         count
     }
 
-    /// The next event if it is there.
+    /// The next event, if one is ready.
     pub fn try_next(&mut self) -> Option<Event> {
         let (event, starved) = {
             let mut state = self.queue.lock();
@@ -199,7 +200,7 @@ impl Events {
 
 impl Drop for Events {
     fn drop(&mut self) {
-        // Others wait no longer for this reader.
+        // This reader no longer causes back-pressure.
         (self.refill)();
     }
 }
@@ -212,9 +213,9 @@ impl AsyncStream for Events {
     }
 }
 
-/// One kind of events. Messages and calls wait until they are read. Of joins, leaves and changes of the quorum that are
-/// not read, 4096 wait; of more, each name's, or the quorum's, last one does. Lines that are left out beyond that
-/// number are counted in a line of their own.
+/// A stream of one kind of event. Messages and calls wait until they are read. Up to 4096 unread joins,
+/// leaves or quorum changes are buffered; beyond that, only the latest for each name, or for the quorum, is
+/// kept. Log lines beyond that limit are dropped, and an extra line counts them.
 #[derive(Debug)]
 pub struct Stream<T> {
     events: Events,
@@ -231,7 +232,7 @@ impl<T> Stream<T> {
         }
     }
 
-    /// The next one if it is there.
+    /// The next item, if one is ready.
     pub fn try_next(&mut self) -> Option<T> {
         std::iter::from_fn(|| self.events.try_next()).find_map(self.of)
     }

@@ -1,4 +1,4 @@
-//! The frames between nodes: one ZeroMQ frame each, `docs/design/cluster.md` has the table.
+//! The wire format between nodes: one ZeroMQ frame each. `docs/design/cluster.md` has the table.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::settings::LARGEST_MESSAGE;
 pub(crate) const VERSION: u8 = 1;
 /// Records are gathered into frames of about this size.
 pub(crate) const BATCH: usize = 64 * 1024;
-/// No frame is longer: one message of the longest kind with all that goes with it.
+/// Maximum frame size: the largest message plus its headers.
 pub(crate) const LARGEST_FRAME: usize = LARGEST_MESSAGE + 4096;
 
 const RECORD_HEAD: usize = 8 + 1 + 1 + 4;
@@ -19,37 +19,37 @@ const DATA_HEAD: usize = 2 + 8 + 8;
 /// How both ends of a new link introduce themselves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Handshake {
-    /// Of this run of the sender; never 0.
+    /// Identifies this run of the sender; never 0.
     pub(crate) incarnation: u64,
-    /// Grows with each handshake of this run, so that a late one is known as such.
+    /// Increases with each handshake of this run, so that a stale one can be recognized.
     pub(crate) epoch: u64,
     /// The sender's stream to the receiver; never 0. A new one begins when the receiver is configured again.
     pub(crate) stream: u64,
-    /// What the sender accepts before it acknowledges; 0 until a [`Frame::Window`] comes.
+    /// The sender's receive window in bytes. If it is 0, the other end waits for a [`Frame::Window`].
     pub(crate) window_bytes: u64,
-    /// The same in messages.
+    /// The sender's receive window in messages.
     pub(crate) window_messages: u64,
-    /// What the sender has of the receiver's stream.
+    /// How much of the receiver's stream the sender has.
     pub(crate) progress: Option<StreamProgress>,
 }
 
-/// How far a stream has come, as its receiver knows it.
+/// The receiver's progress in a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct StreamProgress {
-    /// Which stream of its sender.
+    /// The stream's number.
     pub(crate) stream: u64,
-    /// The position that comes next.
+    /// The next expected position.
     pub(crate) next: u64,
     /// All positions below were delivered to the application.
     pub(crate) acked: u64,
 }
 
-/// Why a handshake was not answered by another.
+/// Why a handshake was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// The name is not configured.
     Unknown,
-    /// The link was taken down by hand.
+    /// The link is administratively down.
     AdminDown,
     /// Another link between the two is being established.
     Duplicate,
@@ -59,7 +59,7 @@ pub(crate) enum Refusal {
     Stopping,
     /// Sent over an established link, which stays: another process of the same name has tried to connect.
     DuplicateName,
-    /// Something else, of a newer version.
+    /// An unknown reason, from a newer version.
     Other(u8),
 }
 
@@ -122,7 +122,7 @@ pub(crate) enum Kind {
 pub(crate) struct Record {
     /// Its place in the stream.
     pub(crate) position: u64,
-    /// The sender's number of the message.
+    /// The sender's sequence number.
     pub(crate) sequence: u64,
     pub(crate) kind: Kind,
     /// Content type, or action.
@@ -141,23 +141,24 @@ pub(crate) enum Frame {
     Refuse(Refusal),
     /// This connection no longer carries a link.
     Closed,
-    /// Where the stream begins for a peer that has nothing of it.
+    /// The start position for a peer that has nothing of this stream.
     Start(u64),
     /// Records; see [`Records`].
     Data(Bytes),
     /// All positions below were delivered to the application.
     Ack(u64),
-    /// Asks for a pong; then, the position behind the last record that was sent, so that a lost one is missed.
+    /// Requests a pong. Carries a number to echo, and the position after the last record sent, so that the
+    /// receiver detects a lost frame.
     Ping(u64, u64),
     /// Answers a ping with its number.
     Pong(u64),
     /// A clean leave, with a last acknowledgement.
     Goodbye(u64),
-    /// What the sender accepts before it acknowledges, from now on: bytes and messages.
+    /// Updates the sender's receive window: bytes and messages.
     Window(u64, u64),
 }
 
-/// Not a frame of this protocol.
+/// A protocol violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WireError {
     #[error("the peer uses protocol version {0}, but this node uses version 1")]
@@ -257,16 +258,16 @@ fn get_handshake(bytes: &mut Bytes) -> Option<Handshake> {
     sound.then_some(Handshake { incarnation, epoch, stream, window_bytes, window_messages, progress })
 }
 
-/// Gathers records into a data frame of at most [`BATCH`] bytes, or of one record of any size. Their positions follow
-/// each other: after a gap, another frame begins, which states it.
+/// Collects records into a data frame of at most [`BATCH`] bytes, or of one record of any size. Positions
+/// within a frame are consecutive: a gap starts a new frame, whose header declares it.
 #[derive(Debug)]
 pub(crate) struct Batch {
     out: Vec<u8>,
 }
 
 impl Batch {
-    /// A frame whose first record has this position. What lies between it and the end of the frame before, `after`,
-    /// is lost at the sender.
+    /// Starts a frame at position `first`. Positions from `after`, the end of the previous frame, up to
+    /// `first` were lost at the sender.
     pub(crate) fn new(after: u64, first: u64, capacity: usize) -> Self {
         let mut out = Vec::with_capacity(capacity + DATA_HEAD + RECORD_HEAD);
         out.extend([VERSION, 5]);
@@ -291,7 +292,7 @@ impl Batch {
         self.out.extend_from_slice(payload);
     }
 
-    /// Whether one more record of this label and payload keeps the frame in its bounds.
+    /// Whether one more record with this label and payload fits in the frame.
     pub(crate) fn fits(&self, label: Option<&str>, payload: &[u8]) -> bool {
         let record = RECORD_HEAD + label.map_or(0, str::len) + payload.len();
         self.out.len() <= DATA_HEAD || self.out.len() + record <= BATCH
@@ -306,10 +307,10 @@ impl Batch {
 #[derive(Debug)]
 pub(crate) struct Records {
     bytes: Bytes,
-    /// Where the sender's frame before this one ended.
+    /// Where the sender's previous frame ended.
     pub(crate) after: u64,
     next: u64,
-    /// More than a batch, which only a single record may be.
+    /// The frame exceeds the batch size, which is only allowed for a single record.
     is_large: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Parses the messages of a node to its applications. Pure.
+//! Parses the messages that a node sends to its applications. Pure.
 
 use std::sync::Arc;
 
@@ -15,20 +15,20 @@ use crate::event::{ApiCall, Event, Level, LogLine, Message, Names, Receipt, Unde
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum NodeMessage {
     Welcome(Welcome),
-    /// Events, and how many they count for.
+    /// Events, and the credit that they used.
     Events(Vec<Event>, u64),
-    /// Number of messages of a node that were lost before the next one.
+    /// Number of messages from a peer that were lost before the next one.
     Missed(u64),
-    /// The current members and quorum: an event after a gap.
+    /// The current members and quorum, sent as an event after a gap.
     Membership(Membership),
-    /// The outcome of each message, in runs.
+    /// The outcome of each message, run-length encoded.
     Sent(Vec<Outcome>),
     /// The application's cursor from now on.
     Cursor(String),
-    /// All that was for it has come: the node ends.
+    /// The node is shutting down and has sent everything for this application.
     Bye,
     Error(Arc<str>),
-    /// A sign of life, or what this version does not know.
+    /// A ping, or a message that this version cannot parse.
     Other,
 }
 
@@ -74,7 +74,7 @@ impl Outcome {
         }
     }
 
-    /// That of the message at this place.
+    /// The outcome of the message at this offset in the run.
     pub(super) fn of(&self, at: u64) -> Result<Receipt, Arc<str>> {
         match self {
             Self::Refused { error, .. } => Err(Arc::clone(error)),
@@ -86,7 +86,7 @@ impl Outcome {
     }
 }
 
-/// Reads what came.
+/// Parses a message from the node.
 pub(super) fn read(message: Multipart) -> NodeMessage {
     let frames: Vec<Bytes> = message.into_frames().collect();
     parse(&frames).unwrap_or(NodeMessage::Other)
@@ -125,7 +125,7 @@ fn parse(frames: &[Bytes]) -> Option<NodeMessage> {
             if kind == "quorum" && data["members"].is_array() {
                 return Some(NodeMessage::Membership(serde_json::from_value(data).ok()?));
             }
-            // What this version does not know is an event all the same.
+            // An event of an unknown kind still uses credit.
             NodeMessage::Events(event(kind, &data).into_iter().collect(), 1)
         }
     })

@@ -1,5 +1,5 @@
-//! A client of the `--app` endpoint of this host's cluster-node, for programs that do not run a
-//! [`Manager`](crate::Manager) of their own. It goes on where it was when the node has been restarted.
+//! A client of the local cluster-node's `--app` endpoint, for programs that do not run their own
+//! [`Manager`](crate::Manager). It resumes after the node restarts.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), cluster::app::AppError> {
@@ -17,7 +17,7 @@
 //! # }
 //! ```
 //!
-//! `docs/reference/cluster-node-app.md` has the frames.
+//! `docs/reference/cluster-node-app.md` describes the frames.
 
 mod frames;
 mod task;
@@ -34,19 +34,19 @@ use crate::event::{Event, Payload, Receipt, Target};
 use crate::settings::LARGEST_MESSAGE;
 use task::{Sending, Task};
 
-/// Messages that wait for the task of a client.
+/// Capacity of the queue of outgoing messages to the client's task.
 const WAITING: usize = 256;
-/// Credit for read events is sent after this time at the latest: a slow program still gets on, and its node has to
-/// know.
+/// Credit for read events is returned at least this often, so that the node sees a slow program make
+/// progress.
 const CREDIT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Errors of a client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppError {
-    /// ZeroMQ or the system refused.
+    /// A ZeroMQ or system error.
     #[error("{0}")]
     Link(Arc<str>),
-    /// The node refused, and says why.
+    /// The node refused the request, for this reason.
     #[error("the node refused the request: {0}")]
     Refused(Arc<str>),
     /// The client was dropped.
@@ -60,11 +60,11 @@ impl From<LinkError> for AppError {
     }
 }
 
-/// A program's place at its node.
+/// A program's connection to its node.
 #[derive(Debug)]
 pub struct App {
     sender: Sender,
-    /// Each with the credit that it used.
+    /// Received events, each with the credit that it used.
     events: mpsc::UnboundedReceiver<(Event, u64)>,
     credit: u64,
     /// Credit of events that were read and not yet reported to the task.
@@ -75,12 +75,12 @@ pub struct App {
 }
 
 impl App {
-    /// Connects, and waits until the node has answered, however long it takes to start. `credit` is the number of events that may be
-    /// on their way or unread here; 0: none come, for an application that only sends.
+    /// Connects and waits for the node's welcome, however long the node takes to start. `credit` limits the
+    /// events that are in flight or unread; pass 0 for an application that only sends.
     ///
     /// # Errors
     ///
-    /// When the endpoint is none, or the node refuses: it has as many applications as it may have.
+    /// When the endpoint is invalid, or the node refuses because it has reached its limit of applications.
     pub async fn connect(endpoint: &str, credit: u64) -> Result<Self, AppError> {
         let (sender, sending) = mpsc::channel(WAITING);
         let (read_events, read_counts) = mpsc::unbounded_channel();
@@ -92,13 +92,14 @@ impl App {
         Ok(Self { sender: Sender(sender), events, credit, read: 0, read_events, reported_at: Instant::now() })
     }
 
-    /// What happens next, as [`Manager::events`](crate::Manager::events) has it, from the connection on. A
-    /// [`Event::Gap`] of 0 says that the node was killed: nobody knows how many events were lost with it. Safe to cancel.
+    /// The next event, as in [`Manager::events`](crate::Manager::events), starting from the time of
+    /// connection. An [`Event::Gap`] of 0 means that the node was killed and an unknown number of events was
+    /// lost. Safe to cancel.
     pub async fn next(&mut self) -> Option<Event> {
         let (event, credit) = self.events.recv().await?;
         self.read += credit;
         if self.read * 2 >= self.credit || self.reported_at.elapsed() >= CREDIT_INTERVAL {
-            // When the task has ended, so do the events.
+            // If the task has ended, the event stream ends too.
             let _ = self.read_events.send(std::mem::take(&mut self.read));
             self.reported_at = Instant::now();
         }
@@ -116,11 +117,11 @@ impl App {
 pub struct Sender(mpsc::Sender<Sending>);
 
 impl Sender {
-    /// Queues a message, waiting while too many have no answer. The [`Answer`] that it returns resolves to the outcome;
-    /// nobody has to await it.
+    /// Queues a message, waiting while too many are unanswered. The returned [`Answer`] resolves to the
+    /// outcome; awaiting it is optional.
     ///
-    /// A message without an answer is sent again when the node has been restarted. One that ends in order has answered
-    /// all that it took; where it was killed, such a message may come twice.
+    /// Unanswered messages are resent after the node restarts. A node that shuts down cleanly answers every
+    /// message that it accepted; if it was killed, a message may arrive twice.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! The task behind a client: reconnects, and keeps what outlives a connection.
+//! The client's background task: reconnects, and holds the state that outlives a connection.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,21 +12,22 @@ use super::AppError;
 use super::frames::{Membership, NodeMessage, Welcome, read};
 use crate::event::{Event, Payload, Receipt, Target};
 
-/// The longest message of a node, with its other frames.
+/// Maximum size of a message from the node, including its header frames.
 const LARGEST: usize = (64 << 20) + 4096;
-/// Most frames of a message.
+/// Maximum number of frames in a message.
 const FRAMES: usize = 515;
-/// A node that stands still goes on later; over another connection it would get messages twice.
+/// Heartbeat timeout. It is long because a paused node resumes later, and would get messages twice after a
+/// reconnect.
 const SILENCE: Duration = Duration::from_secs(86_400);
-/// The first wait before it connects again, and the longest.
+/// Initial and maximum reconnect delay.
 const RECONNECT_AFTER: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
-/// Wait before a node that refused is tried again.
+/// Delay before retrying after the node refused us.
 const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(1);
 
 /// A message to send, and where to report its outcome.
 pub(super) type Sending = (Target, Payload, oneshot::Sender<Result<Receipt, AppError>>);
 
-/// A message without an answer.
+/// A sent message that the node has not answered yet.
 #[derive(Debug)]
 struct Unanswered {
     message: Multipart,
@@ -40,27 +41,27 @@ pub(super) struct Task {
     endpoint: String,
     dealer: Dealer,
     link_events: broadcast::Receiver<zmq_link::Event>,
-    /// Each with the credit that it used: none if the node did not send it.
+    /// Events for the program, each with the credit that it used: 0 if it was generated here.
     events: mpsc::UnboundedSender<(Event, u64)>,
     credit: u64,
     /// Events that the program has not read.
     unread: u64,
     /// The cursor, and the number of events since.
     position: (String, u64),
-    /// Nothing is missing of what was for it.
+    /// No events for this application are missing.
     complete: bool,
     /// The node has said bye over the current connection.
     left: bool,
-    /// Messages of a node that were lost before its next one.
+    /// Number of messages from a peer that were lost before the next one.
     missed: u64,
     /// The members, and the quorum, as the program knows them.
     members: BTreeSet<Arc<str>>,
     quorum: Option<bool>,
     unanswered: VecDeque<Unanswered>,
     unanswered_bytes: usize,
-    /// What may have no answer, in messages and bytes; nothing before the node has said it.
+    /// Limits on unanswered messages and bytes; zero until the welcome arrives.
     bounds: (usize, usize),
-    /// Waits until it fits within the bounds.
+    /// The next message to send, held until it fits within `bounds`.
     next: Option<Sending>,
 }
 
@@ -69,7 +70,7 @@ async fn dial(link: &Link, endpoint: &str) -> Result<Dealer, AppError> {
     (options.reconnect, options.reconnect_max) = RECONNECT_AFTER;
     options.socket.max_message = LARGEST;
     options.socket.max_frames = FRAMES;
-    // What is on its way is bounded by the credit, and by what may have no answer.
+    // The credit and the limits on unanswered messages already bound what is in flight.
     let all = Limits { messages: usize::MAX / 2, bytes: usize::MAX / 2 };
     (options.socket.inbound, options.socket.outbound) = (all, all);
     options.socket.heartbeat_timeout = SILENCE;
@@ -108,7 +109,7 @@ impl Task {
         Ok(task)
     }
 
-    /// Says hello, and again what has no answer: a node that ends has answered all that it took.
+    /// Sends hello and resends unanswered messages: a node that shuts down answers all that it accepted.
     fn say_hello(&self) {
         let (cursor, counted) = &self.position;
         let credit = self.credit.saturating_sub(self.unread).to_string();
@@ -123,7 +124,7 @@ impl Task {
         let _ = self.dealer.sender().try_send(message);
     }
 
-    /// Runs until all handles are gone. `read_events` says how many events the program has read.
+    /// Runs until all handles are dropped. `read_events` reports how many events the program has read.
     pub(super) async fn run(
         mut self,
         mut sending: mpsc::Receiver<Sending>,
@@ -156,7 +157,7 @@ impl Task {
             let mut refused = None;
             for incoming in came.drain(..) {
                 match read(incoming.message) {
-                    // That is for a connection that has ended.
+                    // A reply to something sent on an earlier connection.
                     NodeMessage::Error(why) if why.starts_with("say hello") => {}
                     NodeMessage::Error(why) => refused = Some(why),
                     message => self.take(message),
@@ -175,7 +176,7 @@ impl Task {
                 // The caller may have stopped waiting.
                 let _ = ready.send(Ok(()));
             }
-            // After a bye nothing more comes, and the node waits until this connection has ended.
+            // Nothing follows a bye, and the node waits for this connection to close.
             if ended || refused.is_some() || std::mem::take(&mut self.left) {
                 match dial(&self.link, &self.endpoint).await {
                     Ok(dealer) => (self.link_events, self.dealer) = (dealer.events(), dealer),
@@ -187,7 +188,7 @@ impl Task {
         }
     }
 
-    /// Sends the message that waits, if it fits now.
+    /// Sends the held message, if it fits now.
     fn send_next(&mut self) {
         let (count, bytes, (most, largest)) = (self.unanswered.len(), self.unanswered_bytes, self.bounds);
         let fits = |next: &mut Sending| {
@@ -267,7 +268,7 @@ impl Task {
         }
     }
 
-    /// Whether this is new to the program: for it, too, joins and leaves of a node alternate.
+    /// Whether the event is new to the program. Filtering keeps a node's joins and leaves alternating.
     fn is_new(&mut self, event: &Event) -> bool {
         match event {
             Event::Join(name) => self.members.insert(Arc::clone(name)),

@@ -1,4 +1,4 @@
-//! The connection to each peer: dialing, frames, one link per pair, its end.
+//! The connection to each peer: dialing, incoming frames, link loss and closing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use crate::core::{Action, Conn, Core, DialFailure, Time};
 use crate::event::{Event, Level};
 use crate::wire::{Frame, Records, Refusal, WireError};
 
-/// Protocol violations of one peer are logged at most once in this time.
+/// Protocol violations are logged at most once per peer in this interval.
 const LOG_VIOLATIONS_EVERY: Duration = Duration::from_secs(1);
 
 impl Core {
-    // --- what happens to connections
+    // --- connection events
 
-    /// A connection that this node dialed is made, and the peer proved its key.
+    /// An outgoing connection is established, and the peer proved its key.
     pub fn connected(&mut self, conn: Conn) {
         let Some(at) = self.by_conn.get(&conn).copied() else { return };
         let renews = self.renews(at, conn);
@@ -34,7 +34,7 @@ impl Core {
         self.send(conn, &hello);
     }
 
-    /// A connection that this node dialed was not made.
+    /// An outgoing connection attempt failed.
     pub fn dial_failed(&mut self, conn: Conn, why: DialFailure, now: Time) {
         let Some(at) = self.by_conn.get(&conn).copied() else { return };
         if self.renews(at, conn) {
@@ -57,7 +57,7 @@ impl Core {
         let conn = peer.conn();
         peer.connection = ConnectionState::Idle { dial_at: Some(now + wait) };
         if !wait.is_zero() {
-            // The link was lost and could not be made again at once: the peer has left.
+            // The link was lost and the immediate reconnect failed: the peer has left.
             peer.leave_at = peer.leave_at.map(|_| now);
             peer.error = why;
         }
@@ -67,7 +67,7 @@ impl Core {
         }
     }
 
-    /// The peer refused us, or the keys do not fit: logs it and tries again after a wait that grows each time.
+    /// The peer refused us, or the keys do not match: logs it and retries with exponential back-off.
     pub(super) fn refused(&mut self, at: usize, why: String, now: Time) {
         let Some(peer) = self.peers[at].as_mut() else { return };
         let wait = peer.wait_refused(&self.settings);
@@ -100,7 +100,7 @@ impl Core {
         let Some(peer) = self.peers[at].as_mut() else { return };
         let ConnectionState::Up(link) = &peer.connection else { return };
         let (conn, dialed) = (link.conn, link.dialed);
-        // The end that dialed dials again; the other one waits for that first.
+        // The end that dialed redials; the other end gives it time to do so first.
         let soon = peer.last_dial.map_or(now, |last| now.max(last + self.settings.connect_interval / 10));
         let dial_at = if dialed { soon } else { now + self.settings.connect_interval };
         peer.connection = ConnectionState::Idle { dial_at: Some(dial_at) };
@@ -109,7 +109,7 @@ impl Core {
         peer.outbound.link_down(now);
         self.due = self.due.min(dial_at).min(now + RECONNECT_GRACE);
         self.forget(conn);
-        // What came before it could join is delivered all the same.
+        // Messages that arrived before the peer could join are still delivered.
         self.make_readable(at);
     }
 
@@ -155,7 +155,7 @@ impl Core {
 
     // --- frames
 
-    /// A peer made a connection; its frames come under the number that is returned. `None` for an unknown name.
+    /// Registers an incoming connection, and returns the id for its frames. `None` for an unknown name.
     pub fn accepted(&mut self, name: &str) -> Option<Conn> {
         let at = *self.by_name.get(name)?;
         Some(self.new_conn(at))

@@ -1,4 +1,4 @@
-//! Control of links from outside: reconnect, admin down and up, changed keys, drain and stop.
+//! External control of links: reconnect, admin down and up, key changes, drain and stop.
 
 use std::time::Duration;
 
@@ -48,8 +48,8 @@ impl Core {
         true
     }
 
-    /// A peer has another address or key: unless it is linked it is dialed now, also when an attempt is under way,
-    /// which is one to the address before.
+    /// Dials a peer now, unless it is linked, because its address or key changed. Cancels any attempt in
+    /// progress, which would still use the old address.
     pub fn dial_now(&mut self, name: &str, now: Time) {
         let Some(&at) = self.by_name.get(name) else { return };
         let Some(peer) = self.peers[at].as_mut() else { return };
@@ -69,7 +69,7 @@ impl Core {
         self.due = self.due.min(now);
     }
 
-    /// Other keys are in use: peers that refused us are dialed now.
+    /// The keys changed: resets the back-off and dials unconnected peers now.
     pub fn keys_changed(&mut self, now: Time) {
         for peer in self.peers.iter_mut().flatten() {
             peer.refusals = 0;
@@ -80,7 +80,7 @@ impl Core {
         self.due = self.due.min(now);
     }
 
-    /// Ends a connection whose keys are no longer allowed. It is made again with other keys if there are any.
+    /// Closes a connection whose keys are no longer allowed. The peer is reconnected with other keys, if any.
     pub fn withdraw(&mut self, conn: Conn, now: Time) {
         let Some(at) = self.by_conn.get(&conn).copied() else { return };
         self.send(conn, &Frame::Closed);
@@ -93,11 +93,11 @@ impl Core {
         }
     }
 
-    /// Asks all peers to send no more messages, since nobody will be there to read them. What they have for this node
-    /// waits there for its next run.
+    /// Asks all peers to stop sending, since nothing will be left to read their messages. They keep those
+    /// messages for this node's next run.
     pub fn close_intake(&mut self, now: Time) {
         self.intake_closed = true;
-        // No ping before this one has its number.
+        // No earlier ping has this number.
         let number = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX).saturating_add(1);
         for at in 0..self.peers.len() {
             let Some(peer) = self.peers[at].as_mut() else { continue };
@@ -113,8 +113,8 @@ impl Core {
         }
     }
 
-    /// Whether all that peers had sent before they learned of [`Core::close_intake`] has come, and was delivered. One that
-    /// hangs is not waited for.
+    /// Whether everything that peers sent before they learned of [`Core::close_intake`] has arrived and been
+    /// delivered. Does not wait for a peer that hangs.
     pub fn is_quiet(&self, now: Time) -> bool {
         let late = |ping: u64| now > Time::from_nanos(ping) + STOP_CONFIRM_TIMEOUT;
         let waits =
@@ -122,8 +122,8 @@ impl Core {
         !self.peers.iter().flatten().any(|peer| waits(peer) || !peer.inbound.is_empty())
     }
 
-    /// Shuts down step by step, one step per call: no more messages are accepted, and each peer that has
-    /// acknowledged all gets a goodbye at once, so that none waits for one that hangs.
+    /// Advances the shutdown by one step; call it repeatedly. No more messages are accepted. Each peer gets
+    /// its goodbye as soon as it has acknowledged everything, so a hung peer delays no other.
     pub fn drain(&mut self, now: Time) {
         self.draining = true;
         for at in 0..self.peers.len() {

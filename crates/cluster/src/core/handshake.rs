@@ -1,4 +1,4 @@
-//! Handshakes: they turn a connection into a link, and keep it to one link per pair.
+//! Handshakes: turn a connection into a link, and ensure one link per pair of nodes.
 
 use crate::core::connection::peer_uses;
 use crate::core::inbound;
@@ -9,7 +9,7 @@ use crate::event::Level;
 use crate::wire::{Frame, Handshake, Refusal, WireError};
 
 impl Core {
-    /// The peer says hello on a connection that it made.
+    /// Handles the peer's hello on an incoming connection.
     pub(super) fn on_hello(&mut self, at: usize, conn: Conn, handshake: &Handshake, now: Time) {
         if let Some(refusal) = self.refusal(at, handshake) {
             self.send(conn, &Frame::Refuse(refusal));
@@ -30,12 +30,12 @@ impl Core {
         self.begin_stream(at, conn);
     }
 
-    /// Whether this handshake is of the run that is linked.
+    /// Whether this handshake is from the peer's currently linked run.
     pub(super) fn is_current(&self, at: usize, handshake: &Handshake) -> bool {
         self.peers[at].as_ref().is_some_and(|peer| peer.incarnation == Some(handshake.incarnation))
     }
 
-    /// Two processes use the name of a peer: logs it, and tells the one that stays. The other one is refused.
+    /// Logs that two processes use a peer's name, and notifies the one that stays. The other is refused.
     fn report_duplicate_name(&mut self, at: usize) {
         let Some(peer) = self.peers[at].as_ref() else { return };
         let link = peer.link().map(|link| link.conn);
@@ -59,7 +59,7 @@ impl Core {
     fn refusal(&self, at: usize, handshake: &Handshake) -> Option<Refusal> {
         let peer = self.peers[at].as_ref()?;
         let late = peer.incarnation == Some(handshake.incarnation) && handshake.epoch <= peer.epoch;
-        // Both dial at once: the connection of the lower name wins, once it is known to get through.
+        // Both ends dialed at once: the connection from the lower name wins, once it is known to get through.
         let crossed = matches!(peer.connection, ConnectionState::Dialing { connected: true, .. })
             && *self.name < *peer.name;
         if self.draining {
@@ -75,7 +75,7 @@ impl Core {
         }
     }
 
-    /// The peer's reply to our hello.
+    /// Handles the peer's reply to our hello.
     pub(super) fn on_handshake_reply(&mut self, at: usize, conn: Conn, frame: &Frame, now: Time) {
         let wait = self.settings.connect_interval;
         match frame {
@@ -95,7 +95,7 @@ impl Core {
                 self.refused(at, refusal.sentence().to_owned(), now);
             }
             Frame::Refuse(Refusal::Duplicate) => {
-                // It is about to be back over the other connection.
+                // The peer is about to reconnect over the other connection.
                 let leave_at = self.peers[at].as_mut().and_then(|peer| peer.leave_at.take());
                 self.dial_again(at, Refusal::Duplicate.sentence().to_owned(), wait, now);
                 if let Some(peer) = self.peers[at].as_mut() {
@@ -108,7 +108,7 @@ impl Core {
         }
     }
 
-    /// The link is up, and replaces any earlier one.
+    /// Establishes the link, replacing any earlier one.
     pub(super) fn establish(
         &mut self,
         at: usize,

@@ -1,4 +1,5 @@
-//! The stream from a peer: in order, without duplicates, with gaps counted, delivered as there is capacity.
+//! The inbound stream from a peer: keeps order, drops duplicates, counts gaps, and delivers as capacity
+//! allows.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,24 +13,24 @@ pub(crate) const WINDOW_BYTES: usize = 4 << 20;
 /// The receive window in messages.
 pub(crate) const WINDOW_MESSAGES: usize = 65_536;
 
-/// The frame that allows a peer to send after it had to wait.
+/// The frame that opens the receive window for a held peer.
 pub(crate) fn open() -> Frame {
     Frame::Window(WINDOW_BYTES as u64, WINDOW_MESSAGES as u64)
 }
 
-/// Why a data frame is not taken.
+/// Why a data frame is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Violation {
     #[error("the peer sent a malformed record")]
     Malformed,
     #[error("the peer exceeded the receive window")]
     TooMuch,
-    /// Not the peer's fault: what is missing has to be sent again, over another link.
+    /// Not the peer's fault: the missing records must be resent over a new link.
     #[error("a frame was lost in transit")]
     LostFrame,
 }
 
-/// The stream.
+/// Receive state of the stream from one peer.
 #[derive(Debug, Default)]
 pub(crate) struct Inbound {
     /// The number of the peer's stream; 0 before the first link.
@@ -49,14 +50,14 @@ pub(crate) struct Inbound {
 
 #[derive(Debug)]
 struct UnreadMessage {
-    /// Of an earlier stream than the present one, it needs no acknowledgement any more.
+    /// The stream that it came from. A message from an earlier stream needs no acknowledgement.
     stream: u64,
     missed: u64,
     record: Record,
 }
 
 impl Inbound {
-    /// What this end has of the peer's stream, for its handshake.
+    /// How much of the peer's stream this end has received, for its handshake.
     pub(crate) fn progress(&self) -> Option<StreamProgress> {
         let Self { stream, next, acked, .. } = *self;
         (stream != 0).then_some(StreamProgress { stream, next, acked })
@@ -67,9 +68,9 @@ impl Inbound {
         self.stream == stream
     }
 
-    /// Whether a handshake that is written now offers an empty window. It does while something is unread, which
-    /// may turn out to be of an earlier stream: only one stream at a time fills the window, or a peer that starts
-    /// again and again would fill it each time.
+    /// Whether a handshake written now offers an empty window. It does while any message is unread, since
+    /// that message may turn out to be from an earlier stream. Only one stream at a time may fill the window;
+    /// otherwise a peer in a restart loop would fill it on every start.
     pub(crate) fn offers_empty_window(&mut self) -> bool {
         self.held = !self.waiting.is_empty();
         self.held
@@ -80,13 +81,13 @@ impl Inbound {
         self.held
     }
 
-    /// Releases a held peer if nothing of an earlier stream is unread. Returns whether it may send now.
+    /// Releases a held peer if no message from an earlier stream is unread. Returns whether it was released.
     pub(crate) fn release(&mut self) -> bool {
         let earlier = self.waiting.front().is_some_and(|waiting| waiting.stream != self.stream);
         !earlier && std::mem::take(&mut self.held)
     }
 
-    /// A link is up over which this stream of the peer comes.
+    /// A link is up and carries this stream from the peer.
     pub(crate) fn link_up(&mut self, stream: u64) {
         if self.stream != stream {
             (self.stream, self.fresh) = (stream, true);
@@ -96,7 +97,7 @@ impl Inbound {
         self.sent_ack = 0;
     }
 
-    /// Where the stream begins, said by the peer.
+    /// Sets the start of the stream, as announced by the peer.
     pub(crate) fn start(&mut self, position: u64) {
         if self.fresh {
             (self.next, self.acked, self.sent_ack) = (position, position, position);
@@ -104,7 +105,7 @@ impl Inbound {
         }
     }
 
-    /// Whether something that was sent, up to this position, did not come.
+    /// Whether any record sent before this position is missing.
     pub(crate) fn has_gap_before(&self, position: u64) -> bool {
         self.fresh || position > self.next
     }
@@ -140,7 +141,7 @@ impl Inbound {
         self.waiting.is_empty()
     }
 
-    /// The next message, if there is capacity for it. It counts as acknowledged then.
+    /// Takes the next message if there is capacity for it. From then on it counts as acknowledged.
     pub(crate) fn deliver(&mut self, node: &Arc<str>, capacity: &mut Room) -> Option<Event> {
         let cost = cost(&self.waiting.front()?.record);
         if !capacity.take(cost) {
@@ -165,9 +166,9 @@ impl Inbound {
         })
     }
 
-    /// The acknowledgement that the peer does not have yet.
+    /// The acknowledgement to send, if the peer does not have it yet.
     pub(crate) fn ack(&mut self) -> Option<u64> {
-        // While all was delivered, also a gap at the end of the stream counts as acknowledged.
+        // Each position is acknowledged only once per link.
         (self.acked > self.sent_ack).then(|| {
             self.sent_ack = self.acked;
             self.acked
@@ -186,14 +187,14 @@ fn cost(record: &Record) -> usize {
 /// Free capacity of the application's streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Room {
-    /// Messages.
+    /// Number of messages.
     pub messages: usize,
-    /// Bytes, with 64 for each message. One message more is taken, of any size.
+    /// Bytes, counting 64 of overhead per message. The last message may exceed this by any amount.
     pub bytes: usize,
 }
 
 impl Room {
-    /// Takes what a message needs; `false` when there is none left.
+    /// Reserves capacity for one message; `false` if none is left.
     fn take(&mut self, cost: usize) -> bool {
         if self.messages == 0 || self.bytes == 0 {
             return false;

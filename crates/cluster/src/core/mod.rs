@@ -30,11 +30,11 @@ use crate::settings::Settings;
 use crate::status::{NodeStatus, Status};
 use crate::wire::{Frame, Handshake};
 
-/// Time in which this process ran, since its start. Time in which it was stopped is not in it, so that a process that
-/// was does not take its own silence for that of the others.
+/// Time that this process has spent running since its start. It excludes pauses, so that a suspended process
+/// does not mistake its own pause for silence from its peers.
 pub type Time = Duration;
 
-/// A connection, by a number of the core's own.
+/// A connection id, assigned by the core.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Conn(pub u64);
 
@@ -43,7 +43,7 @@ pub struct Conn(pub u64);
 pub enum Action {
     /// Connect to this node, and report the outcome.
     Dial {
-        /// The number of the connection.
+        /// The connection's id.
         conn: Conn,
         /// The node.
         node: Arc<str>,
@@ -52,25 +52,25 @@ pub enum Action {
     },
     /// Send a frame.
     Send {
-        /// Over which connection.
+        /// The connection to send on.
         conn: Conn,
         /// The frame.
         frame: Bytes,
     },
-    /// This connection is not used any more: close it after what was sent, or forget it when the peer made it.
+    /// The connection is no longer used: flush and close it, or forget it if the peer opened it.
     HangUp(Conn),
-    /// Something for the application.
+    /// Publish an event to the application.
     Tell(Event),
 }
 
-/// Why a connection was not made.
+/// Why a connection attempt failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DialFailure {
     /// The peer does not answer.
     Unreachable(String),
-    /// The keys do not fit, and there are others to try.
+    /// The keys do not match, but there are others to try.
     TryNext,
-    /// The keys do not fit, and none is left.
+    /// The keys do not match, and none is left to try.
     Denied(String),
 }
 
@@ -81,7 +81,7 @@ pub struct Core {
     settings: Settings,
     incarnation: u64,
     epoch: u64,
-    /// Streams that were begun.
+    /// Number of streams started so far.
     streams: u64,
     conns: u64,
     sequence: u64,
@@ -95,21 +95,22 @@ pub struct Core {
     readable: VecDeque<usize>,
     joined: usize,
     published: Option<bool>,
-    /// No tick is needed before.
+    /// When the next tick is due.
     due: Time,
     capacity_freed: bool,
     /// Peers are asked to send no more.
     intake_closed: bool,
-    /// Draining: no messages are accepted, and no peers.
+    /// Draining: new messages and handshakes are refused.
     draining: bool,
     /// Stopped: nothing is sent or received.
     stopping: bool,
-    /// Totals so far, without those that configured peers count themselves.
+    /// Totals so far, excluding the counters that configured peers hold.
     totals: Snapshot,
 }
 
 impl Core {
-    /// A node without peers. `incarnation` is random and not 0; it tells this run from others of the same name.
+    /// A node without peers. `incarnation` is random and not 0; it distinguishes this run from others of the
+    /// same name.
     pub fn new(name: impl Into<Arc<str>>, incarnation: u64, settings: Settings) -> Self {
         Self {
             name: name.into(),
@@ -137,7 +138,7 @@ impl Core {
         }
     }
 
-    /// Publishes whether there is a quorum, for the first time.
+    /// Publishes the initial quorum state.
     pub fn start(&mut self) {
         self.published = Some(self.quorum());
         self.emit(Event::Quorum(self.quorum()));
@@ -148,7 +149,7 @@ impl Core {
         self.add_nodes([(name, addr)], now);
     }
 
-    /// The same with several at once.
+    /// Configures or changes several peers at once.
     pub fn add_nodes<'a>(&mut self, nodes: impl IntoIterator<Item = (&'a Arc<str>, &'a str)>, now: Time) {
         for (name, addr) in nodes {
             if let Some(peer) = self.by_name.get(name).and_then(|&at| self.peers[at].as_mut()) {
@@ -165,10 +166,10 @@ impl Core {
     }
 
     fn insert(&mut self, name: &Arc<str>, addr: &str, now: Time) {
-        // The lower name dials; the other one only when nothing comes, which is soon known: a peer that runs already
-        // may be in its pause.
+        // The lower name dials first. The other end dials after a short delay, because a peer that is already
+        // running may be waiting to redial.
         let dial_at = if *self.name < **name { now } else { now + self.settings.connect_interval / 10 };
-        // No number twice, nor one of another run: a peer that remembers an earlier stream knows this one from it.
+        // Stream numbers never repeat, even across runs, so a peer can tell this stream from an earlier one.
         self.streams += 1;
         let stream = self.incarnation.wrapping_add(self.streams).max(1);
         let peer = Peer::new(Arc::clone(name), addr.to_owned(), stream, dial_at, now);
@@ -188,11 +189,11 @@ impl Core {
         self.by_name.contains_key(name)
     }
 
-    /// Forgets a peer; what was on its way to it is reported as undelivered. `false` when there is none of this name.
+    /// Removes a peer and reports its pending messages as undelivered. `false` when there is no such node.
     pub fn remove_node(&mut self, name: &str, now: Time) -> bool {
         let Some(&at) = self.by_name.get(name) else { return false };
         self.close_connection(at, None, now);
-        // First, so that the quorum is counted once, without it.
+        // Do this first, so that the quorum is recomputed only once, without this peer.
         self.by_name.remove(name);
         self.leave(at);
         if let Some(mut peer) = self.peers[at].take() {
@@ -213,7 +214,7 @@ impl Core {
         self.names = self.peers.iter().flatten().map(|peer| Arc::clone(&peer.name)).collect();
     }
 
-    /// Settings for all that happens from now on.
+    /// Replaces the settings, effective immediately.
     pub fn set_settings(&mut self, settings: Settings, now: Time) {
         self.settings = settings;
         self.due = now;
@@ -288,7 +289,7 @@ impl Core {
         self.epoch += 1;
         let (peer, closed) = (self.peers[at].as_mut(), self.intake_closed);
         let (stream, held, progress) = peer.map_or((1, true, None), |peer| {
-            // While a link is being replaced, its stream goes on over the old one.
+            // While a link is being replaced, its stream continues over the old one.
             let held = peer.renewal.is_none() && peer.inbound.offers_empty_window();
             (peer.outbound.stream(), held || closed, peer.inbound.progress())
         });
@@ -345,8 +346,8 @@ impl Core {
         self.peers.iter().flatten().fold(totals, with_peer)
     }
 
-    /// Number of messages that linked peers have not acknowledged yet, without those that a stopping peer has not
-    /// been sent: it takes no more.
+    /// Number of messages that linked peers have yet to acknowledge. Excludes unsent messages for a stopping
+    /// peer, which accepts no more.
     pub fn unacknowledged(&self) -> usize {
         self.peers.iter().flatten().map(Peer::awaited).sum()
     }

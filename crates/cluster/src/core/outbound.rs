@@ -1,4 +1,4 @@
-//! The stream to a peer: what it has not acknowledged, what is in flight, what is lost.
+//! The outbound stream to a peer: its send window, messages in flight, and losses.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ struct QueuedMessage {
     message: Arc<Outgoing>,
 }
 
-/// The bounds of a window.
+/// The limits of a window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Bounds {
     pub(crate) bytes: usize,
@@ -56,30 +56,30 @@ struct Loss {
     since: Time,
 }
 
-/// The stream.
+/// Send state of the stream to one peer.
 #[derive(Debug)]
 pub(crate) struct Outbound {
-    /// Its number, by which the peer knows it from one before.
+    /// The stream's number, by which the peer tells it from earlier ones.
     stream: u64,
     window: VecDeque<QueuedMessage>,
     bytes: usize,
-    /// How far the window is beyond half full, or was a moment ago, after the peer had stalled or was unreachable.
+    /// Temporary allowance above half of the window, built up while the peer was stalled or unreachable.
     beyond: Bounds,
     next_position: u64,
-    /// How many of the window were given to the current link.
+    /// Number of messages in the window that were sent on the current link.
     sent: usize,
     sent_bytes: usize,
-    /// Positions below were given to some link.
+    /// All positions below this were sent on some link.
     ever_sent: u64,
-    /// Where the last frame on the current link ended; what lies behind it and is not sent next is lost.
+    /// End of the last frame on the current link. Positions between it and the next record sent are lost.
     sent_up_to: u64,
-    /// What the peer takes in before it acknowledges; `None` while there is no link.
+    /// The peer's receive window; `None` while there is no link.
     limit: Option<Bounds>,
-    /// When it last acknowledged something, or began to have something to acknowledge.
+    /// When the peer last acknowledged something, or the window became non-empty.
     progress_at: Time,
-    /// The longest of the last times between acknowledgements, fading.
+    /// Decaying maximum of the recent intervals between acknowledgements.
     usual: Duration,
-    /// Since when there is no link.
+    /// When the link went down.
     unreachable_since: Time,
     loss: Option<Loss>,
     pub(crate) resent: u64,
@@ -112,7 +112,7 @@ impl Outbound {
         self.stream
     }
 
-    /// Whether all positions below this one were given to some link.
+    /// Whether all positions below `next` were sent on some link.
     pub(crate) fn was_sent(&self, next: u64) -> bool {
         next <= self.ever_sent
     }
@@ -126,7 +126,7 @@ impl Outbound {
         self.window.len()
     }
 
-    /// Number of messages given to the current link.
+    /// Number of messages in flight on the current link.
     pub(crate) fn under_way(&self) -> usize {
         self.sent
     }
@@ -139,9 +139,9 @@ impl Outbound {
         self.window.len() < bounds.messages && self.bytes + cost <= bounds.bytes
     }
 
-    /// The limit for unacknowledged messages while the peer acknowledges: half of the window, so that a peer that gets
-    /// no CPU for a moment loses nothing. After a stall the limit is what had accumulated, and falls by half of what
-    /// the peer acknowledges: senders are slowed then, not stopped.
+    /// The soft limit on unacknowledged messages while the peer is acknowledging: half of the window, so that
+    /// a peer that briefly gets no CPU loses nothing. After a stall the limit starts at the accumulated
+    /// backlog and falls by half of what the peer acknowledges, so senders are slowed, not stopped.
     pub(crate) fn usual_bounds(&self, bounds: Bounds) -> Bounds {
         Bounds {
             bytes: (bounds.bytes / 2 + self.beyond.bytes).min(bounds.bytes),
@@ -149,8 +149,9 @@ impl Outbound {
         }
     }
 
-    /// Whether the sender of one more message waits, while the peer acknowledges. The last message may exceed the usual
-    /// bounds: a large one would wait for ever while small ones take any free capacity at once.
+    /// Whether the sender of one more message must wait, given that the peer is acknowledging. The last
+    /// message may exceed the soft limit; otherwise small messages would take all free capacity and starve a
+    /// large one.
     pub(crate) fn exceeds_usual_bounds(&self, cost: usize, bounds: Bounds) -> bool {
         let has_capacity = self.has_capacity(0, self.usual_bounds(bounds)) && self.has_capacity(cost, bounds);
         !self.window.is_empty() && !has_capacity
@@ -165,7 +166,7 @@ impl Outbound {
         self.progress_at + STALL + lag.max(self.usual * 2).min(MAX_USUAL_DELAY)
     }
 
-    /// When the queued messages expire, unless the peer is linked before.
+    /// When the queued messages expire, unless the peer reconnects first.
     pub(crate) fn expires_at(&self, resend_for: Duration) -> Option<Time> {
         (self.limit.is_none() && !self.window.is_empty()).then(|| self.unreachable_since + resend_for)
     }
@@ -174,13 +175,13 @@ impl Outbound {
         self.limit.is_none() && now >= self.unreachable_since + resend_for
     }
 
-    /// Queues a message in a window of these bounds.
+    /// Queues a message in a window with these limits.
     pub(crate) fn push(&mut self, message: &Arc<Outgoing>, bounds: Bounds, now: Time) {
         if self.window.is_empty() {
             self.progress_at = now;
         }
         let beyond = &mut self.beyond;
-        // Without this message, which may be beyond it by itself.
+        // Excludes this message, which alone may exceed half of the window.
         beyond.bytes = beyond.bytes.max(self.bytes.saturating_sub(bounds.bytes / 2));
         self.bytes += message.cost;
         self.window.push_back(QueuedMessage { position: self.next_position, message: Arc::clone(message) });
@@ -205,19 +206,19 @@ impl Outbound {
         }
     }
 
-    /// When the gathered losses are to be reported.
+    /// When the accumulated losses are due to be reported.
     pub(crate) fn losses_due_at(&self) -> Option<Time> {
         self.loss.as_ref().map(|loss| loss.since + REPORT_LOSSES_AFTER)
     }
 
-    /// The gathered losses.
+    /// Takes the accumulated losses, for reporting.
     pub(crate) fn take_losses(&mut self, node: &Arc<str>) -> Option<Undelivered> {
         let Loss { from, to, count, .. } = self.loss.take()?;
         Some(Undelivered { node: Arc::clone(node), from, to, count })
     }
 
-    /// The link is up. `progress` is what this run of the peer has of this run of ours; `None`: nothing, and then what
-    /// was under way to the run before may have arrived there and is not sent again.
+    /// The link is up. `progress` says how much of this stream the peer's current run has received. `None`
+    /// means nothing: messages in flight to its previous run may have arrived there, and are not resent.
     pub(crate) fn link_up(&mut self, progress: Option<StreamProgress>, limit: Bounds, now: Time) {
         self.limit = Some(limit);
         self.progress_at = now;
@@ -236,14 +237,14 @@ impl Outbound {
         self.resent += again.saturating_sub(self.sent) as u64;
     }
 
-    /// The position with which a peer that has nothing begins, and which it may acknowledge.
+    /// The start position for a peer that has nothing of this stream. The peer may acknowledge it.
     pub(crate) fn start(&mut self) -> u64 {
         let start = self.window.front().map_or(self.next_position, |entry| entry.position);
         self.ever_sent = self.ever_sent.max(start);
         start
     }
 
-    /// The peer's window from now on.
+    /// Updates the peer's receive window.
     pub(crate) fn set_limit(&mut self, limit: Bounds) {
         if self.limit.is_some() {
             self.limit = Some(limit);
@@ -284,7 +285,8 @@ impl Outbound {
         released
     }
 
-    /// An acknowledgement; `None` when it is for what was never sent.
+    /// Applies an acknowledgement and returns the number of messages released; `None` if it covers unsent
+    /// ones.
     pub(crate) fn ack(&mut self, acked: u64, now: Time) -> Option<usize> {
         if acked > self.ever_sent {
             return None;
@@ -309,7 +311,7 @@ impl Outbound {
             || (self.sent < limit.messages && self.sent_bytes + next.message.cost <= limit.bytes)
     }
 
-    /// The next data frame, of as many messages as follow each other and the peer takes.
+    /// The next data frame, with as many consecutive messages as the peer's window allows.
     pub(crate) fn frame(&self) -> Option<(Bytes, Sent)> {
         let limit = self.limit?;
         if !self.can_send() {
@@ -334,7 +336,7 @@ impl Outbound {
         Some((batch.finish(), Sent { messages, bytes, up_to: first.position + messages as u64 }))
     }
 
-    /// The frame was taken by the link.
+    /// Records that the link accepted the frame.
     pub(crate) fn sent(&mut self, sent: &Sent) {
         self.sent += sent.messages;
         self.sent_bytes += sent.bytes;

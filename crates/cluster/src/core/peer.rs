@@ -1,4 +1,4 @@
-//! A configured peer: its connection, its streams, whether it joined.
+//! State of a configured peer: its connection, streams and membership.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use crate::core::{Conn, Time};
 use crate::settings::Settings;
 use crate::status::Status;
 
-/// How long a peer may take to reconnect after its link was lost before it has left.
+/// Time that a peer has to reconnect after losing its link, before it counts as having left.
 pub(crate) const RECONNECT_GRACE: Duration = Duration::from_millis(40);
-/// Number of replaced runs of a node that are remembered, so that none of them comes back.
+/// Number of replaced runs remembered per peer, so that none of them can return.
 const PAST_RUNS: usize = 8;
-/// Refusals double the wait before the next attempt up to this.
+/// Maximum back-off after repeated refusals.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
 /// State of the connection to a peer.
 #[derive(Debug)]
 pub(crate) enum ConnectionState {
-    /// Nothing is under way; it is dialed then. `None`: taken down by hand.
+    /// Not connected; the next dial is at `dial_at`. `None`: administratively down, or shutting down.
     Idle { dial_at: Option<Time> },
-    /// We dial. With `connected`, the handshake was sent.
+    /// We are dialing. `connected`: our hello was sent.
     Dialing { conn: Conn, since: Time, connected: bool },
     /// The handshake is done.
     Up(Link),
@@ -32,19 +32,20 @@ pub(crate) enum ConnectionState {
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) conn: Conn,
-    /// By us.
+    /// Whether this node dialed it.
     pub(crate) dialed: bool,
     pub(crate) since: Time,
-    /// When anything came last.
+    /// When the last frame arrived.
     pub(crate) received_at: Time,
     pub(crate) ping_at: Time,
-    /// It takes no more messages: it is about to leave.
+    /// The peer is about to leave and accepts no more messages.
     pub(crate) ending: bool,
-    /// It was asked to send no more. All that it sent before has come once it answers the ping of this number.
+    /// Set once we ask the peer to stop sending. When it answers the ping with this number, all its earlier
+    /// messages have arrived.
     pub(crate) quiet_after: Option<u64>,
 }
 
-/// A connection that we make to replace the established link.
+/// An outgoing connection that is to replace the established link.
 #[derive(Debug)]
 pub(crate) struct Renewal {
     pub(crate) conn: Conn,
@@ -60,7 +61,7 @@ pub(crate) struct Peer {
     pub(crate) admin_down: bool,
     /// When it joined; `None` while it is not a member.
     pub(crate) joined: Option<Time>,
-    /// The link was lost: it has left by then unless it is back.
+    /// After a lost link: when the peer leaves unless it reconnects.
     pub(crate) leave_at: Option<Time>,
     /// It left cleanly, and was not dialed since.
     pub(crate) said_goodbye: bool,
@@ -69,12 +70,12 @@ pub(crate) struct Peer {
     pub(crate) violation_logged_at: Option<Time>,
     /// Violations since then that were not logged.
     pub(crate) unlogged_violations: u64,
-    /// Attempts in a row that were refused.
+    /// Number of consecutive refused attempts.
     pub(crate) refusals: u32,
     pub(crate) last_dial: Option<Time>,
     /// The run that was linked last.
     pub(crate) incarnation: Option<u64>,
-    /// Of that run, the newest handshake.
+    /// The newest handshake epoch of that run.
     pub(crate) epoch: u64,
     past: VecDeque<u64>,
     pub(crate) outbound: Outbound,
@@ -85,7 +86,7 @@ pub(crate) struct Peer {
     pub(crate) refused: u64,
     /// In the list of peers that have something to send.
     pub(crate) is_dirty: bool,
-    /// In the list of peers from which something can be read.
+    /// In the list of peers that have messages to deliver.
     pub(crate) is_readable: bool,
 }
 
@@ -132,13 +133,13 @@ impl Peer {
         }
     }
 
-    /// Messages that it can still acknowledge.
+    /// Number of messages that the peer can still acknowledge.
     pub(crate) fn awaited(&self) -> usize {
         self.link()
             .map_or(0, |link| if link.ending { self.outbound.under_way() } else { self.outbound.len() })
     }
 
-    /// The connection in use or in the making.
+    /// The connection that is established or being dialed.
     pub(crate) fn conn(&self) -> Option<Conn> {
         match &self.connection {
             ConnectionState::Idle { .. } => None,
@@ -159,13 +160,13 @@ impl Peer {
         }
     }
 
-    /// Whether this run was replaced by another one that is still there. When that has left, the earlier one may come
-    /// back: it was one of two processes of this name, not the run before a restart.
+    /// Whether this run was replaced by one that is still connected. Once that one leaves, the earlier run
+    /// may return: it was then a second process with the same name, not the run before a restart.
     pub(crate) fn is_replaced(&self, incarnation: u64) -> bool {
         (self.joined.is_some() || self.link().is_some()) && self.past.contains(&incarnation)
     }
 
-    /// Another run takes the place of the one before.
+    /// Replaces the current run with a new one.
     pub(crate) fn replace_run(&mut self, incarnation: u64) {
         self.past.retain(|past| *past != incarnation);
         if let Some(old) = self.incarnation.replace(incarnation) {
@@ -184,7 +185,7 @@ impl Peer {
         doubled.min(LONGEST_WAIT.max(settings.connect_interval))
     }
 
-    /// The lag that a stall is measured with.
+    /// The lag used for stall detection; zero if unknown.
     pub(crate) fn known_lag(&self) -> Duration {
         self.lag.unwrap_or_default()
     }
@@ -195,7 +196,8 @@ impl Peer {
     }
 
     pub(crate) fn is_blocking(&self, now: Time, bounds: Bounds) -> bool {
-        // Some capacity is free then, so that waiting senders neither wake for each message nor wait for long.
+        // Unblock only once some capacity is free, so that waiting senders neither wake for each message nor
+        // wait long.
         let usual = self.outbound.usual_bounds(bounds);
         let bytes = usual.bytes - bounds.bytes / 64;
         let messages = usual.messages - bounds.messages / 64;

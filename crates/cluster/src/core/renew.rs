@@ -1,13 +1,13 @@
-//! Replaces links before they are closed, so that no peer counts as having left.
+//! Link renewal: replaces links before a key change closes them, so that no peer counts as having left.
 
 use crate::core::peer::Renewal;
 use crate::core::{Action, Conn, Core, DialFailure, Time};
 use crate::wire::Frame;
 
 impl Core {
-    /// Dials each peer that made its link itself, to replace that link by one of this node's: the listening end is about
-    /// to change its key, which ends those. Where this fails, the link stays until then, and is made again. A peer that
-    /// may not send yet keeps its link too, because a new one would let it send.
+    /// Replaces each incoming link with an outgoing one, because the listener is about to change its key,
+    /// which closes incoming links. If that fails, the old link stays until the key changes, and is then
+    /// reestablished. A held peer also keeps its link, because a new one would let it send.
     pub fn renew_accepted(&mut self, now: Time) {
         for at in 0..self.peers.len() {
             let peer = self.peers[at].as_ref().filter(|peer| !peer.inbound.is_held());
@@ -59,7 +59,7 @@ impl Core {
         }
     }
 
-    /// The peer's reply to the hello over such a connection.
+    /// Handles the peer's reply to the hello on a replacement connection.
     pub(super) fn on_renewal_reply(&mut self, at: usize, conn: Conn, frame: &Frame, now: Time) {
         let known =
             |handshake: &&_| self.is_current(at, handshake) && self.acknowledges_only_sent(at, handshake);

@@ -1,4 +1,4 @@
-//! Messages: accepted from the application, sent, and delivered to it.
+//! The message path: accepts messages from the application, transmits them, and delivers incoming ones.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::event::{Event, Names, Payload, Receipt, Target};
 use crate::settings::LONGEST_LABEL;
 use crate::wire::{Frame, Kind};
 
-/// Most messages delivered from one peer before those of the next.
+/// Maximum number of messages delivered from one peer before moving to the next.
 const PORTION: usize = 1024;
 
 /// Whether one more message for a peer is accepted.
@@ -23,12 +23,12 @@ enum Admission {
 }
 
 impl Core {
-    /// Takes a message for all peers or for one.
+    /// Queues a message for all peers or for one.
     ///
     /// # Errors
     ///
-    /// [`SendError::Full`] while the window of a peer that acknowledges is full, and whatever is wrong with the message
-    /// or its target. Then the message was queued for no peer.
+    /// [`SendError::Full`] while the window of an acknowledging peer is full; other errors for an invalid
+    /// message or target. On error, the message is queued for no peer.
     pub fn offer(&mut self, target: &Target, payload: &Payload, now: Time) -> Result<Receipt, SendError> {
         match target {
             Target::Cluster => self.offer_all(payload, now),
@@ -36,7 +36,7 @@ impl Core {
         }
     }
 
-    /// Asks something of a peer's process, in order with messages to it.
+    /// Requests an action from a peer's process, in order with the messages to that peer.
     ///
     /// # Errors
     ///
@@ -79,7 +79,7 @@ impl Core {
         Ok(Receipt { sequence: message.sequence, accepted, undelivered })
     }
 
-    /// All names, and those of the lost ones apart from the others.
+    /// Splits the peers' names into accepted and undelivered.
     fn names_by(&self, lost: &[usize]) -> (Names, Names) {
         if lost.is_empty() {
             return (Arc::clone(&self.names), Names::default());
@@ -157,7 +157,7 @@ impl Core {
         if queued {
             peer.outbound.push(message, bounds, now);
             if peer.link().is_none() {
-                // Later than the real time at most, which the next tick finds out.
+                // This may be later than the real expiry; the next tick corrects it.
                 self.due = self.due.min(expires);
             }
             self.make_dirty(at);
@@ -196,8 +196,8 @@ impl Core {
         !self.dirty.is_empty()
     }
 
-    /// Sends data frames, up to `most` for each peer. `send` says whether the link took the frame; one that did
-    /// not is offered again in the next call.
+    /// Sends up to `most` data frames to each peer. `send` returns whether the link accepted the frame; a
+    /// rejected frame is offered again in the next call.
     pub fn transmit(&mut self, most: usize, mut send: impl FnMut(Conn, Bytes) -> bool) {
         for at in std::mem::take(&mut self.dirty) {
             let Some(peer) = self.peers[at].as_mut() else { continue };
@@ -222,13 +222,14 @@ impl Core {
         }
     }
 
-    /// Delivers messages as far as there is capacity, fairly among peers. They count as acknowledged then.
+    /// Delivers as many messages as fit, round-robin among peers. Delivered messages count as acknowledged.
     pub fn deliver(&mut self, capacity: &mut Room, out: &mut Vec<Event>) {
         let mut blocked = Vec::new();
         while capacity.messages > 0 && capacity.bytes > 0 {
             let Some(at) = self.readable.pop_front() else { break };
             let Some(peer) = self.peers[at].as_mut() else { continue };
-            // The join comes first. What an unreachable peer sent before is still delivered.
+            // The join must come first. Earlier messages from a peer that is now unreachable are still
+            // delivered.
             if peer.joined.is_none() && peer.link().is_some() {
                 peer.is_readable = false;
                 continue;
@@ -260,7 +261,7 @@ impl Core {
         self.readable.extend(blocked);
     }
 
-    /// Whether [`Core::deliver`] would give something, if there is capacity.
+    /// Whether [`Core::deliver`] has messages to deliver, given capacity.
     pub fn has_to_deliver(&self) -> bool {
         !self.readable.is_empty()
     }

@@ -1,4 +1,4 @@
-//! Timers: what is due as time passes.
+//! Timers: dials, pings, joins, timeouts and expiry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,17 +12,17 @@ use crate::wire::Frame;
 const MIN_TICK_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Core {
-    /// When [`Core::tick`] has to be called at the latest.
+    /// The deadline for the next call of [`Core::tick`].
     pub fn next_tick(&self) -> Time {
         self.due
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     pub fn tick(&mut self, now: Time) {
         if now < self.due || self.stopping {
             return;
         }
-        // What happens in the loop may move it closer again.
+        // The loop may bring the deadline forward again.
         self.due = Time::MAX;
         let mut due = Time::MAX;
         for at in 0..self.peers.len() {
@@ -124,8 +124,8 @@ impl Core {
         self.send(conn, &Frame::Ping(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX), sent_up_to));
     }
 
-    /// Pings every peer that made its link itself: a send over a connection that is gone fails at once, and libzmq
-    /// reports a disconnect to the listening end without saying whose.
+    /// Pings every incoming link to find out which one closed. libzmq reports a disconnect to the listener
+    /// without naming the peer, but a send on a closed connection fails at once.
     pub fn probe_inbound(&mut self, now: Time) {
         let links =
             self.peers.iter().flatten().filter_map(|peer| Some((peer.link()?, peer.outbound.sent_up_to())));

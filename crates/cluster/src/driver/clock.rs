@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use crate::core::Time;
 
-/// The driver may wake up this much late before the process counts as having been stopped.
+/// If the driver wakes later than this, the process counts as having been suspended.
 const LATE: Duration = Duration::from_millis(5);
 
-/// Stands still while the process does not run: under SIGSTOP, in a debugger, on a machine without spare CPU.
+/// Stops while the process is not running: under SIGSTOP, in a debugger, or starved of CPU.
 #[derive(Debug)]
 pub(crate) struct RunningClock {
     start: Instant,

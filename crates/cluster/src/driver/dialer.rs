@@ -1,4 +1,4 @@
-//! The connections that this node makes.
+//! Outgoing connections: resolves a peer's address, dials it, and forwards its frames to the driver.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,35 +19,35 @@ const RETRY_REFUSED_FOR: Duration = Duration::from_millis(60);
 const RECONNECT_AFTER: Duration = Duration::from_millis(10);
 /// How long a closing connection may take to send its last frame.
 pub(crate) const CLOSE_LINGER: Duration = Duration::from_millis(200);
-/// A silent connection that no link uses any more is closed after this time. A peer's read timeout ends its link before,
-/// and can be raised up to this while the link stands.
+/// Heartbeat timeout, which closes silent connections that no link uses any more. The read timeout ends a
+/// link sooner, and can be raised up to this value while the link is up.
 const ABANDONED_AFTER: Duration = Duration::from_secs(600);
-/// How long the peer may take to close too.
+/// How long to wait for the peer to close its end.
 const PEER_CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// An event of a dialed connection, for the driver.
 #[derive(Debug)]
 pub(crate) enum DialerEvent {
-    /// Opened; frames for it go here.
+    /// The socket is open; send frames through this handle.
     Opened(DealerSender),
     /// The handshake is done.
     Connected,
-    /// Frames came.
+    /// Frames arrived.
     Frames(Vec<Incoming>),
     /// The peer could not be reached.
     Unreachable(String),
-    /// The peer was reached, but the keys do not fit.
+    /// The peer was reached, but the keys do not match.
     KeyMismatch(KeyMismatch),
-    /// It has ended.
+    /// The connection closed.
     Ended,
 }
 
-/// Which key does not fit.
+/// Which key does not match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeyMismatch {
-    /// The peer knows our key under no name.
+    /// The peer does not know our key.
     OursRefused,
-    /// The peer hung up in the handshake: most likely it has another server key.
+    /// The peer hung up during the handshake: most likely it has a different server key.
     TheirsDiffers,
     /// One end does not encrypt.
     NoCurve,
@@ -73,8 +73,8 @@ pub(crate) fn options(addr: &str, attempt: &Attempt, node: &str, settings: &Sett
     options
 }
 
-/// Resolves an endpoint: a host name to all its current addresses. libzmq would look them up in the thread that
-/// carries the messages of all connections, which would stall while a name server does not answer.
+/// Resolves an endpoint's host name to all its current addresses. libzmq would resolve it on the I/O thread
+/// of all connections, which would stall whenever a name server does not answer.
 async fn resolve(endpoint: &str) -> Result<Vec<String>, String> {
     let Some(to) = endpoint.strip_prefix("tcp://").filter(|to| !to.starts_with('[')) else {
         return Ok(vec![endpoint.to_owned()]);
@@ -86,7 +86,7 @@ async fn resolve(endpoint: &str) -> Result<Vec<String>, String> {
     if found.is_empty() { Err("the host name resolves to no address".to_owned()) } else { Ok(found) }
 }
 
-/// Runs until the connection fails, ends, or `stop` goes.
+/// Runs until the connection fails or closes, or `stop` is dropped.
 pub(crate) async fn run(
     link: Arc<Link>,
     options: DealerOptions,
@@ -112,7 +112,7 @@ async fn reach(
     to: (Conn, &mpsc::Sender<(Conn, DialerEvent)>),
     stop: &mut oneshot::Receiver<()>,
 ) {
-    // An address that drops all packets may use up its share of the time only.
+    // An address that drops all packets may only use up its share of the timeout.
     let share = options.socket.handshake / u32::try_from(endpoints.len()).unwrap_or(u32::MAX).max(1);
     for (at, endpoint) in endpoints.iter().enumerate() {
         let options = DealerOptions { endpoint: endpoint.clone(), ..options.clone() };
@@ -123,8 +123,8 @@ async fn reach(
     }
 }
 
-/// Runs one connection to its end. With `others`, there are more addresses: an attempt that takes longer than that, or
-/// is refused, is not reported, and returns true so that the next address is tried.
+/// Runs one connection until it closes. `others` is set if more addresses remain: an attempt that is refused
+/// or takes longer than that is not reported, and returns true so that the next address is tried.
 async fn connect(
     link: &Link,
     options: DealerOptions,
@@ -135,7 +135,7 @@ async fn connect(
     let mut dealer = match link.dealer(options).await {
         Ok(dealer) => dealer,
         Err(error) => {
-            // The driver has ended: so does this.
+            // A send error means that the driver has stopped; this task ends anyway.
             let _ = driver.send((conn, DialerEvent::Unreachable(error.to_string()))).await;
             return false;
         }
@@ -146,7 +146,7 @@ async fn connect(
     if driver.send((conn, DialerEvent::Opened(dealer.sender()))).await.is_err() {
         return false;
     }
-    // What happened before we subscribed to the events.
+    // Catch up on anything that happened before we subscribed to events.
     let mut next_event = from_counters(&dealer);
     let next = loop {
         if let Some(kind) = next_event.take() {
@@ -154,7 +154,7 @@ async fn connect(
                 break true;
             }
             let is_up = matches!(kind, DialerEvent::Connected);
-            // Deliver what came before the end first: it may be a goodbye.
+            // First deliver the frames that arrived before the close: one may be a goodbye.
             let last: Vec<_> =
                 if is_up { Vec::new() } else { std::iter::from_fn(|| dealer.try_recv()).collect() };
             if !last.is_empty() && driver.send((conn, DialerEvent::Frames(last))).await.is_err() {
@@ -192,8 +192,8 @@ async fn connect(
     next
 }
 
-/// Reads on until the peer has hung up too, for a moment: a connection that is closed with unread data
-/// loses what was written last, which may be a goodbye.
+/// Keeps reading briefly until the peer hangs up too. Closing a connection with unread data discards the last
+/// data written, which may be a goodbye.
 async fn await_peer_close(dealer: &mut Dealer) {
     let all = async {
         let mut frames = Vec::new();
@@ -204,7 +204,7 @@ async fn await_peer_close(dealer: &mut Dealer) {
             }
         }
     };
-    // On a timeout, what was written has had its time.
+    // After the timeout, our last frames have had enough time.
     let _ = tokio::time::timeout(PEER_CLOSE_TIMEOUT, all).await;
 }
 
@@ -221,7 +221,7 @@ fn from_counters(dealer: &Dealer) -> Option<DialerEvent> {
     }
 }
 
-/// What an event of the socket means for a connection that is being made since `since`, or is established.
+/// Translates a socket event. `since` is when dialing began; `None` once the connection is established.
 fn to_dialer_event(kind: &EventKind, since: Option<Instant>) -> Option<DialerEvent> {
     match kind {
         EventKind::Connected => Some(DialerEvent::Connected),
@@ -262,7 +262,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_address_of_a_name_is_tried() {
-        // One that nobody listens on, one that says nothing, and the right one.
+        // A closed port, a silent listener, and the right address.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let link = Link::start("test").unwrap();
         let router = RouterOptions::new("test", "tcp://127.0.0.1:0", Security::PlainText);

@@ -64,7 +64,8 @@ impl KeyOwners {
 }
 
 impl Identity {
-    /// Checks these as all the peers of the node `own`: the index of each that is wrong, and why.
+    /// Validates `nodes` as the complete peer list of the node `own`. Returns the index and error of each
+    /// invalid one.
     pub fn problems(&self, own: &str, nodes: &[Node]) -> Vec<(usize, NodeError)> {
         let mut names = HashSet::new();
         let mut owners = match KeyOwners::new(own, self) {
@@ -88,18 +89,18 @@ impl Keys {
         Ok(Self { name, identity, peers: HashMap::new(), allowed, version: 0 })
     }
 
-    /// Who may connect; follows all changes.
+    /// The authenticator for incoming connections; it follows all later changes.
     pub(crate) fn allowed(&self) -> Authenticator {
         self.allowed.clone()
     }
 
-    /// The pair of the listening end.
+    /// The listener's key pair.
     pub(crate) fn server_key(&self) -> Result<KeyPair, NodeError> {
         self.identity.server_key(&self.name)
     }
 
-    /// Takes another identity where one is given, forgets peers, and configures others or changes them: all of it, or on
-    /// an error nothing. Gives the names of those that were known by other keys.
+    /// Atomically replaces the identity (if given), removes peers, and adds or changes others. Returns the
+    /// names of the peers whose keys changed.
     pub(crate) fn change(
         &mut self,
         identity: Option<Identity>,
@@ -110,7 +111,7 @@ impl Keys {
         let named: HashSet<_> = removed.iter().chain(nodes.iter().map(|node| &node.name)).cloned().collect();
         let mut unchanged: Vec<_> =
             self.peers.values().filter(|peer| !named.contains(&peer.node.name)).collect();
-        // Under another identity the unchanged peers have other keys too.
+        // A new identity also changes the keys of the unchanged peers.
         let again = if identity.is_some() { std::mem::take(&mut unchanged) } else { Vec::new() };
         let nodes = nodes.into_iter().chain(again.into_iter().map(|peer| peer.node.clone()));
         let peers = nodes.map(|node| PeerKeys::new(&self.name, with, node)).collect::<Result<Vec<_>, _>>()?;
@@ -141,7 +142,7 @@ impl Keys {
         self.version
     }
 
-    /// Whether a connection that was made to this peer with these keys would be made again.
+    /// Whether these keys are still allowed for dialing this peer.
     pub(crate) fn may_dial(&self, name: &str, with: &Attempt) -> bool {
         let same =
             |attempt: &Attempt| (attempt.own.public(), attempt.server) == (with.own.public(), with.server);
@@ -160,13 +161,13 @@ impl Keys {
         self.allowed.replace(keys).map_err(|error| NodeError::Name(error.to_string()))
     }
 
-    /// What to dial this peer with now.
+    /// The keys for the next attempt to dial this peer.
     pub(crate) fn attempt(&self, name: &str) -> Option<Attempt> {
         let peer = self.peers.get(name)?;
         peer.attempts.get(peer.at).cloned()
     }
 
-    /// The attempt failed because of its keys: whether there is another one before starting over.
+    /// Moves to the next keys after a mismatch. Returns false when all were tried and it starts over.
     pub(crate) fn try_next(&mut self, name: &str) -> bool {
         let Some(peer) = self.peers.get_mut(name) else { return false };
         peer.at = (peer.at + 1) % peer.attempts.len().max(1);

@@ -1,4 +1,4 @@
-//! The connections that peers make: one socket for all of them.
+//! Incoming connections: one listening socket for all peers.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -14,7 +14,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// An event of the listening socket, for the driver.
 #[derive(Debug)]
 pub(crate) enum ListenerEvent {
-    /// Frames came.
+    /// Frames arrived.
     Frames(Vec<Incoming>),
     /// A peer's connection ended; libzmq does not say which peer's.
     SomePeerDisconnected,
@@ -24,7 +24,7 @@ pub(crate) enum ListenerEvent {
     Refused(Event),
 }
 
-/// Another key pair, and where to send the outcome.
+/// A new key pair for the listener, and where to report the result.
 pub(crate) type Rebind = (KeyPair, oneshot::Sender<Result<(), LinkError>>);
 
 /// The public key of the listener; `None` while it does not listen.
@@ -45,7 +45,7 @@ impl ServerKey {
     }
 }
 
-/// Listens with this pair; gives it back when the address cannot be had.
+/// Rebinds with this key pair; returns the pair if the address cannot be bound.
 async fn listen_with(
     router: &Router,
     key: KeyPair,
@@ -68,7 +68,7 @@ pub(crate) async fn run(
     mut rebinds: mpsc::Receiver<Rebind>,
     server_key: ServerKey,
 ) {
-    // A key pair that could not be put in use yet.
+    // A key pair whose rebind failed and will be retried.
     let mut failed: Option<KeyPair> = None;
     loop {
         let mut frames = Vec::new();

@@ -29,28 +29,28 @@ use crate::wire::Frame;
 pub(crate) use keys::Keys;
 pub(crate) use shared::Shared;
 
-/// Batches from sockets that wait for the driver.
+/// Capacity of each queue of socket events for the driver.
 const BATCHES: usize = 64;
 /// How long the last messages may take to be sent.
 const LINGER: Duration = Duration::from_millis(500);
-/// When all inbound connections are probed after one of them ended.
+/// Delays at which all incoming connections are probed after one of them closed.
 const PROBES: [Duration; 3] = [Duration::ZERO, Duration::from_millis(8), Duration::from_millis(25)];
 /// Longest time that a shutdown may wait.
 const LONGEST_DRAIN: Duration = Duration::from_secs(86_400);
-/// Links that are about to end are replaced within this time, or made again afterwards.
+/// Time allowed for replacing links before a key change. Any others are reestablished afterwards.
 const RENEW: Duration = Duration::from_secs(1);
-/// Interval between these checks.
+/// Interval between checks whether the links have been replaced.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
-/// Connections of ours over one link: each has three of the 1023 sockets that libzmq gives it.
+/// Maximum outgoing connections per `Link`: each uses three of the 1023 sockets that libzmq allows it.
 const DIALED: usize = 300;
-/// Refused connections of one host are logged at most once in this time.
+/// Refused connections are logged at most once per host in this interval.
 const LOG_REFUSED_EVERY: Duration = Duration::from_secs(1);
 
 /// A command from the application to the driver.
 #[derive(Debug)]
 pub(crate) enum Command {
     Listen(String, oneshot::Sender<Result<String, ClusterError>>),
-    /// The listening end's pair may have changed.
+    /// The listener's key pair may have changed.
     Rekey(oneshot::Sender<Result<(), ClusterError>>),
     Shutdown {
         drain: Duration,
@@ -60,7 +60,7 @@ pub(crate) enum Command {
 /// A connection in use.
 #[derive(Debug)]
 enum Connection {
-    /// Made by us. Dropping `stop` closes it.
+    /// Outgoing. Dropping `_stop` closes it.
     Dialed {
         node: Arc<str>,
         keys: Attempt,
@@ -68,11 +68,11 @@ enum Connection {
         sender: Option<DealerSender>,
         _stop: oneshot::Sender<()>,
     },
-    /// Made by the peer.
+    /// Incoming.
     Accepted { id: PeerId, key: Option<PublicKey> },
 }
 
-/// The listening end.
+/// Handles to the listening socket.
 #[derive(Debug)]
 struct Listening {
     sender: RouterSender,
@@ -83,7 +83,7 @@ struct Listening {
 
 pub(crate) struct Driver {
     shared: Arc<Shared>,
-    /// The first one listens; peers are dialed over each until it is full.
+    /// The first one also listens. Outgoing connections fill them in order.
     links: Vec<Arc<Link>>,
     connections: HashMap<Conn, Connection>,
     /// The peer behind a routing id: its connection, and the name that its key proved.
@@ -95,9 +95,9 @@ pub(crate) struct Driver {
     /// Version of the keys against which all links were checked.
     keys_version: u64,
     refused: HashMap<String, Instant>,
-    /// By when to stop waiting for acknowledgements.
+    /// Shutdown deadline: when to stop waiting for acknowledgements.
     ends_by: Option<Instant>,
-    /// Peers that we said goodbye to over their connections and that have not confirmed it; since when.
+    /// Incoming connections whose peer has not confirmed our goodbye yet, with the time at which it was sent.
     closing: HashMap<PeerId, Instant>,
 }
 
@@ -113,7 +113,7 @@ impl Driver {
         let name = format!("cluster-{}", shared.name);
         std::thread::Builder::new().name(name).spawn(move || {
             runtime.block_on(Self::run(Arc::clone(&shared), link, commands));
-            // Without waiting for a name server.
+            // Do not wait for pending DNS lookups.
             runtime.shutdown_background();
             shared.hub.close();
             shared.ended.store(true, SeqCst);
@@ -171,7 +171,7 @@ impl Driver {
 
     fn is_done(&self) -> bool {
         let (Some(by), now) = (self.ends_by, Instant::now()) else { return false };
-        // A connection that is closed with unread data loses what was written last.
+        // Closing a connection with unread data discards the last data written.
         let confirmed = self.closing.values().all(|since| now.duration_since(*since) > dialer::CLOSE_LINGER);
         now >= by || confirmed && self.shared.core().unacknowledged() == 0
     }
@@ -181,7 +181,7 @@ impl Driver {
         self.step();
         self.connections.clear();
         self.listening = None;
-        // Connections that were given up are sending their last words; a link closes when they are done.
+        // Dropped connections are still sending their last frames; a link closes when they are done.
         let by = Instant::now() + LINGER;
         for mut link in self.links {
             loop {
@@ -198,9 +198,9 @@ impl Driver {
         }
     }
 
-    /// A link with capacity for one more connection of ours.
+    /// A link with capacity for one more outgoing connection.
     fn link_with_capacity(&mut self) -> Result<Arc<Link>, LinkError> {
-        // Each connection of ours holds its link.
+        // Each outgoing connection holds a reference to its link.
         if let Some(link) = self.links.iter().find(|link| Arc::strong_count(link) <= DIALED) {
             return Ok(Arc::clone(link));
         }
@@ -245,7 +245,7 @@ impl Driver {
         Ok(address)
     }
 
-    /// Listens with the key pair that is in force now.
+    /// Rebinds the listener if its key pair has changed.
     fn rekey(&mut self, reply: oneshot::Sender<Result<(), ClusterError>>) {
         let server_key = match self.shared.keys().server_key() {
             Ok(server_key) => server_key,
@@ -257,13 +257,13 @@ impl Driver {
         }
         let (rebinds, shared) = (listening.rebinds.clone(), Arc::clone(&self.shared));
         tokio::spawn(async move {
-            // Links that peers made end with the old pair: others take their place first, where that can be.
+            // Rebinding closes incoming links, so first replace them with outgoing ones where possible.
             let begin = Instant::now();
             shared.with(Core::renew_accepted);
             while shared.core().is_renewing() && begin.elapsed() < RENEW {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
-            // The keys may have changed once more meanwhile.
+            // The keys may have changed again meanwhile.
             let server_key = shared.keys().server_key().unwrap_or(server_key);
             let (rebound, outcome) = oneshot::channel();
             let sent = rebinds.send((server_key, rebound)).await.is_ok();
@@ -336,7 +336,7 @@ impl Driver {
                 }
                 continue;
             }
-            // A routing id proves nothing: the name that the key of this very connection proved has to be the same.
+            // A routing id proves nothing: the name authenticated by this connection's key must match too.
             let known = self.accepted.get(&from.id).filter(|(_, known)| known == name).map(|(conn, _)| *conn);
             let conn = match known {
                 Some(conn) => conn,
@@ -358,7 +358,7 @@ impl Driver {
     fn on_refused(&mut self, event: &zmq_link::Event) {
         use zmq_link::EventKind::HandshakeFailed;
         use zmq_link::HandshakeFailure::{Auth, MechanismMismatch, WrongServerKey};
-        // Health checks and port scans only connect.
+        // Count only key failures: health checks and port scans just connect and close.
         if let HandshakeFailed(Auth { .. } | WrongServerKey | MechanismMismatch) = event.kind {
             self.shared.denied.fetch_add(1, SeqCst);
         }
@@ -378,7 +378,7 @@ impl Driver {
     }
 }
 
-/// What is wrong, as far as the dialing end can tell.
+/// Describes a key mismatch, as far as the dialing end can tell.
 pub(crate) fn describe_mismatch(mismatch: KeyMismatch) -> &'static str {
     match mismatch {
         KeyMismatch::OursRefused => {

@@ -1,4 +1,4 @@
-//! What the driver and the application's handles share.
+//! State shared between the driver and the application's handles.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -46,7 +46,7 @@ impl Waker {
         self.notify.notified().await;
     }
 
-    /// To be called before checking for work.
+    /// Clears the wake-up flag. Call it before checking for work.
     pub(crate) fn lower(&self) {
         self.raised.store(false, SeqCst);
     }
@@ -79,12 +79,12 @@ impl Shared {
         self.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locks changes of the configured peers. To be taken before the other locks.
+    /// Locks changes to the configured peers. Take it before the other locks.
     pub(crate) fn change(&self) -> MutexGuard<'_, ()> {
         self.change.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the core, and has the driver do what follows.
+    /// Changes the core, then wakes the driver to carry out the resulting actions.
     pub(crate) fn with<R>(&self, change: impl FnOnce(&mut Core, Time) -> R) -> R {
         let result = {
             let mut core = self.core();

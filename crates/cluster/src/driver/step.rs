@@ -10,15 +10,16 @@ use crate::core::{Action, Conn, Core, DialFailure, Room, Time};
 use crate::driver::{Connection, Driver, dialer};
 use crate::event::{Event, Level};
 
-/// Most messages delivered to the application in one step.
+/// Maximum number of messages delivered to the application in one step.
 const DELIVER: usize = 4096;
-/// Most data frames sent to each peer in one step.
+/// Maximum number of data frames sent to each peer in one step.
 const FRAMES: usize = 16;
 /// Retry interval while a socket is full.
 const SOCKET_RETRY_INTERVAL: Duration = Duration::from_millis(2);
-/// Longest sleep while a sender waits for a peer, so that a pause of this process is not taken for the peer's silence.
+/// Longest sleep while a sender is blocked, so that a pause of this process is not mistaken for a stalled
+/// peer.
 const BLOCKED_SENDER_INTERVAL: Duration = Duration::from_millis(5);
-/// Longest sleep. When the driver wakes up later, this process was stopped, and the clock leaves that time out.
+/// Longest sleep. If the driver wakes later, the process was suspended, and the clock skips that time.
 const LONGEST: Duration = Duration::from_secs(1);
 
 impl Driver {
@@ -62,7 +63,7 @@ impl Driver {
             (false, false) => next,
         };
         shared.clock.set_limit(next);
-        // Timers have a resolution of a millisecond: one that is early would cause an empty step.
+        // Timers have millisecond resolution: one that fires early would cause an empty step.
         let wait = next.saturating_sub(now);
         if self.ends_by.is_some() { wait.min(Duration::from_millis(2)) } else { wait }
     }
@@ -104,7 +105,7 @@ impl Driver {
         more && capacity.messages == 0
     }
 
-    /// Whether the sockets took all that was offered.
+    /// Sends data frames. Returns whether the sockets accepted all of them.
     fn transmit(&self, core: &mut Core, now: Time) -> bool {
         let (mut failed, mut all_taken) = (Vec::new(), true);
         core.transmit(FRAMES, |conn, frame| match self.send(conn, frame) {

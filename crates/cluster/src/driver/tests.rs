@@ -1,4 +1,4 @@
-//! Frames as they come from the listening socket.
+//! Tests of how the driver handles frames and events from the listening socket.
 
 use zmq_link::{Multipart, Peer};
 
@@ -29,7 +29,7 @@ fn driver(peers: &[&str]) -> Driver {
     }
 }
 
-/// A peer that takes the routing id of one that was there before is not taken for it.
+/// A peer that reuses an earlier peer's routing id is not mistaken for that peer.
 #[test]
 fn name_of_a_sender_is_that_of_its_key() {
     let mut driver = driver(&["n2", "n3"]);

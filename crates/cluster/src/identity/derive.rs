@@ -1,7 +1,7 @@
-//! From a secret to the key pair of a name.
+//! Key derivation: from a shared secret and a node name to that node's key pair.
 //!
-//! Argon2id stretches the secret once, slowly, whatever the number of nodes. Its output and the name give the 32
-//! secret bytes of the name's pair, by the one-step derivation of NIST SP 800-56C with SHA-256.
+//! Argon2id stretches the secret once, slowly, regardless of the number of nodes. The one-step derivation of
+//! NIST SP 800-56C with SHA-256 then turns its output and the name into the node's 32-byte secret key.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,15 +11,15 @@ use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 use zmq_link::{KeyError, KeyPair};
 
-/// Changes with the derivation: nodes that differ in it do not know each other.
+/// Versions the derivation: nodes with different salts do not recognize each other.
 const SALT: &[u8] = b"muster cluster secret v1";
 const CONTEXT: &[u8] = b"muster cluster node key v1\0";
 /// 19 MiB, two passes, one lane: about 20 ms a guess.
 const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
 const LANES: u32 = 1;
-/// Allocators get a piece of this size from the system, and give it back when it is freed; of smaller ones they keep
-/// much. Only what is written to takes memory.
+/// Allocators map a block of this size directly from the system and return it when freed, whereas they retain
+/// much of smaller ones. Only the pages that are written use memory.
 const FROM_SYSTEM: usize = 3 << 30;
 
 fn memory(blocks: usize) -> Vec<Block> {
@@ -30,11 +30,12 @@ fn memory(blocks: usize) -> Vec<Block> {
     memory
 }
 
-/// Makes a key of a secret, slowly: about 20 ms and 19 MiB for each guess. Another salt gives another key.
+/// Derives a key from a secret, deliberately slowly: about 20 ms and 19 MiB per guess. Each salt gives a
+/// different key.
 ///
 /// # Errors
 ///
-/// When Argon2 refuses, as it does for a salt of less than 8 bytes.
+/// When Argon2 fails, as it does for a salt shorter than 8 bytes.
 pub fn stretch<const BYTES: usize>(
     secret: &str,
     salt: &[u8],
@@ -47,7 +48,7 @@ pub fn stretch<const BYTES: usize>(
     Ok(key)
 }
 
-/// What a secret became, from which each name's pair is made.
+/// A stretched secret, from which each node's key pair is derived.
 #[derive(Clone)]
 pub(super) struct Master(Arc<Zeroizing<[u8; 32]>>);
 
@@ -57,7 +58,7 @@ impl Master {
         Ok(Self(Arc::new(stretch(secret, SALT)?)))
     }
 
-    /// The pair of the node of this name.
+    /// Derives the key pair of the named node.
     pub(super) fn pair(&self, name: &str) -> Result<KeyPair, KeyError> {
         let mut hash = Sha256::new();
         hash.update(1_u32.to_be_bytes());

@@ -9,29 +9,29 @@ use crate::identity::derive::Master;
 
 /// Shortest secret, in bytes.
 const SHORTEST: usize = 16;
-/// Most secrets of a ring.
+/// Maximum number of secrets in a keyring.
 const MOST: usize = 16;
 
-/// The keys that were made of the secrets, in their order.
+/// The keys derived from the shared secrets, in the same order.
 #[derive(Debug, Clone)]
 pub struct Keyring {
     pub(super) masters: Vec<Master>,
 }
 
 impl Keyring {
-    /// The ring of these secrets. Takes about 20 ms for each.
+    /// Builds a keyring from these secrets. Takes about 20 ms for each.
     ///
     /// # Errors
     ///
-    /// When there is none, or more than 16, one is shorter than 16 bytes, or twice there. Lines in errors are
-    /// counted from 1, as if each secret were a line.
+    /// When there are no secrets or more than 16, or one is shorter than 16 bytes or listed twice. Errors
+    /// number the secrets from 1, as if each were a line.
     pub fn new<S: AsRef<str>>(secrets: impl IntoIterator<Item = S>) -> Result<Self, KeyringError> {
         let secrets = secrets.into_iter().map(|secret| Zeroizing::new(secret.as_ref().to_owned()));
         Self::of((1..).zip(secrets).collect())
     }
 
-    /// The ring of a file's text: one secret a line, spaces around it left out; empty lines and lines that begin
-    /// with `#` are none.
+    /// Parses the text of a secret file: one secret per line, trimmed. Empty lines and lines that begin with
+    /// `#` are skipped.
     ///
     /// # Errors
     ///
@@ -41,20 +41,20 @@ impl Keyring {
         Self::of(secrets.map(|(line, secret)| (line, Zeroizing::new(secret.to_owned()))).collect())
     }
 
-    /// Reads a file.
+    /// Reads and parses a secret file.
     ///
     /// # Errors
     ///
-    /// When it cannot be read, when others than its owner may read or change it, and as [`Keyring::new`].
+    /// When the file cannot be read or other users can read or change it, and as [`Keyring::new`].
     pub fn read(path: &Path) -> Result<Self, KeyringError> {
         Self::parse(&Self::text(path)?)
     }
 
-    /// The text of a file that only its owner may read and change, for [`Keyring::parse`].
+    /// Reads the text of a private secret file, for [`Keyring::parse`].
     ///
     /// # Errors
     ///
-    /// When it cannot be read, or others than its owner may read or change it.
+    /// When the file cannot be read, or other users can read or change it.
     pub fn text(path: &Path) -> Result<Zeroizing<String>, KeyringError> {
         Ok(text_file::secret::private_text(path)?)
     }
@@ -87,7 +87,7 @@ impl Keyring {
         self.masters.len()
     }
 
-    /// Whether it has none, which cannot be.
+    /// Always false: a keyring has at least one secret.
     pub fn is_empty(&self) -> bool {
         self.masters.is_empty()
     }

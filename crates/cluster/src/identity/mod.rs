@@ -13,7 +13,7 @@ use crate::node::Node;
 pub use derive::stretch;
 pub use keyring::Keyring;
 
-/// What proves this node's name to others, and theirs to it.
+/// The credentials with which this node and its peers authenticate each other.
 ///
 /// With a keyring, every node that has the secret can derive every node's key: names are safe from outsiders, not
 /// from members. With a key per node and the peers' public keys pinned, they are safe from members too.
@@ -36,36 +36,36 @@ impl Identity {
         Self { keyring: Some(keyring), key: None }
     }
 
-    /// This node has a key of its own; its peers' keys have to be given with them.
+    /// This node has its own key; each peer's public key must be configured with that peer.
     pub fn own_key(key: KeyPair) -> Self {
         Self { keyring: None, key: Some(key) }
     }
 
-    /// A key of its own, and a keyring for those peers whose keys are not given.
+    /// Adds this node's own key. The keyring still covers peers whose keys are not configured.
     #[must_use]
     pub fn with_key(mut self, key: KeyPair) -> Self {
         self.key = Some(key);
         self
     }
 
-    /// Whether there is anything to prove the name with.
+    /// Whether there is a keyring or a key.
     pub(crate) fn is_some(&self) -> bool {
         self.keyring.is_some() || self.key.is_some()
     }
 
-    /// The pair that the listening end has.
+    /// The listener's key pair.
     pub(crate) fn server_key(&self, name: &str) -> Result<KeyPair, NodeError> {
         self.own(name, 0)
     }
 
-    /// All keys that are this node's own.
+    /// All public keys of this node.
     pub(crate) fn owns(&self, name: &str) -> Result<Vec<PublicKey>, NodeError> {
         let secrets = self.keyring.as_ref().map_or(0, Keyring::len);
         let count = if self.key.is_some() { 1 } else { secrets };
         (0..count).map(|at| Ok(self.own(name, at)?.public())).collect()
     }
 
-    /// Whether the node of this name, with this identity, has this key.
+    /// Whether `key` is one of the keys that this identity gives the named node.
     pub fn has_key(&self, name: &str, key: &PublicKey) -> bool {
         self.owns(name).is_ok_and(|keys| keys.contains(key))
     }
@@ -89,7 +89,7 @@ impl Identity {
         keys.collect::<Result<_, zmq_link::KeyError>>().map_err(|reason| failed(&node.name, &reason))
     }
 
-    /// What to dial this peer with, one after the other: each secret in turn.
+    /// The keys to try when dialing this peer: each secret in turn.
     pub(crate) fn attempts(&self, own: &str, node: &Node) -> Result<Vec<Attempt>, NodeError> {
         let servers = self.accepts(node)?;
         let secrets = self.keyring.as_ref().map_or(1, |ring| ring.masters.len());

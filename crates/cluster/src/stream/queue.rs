@@ -1,4 +1,4 @@
-//! The queue of one reader: bounded; what is left out is reported as a gap.
+//! One reader's bounded event queue. Dropped events are reported as a gap.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,11 +7,11 @@ use std::task::Waker;
 use crate::event::Event;
 use crate::settings::MESSAGE_COST;
 
-/// Events that do not hold their senders back wait up to this many beside those that do; then members and the quorum
-/// are reported in their latest state, and other events are counted and reported as a gap.
+/// Maximum number of queued events besides messages and calls. Beyond it, members and the quorum collapse to
+/// their latest state, and other events are dropped and reported as a gap.
 pub(super) const MAX_OTHER_EVENTS: usize = 4096;
 
-/// What a stream is for.
+/// Which events a stream carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Topic {
     All,
@@ -52,14 +52,14 @@ pub(super) struct Queue {
 #[derive(Debug, Default)]
 pub(super) struct QueueState {
     events: VecDeque<Event>,
-    /// Messages and calls among them.
+    /// Number of messages and calls in `events`.
     pub(super) messages: usize,
     pub(super) bytes: usize,
     /// The quorum that the reader knows.
     quorum: Option<bool>,
     left_out: u64,
     pub(super) closed: bool,
-    /// Messages wait until there is capacity.
+    /// Messages may be waiting for capacity: the next read wakes the driver.
     pub(super) starved: bool,
     pub(super) waker: Option<Waker>,
 }
@@ -73,7 +73,7 @@ impl Queue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds what it wants, and wakes its reader once.
+    /// Adds the events that match the topic, and wakes the reader once.
     pub(super) fn add(&self, events: impl IntoIterator<Item = Event>) {
         let waker = {
             let mut state = self.lock();
@@ -99,7 +99,7 @@ impl Queue {
     }
 }
 
-/// What an event takes of the capacity that its sender was given; `None`: its sender needs none.
+/// Buffer bytes that a message or call occupies; `None` for events that cause no back-pressure.
 fn cost(event: &Event) -> Option<usize> {
     let (label, payload) = match event {
         Event::Message(message) => (message.content_type.as_deref(), &message.payload),
@@ -136,15 +136,15 @@ impl QueueState {
         self.events.push_back(event);
     }
 
-    /// Whether an event is kept though the queue is full. The latest state of members and the quorum is, in place of
-    /// earlier ones: that adds at most one event for each name, and one for the quorum.
+    /// Whether to keep an event although the queue is full. The latest state of members and the quorum is
+    /// kept in place of earlier ones, which adds at most one event per name and one for the quorum.
     fn is_kept(&mut self, event: &Event) -> bool {
         let last = |predicate: &dyn Fn(&Event) -> bool| self.events.iter().rposition(predicate);
         match event {
             Event::Join(name) | Event::Leave(name) => match last(&|event| who(event) == Some(name)) {
                 // A reader of joins alone, or of leaves alone, has this event already.
                 Some(at) if self.events[at] == *event => false,
-                // The node is again what the reader takes it for.
+                // The two events cancel out: the node is back in the state that the reader knows.
                 Some(at) => {
                     self.events.remove(at);
                     self.left_out += 1;

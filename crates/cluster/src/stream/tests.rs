@@ -1,4 +1,4 @@
-//! Readers that are slow, late, gone.
+//! Tests of slow, late and dropped readers.
 
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
@@ -71,7 +71,7 @@ fn joins_leaves_and_quorum_alternate_for_a_slow_reader() {
         (hub.open(Topic::All), joins(hub.open(Topic::Joins)), leaves(hub.open(Topic::Leaves)));
     let mut quorums = quorums(hub.open(Topic::Quorum));
     (0..3).for_each(|_| drop(all.try_next()));
-    // Both flap, n1 is a member at last and n2 is not.
+    // Both flap; in the end n1 is a member and n2 is not.
     for _ in 0..MAX_OTHER_EVENTS {
         hub.publish(vec![Event::Leave(name(1)), Event::Leave(name(2)), Event::Quorum(false)]);
         hub.publish(vec![Event::Join(name(1)), Event::Join(name(2)), Event::Quorum(true)]);

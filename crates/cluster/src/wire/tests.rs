@@ -1,4 +1,4 @@
-//! Frames that come back, and what is none.
+//! Tests of frame round trips and malformed input.
 
 use proptest::prelude::*;
 

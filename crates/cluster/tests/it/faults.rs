@@ -1,4 +1,4 @@
-//! Links that are cut, healed, silent.
+//! Network and process faults: links that are cut, healed or silent, and suspended nodes.
 
 use std::time::{Duration, Instant};
 
@@ -8,17 +8,17 @@ use testkit::{FaultLink, Rng, eventually};
 use crate::harness::{LIMIT, builder, full, listening, members, next, quick};
 use crate::processes::{Cluster, WINDOW};
 
-/// A number of the environment: the long form of a test has a larger one.
+/// A number from the environment, which the long form of a test raises.
 fn number(name: &str, usual: usize) -> usize {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(usual)
 }
 
-/// One that soon notices silence.
+/// A node with a short read timeout.
 fn alert(name: &str) -> Builder {
     builder(name).settings(Settings { read_timeout: Duration::from_secs(2), ..quick() })
 }
 
-/// Two nodes whose every way to each other is a breakable link.
+/// Two nodes that reach each other only through breakable links.
 async fn linked() -> (Manager, Manager, [FaultLink; 2]) {
     let (n1, one) = listening(alert("n1")).await;
     let (n2, two) = listening(alert("n2")).await;
@@ -94,7 +94,7 @@ async fn raised_read_timeout_holds_for_established_links() {
     }
     let (mut leaves, mut messages) = ([n1.node_leave(), n2.node_leave()], n2.from_cluster());
     links.iter().for_each(FaultLink::blackhole);
-    // More than twice the read timeout that they began with.
+    // More than twice their initial read timeout.
     tokio::time::sleep(Duration::from_secs(5)).await;
     links.iter().for_each(FaultLink::heal);
     n1.to_node("n2", "x").await.unwrap();
@@ -102,7 +102,7 @@ async fn raised_read_timeout_holds_for_established_links() {
     assert!(leaves.iter_mut().all(|leaves| leaves.try_next().is_none()));
 }
 
-/// Three nodes, and the breakable links by which each reaches each other.
+/// Three nodes, with a breakable link for each direction between each pair.
 async fn three() -> (Vec<Manager>, Vec<(usize, usize, FaultLink)>) {
     let mut nodes = Vec::new();
     for name in ["n1", "n2", "n3"] {
@@ -117,7 +117,7 @@ async fn three() -> (Vec<Manager>, Vec<(usize, usize, FaultLink)>) {
     (nodes.into_iter().map(|(manager, _)| manager).collect(), links)
 }
 
-/// What the events of a node said of its quorum, and how many members it had when they said so.
+/// A node's quorum events, each with the number of members at that time.
 fn quorums(events: &mut Events, members: &mut usize) -> Vec<(bool, usize)> {
     let mut reported = Vec::new();
     while let Some(event) = events.try_next() {
@@ -160,8 +160,8 @@ async fn partitioned_minority_has_no_quorum_until_it_rejoins() {
     println!("kills={rounds}");
 }
 
-/// Sends so many of so many bytes from n1, or from all three, and sees that each has all of the others'. Gives a sentence
-/// on how long that took.
+/// Sends `count` messages of `bytes` bytes from n1, or from all three nodes, and checks that each node gets
+/// all of the others' messages. Returns a line with the time taken.
 async fn all_arrive(count: usize, bytes: usize, senders: usize) -> String {
     let usual = quick();
     let window_messages = number("MUSTER_WINDOW", usual.window_messages);
@@ -187,7 +187,7 @@ async fn all_arrive(count: usize, bytes: usize, senders: usize) -> String {
         }
         lost
     };
-    // What comes to n1 itself.
+    // The messages that n1 itself receives.
     let reading = async {
         let (mut batch, mut came) = (Vec::new(), 0);
         let mut last = std::collections::BTreeMap::new();
@@ -205,7 +205,7 @@ async fn all_arrive(count: usize, bytes: usize, senders: usize) -> String {
     let (lost, ()) = tokio::join!(sending, reading);
     assert_eq!(lost, 0, "not taken: somebody had no processor for 130 ms, and the windows were full");
     for at in 0..2 {
-        // One who floods has only the others'.
+        // A sender does not receive its own messages.
         let others = if at + 1 < senders { senders - 1 } else { senders };
         let expected = (others * count) as u64;
         eventually("all to arrive", LIMIT * 30, async || {
@@ -230,8 +230,8 @@ async fn all_arrive(count: usize, bytes: usize, senders: usize) -> String {
     )
 }
 
-/// The long form: `MUSTER_MESSAGES=1000000`, of 64 bytes, and a fifth of that of 1 KiB. On a machine that is so busy that
-/// a receiver is stalled at times, `MUSTER_WINDOW=1000000` keeps as many messages for it.
+/// Long form: `MUSTER_MESSAGES=1000000` messages of 64 bytes, and a fifth as many of 1 KiB. If the machine is
+/// so busy that receivers stall, `MUSTER_WINDOW=1000000` makes the windows hold that many messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_message_between_processes_is_missing() {
     let count = number("MUSTER_MESSAGES", 20_000);
@@ -243,7 +243,7 @@ async fn no_message_between_processes_is_missing() {
     println!("kills=0");
 }
 
-/// How late a sleep of a millisecond ends on this machine, at the latest, until this is dropped.
+/// Measures the worst wake-up delay of a 1 ms sleep on this machine, until it is dropped.
 struct WakeUps(std::sync::Arc<std::sync::atomic::AtomicU64>, std::sync::Arc<()>);
 
 impl WakeUps {
@@ -268,8 +268,8 @@ impl WakeUps {
     }
 }
 
-/// Stops one receiver again and again while messages flow; gives the longest pause at the other one, and a sentence. `count` messages
-/// are sent at a time, with `rest` behind them.
+/// Repeatedly suspends one receiver while messages flow. Returns the longest pause at the other receiver, and
+/// a summary line. Messages are sent in bursts of `count`, with a pause of `rest` after each.
 async fn longest_pause(settings: Settings, count: usize, rest: Duration) -> (Duration, String) {
     let rounds = number("MUSTER_KILLS", 2);
     let cluster = Cluster::start(settings).await;
@@ -312,8 +312,8 @@ async fn longest_pause(settings: Settings, count: usize, rest: Duration) -> (Dur
     (pause, summary)
 }
 
-/// Less than it would be if the others had to wait until one that is stopped is given up. `MUSTER_GAP_MS=150` is for a
-/// machine with nothing else to do.
+/// The longest pause allowed: shorter than waiting for the suspended node to time out. Use
+/// `MUSTER_GAP_MS=150` on an idle machine.
 fn bound() -> Duration {
     testkit::scaled(Duration::from_millis(number("MUSTER_GAP_MS", 4000) as u64))
 }

@@ -1,4 +1,4 @@
-//! Managers on loopback, and their streams read to the end.
+//! Test helpers: managers on loopback, and waits on their streams.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use testkit::eventually;
 pub(crate) const SECRET: &str = "a secret of the tests, long enough";
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 
-/// Short times, so that tests do not wait; but nobody is taken for gone who has no processor for a while.
+/// Short intervals keep tests fast, but the read timeout is long enough for a node that briefly gets no CPU.
 pub(crate) fn quick() -> Settings {
     Settings {
         ping_interval: Duration::from_millis(200),
@@ -28,7 +28,7 @@ pub(crate) async fn listening(builder: Builder) -> (Manager, String) {
     (manager, addr)
 }
 
-/// So many managers, `n1` first, that all know each other.
+/// A full mesh of `count` managers, `n1` first.
 pub(crate) async fn mesh(count: usize) -> Vec<Manager> {
     let mut nodes = Vec::new();
     for at in 1..=count {
@@ -57,7 +57,7 @@ pub(crate) async fn full(managers: &[&Manager]) {
     .await;
 }
 
-/// Waits for the first event that this finds something in.
+/// Waits for the first event for which `find` returns a value.
 pub(crate) async fn wait_for<T>(events: &mut Events, what: &str, find: impl Fn(&Event) -> Option<T>) -> T {
     let search = async {
         loop {
@@ -72,7 +72,7 @@ pub(crate) async fn wait_for<T>(events: &mut Events, what: &str, find: impl Fn(&
         .unwrap_or_else(|_| panic!("waited in vain for: {what}"))
 }
 
-/// The next message, in time.
+/// The next message; panics on a timeout.
 pub(crate) async fn next(messages: &mut Stream<Message>) -> Message {
     let waited = tokio::time::timeout(testkit::scaled(LIMIT), messages.next()).await;
     waited.expect("a message in time").expect("the stream goes on")

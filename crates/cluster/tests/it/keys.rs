@@ -1,4 +1,4 @@
-//! Secrets, keys, and who is refused.
+//! Authentication: secrets, keys, rotation and refusals.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,8 @@ async fn wrong_secret_is_refused_and_logged_on_both_sides_with_back_off() {
         wait_for(&mut one, "the dialing end says so", |event| line(event).filter(|line| line.contains("n2")))
             .await;
     assert!(dialer.contains(&nodes[1].1), "the peer's address: {dialer}");
-    // With its address: a connection that fails fast may be gone before libzmq's is asked for; then the next one has it.
+    // Wait for a line with the address. A connection that fails fast may close before its address is looked
+    // up; a later attempt then has it.
     wait_for(&mut two, "the listening end says so", |event| {
         line(event).filter(|line| line.starts_with("refused") && line.contains("127.0.0.1"))
     })
@@ -68,7 +69,7 @@ async fn a_key_per_node_binds_a_name_against_members_too() {
     n1.add_node(Node::new("n2", two.clone()).with_key(k2.public())).unwrap();
     n2.add_node(Node::new("n1", one.clone()).with_key(k1.public())).unwrap();
     full(&[&n1, &n2]).await;
-    // Another one that calls itself n1, with a key of its own.
+    // An impostor that calls itself n1, with a different key.
     let liar = own("n1", &k3).start().unwrap();
     liar.add_node(Node::new("n2", two).with_key(k2.public())).unwrap();
     let mut events = liar.events();
@@ -116,7 +117,7 @@ async fn secrets_rotate_under_traffic_and_nothing_is_lost() {
             assert_eq!((message.sequence, message.missed), (sequence, 0));
         }
     }
-    // The old secret opens nothing any more.
+    // The old secret no longer grants access.
     let old = Identity::shared(Keyring::new([SECRET]).unwrap());
     let findings = probe("n1", &old, &Node::new("n2", nodes[1].1.clone()), LIMIT).await.unwrap();
     assert_eq!(findings[0].verdict, Verdict::OtherKeyThere);
@@ -185,7 +186,7 @@ async fn silent_and_foreign_connections_delay_no_peer() {
 
 #[tokio::test]
 async fn a_link_ends_with_the_keys_that_it_was_made_with() {
-    // The dialing end gives up its secret, then the listening end.
+    // First the dialing end replaces its secret, then the listening end.
     for at in [0, 1] {
         let nodes = mesh(2).await;
         full(&[&nodes[0], &nodes[1]]).await;
@@ -197,7 +198,7 @@ async fn a_link_ends_with_the_keys_that_it_was_made_with() {
         nodes[1 - at].set_keyring(Keyring::new([OTHER]).unwrap()).await.unwrap();
         full(&[&nodes[0], &nodes[1]]).await;
     }
-    // Another key is given for the peer, at the dialing end, then at the listening one.
+    // The peer's configured key changes, first at the dialing end, then at the listening end.
     for at in [0, 1] {
         let nodes = mesh(2).await;
         full(&[&nodes[0], &nodes[1]]).await;
@@ -218,7 +219,7 @@ async fn a_secret_that_is_no_longer_the_first_cuts_nothing() {
     let (n1, _) = listening(builder("n1")).await;
     let (n2, two) = listening(builder("n2")).await;
     n1.add_node(Node::new("n2", two)).unwrap();
-    // The link is n1's: one that came in at the old key ends with it.
+    // Only n1 can dial, so the link is incoming at n2 and closes with n2's old key.
     n2.add_node(Node::new("n1", "tcp://127.0.0.1:1")).unwrap();
     full(&[&n1, &n2]).await;
     let mut leaves = n1.node_leave();
@@ -284,12 +285,12 @@ async fn doctor_recognizes_what_is_no_node() {
                 }
             }
         });
-        // What only a second look tells takes it to the end.
+        // Keep it short: a case that only the greeting check decides uses up the whole timeout.
         let within = Duration::from_secs(if answer.is_some() { 3 } else { 1 });
         let findings = probe("n1", &identity, &node, within).await.unwrap();
         assert_eq!(findings[0].verdict, expected, "{answer:?}");
     }
-    // A socket of ZeroMQ that does not encrypt.
+    // A ZeroMQ socket without encryption.
     let link = zmq_link::Link::start("plain").unwrap();
     let options = zmq_link::RouterOptions::new("plain", "tcp://127.0.0.1:0", zmq_link::Security::PlainText);
     let router = link.router(options).await.unwrap();
@@ -325,7 +326,7 @@ async fn secrets_and_peers_change_together_or_not_at_all() {
     let (n3, three) = listening(builder("n3")).await;
     n3.add_node(Node::new("n1", one)).unwrap();
     n1.add_node(Node::new("n3", three)).unwrap();
-    // The old secret is still the one that counts.
+    // The old secret still applies.
     full(&[&n1, &n3]).await;
     n1.reconfigure(other(), &["n3".into()], vec![Node::new("n2", two)]).await.unwrap();
     full(&[&n1, &n2]).await;

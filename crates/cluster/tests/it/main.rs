@@ -1,4 +1,4 @@
-//! Managers over real sockets, and their rules without any.
+//! Integration tests: managers over real sockets, and the core in a simulation.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, helpers included")]
 

@@ -1,4 +1,4 @@
-//! Who is there, and whether that is enough.
+//! Membership and quorum.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ async fn three_nodes_join_have_a_quorum_and_leave_at_once() {
 #[tokio::test]
 async fn joins_and_leaves_alternate_and_late_reader_begins_with_current_state() {
     let nodes = mesh(2).await;
-    // Its status says so a moment before the event.
+    // The status shows the join slightly before the event is published.
     assert_eq!(nodes[0].node_join().next().await.as_deref(), Some("n2"));
     let mut events = nodes[0].events();
     assert_eq!(events.next().await, Some(Event::Join("n2".into())));
@@ -90,7 +90,8 @@ async fn manual_reconnect_loses_no_member_and_no_message() {
         assert_eq!((message.sequence, message.missed), (sequence, 0));
     }
     full(&[&nodes[0], &nodes[1]]).await;
-    // A machine under load may take longer than the grace; then it left and joined, which is right as well.
+    // Under load a reconnect may exceed the grace period; the peer then leaves and rejoins, which is also
+    // correct.
     println!("leaves in ten reconnects: {}", std::iter::from_fn(|| leaves.try_next()).count());
 }
 
@@ -112,7 +113,7 @@ async fn nodes_are_added_and_removed_at_run_time() {
 
 #[tokio::test]
 async fn changed_address_or_key_ends_current_dial_attempt() {
-    // Takes connections and says nothing, for ever.
+    // Accepts connections and never answers.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let nowhere = format!("tcp://{}", silent.local_addr().unwrap());
     let (interval, timeout) = (Duration::from_secs(30), Duration::from_secs(600));
@@ -125,7 +126,7 @@ async fn changed_address_or_key_ends_current_dial_attempt() {
     let _taken = silent.accept().unwrap();
     n1.add_node(Node::new("n2", two.as_str())).unwrap();
     full(&[&n1, &n2]).await;
-    // With a wrong key it is refused, and would be dialed again in a minute.
+    // With a wrong key n1 is refused, and would redial only after a minute.
     let other = KeyPair::generate().unwrap();
     let mut events = n1.events();
     n1.add_node(Node::new("n2", two.as_str()).with_key(other.public())).unwrap();
@@ -142,7 +143,7 @@ async fn changed_address_or_key_ends_current_dial_attempt() {
 async fn goodbye_does_not_wait_for_hanging_peer() {
     let nodes = mesh(3).await;
     full(&nodes.iter().collect::<Vec<_>>()).await;
-    // Nobody reads at n3: what is for it stays unacknowledged.
+    // n3 has no reader, so its messages stay unacknowledged.
     let _reader = nodes[1].from_cluster();
     nodes[0].to_cluster("x").await.unwrap();
     let mut leaves = [nodes[1].node_leave(), nodes[2].node_leave()];
@@ -164,7 +165,7 @@ async fn hundreds_of_peers_are_configured_at_once_and_all_are_dialed() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: limit, maximum: limit }).unwrap();
-    // More than the sockets of one of libzmq's contexts are enough for.
+    // More peers than one libzmq context has sockets for.
     const PEERS: usize = 400;
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = format!("tcp://{}", silent.local_addr().unwrap());
@@ -183,7 +184,7 @@ async fn hundreds_of_peers_are_configured_at_once_and_all_are_dialed() {
 
 #[tokio::test]
 async fn one_reachable_side_is_enough() {
-    // n2 is dialed by n1, as the lower name; here only n2 can reach n1.
+    // Normally n1, the lower name, dials n2; here only n2 can reach n1.
     let (n1, one) = listening(builder("n1")).await;
     let (n2, _) = listening(builder("n2")).await;
     n1.add_node(Node::new("n2", "tcp://127.0.0.1:1")).unwrap();

@@ -1,4 +1,4 @@
-//! Messages: to all, to one, many, and to a reader that is slow.
+//! Messages: broadcasts, direct messages, high volume and slow readers.
 
 use std::time::Duration;
 
@@ -106,7 +106,7 @@ async fn slow_reader_stays_a_member_and_learns_what_it_missed() {
             lost += 1
         }
         if sent == 10 {
-            // Later, these would free capacity behind the first loss.
+            // If these acknowledgements came later, they would free capacity after the first loss.
             eventually("what n2 holds is acknowledged", LIMIT, async || {
                 (n1.status()[0].queue == 0).then_some(())
             })
@@ -119,13 +119,13 @@ async fn slow_reader_stays_a_member_and_learns_what_it_missed() {
         _ => None,
     });
     assert_eq!(&*undelivered.await.node, "n2");
-    // Nothing is acknowledged for longer than the read timeout, and it stays a member.
+    // n2 acknowledges nothing for longer than the read timeout, yet stays a member.
     tokio::time::sleep(read_timeout + Duration::from_millis(500)).await;
     assert_eq!((members(&n1), members(&n2)), (1, 1));
     for _ in 0..kept {
         assert_eq!(next(&mut messages).await.missed, 0);
     }
-    // While the acknowledgements of these are on their way, it still counts as stalled with a full window.
+    // Until these acknowledgements arrive, n2 still counts as stalled with a full window.
     let last = eventually("capacity at the sender", LIMIT, async || {
         let receipt = n1.to_cluster("after the gap").await.unwrap();
         lost += receipt.undelivered.len() as u64;
@@ -165,7 +165,7 @@ async fn full_window_causes_back_pressure_while_the_peer_acknowledges() {
     });
     let mut lost = 0;
     for text in std::iter::repeat_n("x", 1500).chain(["last"]) {
-        // A machine that gives n2 no processor for 50 ms makes it a stalled one.
+        // n2 counts as stalled if it gets no CPU for 50 ms.
         while !n1.to_cluster(text).await.unwrap().undelivered.is_empty() {
             lost += 1;
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -1,4 +1,4 @@
-//! Members as processes of their own: killed, stopped, left.
+//! Members in separate processes, which are killed, suspended or shut down.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -13,7 +13,8 @@ fn program() -> PathBuf {
     own.ancestors().nth(2).unwrap().join("examples/cluster-member")
 }
 
-/// With a message each 10 ms it is full when a receiver has stood for 3 s, and not when one had no processor for a while.
+/// At one message per 10 ms, this window fills when a receiver is suspended for 3 s, but not when it briefly
+/// gets no CPU.
 pub(crate) const WINDOW: usize = 300;
 
 pub(crate) struct Cluster {
@@ -47,7 +48,7 @@ impl Cluster {
             self.n1.status().iter().all(|node| node.status == Status::Online).then_some(())
         })
         .await;
-        // And of each other.
+        // n2 and n3 must also see each other.
         self.printed(0, "join n3").await;
         self.printed(1, "join n2").await;
     }
@@ -57,7 +58,7 @@ impl Cluster {
         eventually(format!("it prints {start:?}"), LIMIT, async || find()).await
     }
 
-    /// A number of what a member reports.
+    /// Requests a member's report and returns one of its figures.
     pub(crate) async fn report(&self, at: usize, what: &str) -> u64 {
         let name = ["n2", "n3"][at];
         let before = self.others[at].stdout().len();

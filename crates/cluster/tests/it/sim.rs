@@ -1,4 +1,4 @@
-//! The rules without sockets: many nodes, a network that loses, delays, cuts and holds back, and every seed again.
+//! Deterministic simulation of the core: many nodes on a network that loses, delays, cuts and holds frames.
 
 mod check;
 mod event_queue;

@@ -1,4 +1,4 @@
-//! What is sent, sent again, held and given up.
+//! Tests of sending, resending, back-pressure and loss.
 
 use super::*;
 
@@ -120,7 +120,7 @@ fn a_stall_is_counted_from_the_last_progress() {
     assert!(stream.is_stalled(at(1050), Duration::ZERO));
     assert!(!stream.is_stalled(at(1079), at(30)), "a far peer has longer");
     stream.ack(1, at(1060)).unwrap();
-    // It took 60 ms: twice that is more than is ever added, which is 80 ms.
+    // The acknowledgement took 60 ms. Twice that exceeds the cap, so 80 ms are added.
     assert!(!stream.is_stalled(at(1189), Duration::ZERO));
     assert!(stream.is_stalled(at(1190), Duration::from_secs(1)));
 }
@@ -163,7 +163,7 @@ fn half_of_the_window_is_for_a_stall_and_is_free_again_after_it() {
     };
     assert_eq!(fill(&mut stream, true), 50);
     assert_eq!(fill(&mut stream, false), 100);
-    // Senders go on meanwhile, half as fast as it acknowledges.
+    // Meanwhile senders continue at half the rate at which the peer acknowledges.
     for round in 1..=10 {
         stream.ack(round * 10, NOW).unwrap();
         assert_eq!(fill(&mut stream, true), 100 - 5 * round as usize);

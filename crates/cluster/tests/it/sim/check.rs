@@ -9,10 +9,10 @@ use cluster::{Event, Message, Names, Receipt, Target};
 
 use super::world::{Observation, World};
 
-/// The read timeout of the worlds.
+/// The read timeout used in the simulation.
 const READ_TIMEOUT: Duration = Duration::from_millis(1000);
 
-/// One run of a sender, and the name of a receiver.
+/// A sender, its run, and a receiver.
 type Stream = (usize, u32, usize);
 
 #[derive(Debug, Default)]
@@ -72,7 +72,7 @@ impl Check {
             for (at, node) in world.nodes.iter().enumerate() {
                 let runs = node.is_up && !node.frozen && world.now - node.runs_since > READ_TIMEOUT;
                 let sees = self.views.get(&(at, node.run)).is_some_and(|view| view.members.contains(&name));
-                // What it had sent before it hung, and came late, counts as a sign of life.
+                // Frames that it sent before it hung count as a sign of life if they arrive late.
                 let sees = sees && !world.received_late(at, peer, READ_TIMEOUT);
                 assert!(!(runs && sees), "n{at} still sees n{peer}, gone for {:?}", world.frozen_for(peer));
             }
@@ -143,8 +143,8 @@ impl Check {
                 |sequence: &u64| flow.ranges.iter().any(|(first, last)| (first..=last).contains(&sequence));
             assert!(flow.open.iter().chain(&flow.refused).all(hole), "an unreported hole, {who}");
             assert!(flow.delivered + flow.reported >= flow.offered, "unaccounted for, {who}");
-            // What was under way to a run that ended, or was given up before its acknowledgement came, may have been
-            // delivered as well; nothing else.
+            // A message reported as undelivered may also have been delivered only if it was in flight to a
+            // run that ended, or expired before its acknowledgement arrived.
             if keeps && !restarted.contains(&to) {
                 assert_eq!(flow.delivered + flow.reported, flow.offered, "reported too much, {who}");
             }

@@ -1,4 +1,4 @@
-//! The events to come, in order of time.
+//! The simulation's queue of future events, in time order.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -10,7 +10,7 @@ use super::world::SimEvent;
 /// Length of a slot in microseconds; the events of a slot are kept together.
 const SLOT: u128 = 50;
 
-/// An event to come. The earliest is first; at the same time, the one that was added first.
+/// A scheduled event. Ordered by time, then by insertion.
 struct Due(Time, u64, SimEvent);
 
 impl Ord for Due {
@@ -33,7 +33,7 @@ impl PartialEq for Due {
 
 impl Eq for Due {}
 
-/// By the slot of their time: heaps stay small that way, also with millions of frames under way.
+/// Events are bucketed by time slot, which keeps the heaps small even with millions of frames in flight.
 #[derive(Default)]
 pub(crate) struct EventQueue {
     slots: BTreeMap<u128, BinaryHeap<Due>>,

@@ -21,7 +21,7 @@ impl World {
                 if !held.is_empty() {
                     self.released.insert((one.min(other), one.max(other)), self.now);
                 }
-                // At once: what is still on its way was sent after it.
+                // Deliver them at once: frames still in flight were sent later.
                 held.into_iter().for_each(|event| self.handle(event));
             }
         }
@@ -42,7 +42,7 @@ impl World {
         self.between(one, other).into_iter().for_each(|wire| self.end(wire, true, true));
     }
 
-    /// The connection is gone, with what is in flight; its ends notice.
+    /// Drops the connection and its frames in flight; the flags say which ends notice.
     fn end(&mut self, wire: usize, dialer_notices: bool, accepting_notices: bool) {
         let Some(open) = self.wires.get_mut(wire).filter(|wire| wire.is_open) else { return };
         open.is_open = false;
@@ -65,12 +65,12 @@ impl World {
         }
     }
 
-    /// Whether frames of before arrived between the two not long ago.
+    /// Whether held frames between the two nodes were released recently.
     pub(crate) fn received_late(&self, one: usize, other: usize, within: Duration) -> bool {
         self.released.get(&(one.min(other), one.max(other))).is_some_and(|at| self.now - *at <= within)
     }
 
-    /// The node's own time.
+    /// The node's own clock, which excludes the time that it was frozen.
     pub(crate) fn lived(&self, at: usize) -> Duration {
         self.now - self.nodes[at].lost
     }

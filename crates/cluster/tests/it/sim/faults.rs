@@ -1,4 +1,4 @@
-//! Random scripts of faults against a few nodes.
+//! Random fault sequences against a few nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -11,10 +11,10 @@ use super::world::{Observation, PathState, World};
 
 /// Faults in the ordinary run; `SIM_FAULTS` sets another number.
 const FAULTS: u64 = 2000;
-/// Of one world, so that a failing seed is short.
+/// Faults per world; few, so that a failing seed is quick to replay.
 const PER_WORLD: u64 = 40;
 
-/// Longer than any world lasts: nothing is given up then.
+/// Longer than any world lasts, so that no message expires.
 const LONG: Duration = Duration::from_secs(100_000);
 
 fn ms(millis: u64) -> Duration {
@@ -33,7 +33,7 @@ fn settings(rng: &mut Rng) -> Settings {
     }
 }
 
-/// Runs one world; how many messages were delivered, reported as lost, and joins.
+/// Runs one world. Returns the numbers of delivered messages, messages reported as lost, and joins.
 fn world(seed: u64) -> (u64, u64, u64) {
     let mut rng = Rng::new(seed);
     let count = rng.within(2..6) as usize;
@@ -64,7 +64,7 @@ fn world(seed: u64) -> (u64, u64, u64) {
         }
     }
     world.heal();
-    // Longer than any wait between attempts that refusals can have led to.
+    // Longer than any back-off that refusals can have caused.
     for _ in 0..200 {
         let until = world.now + ms(400);
         world.run_until(until);
@@ -77,7 +77,7 @@ fn world(seed: u64) -> (u64, u64, u64) {
             break;
         }
     }
-    // Until losses are reported, and to see that it stays so.
+    // Wait until losses are reported, and check that the state is stable.
     for _ in 0..8 {
         let until = world.now + ms(300);
         world.run_until(until);
@@ -137,7 +137,7 @@ fn fault(
         13 => drop(world.act(one, |core, now| core.admin_up(&name, now))),
         14 => drop(world.loses.insert((one, other))),
         15 => {
-            // A clean end, which waits a while for those who have not acknowledged all.
+            // A clean shutdown, which waits briefly for outstanding acknowledgements.
             if rng.percent(50) {
                 world.act(one, |core, now| core.close_intake(now));
                 world.run_until(world.now + ms(rng.within(0..50)));
@@ -157,16 +157,16 @@ fn fault(
                 core.remove_node(&name, now);
                 core.add_node(&name, "tcp://sim:1", now);
             });
-            // What was under way may have arrived as well, both ways.
+            // Messages in flight, in either direction, may also have arrived.
             restarted.extend(added.into_iter().flat_map(|()| [one, other]));
         }
     }
 }
 
-/// Since when a sender has been held up by a peer, in the time that the sender lived.
+/// Since when a peer has been blocking a sender, by the sender's clock.
 type Held = BTreeMap<(usize, u32, usize), Duration>;
 
-/// Nobody who does not acknowledge holds a sender up for long.
+/// Checks that a peer that does not acknowledge never blocks a sender for long.
 fn held_up(world: &World, at: usize, held: &mut Held) {
     let Some((_, run, Observation::Sent { outcome, .. })) = world.observed.last() else { return };
     let lived = world.lived(at);

@@ -1,4 +1,4 @@
-//! How a full mesh grows: time to become whole, messages, and what flapping costs.
+//! How a full mesh scales: time to connect, number of frames, and the cost of flapping links.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ fn whole(world: &World) -> bool {
     world.nodes.iter().all(|node| node.core.members().count() == world.nodes.len() - 1)
 }
 
-/// Until the mesh is whole: how long that took, and how many frames.
+/// Runs until the mesh is fully connected. Returns the time and the number of frames that this took.
 fn until_whole(world: &mut World, check: &mut Check) -> (Duration, u64) {
     let (start, frames) = (world.now, world.frames);
     while !whole(world) {
@@ -81,7 +81,7 @@ fn measure(count: usize, seed: u64) -> String {
 
 const HEAD: &str = "| nodes | links | join storm: time, frames | idle frames a second | a third cut off for 1 s, healed: time, frames | joins while one node's links flap, whole after | computed in |";
 
-/// The sizes come from SIM_NODES, with commas between. A thousand takes minutes of a processor, and 2 GiB.
+/// `SIM_NODES` lists the sizes, separated by commas. 1,000 nodes take minutes of CPU time and 2 GiB.
 #[test]
 fn mesh_connects_fully_and_recovers() {
     let sizes = std::env::var("SIM_NODES").unwrap_or_else(|_| "30,100".to_owned());

@@ -1,4 +1,4 @@
-//! One thing that goes wrong, and what comes of it.
+//! Single faults and their effects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn members(world: &World, at: usize) -> usize {
     world.nodes[at].core.members().count()
 }
 
-/// The events of this node since the last time.
+/// This node's events since the observations were last cleared.
 fn events(world: &World, at: usize) -> Vec<&Event> {
     world
         .observed
@@ -113,7 +113,8 @@ fn a_node_that_starts_again_is_back_while_what_it_sent_before_is_unread() {
         world.send(0, Target::Cluster);
     }
     world.run_until(ms(9000));
-    // What the last run sent waits there until the first one's message is read; what the others sent is lost with them.
+    // The last run's messages wait at the sender until the first run's message is read. The messages of the
+    // runs in between are lost with those runs.
     assert_eq!(world.nodes[0].core.unacknowledged(), 2);
     world.observed.clear();
     world.nodes[1].appetite = usize::MAX;
@@ -252,7 +253,7 @@ fn link_of_a_node_that_may_not_send_yet_is_not_replaced() {
     world.nodes[1].appetite = 0;
     world.send(0, Target::Cluster);
     world.run_until(ms(1500));
-    // Its last run's message is unread.
+    // The message from its previous run is still unread.
     world.kill(0);
     world.start(0);
     world.run_until(ms(3000));

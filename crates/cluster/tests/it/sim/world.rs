@@ -1,4 +1,4 @@
-//! Nodes, the connections between them, and time.
+//! The simulated world: nodes, the connections between them, and time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -20,11 +20,11 @@ pub(super) enum SimEvent {
     Frame { wire: usize, at_accepting: bool, bytes: bytes::Bytes },
     /// A handshake is done.
     Connected { wire: usize },
-    /// Nobody was there.
+    /// A dial attempt failed.
     Failed { node: usize, run: u32, conn: Conn },
     /// An end of a connection notices that it has ended.
     Ended { wire: usize, at_accepting: bool },
-    /// A node's own time has come, unless it has planned another one since.
+    /// A node's timer fires, unless it was rescheduled since.
     Wake { node: usize, run: u32, time: Time },
 }
 
@@ -33,10 +33,10 @@ pub(super) enum SimEvent {
 pub(super) struct Wire {
     pub(super) dialer: (usize, u32, Conn),
     pub(super) accepting: (usize, u32),
-    /// At the accepting end, once a frame came.
+    /// The connection's id at the accepting end, once a frame has arrived.
     accepted: Option<Conn>,
     pub(super) is_open: bool,
-    /// Nothing arrives before: frames keep their order, each way.
+    /// The earliest next arrival in each direction, which keeps frames in order.
     last: [Time; 2],
     pub(super) held: VecDeque<SimEvent>,
 }
@@ -46,9 +46,9 @@ pub(super) struct Wire {
 pub(crate) enum PathState {
     #[default]
     Sound,
-    /// Connections end, new ones are refused.
+    /// Existing connections close, and new ones are refused.
     Cut,
-    /// Nothing gets through, nothing ends.
+    /// No frame gets through, but no connection closes.
     Silent,
 }
 
@@ -56,7 +56,7 @@ pub(crate) enum PathState {
 #[derive(Debug)]
 pub(crate) enum Observation {
     Event(Event),
-    /// The node of this number sent something.
+    /// The node sent a message.
     Sent {
         target: Target,
         outcome: Result<Receipt, SendError>,
@@ -71,7 +71,7 @@ pub(crate) struct Node {
     /// Messages that the application takes in each step; 0 while it hangs.
     pub(crate) appetite: usize,
     pub(super) frozen_at: Time,
-    /// Since when it runs without a stop.
+    /// When it last started or resumed.
     pub(crate) runs_since: Time,
     /// Time in which it did not run.
     pub(super) lost: Time,
@@ -92,12 +92,12 @@ pub(crate) struct World {
     settings: Settings,
     queue: EventQueue,
     pub(super) wires: Vec<Wire>,
-    /// The connections between two nodes, the lower number first, also those that have ended.
+    /// All connections, including closed ones, by pair of nodes (lower number first).
     pub(super) pairs: BTreeMap<(usize, usize), Vec<usize>>,
     pub(super) paths: BTreeMap<(usize, usize), PathState>,
     /// When frames that had been held between two nodes arrived.
     pub(super) released: BTreeMap<(usize, usize), Time>,
-    /// The next data frame from one to another is lost, and its connection does not notice.
+    /// Pairs (from, to) whose next data frame is silently dropped.
     pub(crate) loses: BTreeSet<(usize, usize)>,
     delay: (Duration, Duration),
 }
@@ -178,7 +178,7 @@ impl World {
         self.paths.get(&(one.min(other), one.max(other))).copied().unwrap_or_default()
     }
 
-    /// Has a node do something of its own.
+    /// Calls into a node's core; `None` if the node is down or frozen.
     pub(crate) fn act<R>(&mut self, at: usize, act: impl FnOnce(&mut Core, Time) -> R) -> Option<R> {
         let node = &mut self.nodes[at];
         if !node.is_up || node.frozen {
@@ -190,7 +190,7 @@ impl World {
     }
 
     pub(crate) fn send(&mut self, at: usize, target: Target) {
-        // Of which run it is, so that a check knows.
+        // The payload is the sender's run, for the checks.
         let payload = Payload::from(self.nodes[at].run.to_be_bytes().to_vec());
         if let Some(outcome) = self.act(at, |core, now| core.offer(&target, &payload, now)) {
             let run = self.nodes[at].run;
@@ -212,7 +212,7 @@ impl World {
     pub(super) fn handle(&mut self, event: SimEvent) {
         match event {
             SimEvent::Wake { node, run, time } => {
-                // A time that was planned before an earlier one is no plan any more: it would plan again and never end.
+                // Ignore a timer that an earlier one superseded: it would reschedule itself for ever.
                 let planned = self.nodes[node].wakes_at == Some(time);
                 if planned
                     && self.nodes[node].run == run
