@@ -1,16 +1,17 @@
-//! How many messages a second go from one application to two others, and how long one is on its way:
-//! `app-rate WAY BYTES COUNT RATE [ENDPOINT ENDPOINT ENDPOINT]`, where RATE is messages a second, or 0 for flat out.
+//! Measures throughput and latency from one application to two others:
+//! `app-rate WAY BYTES COUNT RATE [ENDPOINT ENDPOINT ENDPOINT]`, where RATE is messages per second, or 0 for
+//! flat out.
 //!
 //! | WAY | from the sender to each receiver |
 //! | --- | --- |
 //! | `nodes` | through the `--app` ENDPOINTs of three cluster-nodes, the sender's first |
-//! | `batches` | the same, and the receivers take messages in a row together |
-//! | `relay` | the same hops with libzmq alone: ipc, CURVE over tcp, ipc; nobody numbers, keeps or acknowledges |
-//! | `dealer-router` | one hop over tcp, in the open |
+//! | `batches` | the same, and receivers get consecutive messages in batches |
+//! | `relay` | the same hops with libzmq alone: ipc, CURVE over tcp, ipc; no numbering, resending or acks |
+//! | `dealer-router` | one hop over tcp, unencrypted |
 //! | `pub-sub` | the same; what does not fit is dropped |
 //!
-//! Prints messages a second at the slower receiver, how many were missing, and the 50th and 99th percentile of the
-//! time on the way in microseconds.
+//! Prints messages per second at the slower receiver, the number of missing messages, and the 50th and 99th
+//! percentile of latency in microseconds.
 
 #![expect(clippy::print_stdout, clippy::unwrap_used, reason = "a measuring program")]
 
@@ -19,9 +20,9 @@ use std::time::{Duration, Instant};
 
 use zmq::{Context, CurveKeyPair, Message, Socket, SocketType};
 
-/// Silence after which nothing more is expected.
+/// Receive timeout in milliseconds, after which no more messages are expected.
 const SILENCE: i32 = 2000;
-/// Events that a receiver asks for at the start, twice what it asks for later.
+/// A receiver's initial credit; later grants are half of it.
 const CREDIT: usize = 2000;
 
 type Sender = Box<dyn FnMut(&[u8])>;
@@ -42,7 +43,7 @@ fn main() {
         "pub-sub" => one_hop(zmq::PUB, zmq::SUB),
         way => panic!("there is no way {way}"),
     };
-    // Subscriptions and handshakes are behind them.
+    // Let subscriptions and handshakes finish.
     thread::sleep(Duration::from_millis(500));
     let start = Instant::now();
     let receiving = receivers.into_iter().map(|receive| thread::spawn(move || take(receive, count, start)));
@@ -71,7 +72,7 @@ fn nanos(start: Instant) -> u64 {
     u64::try_from(start.elapsed().as_nanos()).unwrap()
 }
 
-/// How long each message was on its way, and when the last one came.
+/// Returns the latency of each message, and when the last one arrived.
 fn take(mut receive: Receiver, count: usize, start: Instant) -> (Vec<u64>, Duration) {
     let (mut times, mut last) = (Vec::with_capacity(count), Duration::from_nanos(1));
     while times.len() < count {
@@ -82,7 +83,7 @@ fn take(mut receive: Receiver, count: usize, start: Instant) -> (Vec<u64>, Durat
     (times, last)
 }
 
-/// Applications of three nodes, as docs/reference/cluster-node-app.md has them.
+/// Applications of three nodes, using the protocol in docs/reference/cluster-node-app.md.
 fn nodes(endpoints: &[String], in_batches: bool) -> (Sender, Vec<Receiver>) {
     let app = |endpoint: &str, hello: &[&str]| {
         let app = connected(zmq::DEALER, endpoint);
@@ -114,7 +115,7 @@ fn nodes(endpoints: &[String], in_batches: bool) -> (Sender, Vec<Receiver>) {
         Box::new(move || {
             if !frame.get_more() {
                 let mut others = None;
-                // The kind, the node and the sequence stand before the payload, or several of them.
+                // Skip the kind, node and sequence frames that precede the payloads.
                 loop {
                     app.recv(&mut frame, 0).ok()?;
                     if frame.starts_with(b"message") {
@@ -125,7 +126,7 @@ fn nodes(endpoints: &[String], in_batches: bool) -> (Sender, Vec<Receiver>) {
                     while frame.get_more() {
                         app.recv(&mut frame, 0).ok()?;
                     }
-                    // Signs of life come in any case.
+                    // Pings keep arriving, so the socket's own timeout never fires.
                     if others.get_or_insert_with(Instant::now).elapsed().as_millis() > SILENCE as u128 {
                         return None;
                     }
@@ -142,7 +143,7 @@ fn nodes(endpoints: &[String], in_batches: bool) -> (Sender, Vec<Receiver>) {
     (Box::new(send), receivers.collect())
 }
 
-/// Three relays, each with a context of its own, as processes would have.
+/// Three relays, each with its own context, as separate processes would have.
 fn relay() -> (Sender, Vec<Receiver>) {
     let (links, receivers): (Vec<_>, Vec<_>) = (0..2)
         .map(|number| {
@@ -172,12 +173,12 @@ fn relay() -> (Sender, Vec<Receiver>) {
     (Box::new(move |body| app.send(body, 0).unwrap()), receivers)
 }
 
-/// A socket of this process that leaves no file behind.
+/// An abstract socket address, which leaves no file behind.
 fn local(number: u32) -> String {
     format!("ipc://@app-rate-{}-{number}", std::process::id())
 }
 
-/// Until nothing more comes.
+/// Forwards messages until the receive times out.
 fn forward(from: &Socket, to: &[Socket]) {
     let mut message = Message::new();
     while from.recv(&mut message, 0).is_ok() {
@@ -204,7 +205,7 @@ fn one_hop(from: SocketType, to: SocketType) -> (Sender, Vec<Receiver>) {
         received(receiver)
     });
     if from == zmq::ROUTER {
-        // It waits for capacity, as the others do, in place of dropping.
+        // Block instead of dropping when full, as the other socket types do.
         sender.set_router_mandatory(true).unwrap();
     }
     let send = move |body: &[u8]| {

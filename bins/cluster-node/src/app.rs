@@ -5,10 +5,10 @@ use daemon::{Failure, Start};
 use crate::config::Config;
 use crate::{doctor, keygen, run};
 
-/// Does what the call says.
+/// Runs the requested subcommand, or the daemon.
 ///
 /// # Errors
-/// What kept it from being done, in one sentence, with its exit code.
+/// The failure, as one sentence with its exit code.
 pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     if start.subcommand.is_some() {
         start.one_shot();

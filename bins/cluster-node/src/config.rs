@@ -1,4 +1,4 @@
-//! From values to the typed configuration, with every problem reported at once.
+//! Builds the typed configuration from the settings' values, and reports all problems at once.
 
 mod peers;
 
@@ -20,7 +20,7 @@ use crate::tunables::Tunables;
 /// A shorter password could be guessed.
 const SHORTEST_PASSWORD: usize = 16;
 
-/// What a call is about.
+/// The configuration of one invocation.
 #[derive(Clone, Debug)]
 pub enum Config {
     /// `keygen`.
@@ -32,43 +32,43 @@ pub enum Config {
     Node(Box<NodeConfig>),
 }
 
-/// Everything that flags, environment and file say of a node.
+/// A node's configuration, from flags, environment and file.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// Its name.
     pub name: Arc<str>,
     /// Where peers connect.
     pub listen: String,
-    /// The secrets.
+    /// The shared secrets; `None` without `--secret-file`.
     pub keyring: Option<Keyring>,
     /// Digest of the secret file, to notice that its content changed.
     pub keyring_digest: [u8; 32],
-    /// A key of its own.
+    /// Its own key; `None` without `--key-file`.
     pub key: Option<KeyPair>,
     /// Its peers.
     pub nodes: Vec<Node>,
-    /// Where it keeps what the API changes of them.
+    /// Directory that stores membership changes made through the API.
     pub data_dir: PathBuf,
-    /// What can be changed while it runs.
+    /// Settings that can change at run time.
     pub tunables: Tunables,
-    /// Where applications connect.
+    /// The endpoint for applications; `None` without `--app`.
     pub app: Option<AppConfig>,
-    /// The API.
+    /// The API; `None` with `--no-api`.
     pub api: Option<ApiConfig>,
 }
 
-/// Where applications connect.
+/// Configuration of the endpoint for applications.
 #[derive(Clone, Debug)]
 pub struct AppConfig {
-    /// Where.
+    /// The address to listen on.
     pub endpoint: AppEndpoint,
     /// How long an application may read nothing while its buffer is full.
     pub stall_timeout: Duration,
-    /// How many at a time.
+    /// Maximum number of connected applications.
     pub most: usize,
 }
 
-/// An address that only programs of this host reach.
+/// An address that only local programs can reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AppEndpoint {
     /// A socket file.
@@ -77,33 +77,33 @@ pub enum AppEndpoint {
     Tcp(SocketAddr),
 }
 
-/// The API.
+/// Configuration of the HTTP API.
 #[derive(Clone, Debug)]
 pub struct ApiConfig {
     /// Where it listens.
     pub address: Address,
-    /// What bounds connections.
+    /// Connection limits and timeouts.
     pub limits: Limits,
-    /// Its certificate.
+    /// TLS settings; `None` for plain HTTP.
     pub tls: Option<ListenerTls>,
-    /// Who may call.
+    /// Access control.
     pub access: AccessConfig,
     /// How long a body may pause.
     pub body_timeout: Duration,
-    /// Memory for bodies.
+    /// Memory for all request bodies, in bytes.
     pub max_buffer: u64,
-    /// Event streams at a time.
+    /// Maximum number of open event streams.
     pub streams: usize,
 }
 
-/// Who may call the API.
+/// Configuration of the API's access control.
 #[derive(Clone, Debug)]
 pub struct AccessConfig {
-    /// A bearer token that is as good as a login.
+    /// A bearer token that can be used instead of a login.
     pub token: Option<Token>,
-    /// Everybody may do everything.
+    /// Disables authentication.
     pub insecure: bool,
-    /// The password of logins.
+    /// The login password.
     pub password: Option<Zeroizing<String>>,
     /// The password is the API's own, not the cluster's secret.
     pub own_password: bool,
@@ -151,7 +151,7 @@ impl DaemonConfig for Config {
     }
 }
 
-/// What proves this node's name; `None` where there is neither a secret nor a key.
+/// Combines the credentials; `None` if there is neither a secret nor a key.
 fn identity(ring: Option<Keyring>, key: Option<KeyPair>) -> Option<Identity> {
     match (ring, key) {
         (Some(ring), Some(key)) => Some(Identity::shared(ring).with_key(key)),
@@ -162,12 +162,12 @@ fn identity(ring: Option<Keyring>, key: Option<KeyPair>) -> Option<Identity> {
 }
 
 impl NodeConfig {
-    /// What proves this node's name.
+    /// This node's credentials.
     pub fn identity(&self) -> Identity {
         identity(self.keyring.clone(), self.key.clone()).unwrap_or_default()
     }
 
-    /// The members that flags and file say.
+    /// The configured members, without changes made through the API.
     pub fn members(&self) -> Members {
         Members { peers: self.nodes.clone(), expect: self.tunables.cluster.expect }
     }
@@ -277,7 +277,7 @@ fn app(values: &Values, problems: &mut Problems) -> Option<Option<AppConfig>> {
     }
 }
 
-/// What a `sockaddr_un` holds, less the final zero.
+/// Capacity of the path in a `sockaddr_un`, without the terminating NUL.
 const LONGEST_PATH: usize = 107;
 
 fn endpoint(text: &str) -> Result<AppEndpoint, String> {

@@ -14,29 +14,29 @@ use tokio::time::MissedTickBehavior;
 use crate::ring::{Batch, Ring};
 use crate::status::quorum_detail;
 
-/// Most events in one go.
+/// Maximum number of events handled at once.
 const PORTION: usize = 512;
-/// Peers and settings can change without an event.
+/// Interval for refreshing readiness: peers and settings can change without an event.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Passes the cluster's events on.
 pub struct EventDispatcher {
     /// The cluster.
     pub manager: Arc<Manager>,
-    /// The ones that are kept.
+    /// Keeps recent events for replay.
     pub ring: Ring,
-    /// Applications.
+    /// Queue to the application server; `None` without `--app`.
     pub apps: Option<mpsc::Sender<Arc<Batch>>>,
-    /// How many events they can be given at once.
+    /// How many events the applications can take at once.
     pub portion: Arc<AtomicUsize>,
-    /// What `/readyz` says.
+    /// The quorum condition in `/readyz`.
     pub quorum: ConditionHandle,
-    /// Ended by `shutdown`.
+    /// Started by the `shutdown` action.
     pub drain: Drain,
 }
 
 impl EventDispatcher {
-    /// Runs until the cluster's events end; then those of all readers do.
+    /// Runs until the cluster's event stream ends, then ends the streams of all readers.
     pub async fn run(self, mut events: Events, mut own: mpsc::Receiver<Event>) {
         let mut taken = Vec::with_capacity(PORTION);
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
@@ -65,15 +65,15 @@ impl EventDispatcher {
             }
             let batch = self.ring.add(taken.drain(..), at);
             if let Some(apps) = &self.apps {
-                // Full: events wait, and in the end their senders, as long as an application gets on.
-                // The server has ended: so does everything else.
+                // A full queue blocks events, and eventually their senders, as long as an application makes
+                // progress. An error means that the server has stopped, and everything else is stopping too.
                 let _ = apps.send(batch).await;
             }
         }
     }
 }
 
-/// Executes an action for this process. Returns false when it is none of those.
+/// Executes `shutdown` or `reload`. Returns false for any other action.
 pub fn is_for_this_process(from: &str, action: &str, drain: &Drain) -> bool {
     match action {
         "shutdown" => {

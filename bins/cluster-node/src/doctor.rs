@@ -1,4 +1,4 @@
-//! `doctor PEER`: what is wrong between this node and a peer.
+//! `doctor PEER`: diagnoses the connection between this node and a peer.
 
 use std::io::Write;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use daemon::Failure;
 use crate::config::NodeConfig;
 use crate::members::Store;
 
-/// Dials the peer once with each secret, and reports the outcome. A node of this name that runs is not disturbed.
+/// Dials the peer once with each secret, and reports the outcome. Does not disturb a running node of the same
+/// name.
 ///
 /// # Errors
 /// When the peer is not configured, or no attempt succeeded.

@@ -1,4 +1,4 @@
-//! Events for callers and applications: the kind, and data as JSON. Pure.
+//! Encodes events for API callers and applications: a kind, and data as JSON. Pure.
 
 use std::time::SystemTime;
 
@@ -22,7 +22,7 @@ pub fn kind(event: &Event) -> &'static str {
     }
 }
 
-/// The node that it is about, where there is one.
+/// The node that the event concerns; empty if there is none.
 pub fn node(event: &Event) -> &str {
     match event {
         Event::Message(message) => &message.node,
@@ -33,7 +33,7 @@ pub fn node(event: &Event) -> &str {
     }
 }
 
-/// Its data.
+/// The event's data as JSON, with `at` as its time.
 pub fn data(event: &Event, at: SystemTime) -> Value {
     let mut data = match event {
         Event::Message(message) => {
@@ -65,7 +65,7 @@ pub fn data(event: &Event, at: SystemTime) -> Value {
     data
 }
 
-/// As text where it is text, else as base64 under a name that says so.
+/// Stores the bytes under `name` if they are UTF-8, otherwise as base64 under `NAME_base64`.
 fn put_bytes(data: &mut Value, name: &str, bytes: &[u8]) {
     let Value::Object(fields) = data else { return };
     match std::str::from_utf8(bytes) {
@@ -77,11 +77,11 @@ fn put_bytes(data: &mut Value, name: &str, bytes: &[u8]) {
 /// RFC 3339 in UTC, to the millisecond.
 pub fn time(at: SystemTime) -> String {
     let time = Timestamp::try_from(at).unwrap_or(Timestamp::UNIX_EPOCH);
-    // Always with three digits, also for a whole second.
+    // Always three decimals, even for a whole second.
     format!("{:.3}", time.round(Unit::Millisecond).unwrap_or(time))
 }
 
-/// What it takes of the ring's memory, about.
+/// Approximate memory that an event occupies in the ring, in bytes.
 pub fn cost(event: &Event) -> usize {
     const OVERHEAD: usize = 128;
     OVERHEAD
@@ -93,10 +93,10 @@ pub fn cost(event: &Event) -> usize {
         }
 }
 
-/// An object of JSON out of a body.
+/// Parses a request body as a JSON object.
 ///
 /// # Errors
-/// A sentence.
+/// When the body is anything else.
 pub fn object(body: &[u8]) -> Result<Map<String, Value>, String> {
     match serde_json::from_slice(body) {
         Ok(Value::Object(fields)) => Ok(fields),

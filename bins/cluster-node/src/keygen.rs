@@ -1,4 +1,4 @@
-//! `keygen`: a key file on stdout, or the public key of one.
+//! `keygen`: prints a new key file, or the public key of an existing one.
 
 use std::io::Write;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Context;
 use zmq_link::{KeyPair, key_file};
 
-/// Prints a fresh key file, one for each node; or the public key of a key file, which its peers are given.
+/// Prints a new key file (each node needs its own), or the public key of a key file, to give to the peers.
 ///
 /// # Errors
 /// When the file is not a key file, libzmq cannot encrypt, or stdout cannot be written.

@@ -2,16 +2,16 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`settings`], [`config`] | the table of settings; its values as types, with every problem reported |
-//! | [`tunables`] | the cluster's settings by their flags' names: from values, over the API, out of a reload |
-//! | [`members`] | the members of the cluster, and the file that keeps them |
+//! | [`settings`], [`config`] | the table of settings; the typed, validated configuration |
+//! | [`tunables`] | the settings that can change at run time, by flag name |
+//! | [`members`] | the members of the cluster, and the file that stores them |
 //! | [`app`] | the subcommands; [`keygen`] and [`doctor`] are the small ones |
 //! | [`run`] | the daemon: start, reload, shutdown |
 //! | [`runtime_config`] | settings and peers that the API and reloads change |
 //! | [`event`], [`ring`] | the external form of events; the ring buffer for replay |
 //! | [`dispatcher`] | takes the cluster's events, keeps them for replay, passes them on to applications |
 //! | [`status`] | the cluster's status, as JSON and for Prometheus |
-//! | [`api`] | the HTTP API: access control, answers, event streams |
+//! | [`api`] | the HTTP API: access control, responses, event streams |
 //! | [`apps`] | applications that connect by ZeroMQ |
 
 #![forbid(unsafe_code)]

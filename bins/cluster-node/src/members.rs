@@ -1,5 +1,5 @@
-//! The members of the cluster, and the file that keeps them: what the API changed outlives a restart, and flags and file
-//! win where they changed.
+//! Persists the cluster's members. Changes made through the API survive a restart, but later changes to flags
+//! or the file override them.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use daemon::Failure;
 use daemon::state_dir::{StateDir, StateDirError};
 use serde::{Deserialize, Serialize};
 
-/// The format of the file. A later one has to read the earlier ones.
+/// Version of the file format. Later versions must still read earlier ones.
 const FORMAT: u32 = 1;
 const FILE: &str = "members.json";
 
@@ -26,7 +26,7 @@ impl Members {
         self.peers.iter().find(|peer| *peer.name == *name)
     }
 
-    /// Logs how these differ from what flags and file say.
+    /// Logs how these members differ from the configured ones.
     pub fn log_changes(&self, configured: &Self) {
         if self == configured {
             return;
@@ -42,10 +42,10 @@ impl Members {
     }
 }
 
-/// A peer of these texts.
+/// Parses and validates a peer.
 ///
 /// # Errors
-/// A sentence that says which of them cannot be.
+/// A message that says which part is invalid.
 pub fn node(name: &str, addr: &str, key: Option<&str>) -> Result<Node, String> {
     let node = Node::new(name, addr);
     node.check().map_err(|error| error.to_string())?;
@@ -63,7 +63,7 @@ pub fn node(name: &str, addr: &str, key: Option<&str>) -> Result<Node, String> {
     }
 }
 
-/// A peer that is new, or that has another address or key.
+/// Adds a peer, or replaces the one with the same name.
 pub fn put(peers: &mut Vec<Node>, node: Node) {
     match peers.iter_mut().find(|peer| peer.name == node.name) {
         Some(peer) => *peer = node,
@@ -71,17 +71,18 @@ pub fn put(peers: &mut Vec<Node>, node: Node) {
     }
 }
 
-/// What the file holds.
+/// The contents of `members.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stored {
-    /// What flags and file said when they were last read.
+    /// The configured members when flags and file were last read.
     pub configured: Members,
-    /// What was in force.
+    /// The members that were in effect.
     pub current: Members,
 }
 
 impl Stored {
-    /// The members with this configuration: what the API changed stays, unless the configuration has changed since.
+    /// Merges a new configuration with the API's changes, which stay unless the configuration has since
+    /// changed the same item.
     pub fn merge(&self, configured: &Members) -> Members {
         let mut merged = self.current.clone();
         for gone in self.configured.peers.iter().filter(|peer| configured.get(&peer.name).is_none()) {
@@ -167,21 +168,21 @@ fn failure(error: &StateDirError) -> Failure {
     Failure::code(error.exit_code(), error.to_string())
 }
 
-/// Where a node's members are kept.
+/// The on-disk store of a node's members.
 #[derive(Debug)]
 pub struct Store {
     dir: PathBuf,
-    /// From the first write on. Nothing is made for a node whose members nobody changed.
+    /// Opened on the first write, so that nothing is created for a node whose members never changed.
     held: Option<StateDir>,
     stored: Option<Stored>,
 }
 
 impl Store {
-    /// Reads what the node of this name left in the data directory, if there is anything.
+    /// Reads the named node's stored members from the data directory, if there are any.
     ///
     /// # Errors
-    /// When that cannot be read, or a later version wrote it: with members that are not the right ones, a node would see
-    /// a quorum where there is none.
+    /// When the file is unreadable or from a later version: with the wrong members, a node could see a false
+    /// quorum.
     pub fn read(data_dir: &Path, node: &str) -> Result<Self, Failure> {
         let dir = data_dir.join(format!("node-{node}"));
         let path = dir.join(FILE);
@@ -207,10 +208,10 @@ impl Store {
         self.stored.as_ref().map_or_else(|| configured.clone(), |stored| stored.merge(configured))
     }
 
-    /// Keeps what is in force. Where that is what flags and file say, nothing has to be written for it.
+    /// Saves the current members. Creates no file while they equal the configured ones.
     ///
     /// # Errors
-    /// The sentence that says why it will be forgotten at the next start.
+    /// Why they could not be saved; the change will be lost on restart.
     pub fn save(&mut self, configured: &Members, current: &Members) -> Result<(), String> {
         let new = Stored { configured: configured.clone(), current: current.clone() };
         if self.stored.as_ref() == Some(&new) || self.stored.is_none() && configured == current {

@@ -1,4 +1,4 @@
-//! The latest events, kept in a ring buffer for readers that reconnect. Pure but for its lock.
+//! The latest events, kept in a ring buffer for readers that reconnect. Pure except for its lock.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,23 +9,23 @@ use tokio::sync::watch;
 
 use crate::event::cost;
 
-/// Least number of events that are kept, unless they are large.
+/// Minimum number of events kept, unless they exceed `BYTES`.
 const EVENTS: usize = 10_000;
-/// Their bytes, about.
+/// Approximate limit on the bytes kept.
 const BYTES: usize = 64 << 20;
-/// Bytes that a reader takes in one go, but for a single event that is larger.
+/// Maximum bytes per read, unless a single event is larger.
 const PORTION_BYTES: usize = 1 << 20;
 
-/// Events that came together; never none. They are kept and dropped together.
+/// Events that arrived together, and are kept and dropped together. Never empty.
 #[derive(Debug)]
 pub struct Batch {
-    /// When they came.
+    /// When they arrived.
     pub at: SystemTime,
-    /// The number of the first one. They count from 1 in each run of the node.
+    /// The number of the first event. Numbers start at 1 in each run of the node.
     pub first: u64,
-    /// What happened.
+    /// The events, in order.
     pub events: Box<[Event]>,
-    /// What they take of memory, about.
+    /// Approximate memory that they occupy.
     pub bytes: usize,
 }
 
@@ -36,18 +36,18 @@ impl Batch {
         Self { at, first, events, bytes }
     }
 
-    /// The number behind the last one.
+    /// The number after the last event's.
     pub fn end(&self) -> u64 {
         self.first + self.events.len() as u64
     }
 }
 
-/// What a reader gets.
+/// An item that a reader gets.
 #[derive(Debug)]
 pub enum Piece {
-    /// This many events are no longer there; 0: nobody knows how many.
+    /// This many events were dropped; 0 if the number is unknown.
     Gap(u64),
-    /// The next one, by its place in its batch.
+    /// An event, as its batch and index.
     Event(Arc<Batch>, usize),
 }
 
@@ -87,18 +87,18 @@ impl RingState {
 struct RingProgress {
     /// The number of the newest event.
     newest: u64,
-    /// It stays the newest.
+    /// No more events will be added.
     closed: bool,
 }
 
 /// Where a reader continues after a reconnect.
 #[derive(Debug)]
 pub struct Resumed {
-    /// It was a reader of this run of the node.
+    /// Whether the cursor is from this run of the node.
     pub same_run: bool,
-    /// Number of unread events that are no longer there.
+    /// Number of unread events that were dropped.
     pub missed: u64,
-    /// Those that are, from the place in each batch on.
+    /// The remaining unread events, as batches with a start index.
     pub batches: Vec<(Arc<Batch>, usize)>,
     /// The number of the first event that it has not read.
     pub from: u64,
@@ -116,7 +116,7 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// An empty one; `run` tells this run of the node from others.
+    /// An empty ring; `run` distinguishes this run of the node from others.
     pub fn new(run: u64) -> Self {
         Self::with_bounds(run, EVENTS, BYTES)
     }
@@ -137,7 +137,7 @@ impl Ring {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds events, of which there are some, and wakes readers.
+    /// Adds one or more events, and wakes readers.
     pub fn add(&self, events: impl IntoIterator<Item = Event>, at: SystemTime) -> Arc<Batch> {
         let events = events.into_iter().collect();
         let (batch, newest) = {
@@ -160,18 +160,18 @@ impl Ring {
         batch
     }
 
-    /// Nothing more will come: readers end when they have read all.
+    /// Marks the end of events: readers finish once they have read everything.
     pub fn close(&self) {
         self.progress.send_modify(|progress| progress.closed = true);
     }
 
-    /// Resolves when nothing more will come.
+    /// Resolves when the ring is closed.
     pub async fn closed(&self) {
-        // Its sender is here.
+        // Cannot fail: `self` holds the sender.
         let _ = self.progress.subscribe().wait_for(|progress| progress.closed).await;
     }
 
-    /// How many are kept, their bytes, and the number of the newest.
+    /// The number of events kept, their bytes, and the number of the newest.
     pub fn usage(&self) -> (usize, usize, u64) {
         let kept = self.lock();
         (kept.len(), kept.bytes, kept.next - 1)
@@ -188,24 +188,24 @@ impl Ring {
         format!("{}-{number}", self.run)
     }
 
-    /// A reader of what comes from now on.
+    /// A reader that starts with the next event.
     pub fn from_now(&self) -> Reader {
         let progress = self.progress.subscribe();
         Reader { ring: self.clone(), lost_place: false, next: self.lock().next, progress }
     }
 
-    /// A reader of what came after the event of this id: `RUN-NUMBER`, or a number of this run. Of another run it is
-    /// not known how many are missing: it gets a gap, and all that there are.
+    /// A reader that starts after the event `id`: `RUN-NUMBER`, or a number from this run. For an id from
+    /// another run the loss is unknown, so the reader gets a gap and then all kept events.
     ///
     /// # Errors
-    /// When that is not an id.
+    /// When `id` is malformed.
     pub fn after(&self, id: &str) -> Result<Reader, String> {
         let (same_run, next) =
             self.next_after(id, 0).ok_or(format!("Last-Event-ID: '{id}' is not an event id"))?;
         Ok(Reader { ring: self.clone(), lost_place: !same_run, next, progress: self.progress.subscribe() })
     }
 
-    /// Whether this id is of this run, and the number of the event that comes `more` after the one behind it.
+    /// Whether `id` is from this run, and the number of the next event after `id` and `more` further events.
     fn next_after(&self, id: &str, more: u64) -> Option<(bool, u64)> {
         let (run, number) = id.rsplit_once('-').map_or((None, id), |(run, number)| (Some(run), number));
         let number = number.parse::<u64>().ok()?.checked_add(more)?;
@@ -213,11 +213,11 @@ impl Ring {
         Some((ours, if ours { number + 1 } else { 1 }))
     }
 
-    /// What a reader has not read that was at `cursor`: `ID`, or `ID+COUNT` for so many events after that one. One that
-    /// says nothing begins with what comes next.
+    /// The unread events of a reader at `cursor`: `ID`, or `ID+COUNT` for that many events after it. An empty
+    /// cursor starts with the next event.
     ///
     /// # Errors
-    /// When that is not a cursor.
+    /// When `cursor` is malformed.
     pub fn resume(&self, cursor: &str) -> Result<Resumed, String> {
         if cursor.is_empty() {
             let next = self.lock().next;
@@ -240,7 +240,7 @@ impl Ring {
 #[derive(Debug)]
 pub struct Reader {
     ring: Ring,
-    /// It was at an event of another run, and has not been told.
+    /// It resumed from another run, and the gap has not been reported yet.
     lost_place: bool,
     /// The number of the event that it reads next.
     next: u64,
@@ -248,7 +248,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// What is there, up to `most` events and about a mebibyte; empty when there is nothing new.
+    /// Reads up to `most` events and about 1 MiB; empty when there is nothing new.
     pub fn read(&mut self, most: usize) -> Vec<Piece> {
         self.progress.mark_unchanged();
         let kept = self.ring.lock();
@@ -322,7 +322,7 @@ mod tests {
         assert_eq!(received(&now.read(10)), ["7", "8"]);
         assert!(now.read(10).is_empty());
         assert_eq!(received(&ring.after("0").unwrap().read(1)), ["gap 4", "5"]);
-        // Of another run, or of the future: all there is, and nobody knows what is missing.
+        // An id from another run or from the future: all kept events, after a gap of unknown size.
         for id in ["00000001-7", "99"] {
             assert_eq!(received(&ring.after(id).unwrap().read(1)), ["gap 0", "gap 4", "5"], "{id}");
         }

@@ -1,4 +1,4 @@
-//! The daemon: a node of the cluster, its API, its applications.
+//! Runs the daemon: starts the node, its API and the application endpoint; handles reloads and shutdown.
 
 use std::convert::Infallible;
 use std::sync::atomic::AtomicUsize;
@@ -34,11 +34,11 @@ use crate::runtime_config::RuntimeConfig;
 use crate::status::ClusterCollector;
 use crate::{apps, status};
 
-/// Batches of events that may wait for the server of applications.
+/// Capacity of the queue of event batches for the application server.
 const MAX_QUEUED_BATCHES: usize = 4;
-/// Calls of the API for this very node.
+/// Capacity of the queue of admin calls addressed to this node.
 const OWN_CALLS: usize = 64;
-/// How long the link of applications may take to close.
+/// How long the applications' link may take to close.
 const LINK_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long goodbyes may take beyond the drain.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,13 +48,13 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Runs until it is stopped.
 ///
 /// # Errors
-/// What kept it from starting.
+/// When the node cannot start.
 pub fn run(start: Start<Config>, config: &NodeConfig) -> anyhow::Result<()> {
-    // Each peer that is dialed takes six.
+    // Each dialed peer needs six file descriptors.
     daemon::files::raise_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let ended = runtime.block_on(serve(&start, config));
-    // What hangs on a resolver must not hold up the end.
+    // A hung DNS lookup must not delay the exit.
     runtime.shutdown_background();
     ended
 }
@@ -119,7 +119,7 @@ async fn serve(start: &Start<Config>, config: &NodeConfig) -> anyhow::Result<()>
     let shutdown = Shutdown { manager, apps, dispatched, streams, drain: lifecycle.drain.clone() };
     let left = tokio::spawn(shutdown.run(drain_timeout, lifecycle.drain.guard()));
     lifecycle.run(|new: Config, _| reload(&new, &runtime_config, api.as_ref())).await;
-    // It is over, or it has taken longer than it may.
+    // The shutdown has finished or timed out.
     left.abort();
     Ok(())
 }
@@ -130,22 +130,23 @@ struct Shutdown {
     apps: Option<RunningApps>,
     /// The task of the [`EventDispatcher`].
     dispatched: JoinHandle<()>,
-    /// Event streams now.
+    /// Open event streams.
     streams: Gauge,
     drain: Drain,
 }
 
 impl Shutdown {
-    /// Once the shutdown has begun, no more messages are accepted: peers keep what they have for this node, for its next
-    /// run. What callers and applications have sent already is accepted, and acknowledgements of peers are waited for;
-    /// then they get a goodbye. Readers get all that has come, and the reports of lost messages. The drain is over when
-    /// that is done.
+    /// Waits for the shutdown to begin, then stops receiving: peers keep their messages for this node's next
+    /// run. Accepts the messages that callers and applications have already sent, waits for the peers'
+    /// acknowledgements, and says goodbye. Readers get all received events and the reports of lost messages.
+    /// The drain then ends.
     async fn run(self, timeout: Duration, guard: Guard) {
         let Self { manager, mut apps, dispatched, streams, drain } = self;
         drain.draining().await;
         let begin = Instant::now();
         let calls = async {
-            // The last one in flight is this very task, and streams go on until all is read.
+            // This task itself counts as in flight, and so do streams, which stay open until everything is
+            // read.
             let open = || usize::try_from(streams.get()).unwrap_or_default() + 1;
             while drain.in_flight() > open() && begin.elapsed() < timeout / 2 {
                 tokio::time::sleep(CHECK_INTERVAL).await;
@@ -153,13 +154,13 @@ impl Shutdown {
         };
         let taken = async {
             if let Some(apps) = &mut apps {
-                // It is dropped, not sent.
+                // The sender signals by being dropped.
                 let _ = (&mut apps.taken).await;
             }
         };
         tokio::join!(manager.stop_receiving(timeout / 2), calls, taken);
         manager.shutdown(timeout.saturating_sub(begin.elapsed())).await;
-        // It has ended in any case.
+        // The dispatcher has stopped, whatever the result.
         let _ = dispatched.await;
         if let Some(apps) = apps {
             apps.end().await;
@@ -195,7 +196,7 @@ fn reload(new: &Config, runtime_config: &RuntimeConfig, api: Option<&ApiHandle>)
     Ok(())
 }
 
-/// The running server of applications, and its link.
+/// The running application server, and its link.
 struct RunningApps {
     link: Link,
     batches: mpsc::Sender<Arc<Batch>>,
@@ -227,13 +228,13 @@ impl RunningApps {
 
     async fn end(self) {
         drop(self.batches);
-        // It ends by itself, in a moment.
+        // The server stops shortly after its queue closes.
         let _ = self.served.await;
         self.link.close(LINK_CLOSE_TIMEOUT).await;
     }
 }
 
-/// An API that has its address and does not serve yet.
+/// An API whose listener is bound but not serving yet.
 struct BoundApi {
     listener: Listener,
     config: ApiConfig,
@@ -309,11 +310,11 @@ struct ApiHandle {
     tls: Option<Tls>,
 }
 
-/// What a reload will put in force.
+/// Applies a validated reload.
 type Prepared = Box<dyn FnOnce()>;
 
 impl ApiHandle {
-    /// What can fail comes first, so that a refusal leaves everything as it was.
+    /// Does everything that can fail up front, so that a failed reload changes nothing.
     fn prepare(&self, config: &ApiConfig) -> Result<Prepared, String> {
         Tls::can_become(self.tls.as_ref(), config.tls.as_ref())?;
         let new = Access::new(config).map_err(|error| error.to_string())?;

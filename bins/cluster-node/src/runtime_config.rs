@@ -11,7 +11,7 @@ use crate::config::NodeConfig;
 use crate::members::{Members, Store, put};
 use crate::tunables::Tunables;
 
-/// The configuration in force, and the one that was last read.
+/// The configuration in effect, and the one that was last read.
 #[derive(Debug)]
 pub struct RuntimeConfig {
     manager: Arc<Manager>,
@@ -24,16 +24,16 @@ pub struct RuntimeConfig {
 struct RuntimeState {
     token_duration: Duration,
     file: Tunables,
-    /// The peers that flags and file said when they were last read.
+    /// The configured peers when flags and file were last read.
     configured: Vec<Node>,
-    /// The peers that are in force.
+    /// The peers in effect.
     peers: Vec<Node>,
     store: Store,
     keyring_digest: [u8; 32],
 }
 
 impl RuntimeState {
-    /// Saves the members. The error says why they will be forgotten.
+    /// Saves the members. On failure, logs and returns the reason.
     fn save_members(&mut self, expect: Option<usize>) -> Result<(), String> {
         let configured = Members { peers: self.configured.clone(), expect: self.file.cluster.expect };
         let current = Members { peers: self.peers.clone(), expect };
@@ -45,7 +45,7 @@ impl RuntimeState {
 }
 
 impl RuntimeConfig {
-    /// As configured at the start, with these peers.
+    /// Starts from the initial configuration, with these peers in effect.
     pub fn new(manager: Arc<Manager>, config: &NodeConfig, peers: Vec<Node>, store: Store) -> Self {
         let mut state = RuntimeState {
             token_duration: config.tunables.token_duration,
@@ -55,7 +55,7 @@ impl RuntimeConfig {
             store,
             keyring_digest: config.keyring_digest,
         };
-        // The configuration may have changed since the last run. What cannot be written is logged.
+        // The configuration may have changed since the last run. A failure is logged.
         let _ = state.save_members(manager.settings().expect);
         Self { manager, change_lock: tokio::sync::Mutex::default(), state: Mutex::new(state) }
     }
@@ -64,7 +64,7 @@ impl RuntimeConfig {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is in force.
+    /// The current settings.
     pub fn tunables(&self) -> Tunables {
         self.in_force(&self.lock())
     }
@@ -73,10 +73,10 @@ impl RuntimeConfig {
         Tunables { cluster: self.manager.settings(), token_duration: state.token_duration }
     }
 
-    /// Puts changes in force, all or none, and gives what is in force now.
+    /// Applies changes atomically, and returns the resulting settings.
     ///
     /// # Errors
-    /// A sentence with everything that is wrong.
+    /// A message that lists every problem.
     pub fn change(&self, changes: &Map<String, Value>) -> Result<Tunables, String> {
         let mut state = self.lock();
         let tunables = self.in_force(&state).changed(changes)?;
@@ -86,7 +86,8 @@ impl RuntimeConfig {
         Ok(tunables)
     }
 
-    /// Adds a peer, or changes it. Gives whether that is kept over a restart, and if not, why.
+    /// Adds or changes a peer. The inner result says whether the change was saved for a restart, and if not,
+    /// why.
     ///
     /// # Errors
     /// As [`Manager::add_node`].
@@ -98,7 +99,7 @@ impl RuntimeConfig {
         Ok(state.save_members(self.manager.settings().expect))
     }
 
-    /// Forgets a peer. Gives whether that is kept over a restart, and if not, why.
+    /// Removes a peer. The inner result says whether the change was saved for a restart, and if not, why.
     ///
     /// # Errors
     /// As [`Manager::remove_node`].
@@ -116,10 +117,11 @@ impl RuntimeConfig {
         Ok(())
     }
 
-    /// Puts in force what differs from the configuration as it was last read; what the API changed stays otherwise.
+    /// Applies the differences from the configuration as it was last read; other changes made through the API
+    /// stay.
     ///
     /// # Errors
-    /// A sentence. Everything is checked before anything is changed.
+    /// When the new configuration cannot be applied. Everything is checked before anything is changed.
     pub async fn reload(&self, config: &NodeConfig) -> Result<(), String> {
         let _guard = self.change_lock.lock().await;
         let tunables = {
@@ -146,7 +148,8 @@ impl RuntimeConfig {
                 return Err("secret-file: cannot be removed by a reload; restart the node".to_owned());
             };
             match self.manager.reconfigure(ring, &names, nodes.clone()).await {
-                // In force, but for the listening: the cluster logs that, and tries again until it works.
+                // Everything is applied except the rebind, which the cluster logs and retries until it
+                // succeeds.
                 Err(ClusterError::Link(_)) => {}
                 other => other.map_err(|error| error.to_string())?,
             }
@@ -165,7 +168,7 @@ impl RuntimeConfig {
         }
         state.keyring_digest = config.keyring_digest;
         state.configured.clone_from(&config.nodes);
-        // Again, since a caller may have changed something meanwhile.
+        // Recompute, since an API caller may have changed something meanwhile.
         let tunables = self.in_force(&state).reloaded(&state.file, &config.tunables);
         self.put(&mut state, &tunables)?;
         state.file = config.tunables.clone();
@@ -175,7 +178,7 @@ impl RuntimeConfig {
     }
 }
 
-/// The peers that are gone (false), and those that are new or other than they were (true).
+/// The peers that were removed (false), and those that were added or changed (true).
 fn differing<'a>(before: &'a [Node], now: &'a [Node]) -> impl Iterator<Item = (&'a Node, bool)> {
     let gone = before.iter().filter(|node| now.iter().all(|other| other.name != node.name));
     let new = now.iter().filter(|node| !before.contains(node));

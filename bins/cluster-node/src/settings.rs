@@ -5,7 +5,7 @@ use std::time::Duration;
 use daemon::http::LISTENER_SETTINGS;
 use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit};
 
-/// cluster-node as its users meet it.
+/// The command line, settings and routes of cluster-node.
 pub static PROGRAM: Program = Program {
     examples: "cluster-node --name n1 --listen tcp://10.0.0.1:9654 --secret-file /etc/cluster/secret --peer n2=tcp://10.0.0.2:9654 --peer n3=tcp://10.0.0.3:9654\n\
                cluster-node --config /etc/cluster-node.toml --app ipc:///run/cluster-node/app.sock\n\
@@ -43,7 +43,7 @@ const APPS: &str = "Applications";
 const API: &str = "API";
 const LIMITS: &str = "Limits";
 
-/// Intervals and timeouts: with shorter ones a node would be busy with nothing else.
+/// Range of intervals and timeouts: shorter ones would leave a node no time for anything else.
 const INTERVAL: Kind = Kind::Duration { min: Duration::from_millis(10), max: Duration::from_secs(86_400) };
 /// The longest message that a link carries.
 const LARGEST: u64 = 64 << 20;

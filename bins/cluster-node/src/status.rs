@@ -15,14 +15,14 @@ use crate::event::time;
 use crate::ring::Ring;
 use crate::tunables::Tunables;
 
-/// What `GET /api/v1/cluster/NAME` has for data.
+/// The `data` of `GET /api/v1/cluster/NAME`.
 pub fn cluster(manager: &Manager) -> Value {
     let nodes: Map<String, Value> =
         manager.status().iter().map(|node| (node.name.to_string(), brief(node))).collect();
     json!({ "quorum": manager.quorum(), "nodes": nodes })
 }
 
-/// `lag` is in nanoseconds, as mercury has it.
+/// One peer's status. `lag` is in nanoseconds, as in mercury.
 fn brief(node: &NodeStatus) -> Value {
     json!({
         "name": &*node.name,
@@ -35,7 +35,7 @@ fn brief(node: &NodeStatus) -> Value {
     })
 }
 
-/// What `POST .../statedump` has for data: everything.
+/// The `data` of `POST .../statedump`: the node's complete state.
 pub fn dump(manager: &Manager, tunables: &Tunables, ring: &Ring) -> Value {
     let nodes: Map<String, Value> = manager
         .status()
@@ -75,7 +75,7 @@ pub fn dump(manager: &Manager, tunables: &Tunables, ring: &Ring) -> Value {
     })
 }
 
-/// The quorum's condition in `/readyz`.
+/// The detail text of the quorum condition in `/readyz`.
 pub fn quorum_detail(manager: &Manager) -> String {
     let status = manager.status();
     let online = status.iter().filter(|node| node.status == Status::Online).count();

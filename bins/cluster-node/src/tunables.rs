@@ -1,4 +1,4 @@
-//! The settings of the cluster by the names of their flags: out of values, over the API, out of a reload. Pure.
+//! Run-time settings, keyed by flag name: read from the configuration, changed by the API or a reload. Pure.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use cluster::Settings;
 use daemon::settings::{Key, Values, format_duration, key, parse_duration, parse_size};
 use serde_json::{Map, Value, json};
 
-/// What can be changed while the node runs.
+/// The settings that can change at run time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tunables {
-    /// The cluster's.
+    /// The settings of the cluster library.
     pub cluster: Settings,
     /// How long a login lasts.
     pub token_duration: Duration,
@@ -41,7 +41,7 @@ const SHORTEST_LOGIN: Duration = Duration::from_secs(1);
 const LONGEST_LOGIN: Duration = Duration::from_secs(31_536_000);
 
 impl Tunables {
-    /// As flags, environment and file say; `None` where one of them was refused.
+    /// Reads them from flags, environment and file; `None` if a value is invalid.
     pub fn of(values: &Values) -> Option<Self> {
         let mut all = Self { cluster: Settings::default(), token_duration: Duration::ZERO };
         for &(key, of) in DURATIONS {
@@ -58,7 +58,7 @@ impl Tunables {
         Some(all)
     }
 
-    /// What is wrong with them, a sentence each.
+    /// Validates the settings. Returns one message per problem.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = self.cluster.problems();
         if self.token_duration < SHORTEST_LOGIN {
@@ -85,10 +85,10 @@ impl Tunables {
         Value::Object(fields)
     }
 
-    /// With the changes of a JSON object: all of them or none.
+    /// A copy with the changes in a JSON object applied, all or none.
     ///
     /// # Errors
-    /// A sentence that names everything that is wrong.
+    /// A message that lists every problem.
     pub fn changed(&self, changes: &Map<String, Value>) -> Result<Self, String> {
         let mut all = self.clone();
         let mut problems: Vec<String> =
@@ -131,7 +131,8 @@ impl Tunables {
         Ok(())
     }
 
-    /// With what differs between two loads of the file. What the API changed meanwhile, and the file did not, stays.
+    /// A copy with the differences between two loads of the file applied. Other changes made through the API
+    /// stay.
     #[must_use]
     pub fn reloaded(&self, before: &Self, now: &Self) -> Self {
         let (mut all, mut before, mut now) = (self.clone(), before.clone(), now.clone());

@@ -1,4 +1,5 @@
-//! Access control: passwords, tokens of logins, certificates. Pure but for the clock of tokens.
+//! Access control: passwords, login tokens and client certificates. Pure, except that token validation reads
+//! the clock.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -16,32 +17,32 @@ use subtle::ConstantTimeEq;
 
 use crate::config::{AccessConfig, ApiConfig};
 
-/// The name of the cookie.
+/// Name of the session cookie.
 pub const COOKIE_NAME: &str = "session";
-/// Changes with the derivation: nodes that differ in it do not take each other's tokens.
+/// Versions the derivation: nodes with different salts reject each other's tokens.
 const SALT: &[u8] = b"muster cluster-node api v1";
 const UNSIGNED: &str = "the token is not signed with HS512, the only accepted algorithm";
 
-/// What a token says.
+/// The claims of a login token.
 #[derive(Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct Claims {
     /// The user name.
     pub sub: String,
-    /// The same, as mercury calls it.
+    /// The user name again, under mercury's claim name.
     pub username: String,
     /// Its expiry, in seconds since 1970.
     pub exp: u64,
-    /// The same, as mercury calls it.
+    /// The expiry again, under mercury's claim name.
     pub expire: u64,
 }
 
-/// The password of logins.
+/// The login password, and the token keys derived from it.
 #[derive(Clone)]
 pub struct Password {
     digest: [u8; 32],
     sign: EncodingKey,
     verify: DecodingKey,
-    /// It is the cluster's secret, which is not to go over an open connection.
+    /// The password is the cluster secret, which must not be sent unencrypted.
     is_secret: bool,
 }
 
@@ -58,13 +59,13 @@ impl Password {
         Ok(Self { digest: Sha256::digest(text).into(), sign, verify, is_secret })
     }
 
-    /// Whether this is it. How long it takes says nothing.
+    /// Checks a password in constant time.
     pub fn is(&self, given: &str) -> bool {
         let given: [u8; 32] = Sha256::digest(given).into();
         self.digest.ct_eq(&given).into()
     }
 
-    /// A token for a caller that has given the password, and its expiry.
+    /// Issues a token for a caller that gave the password. Also returns its expiry.
     ///
     /// # Errors
     /// When it cannot be signed.
@@ -81,7 +82,7 @@ impl Password {
         Ok((token, UNIX_EPOCH + Duration::from_secs(until)))
     }
 
-    /// The user of a token.
+    /// Verifies a token and returns its user name.
     fn read(&self, token: &str, now: SystemTime) -> Result<String, &'static str> {
         let mut rules = Validation::new(Algorithm::HS512);
         rules.leeway = 0;
@@ -109,7 +110,7 @@ fn seconds(at: SystemTime) -> u64 {
     at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-/// Who may call.
+/// The API's access policy.
 #[derive(Clone, Debug)]
 pub struct Access {
     token: Option<Token>,
@@ -119,21 +120,21 @@ pub struct Access {
     password: Option<Password>,
 }
 
-/// Where a call comes from.
+/// The connection on which a request arrived.
 #[derive(Clone, Copy, Debug)]
 pub struct Caller {
-    /// From where.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// To where.
+    /// The listener's address.
     pub local: SocketAddr,
-    /// Whether over TLS.
+    /// Whether the connection uses TLS.
     pub tls: bool,
-    /// Whether with a certificate of ours.
+    /// Whether the client presented a trusted certificate.
     pub has_certificate: bool,
 }
 
 impl Access {
-    /// As configured. Takes about 20 ms.
+    /// Builds the policy from the configuration. Takes about 20 ms.
     ///
     /// # Errors
     /// When no key can be derived.
@@ -189,7 +190,7 @@ impl Access {
         Ok(who)
     }
 
-    /// The password for a login from there.
+    /// Checks whether this caller may log in, and returns the password to check against.
     ///
     /// # Errors
     /// 403.
@@ -216,7 +217,7 @@ impl Access {
         Ok(())
     }
 
-    /// On an address that others reach, access control has to be configured.
+    /// On an address that other hosts can reach, access control must be configured.
     fn is_open(&self, caller: Caller) -> Result<(), Refusal> {
         let own_password = self.password.as_ref().is_some_and(|password| !password.is_secret || self.tls);
         let known = self.token.is_some() || own_password || self.certificates || self.insecure;
@@ -248,7 +249,7 @@ impl Access {
     }
 }
 
-/// The token that a call brings; empty where it brings something that is none.
+/// The token in a request's `Authorization` header or cookie; empty if the header is malformed.
 fn credential(headers: &HeaderMap) -> Option<String> {
     let mut given = headers.get_all(AUTHORIZATION).iter();
     if let Some(value) = given.next() {
@@ -266,8 +267,8 @@ fn is_loopback(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }
 
-/// Whether the call was made to a name that anybody can have pointed to this host: a visitor's browser lets the page
-/// of that name read what comes back (DNS rebinding), and nothing but a login tells it from a program of this host.
+/// Whether `Host` is a name that anyone could have pointed at this machine. A browser lets a page from that
+/// name read the response (DNS rebinding), and only a login distinguishes it from a local program.
 fn is_pointed_here(headers: &HeaderMap) -> bool {
     let Some(host) = headers.get(HOST) else { return false };
     let Ok(host) = host.to_str() else { return true };
@@ -279,7 +280,7 @@ fn is_pointed_here(headers: &HeaderMap) -> bool {
     !bare.eq_ignore_ascii_case("localhost") && bare.parse::<IpAddr>().is_err()
 }
 
-/// A page of another origin has the visitor's cookie sent along.
+/// Rejects cross-origin requests: browsers attach the visitor's cookie to them.
 fn own_page(headers: &HeaderMap, caller: Caller) -> Result<(), Refusal> {
     let guard = Guard { insecure: true, ..Guard::default() };
     match guard.check(headers, caller.has_certificate, caller.local) {

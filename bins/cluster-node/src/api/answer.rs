@@ -1,4 +1,4 @@
-//! Answers: JSON in the envelope, or a stream of events.
+//! API responses: JSON in the envelope, or an event stream.
 
 use bytes::Bytes;
 use daemon::http::{EventBody, Refusal, uncached};
@@ -7,7 +7,7 @@ use http_body_util::{Either, Full};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-/// The body of an answer.
+/// The body of a response.
 pub type Content = Either<Full<Bytes>, EventBody>;
 
 /// 200 with data.
@@ -15,12 +15,12 @@ pub fn ok(data: &Value) -> Response<Content> {
     envelope(true, "", data)
 }
 
-/// 200 with events.
+/// 200 with an event stream.
 pub fn events(events: mpsc::Receiver<Bytes>) -> Response<Content> {
     uncached("text/event-stream", Either::Right(EventBody(events)))
 }
 
-/// Any other status with a sentence.
+/// An error response, with the refusal's status and message.
 pub fn refused(refusal: &Refusal) -> Response<Content> {
     let mut response = envelope(false, &refusal.sentence, &Value::Null);
     refusal.apply(&mut response);

@@ -2,10 +2,10 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`route`] | the requested route; pure |
+//! | [`route`] | path parsing; pure |
 //! | [`access`] | access control; pure |
-//! | [`stream`] | events as they come |
-//! | [`refusal`], [`answer`] | what is answered |
+//! | [`stream`] | server-sent events |
+//! | [`refusal`], [`answer`] | error mapping and responses |
 //! | [`unread_body`] | discards the rest of a refused request |
 
 pub mod access;
@@ -44,11 +44,11 @@ use answer::Content;
 use refusal::{not_changed, not_sent};
 use route::{Route, is_read};
 
-/// The longest body of a call that is not a message.
+/// Maximum body size of a request that is not a message.
 const LONGEST_CALL: u64 = 64 * 1024;
 /// Longest user name of a login.
 const LONGEST_NAME: usize = 128;
-/// Wrong passwords within a minute.
+/// Limits on failed logins per minute.
 const WRONG_PASSWORDS: LoginLimits = LoginLimits { each: 5, total: 50_000 };
 /// `Last-Event-ID`.
 const LAST_EVENT_ID: &str = "last-event-id";
@@ -56,20 +56,20 @@ const LAST_EVENT_ID: &str = "last-event-id";
 /// Counters of the API.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
-    /// Calls that were not allowed.
+    /// Requests denied by access control.
     pub forbidden: Counter,
-    /// Calls refused because a limit was reached.
+    /// Requests refused because a limit was reached.
     pub refused: Counter,
     /// Logins with a wrong password.
     pub failed_logins: Counter,
-    /// Event streams now.
+    /// Open event streams.
     pub streams: Gauge,
-    /// Events that their readers were too slow for.
+    /// Events dropped because a reader was too slow.
     pub left_out: Counter,
 }
 
 impl Counters {
-    /// Registers them.
+    /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let counters = [
             ("api_forbidden", "API requests denied by access control", &self.forbidden),
@@ -92,27 +92,27 @@ impl Counters {
 pub struct Api {
     /// The cluster.
     pub manager: Arc<Manager>,
-    /// Who may call.
+    /// The access policy; a reload replaces it.
     pub access: watch::Receiver<Arc<Access>>,
-    /// Settings and peers in force.
+    /// The current settings and peers.
     pub runtime_config: Arc<RuntimeConfig>,
-    /// Events.
+    /// Recent events, for streams.
     pub ring: Ring,
-    /// Calls for this very node.
+    /// Queue of admin calls addressed to this node.
     pub own: mpsc::Sender<Event>,
-    /// Failed logins.
+    /// Rate limiter for failed logins.
     pub limiter: Mutex<LoginLimiter>,
-    /// Memory for bodies.
+    /// Memory budget for request bodies.
     pub buffer: Buffer,
-    /// How much of it.
+    /// Limit of that budget, in bytes.
     pub max_buffer: u64,
     /// How long a body may pause.
     pub body_timeout: Duration,
-    /// Places for event streams.
+    /// One permit per open event stream.
     pub streams: Arc<Semaphore>,
-    /// What is counted.
+    /// The API's metrics.
     pub counters: Counters,
-    /// Says when to end.
+    /// Starts the shutdown when a caller requests it.
     pub drain: Drain,
 }
 
@@ -128,7 +128,7 @@ impl Api {
                     RefusalCause::Limit => drop(self.counters.refused.inc()),
                     RefusalCause::Request | RefusalCause::Store => {}
                 }
-                // One that came too slowly is not waited for again.
+                // Do not wait again for a body that has already timed out.
                 let late = refusal.status == StatusCode::REQUEST_TIMEOUT;
                 refusal.close = late || !unread_body::discard(&head, &mut body).await;
                 answer::refused(&refusal)
@@ -152,7 +152,7 @@ impl Api {
         if is_read(&head.method) {
             access.authorize_read(&head.headers, caller, now)?;
         } else if route != Route::Login {
-            // Whether a caller may log in is another question.
+            // Logins are authorized separately.
             who = access.authorize_write(&head.headers, caller, now)?;
         }
         match route {
@@ -318,7 +318,7 @@ impl Api {
                     "{action} applies to the link to another node, but {node} is this node"
                 )));
             }
-            // At once: events may be waiting for an application.
+            // Act at once: the event queue may be blocked by an application.
             if is_for_this_process(node, action, &self.drain) {
                 return Ok(answer::ok(&json!({ "node": node, "action": action })));
             }
@@ -356,7 +356,7 @@ impl Api {
     }
 }
 
-/// Says whether a change outlives a restart, and why not.
+/// Adds to the response whether the change survives a restart, and if not, why.
 fn with_kept(mut data: Value, kept: Result<(), String>) -> Value {
     data["kept"] = kept.is_ok().into();
     if let Err(why) = kept {
@@ -366,7 +366,7 @@ fn with_kept(mut data: Value, kept: Result<(), String>) -> Value {
     data
 }
 
-/// Counts one more in a gauge while it is held.
+/// Increments a gauge until it is dropped.
 #[derive(Debug)]
 struct Counted(Gauge);
 

@@ -1,4 +1,4 @@
-//! What the cluster refuses, as answers of the API.
+//! Maps the cluster's errors to HTTP refusals.
 
 use cluster::{NodeError, SendError};
 use daemon::http::Refusal;

@@ -1,10 +1,10 @@
-//! What a path means, and which methods it takes. Pure.
+//! API routes: parses paths and lists their methods. Pure.
 
 use daemon::http::Refusal;
 use http::Method;
 use percent_encoding::percent_decode_str;
 
-/// What a path means.
+/// A route of the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Route {
     /// `/api/v1/login`.
@@ -35,10 +35,10 @@ pub enum Route {
 }
 
 impl Route {
-    /// Out of a request's path, on the node of this name.
+    /// Parses a request path on the node named `own`.
     ///
     /// # Errors
-    /// 404 for another path or node, 400 for what is not UTF-8.
+    /// 404 for an unknown path or another node's name, 400 for invalid UTF-8.
     pub fn parse(path: &str, own: &str) -> Result<Self, Refusal> {
         let segments: Vec<&str> = path.split('/').skip(1).collect();
         let rest = match segments.as_slice() {
@@ -68,7 +68,7 @@ impl Route {
         }
     }
 
-    /// The methods that it takes.
+    /// The allowed methods, as in the `Allow` header.
     pub const fn allow(&self) -> &'static str {
         match self {
             Self::Names | Self::Cluster | Self::Events => "GET, HEAD",
@@ -79,7 +79,7 @@ impl Route {
     }
 }
 
-/// Whether a method only looks.
+/// Whether the method is read-only.
 pub fn is_read(method: &Method) -> bool {
     *method == Method::GET || *method == Method::HEAD
 }
@@ -105,7 +105,7 @@ mod tests {
     fn paths_mean_what_the_reference_says() {
         let parse = |path: &str| Route::parse(path, "server1").unwrap();
         assert_eq!(parse("/api/v1/cluster"), Route::Names);
-        // A name of letters that stand in the path.
+        // The name is made of letters that also occur in the path.
         assert_eq!(parse("/api/v1/cluster/server1"), Route::Cluster);
         assert_eq!(
             parse("/api/v1/cluster/server1/admin/n%202/reconnect"),

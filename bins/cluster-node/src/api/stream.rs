@@ -1,4 +1,4 @@
-//! The event stream of a caller.
+//! Streams events to an API caller, as server-sent events.
 
 use std::time::Duration;
 
@@ -13,32 +13,32 @@ use super::answer::{Content, events};
 use crate::event::{data, kind, time};
 use crate::ring::{Piece, Reader, Ring};
 
-/// Events in one piece.
+/// Maximum number of events in one chunk.
 const PORTION: usize = 64;
-/// Between two comments in a silent stream.
+/// Interval between keep-alive comments on an idle stream.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
-/// At the end, how long a reader may take to read the rest.
+/// At shutdown, how long a reader may take to read the remaining events.
 const LAST_EVENTS: Duration = Duration::from_secs(1);
 
-/// Interval between checks whether a caller is still allowed: a login ends, and a password is changed.
+/// Interval between access checks on an open stream: logins expire, and passwords change.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a stream is made of.
+/// Everything that a stream needs.
 pub struct StreamParts {
     /// Reads the events to send.
     pub reader: Reader,
-    /// Where that comes from.
+    /// The ring buffer that `reader` reads.
     pub ring: Ring,
-    /// Counts what its reader was too slow for.
+    /// Counts events dropped because the reader was too slow.
     pub left_out: Counter,
     /// Whether its caller is still allowed to read.
     pub may_go_on: Box<dyn Fn() -> bool + Send>,
-    /// What is given back when it ends.
+    /// Guards that are dropped when the stream ends.
     pub held: Box<dyn Send>,
 }
 
-/// Answers with what the reader reads, until the caller goes or loses its access, or the node has ended.
+/// Streams the reader's events until the caller disconnects or loses access, or the node stops.
 pub fn respond(parts: StreamParts) -> Response<Content> {
     let StreamParts { mut reader, ring, left_out, may_go_on, held } = parts;
     let (to, pieces) = mpsc::channel(1);
@@ -49,7 +49,7 @@ pub fn respond(parts: StreamParts) -> Response<Content> {
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         heartbeats.reset();
-        // The head goes out at once, also when nothing happens for long.
+        // Send the headers at once, even if no event comes for a long time.
         let mut piece = Bytes::from_static(b"retry: 1000\n\n");
         let late = async {
             ring.closed().await;

@@ -9,14 +9,14 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::time::timeout;
 
-/// Longest time to read it, and longest pause within it.
+/// Timeout for the whole body; `PAUSE` is the timeout between chunks.
 const LONGEST: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Reads and drops the rest of a body. Returns whether it reached the end. Many clients read the answer only when they
-/// have sent everything, and would find a broken connection.
+/// Reads and discards the rest of a body. Returns whether it reached the end. Many clients read the response
+/// only after sending everything, and would otherwise see a broken connection.
 pub async fn discard(head: &Parts, body: &mut Incoming) -> bool {
-    // One that asks before it sends is waiting for the answer.
+    // A client that sent `Expect` waits for the response before it sends the body.
     if body.is_end_stream() || head.headers.contains_key(EXPECT) {
         return body.is_end_stream();
     }

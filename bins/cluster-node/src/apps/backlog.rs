@@ -1,4 +1,4 @@
-//! The events that wait for one application. Pure.
+//! The backlog of events for one application, with credit-based flow control. Pure.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,64 +12,65 @@ use super::{LARGEST, PORTION};
 use crate::event::cost;
 use crate::ring::{Batch, Resumed, Ring};
 
-/// Bytes of events in one go to an application.
+/// Bytes of events sent to an application at once.
 const PORTION_BYTES: usize = 1 << 20;
 
-/// Limits of what may wait for one application, and of how long it may read nothing.
+/// Limits on one application's buffers, and its stall timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// Events that wait for it, and messages of its that wait for the cluster.
+    /// Maximum number of events buffered for it, and of its messages buffered for the cluster.
     pub messages: usize,
-    /// Their bytes.
+    /// The same limit in bytes.
     pub bytes: usize,
     /// How long it may read nothing while its buffer is full.
     pub stall_timeout: Duration,
 }
 
-/// The events that wait, in order.
+/// The buffered events, in order.
 #[derive(Debug)]
 pub struct Backlog {
     slices: VecDeque<BatchSlice>,
     /// New events in all slices.
     count: usize,
     bytes: usize,
-    /// The number of the first new event. Those before it came while the application was disconnected.
+    /// The number of the first new event. Earlier ones arrived while the application was disconnected.
     new_from: u64,
     /// Number of events that the application can take.
     credit: u64,
-    /// The credit that it gave last.
+    /// The credit that it granted last.
     last_credit: u64,
-    /// It takes several messages in one.
+    /// It accepts several messages combined into one.
     in_batches: bool,
     /// Whether the application has subscribed, by granting credit.
     subscribed: bool,
     left_out: u64,
     /// The messages lost before the next one were reported.
     reported_missed: bool,
-    /// Since when the backlog is full and the application takes nothing.
+    /// Since when the backlog has been full without the application reading anything.
     full_since: Option<Instant>,
     /// Whether the application has stalled, and so no longer causes back-pressure.
     stalled: bool,
-    /// The number of the event that is offered next; what comes again of those before is not for it.
+    /// The number of the next event to be offered; earlier ones are ignored if offered again.
     next: u64,
-    /// The number that it gives to the next event that it gets, where it counts them.
+    /// If the application counts events: the number that it will assign to the next one.
     counts: Option<u64>,
     ring: Ring,
     arena: FrameArena,
 }
 
-/// Events of a batch that follow each other.
+/// Consecutive events of a batch.
 #[derive(Debug)]
 struct BatchSlice {
     batch: Arc<Batch>,
     next: usize,
     end: usize,
-    /// Only new events count towards the bounds: others would have to wait until the application has read the old ones.
+    /// Only new events count towards the limits; otherwise a replay would block the other applications.
     is_new: bool,
 }
 
 impl Backlog {
-    /// For an application that subscribes to this ring and resumes there. `missed`: further events to report as lost.
+    /// The backlog of an application that subscribes to this ring and resumes at `resumed`. `missed` is a
+    /// number of further events to report as lost.
     pub fn new(subscription: &Subscription, ring: &Ring, resumed: Resumed, missed: u64) -> Self {
         let Resumed { batches, from, next, .. } = resumed;
         let mut backlog = Self {
@@ -103,7 +104,7 @@ impl Backlog {
         self.counts.is_some()
     }
 
-    /// The application can take more.
+    /// Adds credit that the application granted.
     pub fn add_credit(&mut self, credit: u64) {
         self.subscribed = true;
         self.credit = self.credit.saturating_add(credit);
@@ -113,14 +114,15 @@ impl Backlog {
         }
     }
 
-    /// How many events the node should take from the cluster at once. While the application is behind, half of its last
-    /// credit: larger portions would be acknowledged so rarely that their senders took this node for stopped.
+    /// How many events the node should take from the cluster at once. While the application is behind, this
+    /// is half of its last credit: larger portions would be acknowledged so rarely that senders would
+    /// consider this node stalled.
     pub fn portion(&self) -> usize {
         let is_behind = !self.stalled && self.count as u64 > self.credit;
         if is_behind { usize::try_from(self.last_credit / 2).unwrap_or(usize::MAX) } else { usize::MAX }
     }
 
-    /// The application takes something, so it causes back-pressure again.
+    /// The application is reading, so it causes back-pressure again.
     fn note_progress(&mut self) {
         (self.stalled, self.full_since) = (false, None);
     }
@@ -129,7 +131,7 @@ impl Backlog {
         self.count >= bounds.messages || self.bytes >= bounds.bytes
     }
 
-    /// Until when events have to wait for it; `None` when they need not.
+    /// Until when this application blocks new events; `None` if it does not.
     pub fn holds_until(&mut self, bounds: &Bounds, now: Instant) -> Option<Instant> {
         if !self.is_full(bounds) {
             self.full_since = None;
@@ -146,7 +148,7 @@ impl Backlog {
         Some(until)
     }
 
-    /// Offers events to it. Returns how many of them are left out.
+    /// Offers a batch of events. Returns how many of them are dropped.
     pub fn offer(&mut self, batch: &Arc<Batch>, bounds: &Bounds) -> u64 {
         if !self.subscribed || batch.first < self.next {
             return 0;
@@ -165,7 +167,7 @@ impl Backlog {
 
     /// How many events a stalled application gets.
     fn fitting(&self, events: &[Event], bounds: &Bounds) -> usize {
-        // It catches up half of its buffer before it gets more: a gap now and then, not at each event.
+        // Let it drain half of its buffer first, so that it sees occasional gaps, not one per event.
         if self.left_out > 0 && self.count > bounds.messages / 2 {
             return 0;
         }
@@ -187,9 +189,9 @@ impl Backlog {
         self.slices.push_back(BatchSlice { batch, next, end, is_new });
     }
 
-    /// Adds a gap for what was left out before the event of this number, and an empty one, which stands for the members
-    /// and the quorum: their changes may be missing. The gap has the place of the event before it, so that an
-    /// application that reconnects between the two can still read what was left out.
+    /// Adds a gap for the events dropped before event `before`, then an empty gap as a placeholder for the
+    /// members and quorum, whose changes may have been dropped. The gap takes the number of the preceding
+    /// event, so that an application that reconnects between the two can still read the dropped events.
     fn close_gap(&mut self, at: SystemTime, before: u64) {
         if self.left_out > 0 {
             let first = before.saturating_sub(self.left_out + 1);
@@ -208,20 +210,20 @@ impl Backlog {
         }
     }
 
-    /// Events that wait, and those left out that were not reported to it yet.
+    /// Number of buffered events, plus dropped ones that were not reported yet.
     pub fn waiting(&self) -> u64 {
         let of = |event: &Event| if let Event::Gap(count) = event { *count } else { 1 };
         let slices = self.slices.iter().flat_map(|slice| &slice.batch.events[slice.next..slice.end]);
         slices.map(of).sum::<u64>() + self.left_out
     }
 
-    /// Number of events that it loses if it starts again with the event of this number.
+    /// Number of events that the application loses if it starts over at event `next`.
     pub fn lost_before(&self, next: u64) -> u64 {
         let coming = if self.subscribed { next.saturating_sub(self.next) } else { 0 };
         self.waiting() + coming
     }
 
-    /// Adds what can go to the application now. Returns the number of events.
+    /// Appends the messages that can be sent to the application now. Returns the number of events.
     pub fn take(&mut self, now: SystemTime, messages: &mut Vec<Multipart>) -> u64 {
         if self.slices.is_empty() && self.credit > 0 {
             self.close_gap(now, self.next);
@@ -234,12 +236,12 @@ impl Backlog {
         {
             let (events, at) = (&slice.batch.events[slice.next..slice.end], slice.batch.at);
             let number = slice.batch.first + slice.next as u64;
-            // An event of its own, which may take the last of the credit.
+            // The gap is a separate event, and may use up the credit.
             if let Event::Message(message) = &events[0]
                 && message.missed > 0
                 && !std::mem::replace(&mut self.reported_missed, true)
             {
-                // As if it were the event before, so that the message is still to come.
+                // Number the gap like the preceding event, so that the message itself is still unread.
                 Self::count_from(&mut self.counts, &self.ring, number.saturating_sub(1), messages);
                 messages.push(frames::missed(&message.node, message.missed, at));
                 self.counts = self.counts.map(|counts| counts + 1);

@@ -1,4 +1,4 @@
-//! The messages between a node and its applications: the first frame says which kind. Pure.
+//! The wire format between a node and its applications. The first frame of a message is its kind. Pure.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -11,10 +11,11 @@ use zmq_link::Multipart;
 
 use crate::event;
 
-/// The version of what is written here.
+/// The protocol version, sent in the welcome.
 pub const VERSION: u32 = 1;
 
-/// Most payloads that one `messages` message combines, and their bytes unless it has only one.
+/// Maximum number of payloads in one `messages` message. The byte limit below does not apply to a single
+/// payload.
 pub const MAX_COMBINED: usize = 512;
 const MAX_COMBINED_BYTES: usize = 256 << 10;
 
@@ -27,7 +28,7 @@ pub enum AppMessage {
     Credit(u64),
     /// A message to be sent.
     Send(Target, Payload),
-    /// Several, to the same.
+    /// Several messages to the same target.
     SendAll(Target, Vec<Bytes>),
 }
 
@@ -36,16 +37,16 @@ pub enum AppMessage {
 pub struct Subscription {
     /// Number of events that it can take; `None`: it wants none yet.
     pub credit: Option<u64>,
-    /// Messages in a row may come together.
+    /// Whether consecutive messages may be combined.
     pub in_batches: bool,
     /// Its last cursor; empty: none yet. `None`: it wants no cursors.
     pub cursor: Option<String>,
 }
 
-/// Reads what came.
+/// Parses a message from an application.
 ///
 /// # Errors
-/// A sentence for the application.
+/// An error message for the application.
 pub fn read(mut message: Multipart) -> Result<AppMessage, String> {
     match &message[..] {
         [kind] if *kind == "hello" => Ok(AppMessage::Hello(Subscription::default())),
@@ -94,7 +95,7 @@ fn number(frame: &Bytes) -> Result<u64, String> {
 
 fn to(frame: &Bytes) -> Result<Target, String> {
     let name = text(frame)?;
-    // The answer repeats the name. One that is cut is still longer than a node's can be.
+    // The answer repeats the name, so truncate it. A truncated name is still too long to match any node.
     let name = name.char_indices().nth(256).map_or(name, |(end, _)| &name[..end]);
     Ok(if name == "*" { Target::Cluster } else { Target::Node(name.into()) })
 }
@@ -104,20 +105,20 @@ fn to(frame: &Bytes) -> Result<Target, String> {
 pub struct Welcome<'a> {
     /// This node.
     pub node: &'a str,
-    /// Its members.
+    /// The current members.
     pub members: Vec<Arc<str>>,
     /// Whether there is a quorum.
     pub quorum: bool,
-    /// Messages that may be unanswered.
+    /// Maximum number of unanswered messages.
     pub messages: usize,
-    /// Their bytes.
+    /// Maximum number of unanswered bytes.
     pub bytes: usize,
-    /// For an application that wants cursors: where it begins, and whether it resumed there.
+    /// For an application that wants cursors: its start position, and whether it resumed there.
     pub cursor: Option<(String, bool)>,
 }
 
 impl Welcome<'_> {
-    /// As it is sent.
+    /// Encodes the welcome.
     pub fn frames(&self) -> Multipart {
         let members: Vec<&str> = self.members.iter().map(|name| &**name).collect();
         let mut data = json!({
@@ -145,7 +146,7 @@ pub struct FrameArena(BytesMut);
 
 impl Default for FrameArena {
     fn default() -> Self {
-        // What is used up is followed by a piece of the same size.
+        // When it is used up, a new block of the same size is allocated.
         Self(BytesMut::with_capacity(16 << 10))
     }
 }
@@ -157,7 +158,7 @@ impl FrameArena {
     }
 
     fn number(&mut self, number: u64) -> Bytes {
-        // Memory takes whatever is written.
+        // Writing to memory cannot fail.
         let _ = write!(self.0, "{number}");
         self.0.split().freeze()
     }
@@ -167,7 +168,7 @@ impl FrameArena {
     }
 }
 
-/// A message: kind, node, sequence, payload, and its content type where it has one.
+/// Encodes a message: kind, node, sequence, payload, and the content type if there is one.
 pub fn of_message(message: &Message, arena: &mut FrameArena) -> Multipart {
     let mut frames = Multipart::single("message");
     frames.push(arena.copy(message.node.as_bytes()));
@@ -179,7 +180,7 @@ pub fn of_message(message: &Message, arena: &mut FrameArena) -> Multipart {
     frames
 }
 
-/// Any other event: kind, node, an empty frame, data as JSON.
+/// Encodes any other event: kind, node, an empty frame, data as JSON.
 pub fn of_event(event: &Event, at: SystemTime) -> Multipart {
     let mut frames = Multipart::single(event::kind(event));
     frames.push(Bytes::copy_from_slice(event::node(event).as_bytes()));
@@ -195,9 +196,9 @@ pub fn membership((members, quorum): (Vec<Arc<str>>, bool), at: SystemTime) -> M
     ["quorum".to_owned(), String::new(), String::new(), data.to_string()].into_iter().collect()
 }
 
-/// The messages from `first`, the first of `events`, on that can be sent as one, and how many they are: up to `most`
-/// without a content type, of one node, numbered in a row, with nothing lost between them. Kind, node, sequence of the
-/// first, payloads.
+/// Combines messages from the start of `events`, whose first is `first`, and returns how many: up to `most`
+/// from one node, with consecutive numbers, no content type and no loss between them. The frames are kind,
+/// node, first sequence number, payloads.
 pub fn combine(first: &Message, events: &[Event], most: u64, arena: &mut FrameArena) -> (Multipart, usize) {
     let mut frames = Multipart::single("messages");
     frames.push(arena.copy(first.node.as_bytes()));
@@ -218,7 +219,7 @@ pub fn combine(first: &Message, events: &[Event], most: u64, arena: &mut FrameAr
     (frames, count)
 }
 
-/// Messages that a node sent and that were lost before this one.
+/// Encodes a `gap` for messages from `node` that were lost before its next one.
 pub fn missed(node: &str, count: u64, at: SystemTime) -> Multipart {
     let mut frames = Multipart::single("gap");
     frames.push(Bytes::copy_from_slice(node.as_bytes()));
@@ -227,25 +228,25 @@ pub fn missed(node: &str, count: u64, at: SystemTime) -> Multipart {
     frames
 }
 
-/// Outcome of messages, in the order in which they came.
+/// Outcome of a run of messages from an application.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// This many in a row, numbered in a row.
+    /// Messages that were accepted, with consecutive sequence numbers.
     Sent {
-        /// How many.
+        /// Number of messages.
         count: u64,
-        /// The number of the first.
+        /// The first sequence number.
         sequence: u64,
-        /// Who gets them.
+        /// Peers for which they were queued.
         accepted: Names,
-        /// Who does not.
+        /// Peers that will not get them.
         undelivered: Names,
     },
-    /// This many in a row were refused.
+    /// Messages that were refused for the same reason.
     Refused {
-        /// How many.
+        /// Number of messages.
         count: u64,
-        /// Why.
+        /// The reason.
         error: String,
     },
 }
@@ -297,12 +298,12 @@ pub fn ping() -> Multipart {
     Multipart::single("ping")
 }
 
-/// The application's position is after this event now; each further event counts one more.
+/// Moves the application's cursor to just after this event; it counts further events from there.
 pub fn cursor(id: String) -> Multipart {
     pair("cursor", id)
 }
 
-/// Everything that was for the application was sent to it, or reported as a gap: the node ends.
+/// The node is shutting down, and has sent the application all its events or reported them as a gap.
 pub fn bye() -> Multipart {
     Multipart::single("bye")
 }

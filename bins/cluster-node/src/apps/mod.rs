@@ -1,9 +1,9 @@
-//! Applications of this host, which connect by ZeroMQ: events for them, messages from them.
+//! The ZeroMQ endpoint for local applications: sends them events and accepts their messages.
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`frames`] | what is said between the two; pure |
-//! | [`backlog`] | the events that wait for one application; pure |
+//! | [`frames`] | the wire format; pure |
+//! | [`backlog`] | the events buffered for one application; pure |
 //! | [`session`] | one application: its events, its messages and their answers; pure |
 //! | [`server`] | the task that serves all of them |
 
@@ -27,27 +27,27 @@ use zmq_link::{Limits, Link, Router, RouterOptions, Security};
 
 use crate::config::{AppConfig, AppEndpoint};
 
-/// The longest message that any settings allow, and its other frames.
+/// The largest message that any settings allow, plus its header frames.
 pub(crate) const LARGEST: usize = (64 << 20) + 4096;
-/// Events for an application, or messages of one, in one go.
+/// Maximum number of events for an application, or messages from one, handled at once.
 const PORTION: usize = 512;
-/// Most frames of a message, in either direction.
+/// Maximum number of frames in a message, in either direction.
 const FRAMES: usize = frames::MAX_COMBINED + 3;
-/// Messages that libzmq holds for an application, or from it, beside the queues. It bounds no bytes, and much fewer would
-/// slow small messages.
+/// libzmq's high-water mark per application and direction, in addition to our queues. It does not limit
+/// bytes, but a much lower value would slow small messages.
 const HELD_BY_ZMQ: i32 = 100;
-/// Silence after which a connection is closed. Dead processes are noticed at once, and one that stands still, on either
-/// side, goes on later: over another connection, the application would send again what this node has already.
+/// Heartbeat timeout. It is long because dead processes are noticed at once, and a paused one, on either
+/// side, resumes later: after a reconnect, the application would resend messages that this node already has.
 const SILENCE: Duration = Duration::from_secs(86_400);
 
-/// Counters of applications.
+/// Metrics of the application endpoint.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
-    /// Applications now.
+    /// Connected applications.
     pub sessions: Gauge,
-    /// Events that went to them.
+    /// Events sent to them.
     pub events: Counter,
-    /// Events that they were too slow for.
+    /// Events dropped because an application was too slow.
     pub left_out: Counter,
     /// Messages that they sent.
     pub messages: Counter,
@@ -56,7 +56,7 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Registers them.
+    /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         registry.register("apps", "Connected applications", self.sessions.clone());
         registry.register("app_events", "Events sent to applications", self.events.clone());
@@ -77,7 +77,7 @@ impl Counters {
 /// Listens for applications.
 ///
 /// # Errors
-/// When the address cannot be had, or another process has it.
+/// When the address cannot be bound, or another process is listening on it.
 pub async fn open(link: &Link, config: &AppConfig) -> anyhow::Result<Router> {
     let endpoint = match &config.endpoint {
         AppEndpoint::Tcp(addr) => format!("tcp://{addr}"),
@@ -110,7 +110,7 @@ pub async fn open(link: &Link, config: &AppConfig) -> anyhow::Result<Router> {
     Ok(router)
 }
 
-/// libzmq would take the path away from a process that serves it.
+/// Fails if the path is in use: libzmq would take it over from the process that listens on it.
 fn refuse_taken(path: &Path) -> anyhow::Result<()> {
     if UnixStream::connect(path).is_ok() {
         bail!("another process is listening on {}: stop it, or give --app another path", path.display());

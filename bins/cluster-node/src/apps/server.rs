@@ -1,4 +1,4 @@
-//! The server of all applications, one task.
+//! The task that serves all local applications.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -31,17 +31,17 @@ const LINGER: Duration = Duration::from_secs(1);
 pub struct AppServer {
     /// The cluster.
     pub manager: Arc<Manager>,
-    /// Events that applications may have missed.
+    /// Recent events, for applications that resume.
     pub ring: Ring,
     /// How many events to take from the cluster at once.
     pub portion: Arc<AtomicUsize>,
-    /// Applications at a time.
+    /// Maximum number of connected applications.
     pub most: usize,
     /// How long an application may read nothing while its buffer is full.
     pub stall_timeout: Duration,
     /// How long the shutdown may take.
     pub drain_timeout: Duration,
-    /// What is counted.
+    /// The metrics of the application endpoint.
     pub counters: Counters,
 }
 
@@ -51,19 +51,19 @@ struct Apps {
     sender: RouterSender,
     sessions: HashMap<PeerId, Session>,
     writes: JoinSet<PeerId>,
-    /// Applications that messages are being sent to. One that reconnects can have the same id.
+    /// Applications with a send in progress. One that reconnects can have the same id.
     writing: HashSet<PeerId>,
-    /// The place of the session that sends first.
+    /// Index of the session that sends first in the next round.
     first_sender: usize,
     /// A batch that waits for capacity.
     waiting: Option<Arc<Batch>>,
-    /// No more events come.
+    /// The event stream has ended.
     closed: bool,
-    /// Once the shutdown has begun, when it ends at the latest. Messages of applications are not accepted any more.
+    /// The shutdown deadline. Once it is set, messages from applications are no longer accepted.
     ends_by: Option<Instant>,
 }
 
-/// Sends what there is capacity for, and gives back the rest.
+/// Sends as many messages as fit, and returns the rest.
 fn send_now(sender: &RouterSender, id: &PeerId, messages: Vec<Multipart>) -> Vec<Multipart> {
     let mut messages = messages.into_iter();
     while let Some(message) = messages.next() {
@@ -77,7 +77,7 @@ fn send_now(sender: &RouterSender, id: &PeerId, messages: Vec<Multipart>) -> Vec
     Vec::new()
 }
 
-/// Logs why messages were not sent. An application that has gone is reported by an event of the link.
+/// Logs a send failure. A disconnected application is reported by a link event instead.
 fn log_failure(id: &PeerId, sent: Result<(), SendError>) {
     match sent {
         Ok(()) | Err(SendError::Unreachable | SendError::Closed) => {}
@@ -88,8 +88,8 @@ fn log_failure(id: &PeerId, sent: Result<(), SendError>) {
 }
 
 impl AppServer {
-    /// Serves until no more events come. At shutdown it passes on what applications have sent already, drops
-    /// `taken`, and accepts no more: what has no answer was not sent.
+    /// Serves until the event stream ends. At shutdown it forwards the messages already received, drops
+    /// `taken`, and accepts no more: an unanswered message was not sent.
     pub async fn serve(
         self,
         mut router: Router,
@@ -110,7 +110,7 @@ impl AppServer {
             ends_by: None,
         };
         let (mut came, mut taken) = (Vec::new(), Some(taken));
-        // By when messages have to be taken.
+        // Shutdown deadlines for accepting messages and for delivering the last events.
         let (mut last_message, mut last_events) = (None, None::<LastEvents>);
         let mut pings = tokio::time::interval(PING);
         pings.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -172,11 +172,12 @@ impl AppServer {
 }
 
 impl Apps {
-    /// Hands messages to the cluster; true when some wait for capacity. Then the next call begins with another session.
+    /// Passes messages to the cluster. Returns true if some must wait for capacity; the next call then starts
+    /// with another session.
     fn send(&mut self) -> bool {
         let (mut first, mut full, mut more) = (std::mem::take(&mut self.first_sender), false, true);
         while more {
-            // Those before the first one follow in the next round.
+            // The sessions before `first` follow in the next round.
             more = first > 0;
             for (at, session) in self.sessions.values_mut().enumerate().skip(std::mem::take(&mut first)) {
                 let messages = session.to_send();
@@ -197,7 +198,8 @@ impl Apps {
         full
     }
 
-    /// Gives events to all applications, unless one of them causes back-pressure: returns until when.
+    /// Distributes the waiting batch to all applications. If one causes back-pressure, returns until when
+    /// instead.
     fn distribute(&mut self) -> Option<Instant> {
         self.waiting.as_ref()?;
         let (bounds, now) = (self.server.bounds(), Instant::now());
@@ -215,7 +217,7 @@ impl Apps {
         None
     }
 
-    /// Sends what applications may take.
+    /// Sends each application its answers, and the events that its credit allows.
     fn write(&mut self) {
         let (at, now) = (SystemTime::now(), Instant::now());
         for (id, session) in &mut self.sessions {
@@ -248,7 +250,7 @@ impl Apps {
     }
 
     fn on_messages(&mut self, came: impl Iterator<Item = Incoming>) {
-        // First those that have gone: one that reconnects can have the same id.
+        // Handle disconnects first: an application that reconnects can have the same id.
         loop {
             match self.link.try_recv() {
                 Ok(event) => self.on_link(Ok(event)),
@@ -326,7 +328,7 @@ impl Apps {
         self.send_to(id, frames::error(sentence));
     }
 
-    /// One whose queue is full has enough to read.
+    /// Best effort: an application whose queue is full has enough to read.
     fn send_to(&self, id: &PeerId, message: Multipart) {
         let _ = self.sender.try_send(id, message);
     }
@@ -370,7 +372,7 @@ impl Apps {
     }
 
     async fn end(mut self, mut router: Router) {
-        // The last answers come after what is being written.
+        // The last answers follow the writes in progress.
         let last = async {
             self.write();
             while let Some(written) = self.writes.join_next().await {
@@ -393,8 +395,8 @@ impl Apps {
             let last = session.end(now);
             last.into_iter().for_each(|message| drop(self.sender.try_send(id, message)));
         }
-        // A socket that is closed with unread data loses what was written last. So wait until those that were
-        // sent a bye have gone.
+        // Closing a socket with unread data discards the last data written. So wait until the applications
+        // that got a bye have disconnected.
         self.sessions.retain(|_, session| session.backlog.is_counted());
         let all_gone = async {
             let mut unread = Vec::new();

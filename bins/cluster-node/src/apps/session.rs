@@ -1,4 +1,4 @@
-//! One application: what waits for it, what it may take, what it sent. Pure.
+//! The session of one application: its events, its queued messages and their answers. Pure.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime};
@@ -10,14 +10,14 @@ use super::PORTION;
 use super::backlog::{Backlog, Bounds};
 use super::frames::{self, Outcome};
 
-/// Why a message that came over the bounds of the welcome was not taken.
+/// The error for a message that exceeds the limits in the welcome.
 const OVER: &str =
     "too many unanswered messages (see the limits in the welcome): wait for answers, then resend this one";
 
 /// At shutdown, an application that reads nothing for this long gets no more messages.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How long the last events are waited for: as long as applications take some, within a limit.
+/// The wait for the last events at shutdown: it lasts while applications keep reading, up to a deadline.
 #[derive(Debug)]
 pub struct LastEvents {
     limit: Instant,
@@ -26,12 +26,12 @@ pub struct LastEvents {
 }
 
 impl LastEvents {
-    /// No longer than until this limit.
+    /// A wait that ends by `limit` at the latest.
     pub fn new(limit: Instant) -> Self {
         Self { limit, left: u64::MAX, until: limit }
     }
 
-    /// Until when to wait, with `left` events left; `None`: not any longer.
+    /// Until when to wait, given `left` remaining events; `None` to stop waiting.
     pub fn wait(&mut self, left: u64, now: Instant) -> Option<Instant> {
         if left < self.left {
             (self.left, self.until) = (left, self.limit.min(now + PAUSE));
@@ -47,7 +47,7 @@ pub struct Session {
     pub backlog: Backlog,
     /// Sent before everything else.
     welcome: Option<Multipart>,
-    /// What the welcome allows to be unanswered.
+    /// The limits on unanswered messages that the welcome announced.
     bounds: Bounds,
     pending: VecDeque<(Target, Payload)>,
     pending_bytes: usize,
@@ -58,7 +58,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// A session that begins with this welcome, which has these bounds, and these events.
+    /// A session that starts with this welcome and backlog. `bounds` are the limits in the welcome.
     pub fn new(welcome: Multipart, backlog: Backlog, bounds: Bounds, now: Instant) -> Self {
         Self {
             backlog,
@@ -72,7 +72,7 @@ impl Session {
         }
     }
 
-    /// Queues a message of the application; refused, in order, when too many are unanswered.
+    /// Queues a message from the application, or refuses it, in order, when too many are unanswered.
     pub fn send(&mut self, target: Target, payload: Payload) {
         let cost = payload.bytes.len();
         // Answers that it does not read count too.
@@ -98,19 +98,20 @@ impl Session {
         !self.pending.is_empty()
     }
 
-    /// How many answers and events are still to go to it.
+    /// Number of answers and events still to be sent to it.
     pub fn unsent(&self) -> u64 {
         u64::from(self.welcome.is_some()) + self.outcomes.len() as u64 + self.backlog.waiting()
     }
 
-    /// The last messages to it. Answers and events that it did not take are lost, and reported as lost.
+    /// The final messages for it: a gap for the events that it did not read, and the bye. Unsent answers are
+    /// lost.
     pub fn end(&mut self, now: SystemTime) -> Vec<Multipart> {
         let lost = Some(self.backlog.waiting()).filter(|lost| *lost > 0);
         let gap = lost.map(|lost| frames::of_event(&Event::Gap(lost), now));
         gap.into_iter().chain(self.backlog.is_counted().then(frames::bye)).collect()
     }
 
-    /// Outcome of the first ones.
+    /// Records the outcomes of the first pending messages.
     pub fn sent(&mut self, outcomes: Vec<Result<Receipt, SendError>>) {
         for outcome in outcomes {
             if let Some((_, payload)) = self.pending.pop_front() {
@@ -199,7 +200,7 @@ mod tests {
             // As the server does: nothing is offered to the cluster when nothing waits for it.
             let count = session.to_send().len();
             if count > 0 {
-                // Numbers that do not follow each other, so that no two answers are one.
+                // Non-consecutive numbers, so that no two answers merge.
                 let receipt = Receipt { sequence, accepted: none.clone(), undelivered: none.clone() };
                 session.sent(vec![Ok(receipt); count]);
             }

@@ -1,12 +1,12 @@
-//! Peers, as flags and files give them.
+//! Parses and validates the peers given by flags and files.
 
 use cluster::{Identity, Node, NodeError};
 use daemon::settings::{Problems, Row, Values, key};
 
 use crate::members::node;
 
-/// All peers of the configuration of the node `own`, whose identity is given where it could be read. One list may serve
-/// all nodes: this one leaves itself out.
+/// Reads the peers of the node `own`; `identity` is given if it could be read. All nodes may share one list:
+/// each skips its own entry.
 pub(super) fn read(
     values: &Values,
     problems: &mut Problems,
@@ -36,7 +36,7 @@ pub(super) fn read(
                     sound = false;
                 }
             }
-            // A program that was killed and started anew is in a store twice for a while.
+            // A list generated from a store briefly has a program twice after it was killed and restarted.
             Ok(node) if nodes.contains(&node) => {
                 problems
                     .warn_at(&row.place(), format!("{} is listed twice; ignoring the duplicate", node.name));
@@ -66,7 +66,7 @@ fn of_text(text: &str) -> Result<Node, String> {
     let Some((name, rest)) = text.split_once('=') else {
         return Err(format!("'{text}' is not a peer; write NAME=tcp://HOST:PORT[,key=PUBLIC KEY]"));
     };
-    // A key may hold commas as little as an address does, but `=`.
+    // Neither a key nor an address contains a comma, but a key may contain `=`.
     match rest.split_once(",key=") {
         Some((addr, key)) => node(name, addr, Some(key)),
         None => node(name, rest, None),

@@ -1,4 +1,4 @@
-//! Who may call.
+//! Access control of the API.
 
 use serde_json::json;
 use testkit::Pki;

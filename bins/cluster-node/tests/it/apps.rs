@@ -252,7 +252,7 @@ async fn late_reader_gets_an_answer_for_every_message() {
     let plan = Plan::of(1).flags(&["--buffer", "8"]);
     let _nodes = start(&plan, 1).await;
     let (mut app, _) = App::hello(&endpoint(&plan, 1), "0").await;
-    // Answers that alternate, so that they cannot be merged into one.
+    // Alternate the targets, so that the answers cannot be merged.
     let count = 20_000;
     for number in 0..count {
         app.say(&["send", ["x", "y"][number % 2], "text"]).await;
@@ -283,7 +283,7 @@ async fn overlong_target_names_are_answered() {
     let plan = Plan::of(1);
     let _nodes = start(&plan, 1).await;
     let (mut app, _) = App::hello(&endpoint(&plan, 1), "0").await;
-    // Answers that repeated these whole would be longer than a message can be.
+    // Answers that repeated these names in full would exceed the maximum message size.
     let names = ["x", "y"].map(|letter| letter.repeat(3 << 20));
     for number in 0..24 {
         app.say(&["send", &names[number % 2], "text"]).await;
@@ -306,7 +306,7 @@ async fn quick_reconnect_with_the_same_identity_keeps_the_session() {
             app.set_identity(b"same").unwrap();
             app.set_linger(0).unwrap();
             app.connect(&at).unwrap();
-            // A ping may have been meant for the connection before.
+            // Skip pings, which may have been meant for the previous connection.
             let next = || loop {
                 assert!(app.poll(zmq::POLLIN, SOON.as_millis() as i64).unwrap() > 0, "it is forgotten");
                 let frames = app.recv_multipart(0).unwrap();
@@ -347,7 +347,7 @@ async fn disconnected_applications_free_their_place_and_a_path_has_one_owner() {
         "{:?}",
         taken.log()
     );
-    // One that was killed leaves its path to the next.
+    // A restarted node can reuse the socket path that the killed one left behind.
     nodes[0].restart().await;
     App::hello(&at, "1").await;
     let open = run(words(&["--name", "n1", "--app", "tcp://0.0.0.0:5000"])).await;
@@ -366,7 +366,8 @@ async fn second_hello_reports_lost_events() {
         app.say(&["hello", "0"]).await;
         app.next("welcome").await;
         send(&mut sender, 3, 3).await;
-        // They wait for credit by now; if not, they come after the next welcome, and it is tried again.
+        // By now the messages should be waiting for credit. If not, they arrive after the next welcome, and
+        // the loop retries.
         tokio::time::sleep(Duration::from_millis(50)).await;
         app.say(&["hello", "10"]).await;
         app.next("welcome").await;

@@ -1,4 +1,4 @@
-//! The client in Python that the reference shows, and the one in Rust of `cluster`.
+//! Tests of the Python client from the reference and the Rust client in `cluster`.
 
 use std::io::Write;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::apps::{endpoint, sessions, start};
 use crate::harness::*;
 
 const CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/app.py");
-/// Together more than the receiving node's window and its application's stream hold.
+/// In total, more than the receiving node's window and its application's stream can hold.
 const MESSAGES: usize = 30_000;
 const LENGTH: usize = 1000;
 
@@ -28,7 +28,7 @@ impl Client {
     }
 }
 
-/// A program of these lines, with the client as the module `app`.
+/// Runs this Python code, which can import the client as the module `app`.
 fn program(code: &str, args: &[&str]) -> Client {
     let mut command = Command::new(testkit::python_with_zmq());
     let folder = Path::new(CLIENT).parent().unwrap();
@@ -48,7 +48,7 @@ pub(crate) fn lines(path: &Path) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn at_full_rate_everything_arrives_in_order() {
-    // Nobody is given up who has no processor for a while.
+    // Long timeouts, so that a process that briefly gets no CPU is not dropped.
     let plan = Plan::of(3).flags(&["--app-patience", "60s", "--read-timeout", "60s"]);
     let nodes = start(&plan, 3).await;
     let mut receivers = Vec::new();
@@ -125,7 +125,7 @@ async fn clients_get_the_members_at_the_start_and_after_a_restart() {
     assert_eq!(rust.next().await, Some(Event::Quorum(true)));
     let reported = async |members: &str| {
         testkit::eventually(format!("{members} in Python"), SOON, async || {
-            // A change of the quorum may follow, which names no members.
+            // A quorum change, which lists no members, may follow.
             let is_report = |line: &String| line.starts_with("# quorum") && line.contains(members);
             lines(&output).iter().any(is_report).then_some(())
         })
@@ -133,7 +133,7 @@ async fn clients_get_the_members_at_the_start_and_after_a_restart() {
     };
     reported(r#""members":["n2"],"quorum":true"#).await;
 
-    // n2 goes while nobody can tell them.
+    // n2 dies while n1 is down, so the clients get no leave event.
     nodes[0].process.kill9();
     nodes[1].process.kill9();
     nodes[0].restart().await;
@@ -168,7 +168,7 @@ async fn suspended_node_gets_no_message_twice() {
     assert_eq!(came, ["end", "python", "rust"]);
 }
 
-/// Writes each message to a file, and after a `#` what the answers to `hello` say and all other events.
+/// Writes each message to a file, and welcomes and all other events after a `#`.
 const RECORDER: &str = r#"
 import json, sys, app
 output = open(sys.argv[2], "w", buffering=1)
@@ -211,7 +211,7 @@ async fn clients_resume_by_cursor_after_a_cut() {
                     assert_eq!(message.missed, 0);
                     came.push(String::from_utf8(message.payload.to_vec()).unwrap());
                 }
-                // The client reports one unless the node has resumed it.
+                // The client reports a gap only if the node did not resume its session.
                 Event::Gap(count) => panic!("a gap of {count}"),
                 _ => {}
             }
@@ -224,7 +224,7 @@ async fn clients_resume_by_cursor_after_a_cut() {
     };
     send(0..100).await;
     receive(100).await;
-    // These are sent and lost with the connections, the next ones come while there is none.
+    // These are lost with the connections; the next ones are sent while there is no connection.
     link.blackhole();
     send(100..300).await;
     link.cut();
@@ -265,13 +265,13 @@ async fn slow_programs_are_not_left_behind() {
     let mut receiver = App::connect(&at, 1000).await.unwrap();
     sessions(&nodes[1], 2).await;
     let sender = App::connect(&endpoint(&plan, 1), 0).await.unwrap().sender();
-    // Beside the reader: on a busy machine it takes longer than a reader may pause.
+    // Send concurrently with reading: on a busy machine, sending takes longer than a reader may pause.
     tokio::spawn(async move {
         for _ in 0..5000 {
             sender.send(Target::Cluster, "x").await.unwrap();
         }
     });
-    // Half of the credit takes them longer than --app-patience.
+    // Reading half of the credit takes them longer than --app-patience.
     for _ in 0..700 {
         receiver.next().await.unwrap();
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -280,7 +280,7 @@ async fn slow_programs_are_not_left_behind() {
     assert!(metrics.contains("cluster_node_app_events_left_out_total 0\n"), "{metrics}");
 }
 
-/// 16 MiB may have no answer, which is not a multiple of this.
+/// A size that does not divide the limit of 16 MiB of unanswered messages.
 const ODD: usize = 70_001;
 
 #[tokio::test(flavor = "multi_thread")]

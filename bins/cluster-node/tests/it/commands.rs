@@ -1,4 +1,4 @@
-//! The command line: what is refused, keys, the doctor, the health check.
+//! The command line: invalid settings, `keygen`, `doctor` and `healthcheck`.
 
 use testkit::TempDir;
 

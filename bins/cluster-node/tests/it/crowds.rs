@@ -1,4 +1,4 @@
-//! Many at once: strangers at the door, callers while everything changes.
+//! Load: many unauthenticated connections, and many API callers while the configuration changes.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -12,30 +12,30 @@ use tokio::task::JoinSet;
 
 use crate::harness::*;
 
-/// Strangers for each requested round, and how many of them come together.
+/// Number of concurrent unauthenticated connections in each round.
 const CROWD: usize = 50;
-/// What a node may grow by, however many they are.
+/// Maximum growth of a node's memory, however many connections there are.
 const GROWTH: u64 = 32 << 20;
-/// Callers at a time.
+/// Number of concurrent API callers.
 const CALLERS: usize = 200;
 
 fn rounds() -> usize {
     std::env::var("MUSTER_KILLS").ok().and_then(|text| text.parse().ok()).unwrap_or(4)
 }
 
-/// What a connection of ZeroMQ begins with, of one that does not encrypt.
+/// The greeting of an unencrypted ZeroMQ connection.
 fn greeting() -> Vec<u8> {
     [&[0xff, 0, 0, 0, 0, 0, 0, 0, 1, 0x7f, 3, 0][..], b"NULL", &[0; 48]].concat()
 }
 
-/// Comes with another secret, with a name that is not known, without encryption, with noise, or says half and waits.
+/// Connects with a wrong secret, an unknown name, no encryption, random bytes, or half a greeting.
 async fn stranger(kind: usize, to: SocketAddr, of: [Identity; 2], noise: Vec<u8>) {
     let mut raw = match kind {
         0 | 1 => {
             let name = ["n2", "n9"][kind];
             let findings =
                 probe(name, &of[kind], &Peer::new("n1", format!("tcp://{to}")), SOON).await.unwrap();
-            // In a crowd a handshake may take longer than the node waits, which looks like another key.
+            // Under load a handshake may time out at the node, which looks like a key mismatch.
             let refused = [Verdict::OtherKeyThere, Verdict::NotConfiguredThere];
             return assert!(refused.contains(&findings[0].verdict), "{findings:?}");
         }
@@ -54,11 +54,11 @@ async fn stranger(kind: usize, to: SocketAddr, of: [Identity; 2], noise: Vec<u8>
             }
         }
     }
-    // The node ends it.
+    // The node closes the connection.
     raw.read_to_end().await;
 }
 
-/// `MUSTER_KILLS=200` makes them ten thousand.
+/// `MUSTER_KILLS=200` raises the number of connections to ten thousand.
 #[tokio::test(flavor = "multi_thread")]
 async fn unauthenticated_connections_do_not_affect_members() {
     let (mut rng, rounds) = (Rng::from_env(), rounds());
@@ -76,7 +76,7 @@ async fn unauthenticated_connections_do_not_affect_members() {
             let noise = rng.within(1..4096);
             crowd.spawn(stranger(at % 5, door, of.clone(), rng.bytes(noise as usize)));
         }
-        // Somebody joins, and messages flow, while they are at the door.
+        // A node joins and messages flow while these connections are open.
         if round % 10 == 0 {
             n3.process.kill9();
             assert_eq!(events.next("leave").await.data["node"], "n3");
@@ -110,7 +110,7 @@ async fn unauthenticated_connections_do_not_affect_members() {
     println!("kills={rounds}");
 }
 
-/// Every route that can be looked at, by many at a time, while nodes, settings and secrets change.
+/// Many concurrent callers read every GET route while nodes, settings and secrets change.
 #[tokio::test(flavor = "multi_thread")]
 async fn callers_are_answered_while_everything_changes() {
     let rounds = rounds();

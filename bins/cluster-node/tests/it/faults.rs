@@ -1,4 +1,4 @@
-//! What faults do: deaths, hangs, wrong secrets.
+//! Faults: killed and hung nodes, and wrong secrets.
 
 use std::time::{Duration, Instant};
 
@@ -140,7 +140,7 @@ async fn stopped_application_takes_bounded_memory() {
     assert!(memory < 350, "{memory} MiB");
 }
 
-/// The sequence numbers of the messages that come until the stream ends, or the message `end` comes.
+/// The sequence numbers of the messages received until the stream ends or the message `end` arrives.
 async fn sequences(mut events: Stream) -> Vec<u64> {
     let mut came = Vec::new();
     while let Some(event) = events.try_next().await {
@@ -206,7 +206,7 @@ async fn wrong_secret_is_reported_on_both_sides() {
     let api = process.listening("api").await;
     let there = process.logs("it has a different secret or key").await;
     assert!(there.contains("our key is") && there.contains(&plan.address(1)), "{there}");
-    // A client that has hung up already has no address: a later one is reported with its own.
+    // A client that has already hung up is logged without an address, so wait for a later attempt.
     let here = testkit::eventually("who is refused", SOON, async || {
         let mut lines = n1.process.log().into_iter();
         lines.find(|line| line.contains("refused: ") && line.contains("127.0.0.1"))

@@ -1,4 +1,4 @@
-//! Nodes as processes, and what can be observed of them.
+//! Test helpers: nodes as processes, their API and their event streams.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -25,7 +25,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Of nodes n1, n2, ...
+    /// A plan for the nodes n1, n2, ...
     pub(crate) fn of(nodes: usize) -> Self {
         let dir = Arc::new(TempDir::new());
         let plan = Self { dir, ports: (0..nodes).map(|_| free_port()).collect(), flags: Vec::new() };
@@ -72,7 +72,7 @@ impl Plan {
             .args(&self.flags)
     }
 
-    /// All nodes, when all have joined.
+    /// Starts all nodes and waits until they have joined.
     pub(crate) async fn start(&self) -> Vec<Node> {
         let mut nodes = Vec::new();
         for at in 1..=self.ports.len() {
@@ -84,7 +84,7 @@ impl Plan {
     }
 }
 
-/// Waits until each of these is online for each other.
+/// Waits until each of these nodes sees all the others online.
 pub(crate) async fn joined(nodes: &[Node]) {
     for node in nodes {
         for other in nodes.iter().filter(|other| other.name != node.name) {
@@ -101,13 +101,13 @@ pub(crate) fn private(dir: &Path, name: &str, text: &str) -> PathBuf {
     path
 }
 
-/// A node that runs, with a login.
+/// A running node, with a login token.
 pub(crate) struct Node {
     pub(crate) process: Process,
     pub(crate) name: String,
     pub(crate) api: SocketAddr,
     pub(crate) token: String,
-    /// Its files have to outlive it.
+    /// Keeps the node's files until the node is dropped.
     _dir: Option<Arc<TempDir>>,
 }
 
@@ -120,7 +120,7 @@ impl Node {
         node
     }
 
-    /// The same program again, after it was killed or has ended.
+    /// Restarts the same program after it was killed or has exited.
     pub(crate) async fn restart(&mut self) {
         self.process.restart();
         self.api = self.process.listening("api").await;
@@ -136,7 +136,7 @@ impl Node {
         ask.body(body).of(self.api).await
     }
 
-    /// As [`Node::call`], for one that has to work; gives its data.
+    /// Like [`Node::call`], but asserts success and returns the data.
     pub(crate) async fn done(&self, method: &str, rest: &str, body: impl Into<Vec<u8>>) -> Value {
         let answer = self.call(method, rest, body).await;
         assert_eq!(answer.status, 200, "{method} {rest}: {}", answer.text());
@@ -145,7 +145,7 @@ impl Node {
         json["data"].clone()
     }
 
-    /// As [`Node::call`], for one that has to fail with this status; gives its sentence.
+    /// Like [`Node::call`], but asserts this error status and returns the error message.
     pub(crate) async fn fails(
         &self,
         status: u16,
@@ -177,10 +177,10 @@ impl Node {
         self.events_with(&format!("Host: localhost\r\n{after}")).await
     }
 
-    /// Events, requested with these lines in the head.
+    /// Opens the event stream with these header lines.
     pub(crate) async fn events_with(&self, lines: &str) -> Stream {
         let mut raw = Raw::try_connect(self.api).await.unwrap();
-        // HTTP/1.0, so that there are no chunks in between.
+        // HTTP/1.0 avoids chunked encoding.
         let head = format!("GET {} HTTP/1.0\r\n{lines}\r\n", self.path("/events"));
         raw.send(head).await;
         let head = String::from_utf8(raw.read_until(b"\r\n\r\n").await.unwrap()).unwrap();
@@ -189,7 +189,7 @@ impl Node {
     }
 }
 
-/// A failed answer's sentence.
+/// The error message of a response, which must have this status.
 pub(crate) fn sentence(answer: &Response, status: u16) -> String {
     let json = answer.json();
     assert_eq!(answer.status, status, "{json}");
@@ -208,7 +208,7 @@ pub(crate) async fn login(api: SocketAddr, password: &str) -> String {
     answer.json()["data"]["token"].as_str().unwrap().to_owned()
 }
 
-/// Events as they come.
+/// An open event stream.
 pub(crate) struct Stream(Raw);
 
 /// An event of a stream.
@@ -251,7 +251,7 @@ impl Stream {
     }
 }
 
-/// Runs to its end, on a thread that may wait.
+/// Runs cluster-node to completion on a blocking thread.
 pub(crate) async fn run(args: Vec<String>) -> Output {
     tokio::task::spawn_blocking(move || Command::new(EXE).args(args).output().unwrap()).await.unwrap()
 }

@@ -1,4 +1,4 @@
-//! cluster-node as processes: who joins, what arrives, who may call, and what faults do.
+//! Integration tests of cluster-node processes: membership, messages, access control and faults.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, over restarts.
+//! Membership changes across restarts.
 
 use serde_json::{Value, json};
 
@@ -55,7 +55,7 @@ async fn the_file_wins_where_it_changed_also_while_the_node_was_down() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unsaved_member_changes_are_reported() {
     let plan = Plan::of(2);
-    // Another process of this name has it.
+    // Another process of this name holds the state directory.
     let _taken = daemon::state_dir::StateDir::open(plan.dir.join("data/node-n1")).unwrap();
     let n1 = Node::start(&plan.lone(1), 1).await;
     let added: Value = n1.done("PUT", "/nodes/n2", body(&plan, 2)).await;

@@ -1,4 +1,4 @@
-//! Messages over the API, and what else it can do.
+//! Messages and admin actions through the API.
 
 use serde_json::json;
 use testkit::http::{ask, get};
@@ -131,7 +131,7 @@ async fn client_that_sends_everything_first_gets_the_refusal() {
         let path = node.path("/broadcast");
         let head = format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n");
         raw.send(format!("{head}Content-Length: {length}\r\n\r\n")).await;
-        // More than all buffers on the way hold.
+        // More than all the buffers in between can hold.
         for _ in 0..16 {
             raw.send(vec![0; length / 16]).await;
         }

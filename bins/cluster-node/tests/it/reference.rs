@@ -1,4 +1,4 @@
-//! The reference page says what the program says.
+//! Checks that the reference pages match the program.
 
 #[test]
 fn the_page_has_every_setting() {

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::harness::*;
 
-/// The file of a node.
+/// Writes a node's configuration file.
 fn file(plan: &Plan, at: usize, peers: &[usize], more: &str) -> std::path::PathBuf {
     let peers: String = peers
         .iter()
@@ -26,7 +26,7 @@ async fn peers_and_settings_follow_the_file() {
     nodes[0].done("PUT", "/settings", r#"{"buffer":77}"#).await;
     file(&plan, 1, &[2, 3], "expect = 3");
     nodes[0].process.hup();
-    // n2's may still be on its way.
+    // n2's join may still be in flight.
     while events.next("join").await.data["node"] != "n3" {}
     let settings = nodes[0].done("GET", "/settings", "").await;
     assert_eq!((&settings["expect"], &settings["buffer"]), (&json!(3), &json!(77)), "the API's change stays");
@@ -48,7 +48,7 @@ async fn peers_and_settings_follow_the_file() {
     assert!(nodes[0].state().await["nodes"]["n2"].is_null());
 }
 
-/// Each step is on all nodes before the next begins; messages flow all the time, and nobody leaves.
+/// Each step finishes on all nodes before the next begins; messages flow throughout, and no node leaves.
 #[tokio::test(flavor = "multi_thread")]
 async fn secrets_are_rotated_without_a_restart_and_without_a_loss() {
     let plan = Plan::of(3);
@@ -102,7 +102,7 @@ async fn secrets_are_rotated_without_a_restart_and_without_a_loss() {
     }
 }
 
-/// Sends; true when it has to be sent again.
+/// Broadcasts; true if the message must be sent again.
 async fn node_is_full(node: &Node, payload: &str) -> bool {
     let answer = node.call("POST", "/broadcast", payload).await;
     if answer.status == 503 {

@@ -1,4 +1,4 @@
-//! Nodes that are restarted one after the other, with applications that go on.
+//! Rolling restarts of the nodes while applications keep running.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::Write;
@@ -15,7 +15,7 @@ use crate::apps::{endpoint, start};
 use crate::client::{Client, lines};
 use crate::harness::*;
 
-/// A sender pauses for so long, then sends some: one, or as many as `MUSTER_BURST` says.
+/// A sender's pause between bursts. A burst is one message, or as many as `MUSTER_BURST` says.
 const SEND_INTERVAL: Duration = Duration::from_millis(1);
 
 fn number(variable: &str) -> u64 {
@@ -26,7 +26,7 @@ fn number(variable: &str) -> u64 {
 #[derive(Default)]
 struct Received {
     messages: Vec<String>,
-    /// Messages that nodes will not get, by node.
+    /// Number of messages reported as undelivered, by node.
     undelivered: BTreeMap<String, u64>,
     gaps: u64,
 }
@@ -54,7 +54,7 @@ fn receive(mut app: App, senders: usize) -> JoinHandle<Received> {
     })
 }
 
-/// Sends numbers to all until `stop` is set; how many.
+/// Broadcasts numbers until `stop` is set; returns how many.
 async fn send(sender: Sender, stop: Arc<AtomicBool>) -> u64 {
     let (mut number, burst, refused) = (0_u64, number("MUSTER_BURST"), Arc::new(AtomicU64::new(0)));
     while !stop.load(SeqCst) {
@@ -74,7 +74,7 @@ async fn send(sender: Sender, stop: Arc<AtomicBool>) -> u64 {
     number
 }
 
-/// `MUSTER_ROUNDS` says how often all nodes are restarted (1).
+/// `MUSTER_ROUNDS` sets how many times all nodes are restarted (default 1).
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_loses_no_message_of_applications() {
     let rounds = number("MUSTER_ROUNDS");
@@ -146,7 +146,8 @@ async fn a_rolling_restart_loses_no_message_of_applications() {
     for (who, received) in ["n1", "n3"].into_iter().zip(received) {
         let received =
             tokio::time::timeout(testkit::scaled(SOON), received).await.expect("all messages").unwrap();
-        // What came may be reported as well, where its acknowledgement was lost; nothing is missing here.
+        // A delivered message is also reported as undelivered if its acknowledgement was lost; here nothing
+        // is missing.
         println!("{who} got reports of {:?} as perhaps undelivered", received.undelivered);
         assert_eq!(received.gaps, 0, "{who}");
         complete(who, &received.messages, "python", of_python);

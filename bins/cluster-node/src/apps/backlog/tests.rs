@@ -2,7 +2,7 @@ use super::*;
 
 const BOUNDS: Bounds = Bounds { messages: 4, bytes: 1 << 20, stall_timeout: Duration::from_millis(250) };
 
-/// One application, and a time that stands still.
+/// One application, with a frozen clock.
 struct Bench(Backlog, Instant, Ring);
 
 impl Bench {
@@ -15,7 +15,7 @@ impl Bench {
         Self::with(&Subscription { credit, in_batches: true, cursor: None }, &Ring::new(7))
     }
 
-    /// One that says where it was.
+    /// An application that resumes from a cursor.
     fn at(cursor: &str, ring: &Ring) -> Self {
         let cursor = Some(cursor.to_owned());
         Self::with(&Subscription { credit: Some(100), in_batches: false, cursor }, ring)
@@ -26,7 +26,7 @@ impl Bench {
         Self(Backlog::new(subscription, ring, resumed, 0), Instant::now(), ring.clone())
     }
 
-    /// How many were left out.
+    /// Returns how many were dropped.
     fn offer(&mut self, events: impl IntoIterator<Item = Event>) -> u64 {
         self.0.offer(&self.2.add(events, SystemTime::UNIX_EPOCH), &BOUNDS)
     }
@@ -45,7 +45,7 @@ impl Bench {
         assert!(self.0.stalled);
     }
 
-    /// The kinds of what can go, with what counts in them.
+    /// Takes the sendable messages, each as its kind and relevant fields.
     fn take(&mut self) -> Vec<String> {
         let mut messages = Vec::new();
         self.0.take(SystemTime::UNIX_EPOCH, &mut messages);
@@ -103,7 +103,7 @@ fn a_full_buffer_holds_events_up_for_a_while_and_then_costs_a_gap() {
     assert_eq!(bench.is_held_until(now + Duration::from_millis(100)), Some(until));
     assert_eq!(bench.is_held_until(until), None);
     assert!(!bench.offer_one() && !bench.offer_one());
-    // The gap comes in its place, also when nothing else happens.
+    // The gap is delivered in order, even if no further event comes.
     bench.0.add_credit(100);
     assert_eq!(bench.take(), ["quorum", "quorum", "quorum", "quorum"]);
     assert_eq!(bench.take(), ["gap 2", "quorum true of []"]);
