@@ -21,7 +21,7 @@ pub(crate) fn ask(address: &str) -> anyhow::Result<()> {
 }
 
 fn exchange(host: &str) -> anyhow::Result<String> {
-    let address = host.to_socket_addrs()?.next().context("the name has no address")?;
+    let address = host.to_socket_addrs()?.next().context("the host name did not resolve")?;
     let mut stream = TcpStream::connect_timeout(&address, LIMIT)?;
     stream.set_read_timeout(Some(LIMIT))?;
     stream.set_write_timeout(Some(LIMIT))?;

@@ -92,7 +92,7 @@ fn read(mut file: impl BufRead) -> anyhow::Result<Store> {
         if read == 0 || !line.ends_with('\n') {
             break;
         }
-        let Some(()) = apply(&line, &mut store) else { bail!("line {number} is not a write") };
+        let Some(()) = apply(&line, &mut store) else { bail!("line {number} is not a valid journal entry") };
     }
     Ok(store)
 }
@@ -122,7 +122,7 @@ mod tests {
         assert_eq!(read_text(text).unwrap(), r#"{"a":"2","b":{"hex":"ff"}}"#);
         assert_eq!(read_text("").unwrap(), "{}");
         let damaged = read_text("{\"put\":\"a\",\"value\":\"1\"}\nx\n{\"delete\":\"a\"}\n").unwrap_err();
-        assert_eq!(damaged.to_string(), "line 2 is not a write");
+        assert_eq!(damaged.to_string(), "line 2 is not a valid journal entry");
     }
 
     #[test]

@@ -19,16 +19,16 @@ use signal_hook::iterator::Signals;
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Flags {
-    /// The name that /info gives
+    /// Name to report in /info
     #[arg(long, env = "DEMO_NAME", default_value = "demo")]
     name: String,
-    /// Where to listen: HOST:PORT, [::1]:PORT, or :PORT for every address; port 0 takes a free one
+    /// Listen address: HOST:PORT, [::1]:PORT, or :PORT for all interfaces; port 0 picks a free port
     #[arg(long, env = "DEMO_ADDRESS", default_value = "127.0.0.1:8080")]
     address: String,
-    /// The longest value that is taken, in bytes; a longer one is 413
+    /// Maximum size of a value, in bytes; larger ones get 413
     #[arg(long, env = "DEMO_MAX_BODY", default_value_t = 1024 * 1024)]
     max_body: usize,
-    /// A file that keeps the values over restarts; without it they live in memory
+    /// File that persists the values across restarts; without it they are kept in memory only
     #[arg(long, env = "DEMO_DATA", value_name = "FILE")]
     data: Option<PathBuf>,
     #[command(subcommand)]
@@ -37,7 +37,7 @@ struct Flags {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Ask the demo that listens at --address; exit 0 when it answers, else 1
+    /// Check the demo at --address; exit 0 if it responds, 1 otherwise
     Healthcheck,
 }
 
@@ -65,7 +65,7 @@ fn run(flags: Flags) -> anyhow::Result<()> {
         }
         None => (None, store::Store::default()),
     };
-    let mut signals = Signals::new([SIGTERM, SIGINT]).context("cannot watch for signals")?;
+    let mut signals = Signals::new([SIGTERM, SIGINT]).context("cannot install signal handlers")?;
     let runtime = tokio::runtime::Runtime::new().context("cannot start the runtime")?;
     let listener = runtime.block_on(serve::listen(&flags.address))?;
     runtime.spawn(serve::serve(listener, serve::Service::new(flags.name, flags.max_body, store, journal)));

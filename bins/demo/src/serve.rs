@@ -120,7 +120,7 @@ impl Service {
                         let key = key.into_owned();
                         self.value(key, request).await
                     }
-                    Err(_) => text(StatusCode::BAD_REQUEST, "a key is UTF-8"),
+                    Err(_) => text(StatusCode::BAD_REQUEST, "the key must be valid UTF-8"),
                 },
                 None => text(StatusCode::NOT_FOUND, "no such route"),
             },
@@ -153,8 +153,9 @@ impl Service {
     }
 
     async fn put(&self, key: String, body: Incoming) -> Response {
-        let too_long =
-            || text(StatusCode::PAYLOAD_TOO_LARGE, format!("a value has at most {} bytes", self.max_body));
+        let too_long = || {
+            text(StatusCode::PAYLOAD_TOO_LARGE, format!("the value must be at most {} bytes", self.max_body))
+        };
         if body.size_hint().lower() > self.max_body as u64 {
             return too_long();
         }
@@ -165,7 +166,7 @@ impl Service {
                 Err(error) => not_stored(&error),
             },
             Err(error) if error.is::<LengthLimitError>() => too_long(),
-            Err(_) => text(StatusCode::BAD_REQUEST, "the body broke off"),
+            Err(_) => text(StatusCode::BAD_REQUEST, "the request body is incomplete"),
         }
     }
 }
@@ -180,7 +181,7 @@ fn text(status: StatusCode, line: impl Into<String>) -> Response {
 fn not_stored(error: &std::io::Error) -> Response {
     text(
         StatusCode::INTERNAL_SERVER_ERROR,
-        format!("nothing has changed, because it cannot be kept: {error}"),
+        format!("cannot write the journal, so nothing was changed: {error}"),
     )
 }
 
@@ -191,7 +192,7 @@ fn as_json(value: &Value) -> Response {
 }
 
 fn not_allowed(methods: &'static str) -> Response {
-    let mut response = text(StatusCode::METHOD_NOT_ALLOWED, format!("allowed here: {methods}"));
+    let mut response = text(StatusCode::METHOD_NOT_ALLOWED, format!("allowed methods: {methods}"));
     response.headers_mut().insert(ALLOW, HeaderValue::from_static(methods));
     response
 }

@@ -84,7 +84,7 @@ async fn stored_values_outlive_a_kill() {
         .args(["--address", "127.0.0.1:0", "--data"])
         .arg(folder.join("damaged"))
         .start();
-    assert!(second.logs("cannot read").await.contains("line 1 is not a write"));
+    assert!(second.logs("cannot read").await.contains("line 1 is not a valid journal entry"));
 }
 
 #[tokio::test]
