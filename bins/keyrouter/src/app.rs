@@ -73,7 +73,7 @@ fn serve(start: &Start<Config>) -> anyhow::Result<()> {
     // A disk that hangs must not delay the shutdown.
     control.shutdown_background();
     for thread in threads {
-        thread.join().map_err(|_| Failure::running("a thread that answers broke"))??;
+        thread.join().map_err(|_| Failure::running("a worker thread panicked"))??;
     }
     Ok(())
 }

@@ -111,7 +111,7 @@ fn bounds(values: &Values, problems: &mut Problems) -> Option<Bounds> {
         problems.report(
             values,
             key!("max-buffer"),
-            "is less than max-body: not even one such body would fit",
+            "is less than max-body: it must hold at least one body of that size",
         );
         return None;
     }

@@ -45,9 +45,9 @@ impl Metrics {
 
     /// Registers the counters.
     pub fn register(&self, registry: &mut Registry, catalog: Arc<ArcSwapOption<Catalog>>, buffer: Buffer) {
-        registry.register("lookups", "Lookups that were answered", self.lookups.clone());
-        registry.register("batches", "Batches that were answered", self.batches.clone());
-        registry.register("batch_keys", "Keys of the batches that were answered", self.batch_keys.clone());
+        registry.register("lookups", "Lookups answered", self.lookups.clone());
+        registry.register("batches", "Batches answered", self.batches.clone());
+        registry.register("batch_keys", "Keys in answered batches", self.batch_keys.clone());
         registry.register("requests_refused", "Requests answered with an error", self.refused.clone());
         registry.register_collector(Box::new(ServicesCollector { catalog, buffer }));
     }
@@ -69,25 +69,25 @@ impl Collector for ServicesCollector {
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)
         };
         let held = self.buffer.used();
-        put("buffer_bytes", "Memory of bodies and large answers that are under way", held as f64)?;
-        put("services", "Services that are served", services().count() as f64)?;
+        put("buffer_bytes", "Memory used by in-flight request bodies and large responses", held as f64)?;
+        put("services", "Services loaded", services().count() as f64)?;
         let nodes: usize = services().map(|service| service.rings.len()).sum();
-        put("service_nodes", "Nodes of all services together", nodes as f64)?;
+        put("service_nodes", "Total nodes across all services", nodes as f64)?;
         // Services of the same nodes share theirs.
         let rings: HashMap<_, _> =
             services().map(|service| (Arc::as_ptr(&service.rings), &service.rings)).collect();
         let bytes: usize = rings.values().map(|rings| rings.memory()).sum();
-        put("rings_bytes", "Memory of all rings", bytes as f64)?;
+        put("rings_bytes", "Memory used by all rings", bytes as f64)?;
         let gauge = ConstGauge::new(0.0);
         let mut family =
-            encoder.encode_descriptor("nodes", "Nodes of a service", None, gauge.metric_type())?;
+            encoder.encode_descriptor("nodes", "Nodes per service", None, gauge.metric_type())?;
         for service in services().take(LISTED) {
             let labels = [("service", &*service.name)];
             ConstGauge::new(service.rings.len() as f64).encode(family.encode_family(&labels)?)?;
         }
         let mut family = encoder.encode_descriptor(
             "generation",
-            "Stands for the nodes of the service: another number, other nodes",
+            "Fingerprint of the service's nodes; changes when they change",
             None,
             gauge.metric_type(),
         )?;

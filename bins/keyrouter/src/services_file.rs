@@ -54,15 +54,14 @@ impl ServicesFile {
         let metrics = Metrics::default();
         lifecycle.metrics.register(|registry| {
             let registry = registry.sub_registry_with_prefix("keyrouter");
-            let help = "Whether the file of services as last read is in force";
+            let help = "Whether the last read of the services file was applied in full";
             registry.register("services_file_ok", help, metrics.ok.clone());
             registry.register("services_load", "Loads that changed something", metrics.load.clone());
-            let help = "When the services in force were loaded, in seconds since 1970";
+            let help = "When the current services were loaded, in Unix seconds";
             registry.register("services_loaded_timestamp_seconds", help, metrics.loaded_at.clone());
-            let help =
-                "Time that the last read of the file took, in seconds, until it was in force or refused";
+            let help = "Seconds taken to read and apply or reject the file the last time";
             registry.register("services_read_seconds", help, metrics.last.clone());
-            registry.register("services_reads", "Reads of the file of services", metrics.reads.clone());
+            registry.register("services_reads", "Reads of the services file", metrics.reads.clone());
         });
         Self {
             reloader: ServicesReloader::new(&config.services),
@@ -132,14 +131,14 @@ impl ServicesFile {
         self.metrics.loaded_at.set(status.loaded_at.map_or(0.0, |at| at.as_millisecond() as f64 / 1000.0));
         let path = self.reloader.path().display();
         match (&status.problem, missing) {
-            (_, None) => self.file.set(true, format!("{path} is in force")),
-            (None, Some(held)) => self.file.set(false, format!("{path} is in force but for this: {held}")),
-            (Some(problem), _) => self.file.set(false, format!("{path} is not in force: {problem}")),
+            (_, None) => self.file.set(true, format!("{path} is in effect")),
+            (None, Some(held)) => self.file.set(false, format!("{path} is in effect, except: {held}")),
+            (Some(problem), _) => self.file.set(false, format!("{path} is not in effect: {problem}")),
         }
         if status.is_loaded() {
             self.services.set(true, status.to_string());
         } else {
-            self.services.set(false, "no good file was read yet");
+            self.services.set(false, "no valid services file has been loaded yet");
         }
         self.reloader.log(outcome);
     }

@@ -23,7 +23,7 @@ pub static PROGRAM: Program = Program {
     unit: Unit { low_ports: true, ..Unit::DEFAULT },
     ..Program::new(
         "keyrouter",
-        "Says over HTTP which nodes own a key, by consistent hashing over the services of a file",
+        "HTTP service that maps keys to nodes by consistent hashing",
         env!("CARGO_PKG_VERSION"),
     )
 };
@@ -33,7 +33,7 @@ const LISTENING: &str = "Listening";
 const LIMITS: &str = "Limits";
 
 static SETTINGS: &[Setting] = &[
-    Setting::new("services", Kind::Path, "The file of services and their nodes; SIGHUP reads it again")
+    Setting::new("services", Kind::Path, "File listing the services and their nodes; reloaded on SIGHUP")
         .flag("services")
         .group(SERVICES)
         .default("services.toml")
@@ -41,12 +41,12 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "algorithm",
         Kind::Choice(&["ring", "keyrouter-0.2", "rendezvous"]),
-        "How keys find their nodes, where the file does not say",
+        "Hashing algorithm, unless the services file sets one",
     )
     .flag("algorithm")
     .group(SERVICES)
     .default("ring"),
-    Setting::new("watch", Kind::Switch, "Read the file again within 2 s when its content changes")
+    Setting::new("watch", Kind::Switch, "Reload the services file within 2 s of a change")
         .flag("watch")
         .group(SERVICES)
         .at_start(),
@@ -57,56 +57,64 @@ static SETTINGS: &[Setting] = &[
     )
     .flag("hold-empty")
     .group(SERVICES),
-    Setting::new("address", Kind::Address, "Where to answer")
+    Setting::new("address", Kind::Address, "Listen address")
         .flag("address")
         .group(LISTENING)
         .default(":8080")
         .at_start(),
-    Setting::new("workers", Kind::Integer { min: 1, max: 256 }, "Threads that answer")
+    Setting::new("workers", Kind::Integer { min: 1, max: 256 }, "Number of worker threads")
         .flag("workers")
         .group(LISTENING)
         .default_note("one per processor")
         .at_start(),
-    Setting::new("api.token-file", Kind::Path, "File with the bearer token that every lookup has to carry")
+    Setting::new("api.token-file", Kind::Path, "File with the bearer token required for every lookup")
         .flag("api-token-file")
         .group(LISTENING),
-    Setting::new("api.cors-origin", Kind::Text, "Origin whose pages may ask from a browser, or *")
+    Setting::new("api.cors-origin", Kind::Text, "Origin allowed to make browser requests (CORS), or *")
         .flag("cors-origin")
         .group(LISTENING)
         .value_name("ORIGIN"),
-    Setting::new("tls.cert", Kind::Path, "Certificate chain of the listener, PEM; a reload reads it again")
+    Setting::new("tls.cert", Kind::Path, "Certificate chain of the listener, PEM; re-read on reload")
         .flag("tls-cert")
         .group(LISTENING),
     Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM")
         .flag("tls-key")
         .group(LISTENING),
-    Setting::new("tls.client-ca", Kind::Path, "Only clients with a certificate of these authorities, PEM")
+    Setting::new("tls.client-ca", Kind::Path, "Require client certificates signed by these CAs, PEM")
         .flag("tls-client-ca")
         .group(LISTENING),
-    Setting::new("max-batch", Kind::Integer { min: 1, max: 10_000_000 }, "Keys of a batch; more is 413")
-        .flag("max-batch")
-        .group(LIMITS)
-        .default("10000"),
-    Setting::new("max-body", Kind::Size { min: 1, max: 1 << 30 }, "Largest body of a request; more is 413")
-        .flag("max-body")
-        .group(LIMITS)
-        .default("1MiB"),
+    Setting::new(
+        "max-batch",
+        Kind::Integer { min: 1, max: 10_000_000 },
+        "Maximum keys per batch; more get 413",
+    )
+    .flag("max-batch")
+    .group(LIMITS)
+    .default("10000"),
+    Setting::new(
+        "max-body",
+        Kind::Size { min: 1, max: 1 << 30 },
+        "Maximum request body size; larger bodies get 413",
+    )
+    .flag("max-body")
+    .group(LIMITS)
+    .default("1MiB"),
     Setting::new(
         "max-buffer",
         Kind::SIZE,
-        "Memory for the bodies and large answers of all requests; beyond it 503",
+        "Total memory for request bodies and large responses; 503 when exhausted",
     )
     .flag("max-buffer")
     .group(LIMITS)
     .default("64MiB"),
-    Setting::new("max-services-size", Kind::Size { min: 1, max: 1 << 30 }, "Largest file of services")
+    Setting::new("max-services-size", Kind::Size { min: 1, max: 1 << 30 }, "Maximum services file size")
         .flag("max-services-size")
         .group(LIMITS)
         .default("4MiB"),
     Setting::new(
         "body-timeout",
         Kind::WAIT,
-        "How long a request's body may pause; on the whole it has to make 500 bytes a second",
+        "How long a request body may stall; it must also average 500 bytes per second",
     )
     .flag("body-timeout")
     .group(LIMITS)
@@ -117,9 +125,9 @@ const COUNT: Kind = Kind::Integer { min: i64::MIN, max: i64::MAX };
 
 const LOOKUP: Subcommand = Subcommand {
     name: "lookup",
-    about: "Print the nodes of a key, one a line, without a daemon",
+    about: "Print the nodes of a key, one per line, without a daemon",
     settings: &[
-        Setting::new("min", COUNT, "How many nodes there have to be").flag("min").default("1").flag_only(),
+        Setting::new("min", COUNT, "Minimum number of nodes required").flag("min").default("1").flag_only(),
         Setting::new("max", COUNT, "How many nodes to print")
             .flag("max")
             .default_note("the greater of min and 1")
@@ -139,14 +147,14 @@ const DIFF: Subcommand = Subcommand {
         Setting::new("json", Kind::Switch, "Print JSON").flag("json").flag_only(),
     ],
     arguments: &[
-        Argument::required("old", "The file as it was"),
-        Argument::required("new", "The file as it will be"),
+        Argument::required("old", "The current services file"),
+        Argument::required("new", "The edited services file"),
     ],
 };
 
 const CONFIRM_EMPTY: Subcommand = Subcommand {
     name: "confirm-empty",
-    about: "Tell the running daemon that services whose nodes it holds (--hold-empty) are to have none",
+    about: "Tell the running daemon to drop the nodes that --hold-empty keeps for these services",
     settings: &[],
     arguments: &[Argument { many: true, ..Argument::required("service", "The services' names") }],
 };

@@ -25,7 +25,7 @@ pub enum BatchError {
     #[error(transparent)]
     Arguments(#[from] ArgumentError),
     /// More keys than one batch may have.
-    #[error("keys are more than {0}, the limit of one batch (max-batch): send them in several")]
+    #[error("the batch has more than {0} keys (max-batch): split it into smaller batches")]
     TooMany(usize),
 }
 
@@ -40,7 +40,7 @@ pub fn parse(body: &[u8], max_keys: usize) -> Result<Batch, BatchError> {
         return Err(BatchError::TooMany(max_keys));
     }
     read?;
-    let keys = fields.keys.ok_or_else(|| ArgumentError::new("keys is missing: give a list of texts"))?;
+    let keys = fields.keys.ok_or_else(|| ArgumentError::new("keys is missing: give a list of strings"))?;
     let min = fields.min.unwrap_or(1);
     Ok(Batch { keys, min, max: fields.max.unwrap_or(min.max(1)) })
 }
@@ -79,7 +79,7 @@ impl<'de> Visitor<'de> for Keys<'_> {
     type Value = Option<Vec<Vec<u8>>>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list of texts for keys")
+        f.write_str("a list of strings for keys")
     }
 
     fn visit_unit<E>(self) -> Result<Self::Value, E> {

@@ -54,7 +54,7 @@ pub(super) fn read(body: &[u8], fields: &mut impl Fields) -> Result<(), Argument
     let body = replace_invalid(body);
     let mut reader = serde_json::Deserializer::from_slice(&body);
     let read = Object(fields).deserialize(&mut reader).and_then(|()| reader.end());
-    read.map_err(|error| ArgumentError::new(format!("the JSON body is not right: {error}")))
+    read.map_err(|error| ArgumentError::new(format!("invalid JSON body: {error}")))
 }
 
 /// Each byte that belongs to no character becomes U+FFFD.
@@ -163,7 +163,7 @@ impl Visitor<'_> for Integer {
     type Value = Option<i64>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a whole number of 64 bits for {}", self.0)
+        write!(f, "a 64-bit integer for {}", self.0)
     }
 
     fn visit_i64<E>(self, number: i64) -> Result<Self::Value, E> {

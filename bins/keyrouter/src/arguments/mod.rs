@@ -31,7 +31,7 @@ pub struct Arguments<'a> {
 pub struct ArgumentError(String);
 
 /// The hint for when a body is JSON and its content type says something else.
-pub const JSON_TYPE: &str = "a JSON body has to come with Content-Type: application/json";
+pub const JSON_TYPE: &str = "a JSON body requires Content-Type: application/json";
 
 /// Characters of a sentence. It may quote the request, which may be long.
 const LONGEST: usize = 300;

@@ -18,7 +18,7 @@ const MAX_PARTS: usize = 100;
 /// # Errors
 /// Why the rest could not be read.
 pub(super) fn take(boundary: Option<&str>, body: &[u8], fields: &mut Fields<'_>) -> Result<(), String> {
-    let boundary = boundary.ok_or("its content type names no boundary")?;
+    let boundary = boundary.ok_or("its Content-Type has no boundary")?;
     let stream = Whole(Some(Bytes::copy_from_slice(body)));
     let mut parts = multer::Multipart::new(stream, boundary);
     let read = async {
@@ -35,7 +35,7 @@ pub(super) fn take(boundary: Option<&str>, body: &[u8], fields: &mut Fields<'_>)
     // All of the body is there, so that nothing is ever waited for.
     match pin!(read).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(done) => done.map_err(|error| error.to_string()),
-        Poll::Pending => Err("it breaks off".to_owned()),
+        Poll::Pending => Err("it is truncated".to_owned()),
     }
 }
 

@@ -152,8 +152,8 @@ impl Worker {
     fn check(&self, client: Client, head: &http::request::Parts, route: &Route<'_>) -> Result<(), Refusal> {
         let Some(allowed) = route.allow() else {
             let sentence = format!(
-                "no route has the path {:?}: there are /service, /service/NAME, /batch/NAME, /nodes/NAME and \
-                 /confirm-empty/NAME",
+                "no route has the path {:?}: the routes are /service, /service/NAME, /batch/NAME, \
+                 /nodes/NAME and /confirm-empty/NAME",
                 head.uri.path().chars().take(200).collect::<String>()
             );
             return Err(Refusal::not_found(sentence));
@@ -164,7 +164,7 @@ impl Worker {
             return Ok(());
         }
         if !allowed.split(", ").any(|method| method == head.method.as_str()) {
-            let sentence = format!("{} is not for this route: use {allowed}", head.method);
+            let sentence = format!("{} is not allowed on this route: use {allowed}", head.method);
             let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, sentence);
             return Err(Refusal { allow: Some(allowed), ..refusal });
         }
@@ -176,11 +176,11 @@ impl Worker {
                 Err(Refusal::unauthorized("a token is required: send Authorization: Bearer TOKEN"))
             }
             Err(Forbidden::OpenAddress(_)) if route.changes() => Err(Refusal::forbidden(
-                "only this host may do that, over loopback or the host of --address, while there is neither \
-                 --api-token-file nor --tls-client-ca",
+                "only this host may use this route, over loopback or the host in --address, unless \
+                 --api-token-file or --tls-client-ca is set",
             )),
             Err(Forbidden::ForeignOrigin(_)) if route.changes() => {
-                Err(Refusal::forbidden("pages of other origins may not do that"))
+                Err(Refusal::forbidden("cross-origin requests may not use this route"))
             }
             _ => Ok(()),
         }
@@ -220,18 +220,18 @@ impl Worker {
         match confirmed.await {
             Ok(Some(Ok(()))) => {}
             Ok(Some(Err(reason))) => {
-                let sentence = format!("the file of services cannot be taken, so its nodes stay: {reason}");
+                let sentence = format!("cannot load the services file, keeping the held nodes: {reason}");
                 return Err(Refusal::new(StatusCode::CONFLICT, sentence));
             }
             Ok(None) => {
                 let sentence =
-                    format!("no nodes are held for {shown:?}: /readyz names the services with such nodes");
+                    format!("no nodes are held for {shown:?}: /readyz lists the services with held nodes");
                 return Err(Refusal::not_found(sentence));
             }
             Err(_) => return Err(not_loaded()),
         }
         let nodes = self.service(&name).map_or(0, |service| service.rings.len());
-        tracing::info!(service = shown, nodes, "confirmed: no nodes are held for the service any more");
+        tracing::info!(service = shown, nodes, "confirm-empty: released the service's held nodes");
         let mut body = serde_json::json!({ "name": name, "nodes": nodes }).to_string();
         body.push('\n');
         Ok(json(AnswerBody::Whole(Some(body.into()))))
@@ -344,7 +344,7 @@ fn too_few(shortage: Shortage) -> Refusal {
 }
 
 fn not_loaded() -> Refusal {
-    Refusal::unavailable("no good file of services was read yet: see /readyz for what is wrong with it")
+    Refusal::unavailable("no valid services file has been loaded yet: see /readyz for the reason")
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ pub enum Error {
     #[error("cannot be read: {0}")]
     Read(#[from] io::Error),
     /// A directory, a pipe, a device or a socket.
-    #[error("is {0}, not a file: name a file, or a link to one")]
+    #[error("is {0}, not a file: specify a regular file or a symlink to one")]
     NotAFile(&'static str),
     /// Larger than allowed. Nothing beyond the limit was read.
     #[error("{}, more than --max-services-size allows ({})", grown(*size), format_size(*max))]
@@ -34,5 +34,5 @@ pub enum Error {
 }
 
 fn grown(size: Option<u64>) -> String {
-    size.map_or_else(|| "goes on".to_owned(), |size| format!("has {size} bytes"))
+    size.map_or_else(|| "is too long".to_owned(), |size| format!("has {size} bytes"))
 }

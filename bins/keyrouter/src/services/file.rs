@@ -218,7 +218,7 @@ mod tests {
         for (path, noun) in [(&*dir, "a directory"), (&pipe, "a pipe"), (Path::new("/dev/zero"), "a device")]
         {
             let refused = read(path, 1 << 20).unwrap_err().to_string();
-            assert_eq!(refused, format!("is {noun}, not a file: name a file, or a link to one"));
+            assert_eq!(refused, format!("is {noun}, not a file: specify a regular file or a symlink to one"));
         }
         assert!(read(&dir.join("none"), 1).unwrap_err().to_string().starts_with("cannot be read: No such"));
     }
@@ -228,7 +228,7 @@ mod tests {
         let dir = TempDir::new();
         let pipe = dir.join("pipe");
         rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RWXU).unwrap();
-        for (limit, expected) in [(5, Ok(b"12345".to_vec())), (4, Err("goes on, more than"))] {
+        for (limit, expected) in [(5, Ok(b"12345".to_vec())), (4, Err("is too long, more than"))] {
             let read = std::thread::scope(|scope| {
                 // To open a pipe waits for the other side.
                 scope.spawn(|| std::fs::write(&pipe, "12345").unwrap());

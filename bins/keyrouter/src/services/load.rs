@@ -11,8 +11,8 @@ use super::error::Error;
 use super::file::{self, Content};
 use super::spec::{Sections, Spec};
 
-const REPLACED: &str = "the file is mounted by itself and was replaced outside, so that the new one is not seen here: \
-                        mount its directory";
+const REPLACED: &str = "the file is a single-file bind mount and was replaced on the host, so the new \
+                        version is not visible here: mount its directory";
 
 /// How to read the file of services; may differ from one reload to the next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,7 +102,7 @@ mod tests {
             String::from_utf8(reported).unwrap(),
             format!(
                 "keyrouter: warning: {at}:4: node \"a \" begins or ends with white space\n\
-                 {at}:1: unknown key 'a'\n{at}:4: 'Nodes' holds addresses, not a whole number\n"
+                 {at}:1: unknown key 'a'\n{at}:4: 'Nodes' must contain addresses, not a whole number\n"
             )
         );
         let mut problems = Problems::default();

@@ -193,15 +193,18 @@ impl ServicesReloader {
     /// Logs the outcome of a reload.
     pub fn log(&self, outcome: &ReloadOutcome) {
         let path = self.path.display();
-        let kept =
-            if self.status.is_loaded() { "the services in force stay" } else { "there are no services yet" };
+        let kept = if self.status.is_loaded() {
+            "keeping the current services"
+        } else {
+            "there are no services yet"
+        };
         match outcome {
             ReloadOutcome::Applied(applied) => {
                 tracing::info!("services loaded from {path}: {applied}");
                 applied.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
             }
             ReloadOutcome::Unchanged { warnings } => {
-                tracing::info!("services of {path} are unchanged (load {})", self.status.load);
+                tracing::info!("services in {path} are unchanged (load {})", self.status.load);
                 warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
             }
             ReloadOutcome::Failed(problems) => {

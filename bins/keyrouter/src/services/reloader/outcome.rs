@@ -103,8 +103,8 @@ impl ServicesStatus {
     pub fn held(&self) -> Option<String> {
         let held = || {
             format!(
-                "no nodes for {}: the ones in force stay until there are others, or until keyrouter confirm-empty \
-                 SERVICE says that there are to be none",
+                "no nodes for {}: keeping the previous nodes until the file lists some again, or until you \
+                 run keyrouter confirm-empty SERVICE",
                 Names(&self.held)
             )
         };
@@ -121,10 +121,10 @@ impl fmt::Display for ServicesStatus {
                 write!(f, ", content {content}")?;
             }
         } else {
-            f.write_str("no good file yet")?;
+            f.write_str("no valid file yet")?;
         }
         match &self.problem {
-            Some(problem) if self.is_loaded() => write!(f, "; kept, because {problem}"),
+            Some(problem) if self.is_loaded() => write!(f, "; kept after a failed reload: {problem}"),
             Some(problem) => write!(f, ": {problem}"),
             None => self.held().map_or(Ok(()), |held| write!(f, "; {held}")),
         }

@@ -42,7 +42,7 @@ fn the_last_good_catalog_stays_whatever_the_file_becomes() {
         failure(&reloader.reload(&OPTIONS, now())).contains("services.toml: cannot be read: No such file")
     );
     assert_eq!((names(&reloader), reloader.status().load), ("-".to_owned(), 0));
-    assert!(reloader.status().to_string().starts_with("no good file yet: "), "{}", reloader.status());
+    assert!(reloader.status().to_string().starts_with("no valid file yet: "), "{}", reloader.status());
 
     fs::write(&path, ONE).unwrap();
     let ReloadOutcome::Applied(applied) = reloader.reload(&OPTIONS, now()) else { panic!("a good file") };

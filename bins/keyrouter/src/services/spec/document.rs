@@ -38,7 +38,7 @@ impl Reader<'_, '_> {
         let DeValue::Array(items) = field.value.get_ref() else {
             let noun = noun(field.value.get_ref());
             let message =
-                format!("'Services' has to be a list of tables, each begun by [[Services]], not {noun}");
+                format!("'Services' must be a list of tables, each starting with [[Services]], not {noun}");
             self.findings.error(field.line, message);
             return Vec::new();
         };
@@ -50,7 +50,7 @@ impl Reader<'_, '_> {
             }
             let line = self.line_of(item.span().start);
             let DeValue::Table(table) = item.get_ref() else {
-                let message = format!("'Services' holds tables, not {}", noun(item.get_ref()));
+                let message = format!("'Services' must contain tables, not {}", noun(item.get_ref()));
                 self.findings.error(line, message);
                 continue;
             };
@@ -62,7 +62,7 @@ impl Reader<'_, '_> {
                 }
                 Some(first) => {
                     let message =
-                        format!("service {} is on line {first} already: merge the two", quoted(name));
+                        format!("service {} is already defined on line {first}: merge the two", quoted(name));
                     self.findings.error(line, message);
                 }
             }
@@ -78,7 +78,7 @@ impl Reader<'_, '_> {
     ) -> Option<(&'t str, ServiceSpec)> {
         let [name, algorithm, nodes] = self.fields(table, ["Name", "Algorithm", "Nodes"]);
         if name.is_none() && !self.findings.has_syntax_errors() {
-            let message = "a service without a name: write Name = \"...\" (Name = \"\" is allowed)";
+            let message = "service has no name: write Name = \"...\" (Name = \"\" is allowed)";
             self.findings.error(line, message.to_owned());
         }
         let name = name.and_then(|field| self.text("Name", field));

@@ -46,7 +46,7 @@ impl Reader<'_, '_> {
     /// The nodes of `service`. Without an `algorithm`, nothing is checked that depends on it.
     pub(super) fn nodes(&mut self, service: &str, field: Field<'_>, algorithm: Option<Algorithm>) -> Nodes {
         let DeValue::Array(items) = field.value.get_ref() else {
-            let message = format!("'Nodes' has to be a list, not {}", noun(field.value.get_ref()));
+            let message = format!("'Nodes' must be a list, not {}", noun(field.value.get_ref()));
             self.findings.error(field.line, message);
             return Default::default();
         };
@@ -82,10 +82,8 @@ impl Reader<'_, '_> {
                     }
                 }
                 None if nodes.len() == limit => {
-                    let message = format!(
-                        "service {} has more nodes than the {limit} that its algorithm can hold",
-                        quoted(service)
-                    );
+                    let message =
+                        format!("service {} exceeds its algorithm's limit of {limit} nodes", quoted(service));
                     self.findings.error(field.line, message);
                     break;
                 }
@@ -110,7 +108,7 @@ impl Reader<'_, '_> {
                 let [name, address, weight] = self.fields(table, ["Name", "Address", "Weight"]);
                 let weight = weight.map_or(Some(1.0), |field| self.weight(field));
                 let Some(address) = address else {
-                    let message = "a node without an address: write { Address = \"...\" }";
+                    let message = "node has no address: write { Address = \"...\" }";
                     self.findings.error(line, message.to_owned());
                     return None;
                 };
@@ -124,7 +122,7 @@ impl Reader<'_, '_> {
                 })
             }
             other => {
-                let message = format!("'Nodes' holds addresses, not {}", noun(other));
+                let message = format!("'Nodes' must contain addresses, not {}", noun(other));
                 self.findings.error(line, message);
                 None
             }
@@ -140,7 +138,7 @@ impl Reader<'_, '_> {
             }
             DeValue::Float(number) => number.as_str().parse().unwrap_or(f64::NAN),
             other => {
-                let message = format!("'Weight' has to be a number, not {}", noun(other));
+                let message = format!("'Weight' must be a number, not {}", noun(other));
                 self.findings.error(field.line, message);
                 return None;
             }
@@ -149,9 +147,8 @@ impl Reader<'_, '_> {
         if number == 0.0 || (MIN_WEIGHT..=MAX_WEIGHT).contains(&number) {
             return Some(number.abs());
         }
-        let message = format!(
-            "'Weight' has to be a number from {MIN_WEIGHT} to {MAX_WEIGHT}, or 0 for a node without keys"
-        );
+        let message =
+            format!("'Weight' must be a number from {MIN_WEIGHT} to {MAX_WEIGHT}, or 0 to drain the node");
         self.findings.error(field.line, message);
         None
     }
@@ -163,37 +160,39 @@ impl Reader<'_, '_> {
             if legacy { Findings::warning } else { Findings::error };
         if legacy && node.weight != 1.0 {
             let message = format!(
-                "node {} has weight {}, and keyrouter-0.2 knows no weights: leave it out, or choose ring or \
-                 rendezvous",
+                "node {} has weight {}, but keyrouter-0.2 does not support weights: remove the weight, or \
+                 choose ring or rendezvous",
                 quoted(node.address),
                 node.weight
             );
             self.findings.error(node.line, message);
         }
         if node.address.is_empty() {
-            let message = "a node with an empty address: write one, or leave the node out".to_owned();
+            let message = "node has an empty address: set one, or remove the node".to_owned();
             match algorithm {
                 Some(Algorithm::Keyrouter02) => self.findings.warning(node.line, message),
                 Some(_) => self.findings.error(node.line, message),
                 None => {}
             }
         } else if is_list(node.address) {
-            let message =
-                format!("node {} is a list in one string: write [\"a:1\", \"b:1\"]", quoted(node.address));
+            let message = format!(
+                "node {} has several addresses in one string: write [\"a:1\", \"b:1\"]",
+                quoted(node.address)
+            );
             report(self.findings, node.line, message);
         }
         for text in [Some(node.address), node.name].into_iter().flatten() {
             if let Some(odd) = text_file::unseen(text) {
                 // A name may be the ID that somebody registered: it must not block the other services.
                 let report = if text == node.address { report } else { Findings::warning };
-                report(self.findings, node.line, format!("node {} has {odd}: write it anew", quoted(text)));
+                report(self.findings, node.line, format!("node {} has {odd}: retype it", quoted(text)));
             } else if text.trim() != text {
                 let message = format!("node {} begins or ends with white space", quoted(text));
                 self.findings.warning(node.line, message);
             }
         }
         if node.name == Some("") {
-            self.findings.error(node.line, "a node with an empty name: leave Name out".to_owned());
+            self.findings.error(node.line, "node has an empty name: omit Name".to_owned());
         }
     }
 
@@ -202,7 +201,7 @@ impl Reader<'_, '_> {
         if first.address != node.address {
             let name = quoted(node.key());
             let message = format!(
-                "name or address of node {name} of service {service} is on line {line} already: keep one"
+                "node {name} of service {service} reuses a name or address from line {line}: keep one"
             );
             return self.findings.error(node.line, message);
         }
@@ -211,11 +210,11 @@ impl Reader<'_, '_> {
         if first.weight == node.weight {
             let how = if first.key() == node.key() { "" } else { ", under its lowest name" };
             let message =
-                format!("node {address} of service {service} is on line {line} already: it counts once{how}");
+                format!("node {address} of service {service} is already on line {line}: using it once{how}");
             self.findings.warning(node.line, message);
         } else {
             let message = format!(
-                "node {address} of service {service} has weight {}, and weight {} on line {line}: keep one",
+                "node {address} of service {service} has weight {}, but weight {} on line {line}: keep one",
                 node.weight, first.weight
             );
             self.findings.error(node.line, message);

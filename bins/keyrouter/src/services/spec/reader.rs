@@ -30,7 +30,7 @@ impl<'a, 'f> Reader<'a, 'f> {
         }
         // Reported at once: a file that was cut off by a crash may be nothing else.
         if let Some(at) = memchr::memchr(0, content) {
-            findings.syntax(line_of(at), "a byte 0, which no text has: the file is damaged");
+            findings.syntax(line_of(at), "unexpected NUL byte: the file is corrupt");
             return None;
         }
         let text = match std::str::from_utf8(content) {

@@ -39,8 +39,10 @@ impl Reader<'_, '_> {
             match found[index] {
                 None => found[index] = Some((name, Field { line, value })),
                 Some((first, field)) => {
-                    let message =
-                        format!("'{name}' is '{first}' of line {} in another spelling: keep one", field.line);
+                    let message = format!(
+                        "'{name}' duplicates '{first}' on line {} (keys ignore case): keep one",
+                        field.line
+                    );
                     self.findings.error(line, message);
                 }
             }
@@ -53,7 +55,7 @@ impl Reader<'_, '_> {
         if let DeValue::String(text) = field.value.get_ref() {
             return Some(text);
         }
-        let message = format!("'{key}' has to be a string, not {}", noun(field.value.get_ref()));
+        let message = format!("'{key}' must be a string, not {}", noun(field.value.get_ref()));
         self.findings.error(field.line, message);
         None
     }
@@ -78,8 +80,8 @@ pub(super) fn noun(value: &DeValue<'_>) -> &'static str {
     match value {
         DeValue::String(_) => "a string",
         DeValue::Integer(_) => "a whole number",
-        DeValue::Float(_) => "a number with decimals",
-        DeValue::Boolean(_) => "true or false",
+        DeValue::Float(_) => "a floating-point number",
+        DeValue::Boolean(_) => "a boolean",
         DeValue::Datetime(_) => "a date",
         DeValue::Array(_) => "a list",
         DeValue::Table(_) => "a table",

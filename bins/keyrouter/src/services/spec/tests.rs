@@ -120,41 +120,41 @@ fn equivalent_toml_forms_give_the_same_spec() {
 #[test]
 fn problems_name_their_line() {
     let table: &[(&str, &[&str])] = &[
-        ("[[Services]]\nName = 7", &["f:2: 'Name' has to be a string, not a whole number"]),
+        ("[[Services]]\nName = 7", &["f:2: 'Name' must be a string, not a whole number"]),
         (
             "\n[[Services]]\nNodes = []",
-            &["f:2: a service without a name: write Name = \"...\" (Name = \"\" is allowed)"],
+            &["f:2: service has no name: write Name = \"...\" (Name = \"\" is allowed)"],
         ),
         (
             "[Services]\nName = 'a'",
-            &["f:1: 'Services' has to be a list of tables, each begun by [[Services]], not a table"],
+            &["f:1: 'Services' must be a list of tables, each starting with [[Services]], not a table"],
         ),
         (
             "Services = 'a'",
-            &["f:1: 'Services' has to be a list of tables, each begun by [[Services]], not a string"],
+            &["f:1: 'Services' must be a list of tables, each starting with [[Services]], not a string"],
         ),
-        ("Services = [\n1, {Name = 'a'}]", &["f:2: 'Services' holds tables, not a whole number"]),
-        ("[[Services]]\nName = 'a'\nNodes = 'b'", &["f:3: 'Nodes' has to be a list, not a string"]),
+        ("Services = [\n1, {Name = 'a'}]", &["f:2: 'Services' must contain tables, not a whole number"]),
+        ("[[Services]]\nName = 'a'\nNodes = 'b'", &["f:3: 'Nodes' must be a list, not a string"]),
         (
             "[[Services]]\nName = 'a'\nNodes = ['b',\n1.5, true]",
             &[
-                "f:4: 'Nodes' holds addresses, not a number with decimals",
-                "f:4: 'Nodes' holds addresses, not true or false",
+                "f:4: 'Nodes' must contain addresses, not a floating-point number",
+                "f:4: 'Nodes' must contain addresses, not a boolean",
             ],
         ),
         (
             "[[Services]]\nName = 'a'\nNodes = [\n{Weight = 2}]",
-            &["f:4: a node without an address: write { Address = \"...\" }"],
+            &["f:4: node has no address: write { Address = \"...\" }"],
         ),
         (
             "[[Services]]\nName = 'a'\nNodes = [{Address = 2}]",
-            &["f:3: 'Address' has to be a string, not a whole number"],
+            &["f:3: 'Address' must be a string, not a whole number"],
         ),
         (
             "[[Services]]\nName = 'a'\nNodes = [{Address = 'a', Weight = '2'}]",
-            &["f:3: 'Weight' has to be a number, not a string"],
+            &["f:3: 'Weight' must be a number, not a string"],
         ),
-        ("Algorithm = 1", &["f:1: 'Algorithm' has to be a string, not a whole number"]),
+        ("Algorithm = 1", &["f:1: 'Algorithm' must be a string, not a whole number"]),
         (
             "\nAlgorithm = 'rung'",
             &["f:2: \"rung\" is not an algorithm: choose ring, keyrouter-0.2 or rendezvous"],
@@ -168,39 +168,42 @@ fn problems_name_their_line() {
         ("colour = 1", &["f:1: unknown key 'colour'"]),
         (
             "[[Services]]\nName = 'a'\nname = 'a'",
-            &["f:3: 'name' is 'Name' of line 2 in another spelling: keep one"],
+            &["f:3: 'name' duplicates 'Name' on line 2 (keys ignore case): keep one"],
         ),
         (
             "[[services]]\nName = 'a'\n[[Services]]\nName = 'b'",
-            &["f:3: 'Services' is 'services' of line 1 in another spelling: keep one"],
+            &["f:3: 'Services' duplicates 'services' on line 1 (keys ignore case): keep one"],
         ),
         (
             "[[Services]]\nName = 'a'\n\n[[Services]]\nName = 'a'",
-            &["f:4: service \"a\" is on line 1 already: merge the two"],
+            &["f:4: service \"a\" is already defined on line 1: merge the two"],
         ),
         (
             "[[Services]]\nName='a'\nNodes = ['x',\n'y', {Address='x',\nWeight=2}]",
-            &["f:4: node \"x\" of service \"a\" has weight 2, and weight 1 on line 3: keep one"],
+            &["f:4: node \"x\" of service \"a\" has weight 2, but weight 1 on line 3: keep one"],
         ),
-        ("[[Services]]\nName='a'\nNodes = ['']", &["f:3: a node with an empty address"]),
-        ("[[Services]]\nName='a'\nNodes = ['a:1,b:1']", &["f:3: node \"a:1,b:1\" is a list in one string"]),
-        ("[[Services]]\nName='a'\nNodes = ['a:1 b:1']", &["f:3: node \"a:1 b:1\" is a list in one string"]),
-        ("[[Services]]\nName='a'\nNodes = [{Name='', Address='a:1'}]", &["f:3: a node with an empty name"]),
+        ("[[Services]]\nName='a'\nNodes = ['']", &["f:3: node has an empty address"]),
+        (
+            "[[Services]]\nName='a'\nNodes = ['a:1,b:1']",
+            &["f:3: node \"a:1,b:1\" has several addresses in one string"],
+        ),
+        (
+            "[[Services]]\nName='a'\nNodes = ['a:1 b:1']",
+            &["f:3: node \"a:1 b:1\" has several addresses in one string"],
+        ),
+        ("[[Services]]\nName='a'\nNodes = [{Name='', Address='a:1'}]", &["f:3: node has an empty name"]),
         (
             "[[Services]]\nName='a'\nNodes = ['n1',\n{Name='n1', Address='a:1'}, {Name='n2', Address='a:2'},\n{Name='n3', Address='a:2'},\n{Name='n3', Address='a:3'}]",
             &[
-                "f:4: name or address of node \"n1\" of service \"a\" is on line 3 already",
-                "f:6: name or address of node \"n3\" of service \"a\" is on line 5 already",
+                "f:4: node \"n1\" of service \"a\" reuses a name or address from line 3",
+                "f:6: node \"n3\" of service \"a\" reuses a name or address from line 5",
             ],
         ),
         (
             "[[Services]]\nName='a'\nNodes = [{Name='n1', Address='a:1'},\n'n1']",
-            &["f:4: name or address of node \"n1\" of service \"a\" is on line 3 already"],
+            &["f:4: node \"n1\" of service \"a\" reuses a name or address from line 3"],
         ),
-        (
-            "a = = 1\n[[Services]]\nName = 3\n",
-            &["f:1: ", "f:3: 'Name' has to be a string, not a whole number"],
-        ),
+        ("a = = 1\n[[Services]]\nName = 3\n", &["f:1: ", "f:3: 'Name' must be a string, not a whole number"]),
         ("a = 1\na = 2\nb = [", &["f:1: unknown key 'a'", "f:2: duplicate key", "f:3: "]),
     ];
     for (content, expected) in table {
@@ -222,7 +225,7 @@ fn invisible_characters_are_named() {
     let (_, found, _) = read(address, Algorithm::Ring);
     assert_eq!(
         found[0],
-        r#"f:3: node "10.0.0.1\u{200b}:80" has a zero-width space, which is invisible: write it anew"#
+        r#"f:3: node "10.0.0.1\u{200b}:80" has a zero-width space, which is invisible: retype it"#
     );
     assert!(found[1].starts_with("f:4: ") && found[1].contains("soft hyphen"), "{found:?}");
     assert!(found.len() == 3 && found[2].contains("no-break space"), "{found:?}");
@@ -233,7 +236,7 @@ fn invisible_characters_are_named() {
     assert_eq!(
         good(names).1,
         [
-            r#"f:3: node "n\u{200b}1" has a zero-width space, which is invisible: write it anew"#,
+            r#"f:3: node "n\u{200b}1" has a zero-width space, which is invisible: retype it"#,
             r#"f:4: node "n2 " begins or ends with white space"#
         ]
     );
@@ -259,9 +262,8 @@ fn weights_have_limits() {
     }
     assert_eq!(
         with("2", Algorithm::Keyrouter02).1,
-        [
-            "f:4: node \"x\" has weight 2, and keyrouter-0.2 knows no weights: leave it out, or choose ring or rendezvous"
-        ]
+        ["f:4: node \"x\" has weight 2, but keyrouter-0.2 does not support weights: remove the weight, \
+             or choose ring or rendezvous"]
     );
     assert!(with("1.0", Algorithm::Keyrouter02).0.is_some());
 }
@@ -282,7 +284,10 @@ fn what_depends_on_the_algorithm_follows_the_one_in_force() {
     }
     let (spec, _, warnings) = read("[[Services]]\nName='a'\nNodes=['a:1,b:1']", Algorithm::Keyrouter02);
     assert!(spec.is_some());
-    assert_eq!(warnings, [r#"f:3: node "a:1,b:1" is a list in one string: write ["a:1", "b:1"]"#]);
+    assert_eq!(
+        warnings,
+        [r#"f:3: node "a:1,b:1" has several addresses in one string: write ["a:1", "b:1"]"#]
+    );
     // What is not known is not held against anything.
     assert_eq!(read(format!("Algorithm='x'\n{service}"), Algorithm::Ring).1.len(), 1);
 }
@@ -302,9 +307,9 @@ fn duplicate_node_counts_once() {
     assert_eq!(
         warnings,
         [
-            "f:4: node \"x\" of service \"a\" is on line 3 already: it counts once",
+            "f:4: node \"x\" of service \"a\" is already on line 3: using it once",
             "f:4: node \"x \" begins or ends with white space",
-            "f:5: node \"z\" of service \"a\" is on line 4 already: it counts once, under its lowest name"
+            "f:5: node \"z\" of service \"a\" is already on line 4: using it once, under its lowest name"
         ]
     );
 }
@@ -330,7 +335,7 @@ fn too_many_nodes_are_refused() {
     assert!(read(content(15_739), Algorithm::Keyrouter02).0.is_some());
     assert_eq!(
         read(content(15_740), Algorithm::Keyrouter02).1,
-        ["f:3: service \"a\" has more nodes than the 15739 that its algorithm can hold"]
+        ["f:3: service \"a\" exceeds its algorithm's limit of 15739 nodes"]
     );
     assert!(read(content(65_535), Algorithm::Ring).0.is_some());
     assert_eq!(read(content(65_536), Algorithm::Ring).1.len(), 1);
@@ -342,10 +347,7 @@ fn invalid_utf8_names_its_line() {
         read(b"a\nb\nc\xff\xfe\nd", Algorithm::Ring).1,
         ["f:3: byte 0xff is not UTF-8: save the file as UTF-8"]
     );
-    assert_eq!(
-        read(b"a\n\0\0", Algorithm::Ring).1,
-        ["f:2: a byte 0, which no text has: the file is damaged"]
-    );
+    assert_eq!(read(b"a\n\0\0", Algorithm::Ring).1, ["f:2: unexpected NUL byte: the file is corrupt"]);
 }
 
 #[test]
