@@ -150,7 +150,7 @@ fn protocol_failure(code: u32) -> HandshakeFailure {
 
 fn system_error(number: i32) -> String {
     if number == 0 {
-        return "the other end closed it, or was silent".into();
+        return "closed by the peer, or timed out".into();
     }
     std::io::Error::from_raw_os_error(number).to_string()
 }

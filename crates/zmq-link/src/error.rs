@@ -8,8 +8,8 @@ use std::path::PathBuf;
 pub enum KeyError {
     /// The library cannot encrypt.
     #[error(
-        "libzmq {version} on this machine was built without CURVE, so links could not be encrypted: install the \
-         distribution's libzmq5 (to build: libzmq3-dev) and start again"
+        "libzmq {version} on this machine was built without CURVE, so links cannot be encrypted: install the \
+         distribution's libzmq5 (to build: libzmq3-dev) and restart"
     )]
     NoCurve {
         /// The library's version.
@@ -22,7 +22,7 @@ pub enum KeyError {
         what: &'static str,
     },
     /// The halves do not belong together.
-    #[error("the public key does not belong to the secret key")]
+    #[error("the public key does not match the secret key")]
     NotAPair,
     /// An invalid line in a key file.
     #[error("line {line} is not `version = N`, `public = \"...\"` or `secret = \"...\"`")]
@@ -31,13 +31,13 @@ pub enum KeyError {
         line: usize,
     },
     /// A line is not there.
-    #[error("it has no line `{what} = ...`")]
+    #[error("the line `{what} = ...` is missing")]
     Missing {
         /// Its key.
         what: &'static str,
     },
     /// A key file of an unknown version.
-    #[error("it is of version {found}, and this program reads version {known}")]
+    #[error("it has format version {found}, but this program reads version {known}")]
     Version {
         /// The file's version.
         found: u32,
@@ -48,7 +48,7 @@ pub enum KeyError {
     #[error("{0:?} is not a valid key name: 1 to 200 characters, none of them a control character")]
     Name(String),
     /// libzmq refused.
-    #[error("libzmq could not make the key: {0}")]
+    #[error("libzmq could not generate the key: {0}")]
     Libzmq(io::Error),
 }
 
@@ -80,7 +80,7 @@ pub enum KeyFileError {
         mode: u32,
     },
     /// It holds no key pair.
-    #[error("the key file {} holds no key pair: {reason}", path.display())]
+    #[error("the key file {} has no valid key pair: {reason}", path.display())]
     Content {
         /// The file.
         path: PathBuf,
@@ -108,7 +108,7 @@ pub enum LinkError {
     #[error(transparent)]
     Key(#[from] KeyError),
     /// The system gave no thread or descriptor.
-    #[error("the thread of the link {link} could not be started: {source}")]
+    #[error("cannot start the thread for link {link}: {source}")]
     Start {
         /// The link's name.
         link: String,
@@ -128,7 +128,7 @@ pub enum LinkError {
         source: io::Error,
     },
     /// libzmq refused a setting.
-    #[error("{socket}: libzmq refused the setting {option}: {source}")]
+    #[error("{socket}: libzmq rejected socket option {option}: {source}")]
     Option {
         /// The socket's name.
         socket: String,
@@ -157,13 +157,13 @@ pub enum SendError {
     #[error("the queue to this peer is full")]
     Full,
     /// No connection to this peer. What was in its queue is undelivered.
-    #[error("no peer of this name is connected")]
+    #[error("the peer is not connected")]
     Unreachable,
     /// More bytes or frames than the socket's limits.
     #[error("the message is larger than the link allows")]
     TooLarge,
     /// A message has one frame or more.
-    #[error("a message without a frame cannot be sent")]
+    #[error("cannot send a message with no frames")]
     Empty,
     /// The socket was closed with the message unsent, or before.
     #[error("the link is closed")]
@@ -177,6 +177,6 @@ pub enum RequestError {
     #[error(transparent)]
     Send(#[from] SendError),
     /// Nothing came in time. The peer may have taken the request all the same.
-    #[error("no answer in time")]
+    #[error("the request timed out")]
     TimedOut,
 }

@@ -30,7 +30,8 @@ fn last_error() -> io::Error {
 }
 
 fn c_endpoint(endpoint: &str) -> io::Result<CString> {
-    CString::new(endpoint).map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "a NUL byte in it"))
+    CString::new(endpoint)
+        .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "the endpoint contains a NUL byte"))
 }
 
 /// The descriptor by which libzmq says, once, that the socket may have something. A copy, which outlives the socket.
@@ -99,7 +100,7 @@ pub(crate) fn curve_public(secret_z85: &str) -> io::Result<String> {
     let secret = Zeroizing::new([secret_z85.as_bytes(), &[0]].concat());
     let mut public = [0_u8; 41];
     if secret.len() != public.len() {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "a key is 40 characters of Z85"));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "a key must be 40 characters of Z85"));
     }
     // SAFETY: both buffers have the 41 bytes that the call reads and writes, the first ends with NUL.
     let result =

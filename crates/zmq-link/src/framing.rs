@@ -28,10 +28,10 @@ pub struct Framed {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FramingError {
     /// Nothing in it, or nothing in its first frame.
-    #[error("a message without a version byte")]
+    #[error("message has no version byte")]
     Empty,
     /// Another protocol, or another version of it.
-    #[error("a message of version {found}, where {known} is spoken")]
+    #[error("message has protocol version {found}, expected {known}")]
     Version {
         /// The first byte.
         found: u8,
@@ -39,7 +39,7 @@ pub enum FramingError {
         known: u8,
     },
     /// Too many frames.
-    #[error("a message of {found} frames, where {max} are allowed")]
+    #[error("message has {found} frames, the limit is {max}")]
     Frames {
         /// How many.
         found: usize,
@@ -47,7 +47,7 @@ pub enum FramingError {
         max: usize,
     },
     /// Too many bytes.
-    #[error("a message of {found} bytes, where {max} are allowed")]
+    #[error("message has {found} bytes, the limit is {max}")]
     Bytes {
         /// How many.
         found: usize,

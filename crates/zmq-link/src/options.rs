@@ -85,13 +85,13 @@ impl SocketOptions {
     pub(crate) fn check(&self) -> Result<(), LinkError> {
         let largest = self.max_message.saturating_add(64 * self.max_frames);
         let problem = if self.inbound.messages == 0 || self.outbound.messages == 0 || self.max_frames == 0 {
-            "a queue of no messages or a message of no frames lets nothing through"
+            "max_frames and each queue's message limit must be at least 1"
         } else if self.outbound.bytes < largest || self.inbound.bytes < largest {
-            "the queues have to hold at least one message of max_message bytes and max_frames frames"
+            "the queues must hold at least one message of max_message bytes and max_frames frames"
         } else if self.high_water_mark < 1 {
-            "the high-water mark has to be at least 1: 0 would mean no bound"
+            "the high-water mark must be at least 1: 0 would mean unbounded"
         } else if self.heartbeat.is_zero() || self.heartbeat_timeout <= self.heartbeat {
-            "heartbeat_timeout has to be longer than heartbeat, and heartbeat not zero"
+            "heartbeat must be above zero, and heartbeat_timeout must be longer than heartbeat"
         } else {
             return Ok(());
         };

@@ -58,7 +58,7 @@ impl Responder {
                 let sender = self.router.sender();
                 return Some(Request { from: incoming.from, body, envelope, sender });
             }
-            tracing::debug!(peer = %incoming.from.id, "a message that is not a request was passed over");
+            tracing::debug!(peer = %incoming.from.id, "ignored a message that is not a request");
         }
     }
 }

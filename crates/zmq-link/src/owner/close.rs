@@ -67,7 +67,7 @@ impl Driver {
         // At least a moment, so that a socket with nothing left to write can be told from one that was cut off.
         let linger = i32::try_from(linger.as_millis()).unwrap_or(i32::MAX);
         if let Err(error) = socket.set_linger(linger) {
-            tracing::debug!(socket = &*self.shared.name, %error, "the linger time could not be set");
+            tracing::debug!(socket = &*self.shared.name, %error, "cannot set the linger time");
         }
         if let Some(closing) = &mut self.closing {
             closing.report = CloseReport { unsent, unsent_bytes, unread, flushed: false };
@@ -87,7 +87,7 @@ impl Driver {
         let socket = &*self.shared.name;
         if !flushed {
             // Of a socket that is closed without waiting nothing else is known, and often nothing was missed.
-            tracing::debug!(socket, unread, "closed before libzmq said that all was written");
+            tracing::debug!(socket, unread, "closed before libzmq confirmed the flush");
         }
         if unsent > 0 {
             tracing::warn!(socket, unsent, unsent_bytes, unread, flushed, "closed with messages unsent");
@@ -142,7 +142,7 @@ impl Driver {
             Err(failure) => {
                 one(&self.shared.counters().bind_failed);
                 let (socket, error) = (&*self.shared.name, failure.to_string());
-                tracing::error!(socket, error, "cannot listen on the address again: no client can connect");
+                tracing::error!(socket, error, "cannot rebind the address: no client can connect");
                 self.shared.publish(None, EventKind::BindFailed { error });
                 drop(reply.send(Err(failure)));
             }

@@ -235,7 +235,7 @@ impl Driver {
         one(counter);
         if let Some(left_out) = self.log_throttle.admit(LogKind::Discarded(from.clone()), Instant::now()) {
             let socket = &*self.shared.name;
-            tracing::warn!(socket, peer = %from, left_out, "a message that came in was discarded: {text}");
+            tracing::warn!(socket, peer = %from, left_out, "discarded an inbound message: {text}");
         }
         self.shared.publish(None, EventKind::Discarded { from, reason });
     }
@@ -320,7 +320,7 @@ impl Driver {
             many(&self.shared.counters().unreachable, messages);
             if let Some(left_out) = self.log_throttle.admit(LogKind::Unreachable, Instant::now()) {
                 let socket = &*self.shared.name;
-                tracing::warn!(socket, peer = %to, messages, left_out, "not delivered: no such peer is connected");
+                tracing::warn!(socket, peer = %to, messages, left_out, "not delivered: peer not connected");
             }
             self.shared
                 .publish(None, EventKind::Undelivered { to, messages, reason: SendError::Unreachable });

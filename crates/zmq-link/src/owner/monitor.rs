@@ -219,37 +219,32 @@ fn describe(kind: &EventKind, listening: bool) -> (&'static str, String) {
     use HandshakeFailure::{Auth, MechanismMismatch, NoDetail, Protocol, WrongServerKey};
     match kind {
         EventKind::Connected => ("connected", "connected".into()),
-        EventKind::Disconnected => ("disconnected", "the connection ended".into()),
+        EventKind::Disconnected => ("disconnected", "connection closed".into()),
         EventKind::Retried { after } => ("retried", format!("cannot connect, retrying in {after:?}")),
-        EventKind::AcceptFailed { error } => {
-            ("accept", format!("a connection could not be accepted: {error}"))
-        }
-        EventKind::BindFailed { error } => ("bind", format!("an address cannot be listened on: {error}")),
+        EventKind::AcceptFailed { error } => ("accept", format!("cannot accept a connection: {error}")),
+        EventKind::BindFailed { error } => ("bind", format!("cannot bind the address: {error}")),
         EventKind::HandshakeFailed(Auth { .. }) if listening => {
-            ("auth", "refused: the peer's key is not one of those that may connect".into())
+            ("auth", "handshake refused: the peer's key is not authorized".into())
         }
         EventKind::HandshakeFailed(Auth { .. }) => {
-            ("auth", "the peer refuses our key: it is not one of those that may connect there".into())
+            ("auth", "handshake failed: the peer rejected our key as not authorized".into())
         }
         EventKind::HandshakeFailed(WrongServerKey) => (
             "server-key",
-            "refused: the peer encrypts for another server key than ours; one of the two has the wrong key"
-                .into(),
+            "handshake refused: the peer expects a different server key; one end has the wrong key".into(),
         ),
         EventKind::HandshakeFailed(MechanismMismatch) => {
-            ("mechanism", "refused: one end uses CURVE and the other does not".into())
+            ("mechanism", "handshake refused: one end uses CURVE and the other does not".into())
         }
         EventKind::HandshakeFailed(Protocol(code)) => {
-            ("protocol", format!("the peer does not speak ZeroMQ (libzmq's code {code:#x})"))
+            ("protocol", format!("handshake failed: ZeroMQ protocol error (libzmq code {code:#x})"))
         }
         EventKind::HandshakeFailed(NoDetail { error }) if listening => {
-            ("handshake", format!("a connection ended before it was made: {error}"))
+            ("handshake", format!("connection closed during the handshake: {error}"))
         }
         EventKind::HandshakeFailed(NoDetail { error }) => (
             "handshake",
-            format!(
-                "the peer hung up before the connection was made ({error}); is its key the one that is expected?"
-            ),
+            format!("the peer hung up during the handshake ({error}); check that it has the expected key"),
         ),
         EventKind::Undelivered { .. } => ("undelivered", String::new()),
         EventKind::Discarded { .. } => ("discarded", String::new()),

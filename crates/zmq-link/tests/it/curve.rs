@@ -103,12 +103,12 @@ async fn unknown_key_is_refused_and_reported_on_both_sides() {
     eventually("more tries", LIMIT, async || (router.counters().zap_denied >= 5).then_some(())).await;
     eventually("their counts", LIMIT, async || (dealer.counters().handshake_failed_auth >= 5).then_some(()))
         .await;
-    let there = log.lines("the peer's key is not one of those that may connect");
+    let there = log.lines("the peer's key is not authorized");
     assert_eq!(there.len(), 1, "{there:?}");
     for part in ["127.0.0.1", &server.public().id().to_string(), &client.public().id().to_string()] {
         assert!(there[0].contains(part), "{there:?} without {part}");
     }
-    let here = log.lines("the peer refuses our key");
+    let here = log.lines("the peer rejected our key");
     assert_eq!(here.len(), 1, "{here:?}");
     for part in [router.endpoint(), &client.public().id().to_string()] {
         assert!(here[0].contains(part), "{here:?} without {part}");
@@ -140,7 +140,7 @@ async fn wrong_server_key_is_refused_and_reported_on_both_sides() {
     event("the client's event", &mut here, failed).await;
     assert!(router.counters().handshake_failed_protocol > 0 && dealer.counters().handshake_failed_other > 0);
     assert_eq!(router.counters().connected + router.counters().zap_allowed + dealer.counters().sent, 0);
-    for part in ["one of the two has the wrong key", "the peer hung up before the connection was made"] {
+    for part in ["one end has the wrong key", "the peer hung up during the handshake"] {
         eventually("the line", LIMIT, async || {
             let lines = log.lines(part);
             lines.iter().any(|line| line.contains("127.0.0.1")).then_some(())

@@ -44,7 +44,7 @@ fn no_message_of_a_broken_key_file_shows_the_secret() {
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).unwrap();
         let error = key_file::read(&path).unwrap_err();
         let shown = format!("{error} {error:?}");
-        assert!(shown.contains("holds no key pair"), "{shown}");
+        assert!(shown.contains("has no valid key pair"), "{shown}");
         assert!(!shown.contains(&secret[1..]), "{shown}");
     }
 }
