@@ -1,4 +1,4 @@
-//! `healthcheck`: whether a demo answers.
+//! The `healthcheck` subcommand: checks that a running demo responds.
 
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 
 const LIMIT: Duration = Duration::from_secs(3);
 
-/// Requests /info at the address that the demo was given; a wildcard address is reached over loopback.
+/// Requests /info from `address`, over loopback if that is a wildcard address.
 pub(crate) fn ask(address: &str) -> anyhow::Result<()> {
     let host = address.replacen("0.0.0.0", "127.0.0.1", 1);
     let host = if host.starts_with(':') { format!("127.0.0.1{host}") } else { host };

@@ -1,4 +1,4 @@
-//! The values on disk: a line for each write, read again at the next start.
+//! The journal: one line per write, replayed at the next start.
 
 use std::fs::{File, OpenOptions, rename};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Write};
@@ -9,22 +9,22 @@ use serde_json::{Value, json};
 
 use crate::store::{Store, from_shown, show};
 
-/// The file is rewritten, without what was replaced, when it is longer than this and four times what it was then.
+/// The journal is compacted once it exceeds both this size and four times its size after the last compaction.
 const MIN_REWRITE: u64 = 64 << 20;
 
-/// Where writes are stored. A stored write outlives this process, however that ends; it is not synced, so
-/// a power cut may take the newest.
+/// An append-only log of writes. Entries survive a crash of the process but are not synced, so a power
+/// failure may lose the newest.
 #[derive(Debug)]
 pub(crate) struct Journal {
     path: PathBuf,
     file: File,
     length: u64,
-    /// The length at which it is rewritten.
+    /// File length that triggers compaction.
     limit: u64,
 }
 
 impl Journal {
-    /// The journal at `path`, which is made when it is not there, and the store that it makes.
+    /// Opens or creates the journal at `path`, and replays it into a store.
     pub(crate) fn open(path: &Path) -> anyhow::Result<(Self, Store)> {
         let store = match File::open(path) {
             Ok(file) => {
@@ -37,12 +37,12 @@ impl Journal {
         Ok((journal, store))
     }
 
-    /// Keeps a value that is about to be set. `store` is the state before it.
+    /// Records a put before it is applied to `store`.
     pub(crate) fn put(&mut self, key: &str, value: &[u8], store: &Store) -> io::Result<()> {
         self.append(&json!({"put": key, "value": show(value)}), store)
     }
 
-    /// Keeps that a value is about to be removed. `store` is the state before it.
+    /// Records a delete before it is applied to `store`.
     pub(crate) fn delete(&mut self, key: &str, store: &Store) -> io::Result<()> {
         self.append(&json!({ "delete": key }), store)
     }
@@ -53,7 +53,7 @@ impl Journal {
         }
         let line = format!("{line}\n");
         if let Err(error) = self.file.write_all(line.as_bytes()) {
-            // The next line has to begin where this one would have.
+            // Remove the partial line, so that the next one starts cleanly.
             self.file.set_len(self.length)?;
             return Err(error);
         }
@@ -62,11 +62,11 @@ impl Journal {
     }
 }
 
-/// A journal of nothing but what is in the store, in the place of the one that is there.
+/// Compacts the journal: replaces it with one that holds only the current contents of `store`.
 fn rewrite(path: &Path, store: &Store) -> io::Result<Journal> {
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
-    // Appending, so that a file cut back after a failed write goes on where it ends.
+    // Use append mode, so that writes continue at the new end after a failed write is truncated.
     if let Err(error) = std::fs::remove_file(&new)
         && error.kind() != ErrorKind::NotFound
     {
@@ -82,7 +82,7 @@ fn rewrite(path: &Path, store: &Store) -> io::Result<Journal> {
     Ok(Journal { path: path.to_owned(), file, length, limit: MIN_REWRITE.max(length * 4) })
 }
 
-/// The last line may be torn: its write was never answered.
+/// Replays a journal. Ignores a torn last line: that write was never acknowledged.
 fn read(mut file: impl BufRead) -> anyhow::Result<Store> {
     let mut store = Store::default();
     let mut line = String::new();

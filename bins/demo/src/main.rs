@@ -1,4 +1,4 @@
-//! `demo`: a small key-value store over HTTP, written with no thought of clustering.
+//! `demo`: a small HTTP key-value store that knows nothing about clustering.
 
 #![forbid(unsafe_code)]
 
@@ -70,7 +70,7 @@ fn run(flags: Flags) -> anyhow::Result<()> {
     let listener = runtime.block_on(serve::listen(&flags.address))?;
     runtime.spawn(serve::serve(listener, serve::Service::new(flags.name, flags.max_body, store, journal)));
     signals.forever().next();
-    // What was answered is all that counts here, and that is in the journal or was never to last: nothing to drain.
+    // Nothing to drain: acknowledged writes are already in the journal, if there is one.
     runtime.shutdown_background();
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The routes.
+//! The HTTP server and its routes.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,12 +21,12 @@ use tokio::net::TcpListener;
 use crate::journal::Journal;
 use crate::store::Store;
 
-/// How long a connection may stay idle, or take to send a head.
+/// Timeout for an idle connection, and for receiving a request head.
 const IDLE: Duration = Duration::from_secs(75);
 
 type Response = http::Response<Full<Bytes>>;
 
-/// What every connection shares.
+/// State shared by all connections.
 #[derive(Debug)]
 pub(crate) struct Service {
     name: String,
@@ -35,7 +35,7 @@ pub(crate) struct Service {
     values: Mutex<Values>,
 }
 
-/// The values, and where they are stored if they are.
+/// The store and its optional journal.
 #[derive(Debug)]
 struct Values {
     store: Store,
@@ -51,7 +51,7 @@ impl Values {
         Ok(self.store.put(key, value))
     }
 
-    /// Removes a key; false when there was none.
+    /// Removes a key; false if it did not exist.
     fn delete(&mut self, key: &str) -> std::io::Result<bool> {
         match &mut self.journal {
             Some(journal) if self.store.has(key) => journal.delete(key, &self.store)?,
@@ -61,7 +61,7 @@ impl Values {
     }
 }
 
-/// Listens, and logs where.
+/// Binds `address` and logs the bound address.
 #[expect(clippy::print_stderr, reason = "the one line that this program logs")]
 pub(crate) async fn listen(address: &str) -> anyhow::Result<TcpListener> {
     let full = if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() };
@@ -71,11 +71,11 @@ pub(crate) async fn listen(address: &str) -> anyhow::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Accepts and serves for ever.
+/// Accepts and serves connections forever.
 pub(crate) async fn serve(listener: TcpListener, service: Arc<Service>) {
     loop {
         let Ok((stream, _)) = listener.accept().await else {
-            // Out of descriptors: a connection that ends frees one.
+            // Out of file descriptors: wait for a connection to close.
             tokio::time::sleep(Duration::from_millis(10)).await;
             continue;
         };
@@ -88,14 +88,14 @@ pub(crate) async fn serve(listener: TcpListener, service: Arc<Service>) {
             });
             let mut server = http1::Builder::new();
             server.timer(TokioTimer::new()).header_read_timeout(IDLE);
-            // A client that disconnects in the middle is none of our concern.
+            // Ignore clients that disconnect mid-request.
             let _ = server.serve_connection(TokioIo::new(stream), answer).await;
         });
     }
 }
 
 impl Service {
-    /// A store of this name, which keeps its values in the journal if there is one.
+    /// Creates the service. With a `journal`, it persists every write.
     pub(crate) fn new(name: String, max_body: usize, store: Store, journal: Option<Journal>) -> Arc<Self> {
         let values = Mutex::new(Values { store, journal });
         Arc::new(Self { name, max_body, requests: AtomicU64::new(0), values })

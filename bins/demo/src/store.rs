@@ -1,4 +1,4 @@
-//! The values. Pure: the same writes in the same order make the same state and the same answers.
+//! The in-memory store. Deterministic: the same sequence of writes gives the same state and results.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ impl Store {
         self.0.get(key).cloned()
     }
 
-    /// Removes a key; false when there was none.
+    /// Removes a key; false if it did not exist.
     pub(crate) fn delete(&mut self, key: &str) -> bool {
         self.0.remove(key).is_some()
     }
@@ -40,13 +40,13 @@ impl Store {
         self.0.contains_key(key)
     }
 
-    /// Everything, sorted. A value that is not a text is `{"hex": "..."}`, so that equal dumps mean equal states.
+    /// All entries, sorted. Non-UTF-8 values appear as `{"hex": "..."}`, so equal dumps mean equal states.
     pub(crate) fn dump(&self) -> Value {
         Value::Object(self.iter().map(|(key, value)| (key.to_owned(), show(value))).collect())
     }
 }
 
-/// A value as JSON: text, or `{"hex": "..."}`.
+/// Encodes a value as JSON: a string, or `{"hex": "..."}` if it is not UTF-8.
 pub(crate) fn show(value: &[u8]) -> Value {
     match std::str::from_utf8(value) {
         Ok(text) => text.into(),
@@ -57,7 +57,7 @@ pub(crate) fn show(value: &[u8]) -> Value {
     }
 }
 
-/// What [`show`] made, back again.
+/// The inverse of [`show`].
 pub(crate) fn from_shown(shown: &Value) -> Option<Bytes> {
     if let Some(text) = shown.as_str() {
         return Some(Bytes::copy_from_slice(text.as_bytes()));

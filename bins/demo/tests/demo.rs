@@ -1,4 +1,4 @@
-//! The store as its users see it.
+//! End-to-end tests of the demo store.
 
 use std::net::SocketAddr;
 
