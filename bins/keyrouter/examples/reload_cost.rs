@@ -12,19 +12,19 @@ use keyrouter::services::{
     Catalog, LoadOptions, ReloadOutcome, ServicesReloader, Spec, changes::Changes, file,
 };
 
-/// A file of `services` services of `nodes` nodes each; the first service has `extra` nodes more.
+/// A services file with `services` services of `nodes` nodes each, plus `extra` nodes in the first.
 fn file(services: usize, nodes: usize, extra: usize) -> String {
     let mut text = String::new();
     for service in 0..services {
         let extra = if service == 0 { extra } else { 0 };
         let names: Vec<_> = (0..nodes + extra).map(|node| format!("'node-{service}-{node}:8080'")).collect();
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "[[Services]]\nName = 'service-{service}'\nNodes = [{}]", names.join(", "));
     }
     text
 }
 
-/// What the parts of a reload cost that changes one service.
+/// Times each stage of a reload that changes one service.
 fn parts(path: &Path, options: &LoadOptions, before: &Catalog) {
     let begun = Instant::now();
     let report = |what: &str, begun: Instant| println!("    {what}: {:.1?}", begun.elapsed());

@@ -1,4 +1,4 @@
-//! What must hold for any input: nothing panics, and what is taken is consistent.
+//! Fuzzing invariants: no input causes a panic, and accepted input is consistent.
 
 use common::ring::Algorithm;
 use daemon::settings::Problems;
@@ -8,7 +8,7 @@ use keyrouter::arguments::batch::{self, BatchError};
 use keyrouter::arguments::{self, Form};
 use keyrouter::services::{Catalog, Spec};
 
-/// The first byte chooses the form, the rest of the first line is the query, then comes the body.
+/// The first byte selects the encoding, the rest of the first line is the query, and the body follows.
 pub(crate) fn arguments(data: &[u8]) {
     let Some((&kind, rest)) = data.split_first() else { return };
     let (query, body) = match rest.iter().position(|&byte| byte == b'\n') {
@@ -27,7 +27,7 @@ pub(crate) fn arguments(data: &[u8]) {
     let form = Form::of(&Method::POST, &headers);
     match arguments::parse(&uri, &form, body, true) {
         Ok(found) => {
-            // Sent again in the plainest form, it is the same.
+            // Re-encoded as a plain query, it must parse to the same arguments.
             let key: String = found.key.iter().map(|byte| format!("%{byte:02x}")).collect();
             let plain = format!("/s?max={}&key={key}&min={}", found.max, found.min);
             let plain: Uri = plain.parse().expect("an encoded key makes a URI");
@@ -40,7 +40,7 @@ pub(crate) fn arguments(data: &[u8]) {
     }
 }
 
-/// The body of a batch.
+/// Parses `data` as a batch request body.
 pub(crate) fn batch(data: &[u8]) {
     const MAX: usize = 8;
     match batch::parse(data, MAX) {
@@ -56,7 +56,7 @@ pub(crate) fn batch(data: &[u8]) {
     }
 }
 
-/// A file of services.
+/// Parses `data` as a services file.
 pub(crate) fn services(data: &[u8]) {
     for default in Algorithm::ALL {
         let mut problems = Problems::default();

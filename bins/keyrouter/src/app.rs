@@ -1,4 +1,4 @@
-//! From a configuration to a running daemon, and back to an orderly end.
+//! Daemon startup and graceful shutdown, and subcommand dispatch.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -20,10 +20,10 @@ use crate::services::watch::{POLL_INTERVAL, watch};
 use crate::services_file::{ServicesFile, lock};
 use crate::{confirm, diff, lookup};
 
-/// Runs the daemon until it is stopped, or a subcommand.
+/// Runs a subcommand, or the daemon until it is stopped.
 ///
 /// # Errors
-/// What kept it from starting, or what the subcommand could not do, in one sentence.
+/// Startup or the subcommand failed.
 pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     match start.subcommand {
         Some("lookup") => look_up(&start),
@@ -66,11 +66,11 @@ fn serve(start: &Start<Config>) -> anyhow::Result<()> {
             tokio::spawn(follow(services_file.clone(), config.watch));
         }
         let apply = |new: Config, _: &Values| apply(&new, &shared, tls.as_ref(), &services_file);
-        // The file of services speaks for itself: it is read whatever the configuration is like.
+        // Reload the services file even if the new configuration is invalid.
         lifecycle.run_and(apply, || lock(&services_file).read()).await;
     });
     drop(inside);
-    // A disk that hangs must not delay the shutdown.
+    // A hung disk must not delay shutdown.
     control.shutdown_background();
     for thread in threads {
         thread.join().map_err(|_| Failure::running("a worker thread panicked"))??;
@@ -78,7 +78,8 @@ fn serve(start: &Start<Config>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Takes the file of services whenever its content changes; unless `always`, only until there are services.
+/// Reloads the services file whenever its content changes. Unless `always`, stops after the first successful
+/// load.
 async fn follow(services_file: Arc<Mutex<ServicesFile>>, always: bool) {
     let (path, last_read) = {
         let services_file = lock(&services_file);
@@ -91,7 +92,7 @@ async fn follow(services_file: Arc<Mutex<ServicesFile>>, always: bool) {
     watch(path, last_read, max_size, POLL_INTERVAL, move |read| {
         tokio::task::block_in_place(|| {
             let mut services_file = lock(&services_file);
-            // SIGHUP may have brought them.
+            // A SIGHUP may have loaded the services meanwhile.
             if always || !services_file.reloader().status().is_loaded() {
                 services_file.take(read);
             }
@@ -101,7 +102,7 @@ async fn follow(services_file: Arc<Mutex<ServicesFile>>, always: bool) {
     .await;
 }
 
-/// What can fail comes first, so that a refusal leaves everything as it was.
+/// Applies a reloaded configuration. Fallible steps come first, so that a failure changes nothing.
 fn apply(
     new: &Config,
     shared: &Shared,
@@ -118,7 +119,7 @@ fn apply(
     Ok(())
 }
 
-/// One thread per listener, each with a runtime and connections of its own.
+/// Starts one thread per listener, each with its own runtime and connections.
 fn listen(
     listeners: Vec<Listener>,
     config: &Config,
@@ -147,7 +148,7 @@ fn listen(
                 Exchanges::new(answer, refuse)
             };
             let ended = tokio::task::LocalSet::new().block_on(&runtime, server.serve_local(make));
-            // As above: `/confirm-empty` reads the file, too.
+            // Do not wait for a hung disk: `/confirm-empty` also reads the file.
             runtime.shutdown_background();
             ended
         };

@@ -1,5 +1,5 @@
-//! The typed configuration, from flags, environment and configuration file. The files that it names are read later, by
-//! `--check-config` and at the start.
+//! The typed configuration, from flags, environment and configuration file. Files it refers to are read
+//! later, by `--check-config` and at startup.
 
 use std::path::PathBuf;
 
@@ -10,47 +10,47 @@ use daemon::tls::{ClientAuth, ListenerTls, TlsKeys};
 
 use crate::services;
 
-/// Everything that flags, environment and file say.
+/// The merged and validated settings.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Where requests come in.
+    /// Listen address.
     pub address: Address,
-    /// The file of services.
+    /// Path of the services file.
     pub services: PathBuf,
-    /// Whether the file is read again when it changes.
+    /// Whether to reload the services file when it changes.
     pub watch: bool,
-    /// How many threads answer.
+    /// Number of worker threads.
     pub workers: usize,
-    /// What bounds a connection.
+    /// Connection limits.
     pub limits: Limits,
-    /// Certificate, key and authority of clients.
+    /// Server certificate, key and client CA; `None` for plain HTTP.
     pub tls: Option<ListenerTls>,
-    /// The file with the token that lookups have to carry.
+    /// File with the bearer token required for lookups.
     pub token_file: Option<PathBuf>,
-    /// The origin whose pages may ask, or `*`.
+    /// Origin allowed by CORS, or `*`.
     pub cors_origin: Option<String>,
-    /// How the file of services is read.
+    /// Options for loading the services file.
     pub reading: services::LoadOptions,
-    /// What bounds a request.
+    /// Request limits.
     pub bounds: Bounds,
 }
 
-/// What bounds a request. A reload changes it.
+/// Request limits. They can change on reload.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
-    /// Keys of a batch.
+    /// Maximum number of keys per batch.
     pub max_batch: usize,
-    /// What the body of a request may be like.
+    /// Size limit and timeout for request bodies.
     pub body: BodyLimits,
-    /// Memory for the bodies of all requests, in bytes.
+    /// Total memory for request bodies and large responses, in bytes.
     pub max_buffer: u64,
 }
 
 impl Config {
-    /// The token in its file.
+    /// Reads the token file, if one is configured.
     ///
     /// # Errors
-    /// A sentence that names the file.
+    /// The file is unreadable or invalid. The message names it.
     pub fn read_token(&self) -> Result<Option<Token>, String> {
         self.token_file.as_deref().map(Token::read).transpose()
     }
@@ -118,7 +118,7 @@ fn bounds(values: &Values, problems: &mut Problems) -> Option<Bounds> {
     Some(bounds)
 }
 
-/// None, if it is not an origin.
+/// Returns `None` if the setting is not a valid origin.
 #[expect(clippy::option_option, reason = "the outer one is whether the setting makes sense")]
 fn cors_origin(values: &Values, problems: &mut Problems) -> Option<Option<String>> {
     let Some(text) = values.opt_text(key!("api.cors-origin")) else { return Some(None) };

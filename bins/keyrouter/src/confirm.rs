@@ -1,4 +1,4 @@
-//! `confirm-empty`: tells the running daemon that services are to have no nodes.
+//! `keyrouter confirm-empty`: tells the running daemon to drop the nodes that `--hold-empty` keeps.
 
 use std::io::Write;
 
@@ -9,10 +9,10 @@ use serde_json::Value;
 
 use crate::config::Config;
 
-/// Asks for each of `services`, and writes the outcome to `to`.
+/// Sends one request for each of `services`, and writes the results to `to`.
 ///
 /// # Errors
-/// The first that was refused, with the daemon's sentence.
+/// Stops at the first rejected request, with the daemon's error message.
 pub fn run(start: &Start<Config>, services: &[String], to: &mut impl Write) -> anyhow::Result<()> {
     let token = match &start.config.token_file {
         Some(path) => {

@@ -1,7 +1,7 @@
 //! `keyrouter diff`: the share of keys that an edit of the file moves.
 //!
-//! A key moves when another node comes first for it. With `--json`, one object and a newline, whose
-//! names stay as they are:
+//! A key moves when its first node changes. `--json` prints one object and a newline; the field names are
+//! stable:
 //!
 //! ```json
 //! {"keys": 100000,
@@ -14,14 +14,14 @@
 //!     {"address": "b:1", "before": 0.0, "after": 0.5, "lost": 0.0, "gained": 0.5}]}]}
 //! ```
 //!
-//! - `keys`: how many were looked up in each changed service: `key-0`, `key-1`, and so on.
+//! - `keys`: number of keys looked up in each changed service: `key-0`, `key-1`, and so on.
 //! - `services`: those of the old file in its order, then the added ones in the order of the new file.
-//! - `status`: `changed`, `unchanged` (also where only the order is another), `added` or `removed`.
-//! - `algorithm_...`, `nodes_...`: `null` on the side where the service is not.
-//! - `moved`, `needed`: parts of all keys, 0 to 1: those that move, and those that have to for each node
-//!   to have its share. `null` for services on one side only, which have no keys to move.
-//! - `nodes`: of changed services; `name` where a file has one, the newest `address`, and parts of all keys that
-//!   the node comes first for before and after, loses to others and gains from them.
+//! - `status`: `changed`, `unchanged` (even if reordered), `added` or `removed`.
+//! - `algorithm_...`, `nodes_...`: `null` for the file that lacks the service.
+//! - `moved`, `needed`: fractions of all keys, 0 to 1, that move, and that must move to give each node its
+//!   share. `null` for added and removed services.
+//! - `nodes`: for changed services only. Each has its `name` (if any), its newest `address`, and the
+//!   fractions of all keys that it owns before and after, loses and gains.
 
 mod table;
 #[cfg(test)]
@@ -37,10 +37,10 @@ use serde::Serialize;
 use crate::lookup::print;
 use crate::services::{self, Catalog, LoadOptions, Service};
 
-/// Writes to `out` what the edit from `old` to `new` moves, trying `keys` keys in each changed service.
+/// Compares `old` and `new` by sampling `keys` keys in each changed service, and writes the report to `out`.
 ///
 /// # Errors
-/// Exit code 78 when one of the files is bad; the problems of both are reported.
+/// Exit code 78 if either file is invalid; the problems of both are reported.
 pub fn run(
     old: &Path,
     new: &Path,
@@ -61,7 +61,7 @@ pub fn run(
     print(out, &text)
 }
 
-/// What an edit moves.
+/// The key movement caused by an edit.
 #[derive(Debug, Serialize)]
 struct Report {
     keys: u64,
@@ -90,7 +90,7 @@ enum Status {
     Removed,
 }
 
-/// Parts of all keys, 0 to 1.
+/// One node's fractions of all keys, 0 to 1.
 #[derive(Debug, Serialize)]
 struct NodeShares {
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,14 +1,14 @@
-//! keyrouter: which nodes own this key, over HTTP.
+//! keyrouter: an HTTP service that maps keys to nodes by consistent hashing.
 //!
 //! | module | concern |
 //! | --- | --- |
-//! | [`settings`], [`config`] | flags, variables and keys; the same, typed |
-//! | [`services`] | the file of services: parsed, built into rings, watched, reloaded |
-//! | [`arguments`] | what a request asks: `key`, `min`, `max`, or a batch |
-//! | [`services_file`] | reloads the file of services while the daemon runs; readiness and metrics |
-//! | [`server`] | routes, and requests from the listener to the answer and its JSON |
+//! | [`settings`], [`config`] | the table of settings; the typed configuration |
+//! | [`services`] | parses, watches and reloads the services file, and builds the rings |
+//! | [`arguments`] | parses request arguments: `key`, `min`, `max`, or a batch |
+//! | [`services_file`] | connects reloads to readiness and metrics |
+//! | [`server`] | HTTP routing, handlers and JSON responses |
 //! | [`diff`], [`lookup`], [`confirm`] | the subcommands |
-//! | [`app`] | from a configuration to a running daemon |
+//! | [`app`] | startup and shutdown |
 
 pub mod app;
 pub mod arguments;

@@ -1,4 +1,4 @@
-//! `keyrouter lookup`: the nodes of a key without a daemon.
+//! `keyrouter lookup`: looks up a key offline, without a daemon.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -10,14 +10,14 @@ use jiff::Timestamp;
 use crate::services::quote::quoted;
 use crate::services::{self, Catalog, LoadOptions, Spec, select};
 
-/// Longer names are not compared with those of the file: that would take memory.
+/// Longer names get no "did you mean" suggestion: computing the edit distance would take too much memory.
 const LONGEST_SLIP: usize = 64;
 
-/// Writes the nodes of `key` in `service` to `out`, one a line, best first: between `min` and `max` of
-/// them, as an HTTP lookup would.
+/// Writes the nodes for `key` in `service` to `out`, one per line, best first. `min` and `max` apply as in an
+/// HTTP lookup.
 ///
 /// # Errors
-/// Exit code 78 for a bad file, 1 for an unknown service or not enough nodes.
+/// Exit code 78 for an invalid file, 1 for an unknown service or not enough nodes.
 pub fn run(
     file: &Path,
     options: &LoadOptions,
@@ -49,7 +49,7 @@ pub fn run(
     print(out, &text)
 }
 
-/// Writes `text` to `out`. A closed pipe is no failure.
+/// Writes `text` to `out`, ignoring a broken pipe.
 pub(crate) fn print(out: &mut dyn Write, text: &[u8]) -> anyhow::Result<()> {
     match out.write_all(text).and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
@@ -57,7 +57,7 @@ pub(crate) fn print(out: &mut dyn Write, text: &[u8]) -> anyhow::Result<()> {
     }
 }
 
-/// The service that `name` most looks like.
+/// The service name closest to `name`, if one is close enough to suggest.
 fn nearest<'a>(spec: &'a Spec, name: &str) -> Option<&'a str> {
     let short = |name: &&str| name.len() <= LONGEST_SLIP;
     let name = Some(name).filter(short)?;

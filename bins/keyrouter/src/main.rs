@@ -1,4 +1,4 @@
-//! keyrouter: which nodes own this key.
+//! Entry point of keyrouter.
 
 use std::process::ExitCode;
 

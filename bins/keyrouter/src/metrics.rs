@@ -1,4 +1,4 @@
-//! Metrics of requests and services.
+//! Prometheus metrics for requests and services.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -17,7 +17,7 @@ use prometheus_client::registry::Registry;
 
 use crate::services::Catalog;
 
-/// More services than this are counted and not listed one by one: a scrape stays small.
+/// Maximum number of services with their own series, to keep scrapes small. Totals include all services.
 const LISTED: usize = 1000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -25,25 +25,25 @@ struct StatusLabel {
     status: u16,
 }
 
-/// Counters.
+/// Request counters.
 #[derive(Debug, Default, Clone)]
 pub struct Metrics {
-    /// Lookups that were answered.
+    /// Successful lookups.
     pub lookups: Counter,
-    /// Batches that were answered.
+    /// Successful batch requests.
     pub batches: Counter,
-    /// Their keys.
+    /// Keys in successful batch requests.
     pub batch_keys: Counter,
     refused: Family<StatusLabel, Counter>,
 }
 
 impl Metrics {
-    /// Counts a request that was refused.
+    /// Counts an error response, by status.
     pub fn refused(&self, status: StatusCode) {
         self.refused.get_or_create(&StatusLabel { status: status.as_u16() }).inc();
     }
 
-    /// Registers the counters.
+    /// Registers the counters, and a collector for the services and buffer usage.
     pub fn register(&self, registry: &mut Registry, catalog: Arc<ArcSwapOption<Catalog>>, buffer: Buffer) {
         registry.register("lookups", "Lookups answered", self.lookups.clone());
         registry.register("batches", "Batches answered", self.batches.clone());
@@ -73,7 +73,7 @@ impl Collector for ServicesCollector {
         put("services", "Services loaded", services().count() as f64)?;
         let nodes: usize = services().map(|service| service.rings.len()).sum();
         put("service_nodes", "Total nodes across all services", nodes as f64)?;
-        // Services of the same nodes share theirs.
+        // Services with identical nodes share their rings; count those once.
         let rings: HashMap<_, _> =
             services().map(|service| (Arc::as_ptr(&service.rings), &service.rings)).collect();
         let bytes: usize = rings.values().map(|rings| rings.memory()).sum();

@@ -1,5 +1,5 @@
-//! Reloads the file of services at the start, at SIGHUP and when it changes, and reports the outcome to
-//! `/readyz` and `/metrics`.
+//! Reloads the services file at startup, on SIGHUP and when it changes, and reports the outcome to `/readyz`
+//! and `/metrics`.
 
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,13 +18,13 @@ use crate::config::Config;
 use crate::services::watch::Change;
 use crate::services::{Catalog, LoadOptions, ReloadOutcome, ServicesReloader};
 
-/// Reloads the file of services; sets readiness and metrics.
+/// Reloads the services file; sets readiness and metrics.
 pub struct ServicesFile {
     reloader: ServicesReloader,
     options: LoadOptions,
-    /// Whether there are services at all: without them another instance does better.
+    /// Whether any catalog is loaded. Until then, traffic should go to another instance.
     services: ConditionHandle,
-    /// Whether the file as it is now is in force.
+    /// Whether the latest version of the file is fully applied.
     file: ConditionHandle,
     metrics: Metrics,
 }
@@ -43,13 +43,13 @@ struct Metrics {
     reads: Family<Label, Counter>,
 }
 
-/// Waits until no other thread reads the file.
+/// Locks the services file, waiting for any reload in progress.
 pub fn lock(services_file: &Mutex<ServicesFile>) -> MutexGuard<'_, ServicesFile> {
     services_file.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl ServicesFile {
-    /// Has read nothing yet.
+    /// Registers metrics and readiness conditions. Does not read the file.
     pub fn new(config: &Config, lifecycle: &Lifecycle) -> Self {
         let metrics = Metrics::default();
         lifecycle.metrics.register(|registry| {
@@ -72,27 +72,28 @@ impl ServicesFile {
         }
     }
 
-    /// The reloader.
+    /// The underlying reloader, for its path and status.
     pub fn reloader(&self) -> &ServicesReloader {
         &self.reloader
     }
 
-    /// Where the services in force are.
+    /// A handle to the current catalog.
     pub fn catalog(&self) -> Arc<ArcSwapOption<Catalog>> {
         self.reloader.published()
     }
 
-    /// The largest file that is read, in bytes.
+    /// Maximum file size, in bytes.
     pub fn max_size(&self) -> u64 {
         self.options.max_size
     }
 
-    /// The file is read with these options from now on.
+    /// Sets the options for future reloads.
     pub fn set_options(&mut self, options: LoadOptions) {
         self.options = options;
     }
 
-    /// Reads the file. Returns whether it is in force. A bad one is no reason to end: a good one may be on its way.
+    /// Reloads the file and returns whether it was valid. An invalid file is not fatal: a valid one may
+    /// follow.
     pub fn read(&mut self) -> bool {
         let begun = Instant::now();
         let outcome = self.reloader.reload(&self.options, Timestamp::now());
@@ -100,7 +101,7 @@ impl ServicesFile {
         !matches!(outcome, ReloadOutcome::Failed(_))
     }
 
-    /// Reads the file, and has `service` lose the nodes that are held for it. `None` when none are.
+    /// Reloads the file and drops the nodes held for `service`. Returns `None` if none are held.
     pub fn confirm(&mut self, service: &str) -> Option<ReloadOutcome> {
         let begun = Instant::now();
         let outcome = self.reloader.confirm(service, &self.options, Timestamp::now())?;
@@ -108,7 +109,7 @@ impl ServicesFile {
         Some(outcome)
     }
 
-    /// Applies a change that the watcher has read, unless it is stale or may be half a file.
+    /// Applies a change that the watcher has read, unless it is stale or the file may be half written.
     pub fn take(&mut self, change: Change) {
         let begun = Instant::now();
         let Some(outcome) = self.reloader.take(change, &self.options, Timestamp::now()) else { return };

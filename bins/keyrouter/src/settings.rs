@@ -1,9 +1,9 @@
-//! Every flag, variable and key of keyrouter, in one table.
+//! All of keyrouter's flags, environment variables and configuration keys, in one table.
 
 use daemon::http::LISTENER_SETTINGS;
 use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit};
 
-/// keyrouter as its users meet it.
+/// keyrouter's settings, subcommands, routes and help text.
 pub static PROGRAM: Program = Program {
     examples: "keyrouter --services /etc/keyrouter/services.toml --watch\n\
                keyrouter --services services.toml --check-config\n\

@@ -1,4 +1,4 @@
-//! A batch: `{"keys":["a","b"],"min":1,"max":2}`.
+//! Parses batch requests: `{"keys":["a","b"],"min":1,"max":2}`.
 
 use std::fmt;
 
@@ -7,32 +7,32 @@ use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use super::ArgumentError;
 use super::json::{Fields, Integer, Text, read};
 
-/// What a batch asks for.
+/// The arguments of a batch request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
-    /// UTF-8, each as often as it was given.
+    /// The keys in UTF-8, including duplicates.
     pub keys: Vec<Vec<u8>>,
-    /// As in a lookup.
+    /// Minimum number of nodes per key, as in a lookup.
     pub min: i64,
-    /// As in a lookup.
+    /// Maximum number of nodes per key, as in a lookup.
     pub max: i64,
 }
 
-/// Why a batch cannot be answered.
+/// Why a batch request is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// Not what a batch looks like.
+    /// The body is malformed.
     #[error(transparent)]
     Arguments(#[from] ArgumentError),
-    /// More keys than one batch may have.
+    /// The number of keys exceeds this limit.
     #[error("the batch has more than {0} keys (max-batch): split it into smaller batches")]
     TooMany(usize),
 }
 
-/// Reads the body of a batch. `min` and `max` are 1 where they are not given.
+/// Parses a batch request body. `min` defaults to 1, and `max` to the greater of `min` and 1.
 ///
 /// # Errors
-/// Names the field that is wrong; too many keys are noticed before all are read.
+/// A field is invalid, or there are too many keys, in which case parsing stops early.
 pub fn parse(body: &[u8], max_keys: usize) -> Result<Batch, BatchError> {
     let mut fields = BatchFields { keys: None, min: None, max: None, max_keys, too_many: false };
     let read = read(body, &mut fields);

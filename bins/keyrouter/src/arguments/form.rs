@@ -1,4 +1,4 @@
-//! Fields of a query or an urlencoded body.
+//! Parses query strings and URL-encoded bodies.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,7 @@ use super::{ArgumentError, Arguments};
 /// The first value of each field.
 #[derive(Debug, Default)]
 pub(super) struct Fields<'a> {
-    /// A key that is not encoded as it has to be, if it came before any other.
+    /// The first `key` value, if it is not validly percent-encoded.
     broken_key: Option<&'a [u8]>,
     key: Option<Cow<'a, [u8]>>,
     min: Option<Cow<'a, [u8]>>,
@@ -15,13 +15,13 @@ pub(super) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// Takes the pairs of an urlencoded text. As in keyrouter 0.2, a pair that holds a semicolon or a
-    /// `%` without two hexadecimal digits behind it is not a pair.
+    /// Adds the pairs of a URL-encoded string. Like keyrouter 0.2, skips any pair that contains a semicolon,
+    /// or a `%` not followed by two hex digits.
     pub(super) fn take(&mut self, text: &'a [u8]) {
         for pair in text.split(|&byte| byte == b'&') {
             let split = memchr::memchr(b'=', pair);
             let (name, value) = split.map_or((pair, &[][..]), |at| (&pair[..at], &pair[at + 1..]));
-            // Both have to be good, or neither counts.
+            // Skip the pair unless both name and value decode.
             let good = || Some((decode(name)?, decode(value)?));
             let Some((name, value)) = good().filter(|_| memchr::memchr(b';', pair).is_none()) else {
                 if name == b"key" && self.key.is_none() {
@@ -33,7 +33,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Takes a value where the field has none yet.
+    /// Sets a field, unless it already has a value.
     pub(super) fn offer(&mut self, name: &[u8], value: Cow<'a, [u8]>) {
         let field = match name {
             b"key" => &mut self.key,
@@ -44,7 +44,7 @@ impl<'a> Fields<'a> {
         field.get_or_insert(value);
     }
 
-    /// All three. Where `lenient`, a key that cannot be decoded counts as none, as in keyrouter 0.2.
+    /// Validates the fields. If `lenient`, treats an undecodable key as missing, as keyrouter 0.2 does.
     pub(super) fn finish(self, lenient: bool) -> Result<Arguments<'a>, ArgumentError> {
         if let Some(broken) = self.broken_key.filter(|_| !lenient) {
             let shown: String = String::from_utf8_lossy(broken).chars().take(40).collect();
@@ -57,7 +57,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// `+` is a space, `%XX` a byte; `None` where a `%` is not followed by two hex digits.
+/// Decodes `+` and `%XX`; `None` if a `%` is not followed by two hex digits.
 fn decode(text: &[u8]) -> Option<Cow<'_, [u8]>> {
     if memchr::memchr2(b'%', b'+', text).is_none() {
         return Some(Cow::Borrowed(text));
@@ -77,7 +77,7 @@ fn decode(text: &[u8]) -> Option<Cow<'_, [u8]>> {
     Some(Cow::Owned(decoded))
 }
 
-/// A decimal number with an optional sign.
+/// Parses a decimal integer with an optional sign.
 fn integer(field: &str, text: Option<&[u8]>) -> Result<i64, ArgumentError> {
     let Some(text) = text else {
         return Err(ArgumentError::new(format!("{field} is missing: give a whole number")));
@@ -90,7 +90,7 @@ fn integer(field: &str, text: Option<&[u8]>) -> Result<i64, ArgumentError> {
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
         return Err(ArgumentError::new(format!("{field} is not a whole number: {:?}", shown())));
     }
-    // Only digits and a sign: what does not fit is too large.
+    // Only digits and a sign are left, so parsing can fail only by overflow.
     str::from_utf8(text)
         .ok()
         .and_then(|text| text.parse().ok())

@@ -1,5 +1,5 @@
-//! A JSON body, read as keyrouter 0.2 read it: names in any case, the last of a name
-//! counts, `null` is nothing, unknown names do not matter, whole numbers are written as such.
+//! Parses JSON bodies as keyrouter 0.2 did: names are case-insensitive, the last duplicate wins, `null` means
+//! absent, unknown names are ignored, and integers have no fraction or exponent.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -8,7 +8,7 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 
 use super::{ArgumentError, Arguments};
 
-/// What a lookup's body asks for.
+/// Parses the body of a lookup.
 pub(super) fn parse(body: &[u8]) -> Result<Arguments<'static>, ArgumentError> {
     let mut fields = LookupFields::default();
     read(body, &mut fields)?;
@@ -39,14 +39,14 @@ impl Fields for LookupFields {
     }
 }
 
-/// Where the members of an object go.
+/// Receives the members of a JSON object.
 pub(super) trait Fields {
-    /// Takes the value of a member with this name, in lower case; false, and nothing is read, when it is
-    /// not known.
+    /// Reads the value of the member `name` (lowercased). For an unknown name, reads nothing and returns
+    /// false.
     fn take<'de, A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<bool, A::Error>;
 }
 
-/// Reads one object, or `null` for one without members, and nothing behind it.
+/// Parses exactly one object, with no trailing data. `null` is treated as an empty object.
 pub(super) fn read(body: &[u8], fields: &mut impl Fields) -> Result<(), ArgumentError> {
     if body.iter().all(u8::is_ascii_whitespace) {
         return Err(ArgumentError::new("the body is empty: send a JSON object with key, min and max"));
@@ -57,7 +57,7 @@ pub(super) fn read(body: &[u8], fields: &mut impl Fields) -> Result<(), Argument
     read.map_err(|error| ArgumentError::new(format!("invalid JSON body: {error}")))
 }
 
-/// Each byte that belongs to no character becomes U+FFFD.
+/// Replaces each byte of invalid UTF-8 with U+FFFD.
 fn replace_invalid(body: &[u8]) -> Cow<'_, [u8]> {
     if str::from_utf8(body).is_ok() {
         return Cow::Borrowed(body);
@@ -101,7 +101,7 @@ impl<'de, F: Fields> Visitor<'de> for Object<'_, F> {
     }
 }
 
-/// A text as bytes, or nothing for `null`. Halves of surrogate pairs become U+FFFD.
+/// Deserializes a string to bytes, or `null` to `None`. Lone surrogates become U+FFFD.
 pub(super) struct Text(pub(super) &'static str);
 
 impl<'de> DeserializeSeed<'de> for Text {
@@ -124,7 +124,7 @@ impl<'de> Visitor<'de> for Text {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, reader: D) -> Result<Self::Value, D::Error> {
-        // As bytes, because a Rust string cannot hold half of a surrogate pair.
+        // Read bytes, because a Rust string cannot hold a lone surrogate.
         reader.deserialize_bytes(self)
     }
 
@@ -133,7 +133,7 @@ impl<'de> Visitor<'de> for Text {
     }
 }
 
-/// In what the decoder gives, only halves of surrogate pairs are not UTF-8: three bytes from ED A0 80.
+/// Replaces lone surrogates (three bytes, from ED A0 80 up), the only invalid UTF-8 that the decoder emits.
 fn replace_surrogates(text: &[u8]) -> Vec<u8> {
     if str::from_utf8(text).is_ok() {
         return text.to_vec();
@@ -148,7 +148,7 @@ fn replace_surrogates(text: &[u8]) -> Vec<u8> {
     replaced
 }
 
-/// A whole number, or nothing for `null`.
+/// Deserializes an integer, or `null` to `None`.
 pub(super) struct Integer(pub(super) &'static str);
 
 impl<'de> DeserializeSeed<'de> for Integer {
@@ -176,7 +176,7 @@ impl Visitor<'_> for Integer {
     }
 
     fn visit_f64<E: serde::de::Error>(self, number: f64) -> Result<Self::Value, E> {
-        // The only whole number that the decoder has no other form for.
+        // The decoder can represent `-0` only as a float.
         if number == 0.0 && number.is_sign_negative() {
             return Ok(Some(0));
         }

@@ -1,8 +1,7 @@
-//! The arguments of a request: `key`, `min` and `max`, in any of the forms that keyrouter 0.2 knew.
+//! Parses the request arguments `key`, `min` and `max`, in every encoding that keyrouter 0.2 accepted.
 //!
-//! A JSON body counts alone; the query is ignored then, unless the body is empty. Otherwise `key`, `min` and `max` are
-//! searched in an urlencoded body (POST only), then in the query, then in a multipart body, and the first
-//! of a name counts. A key that is not there is the empty key.
+//! A non-empty JSON body replaces the query entirely. Otherwise the first value of each name wins, in this
+//! order: URL-encoded body (POST only), query, multipart body. A missing key is the empty key.
 
 pub mod batch;
 mod form;
@@ -19,21 +18,21 @@ use http::{Method, Uri};
 pub struct Arguments<'a> {
     /// Any bytes.
     pub key: Cow<'a, [u8]>,
-    /// Fewer nodes than this are an error; 0 and less mean that none is fine.
+    /// The lookup fails if the service has fewer nodes. With 0 or less, an empty result is fine.
     pub min: i64,
-    /// No more nodes than this.
+    /// Maximum number of nodes to return.
     pub max: i64,
 }
 
-/// An invalid argument: a sentence that names the field.
+/// An invalid argument. The message names the field.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ArgumentError(String);
 
-/// The hint for when a body is JSON and its content type says something else.
+/// Hint for a body that looks like JSON but has another content type.
 pub const JSON_TYPE: &str = "a JSON body requires Content-Type: application/json";
 
-/// Characters of a sentence. It may quote the request, which may be long.
+/// Maximum length of an error message, in characters: it may quote arbitrarily long input.
 const LONGEST: usize = 300;
 
 impl ArgumentError {
@@ -47,21 +46,21 @@ impl ArgumentError {
     }
 }
 
-/// How a request's body is to be read.
+/// The encoding of a request's arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Form {
-    /// It is not: the query says everything.
+    /// Query only; the body is ignored.
     Query,
-    /// JSON, whatever the query says.
+    /// A JSON body, which replaces the query.
     Json,
-    /// `application/x-www-form-urlencoded`, before the query.
+    /// `application/x-www-form-urlencoded`; overrides the query.
     Urlencoded,
-    /// `multipart/form-data`, after the query; with the parts' boundary, unless it is missing.
+    /// `multipart/form-data`, with its boundary if given; the query overrides it.
     Multipart(Option<String>),
 }
 
 impl Form {
-    /// By the content type, in any case and with any parameters.
+    /// Selects the encoding by content type, ignoring case and parameters.
     pub fn of(method: &Method, headers: &HeaderMap) -> Self {
         let Some(given) = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()) else {
             return Self::Query;
@@ -78,17 +77,17 @@ impl Form {
         }
     }
 
-    /// Whether the body says anything.
+    /// Whether the body must be read.
     pub fn takes_body(&self) -> bool {
         *self != Self::Query
     }
 }
 
-/// What the query and the body (empty where it is not read) ask for. Where `lenient`, a key that cannot be decoded counts as
-/// none.
+/// Parses the query and the body (empty if it was not read). If `lenient`, treats an undecodable key as
+/// missing.
 ///
 /// # Errors
-/// Names the field that is missing or no whole number, or what is wrong with the JSON.
+/// A field is missing or invalid, or the JSON is malformed.
 pub fn parse<'a>(
     uri: &'a Uri,
     form: &Form,

@@ -1,4 +1,4 @@
-//! Fields of a `multipart/form-data` body that was read whole.
+//! Parses a fully buffered `multipart/form-data` body.
 
 use std::borrow::Cow;
 use std::convert::Infallible;
@@ -10,13 +10,13 @@ use bytes::Bytes;
 
 use super::form::Fields;
 
-/// No form that asks for three fields needs more parts.
+/// Later parts are ignored: a lookup has only three fields.
 const MAX_PARTS: usize = 100;
 
-/// Takes the fields of a body; what comes before the point where it breaks counts.
+/// Adds the body's parts to `fields`. Parts before a parse error are kept.
 ///
 /// # Errors
-/// Why the rest could not be read.
+/// The rest of the body is malformed.
 pub(super) fn take(boundary: Option<&str>, body: &[u8], fields: &mut Fields<'_>) -> Result<(), String> {
     let boundary = boundary.ok_or("its Content-Type has no boundary")?;
     let stream = Whole(Some(Bytes::copy_from_slice(body)));
@@ -24,7 +24,7 @@ pub(super) fn take(boundary: Option<&str>, body: &[u8], fields: &mut Fields<'_>)
     let read = async {
         for _ in 0..MAX_PARTS {
             let Some(part) = parts.next_field().await? else { return Ok(()) };
-            // A file is not a value, whatever it is called.
+            // Skip file uploads, whatever their field name.
             let Some(name) = part.name().filter(|_| part.file_name().is_none()).map(str::to_owned) else {
                 continue;
             };
@@ -32,14 +32,14 @@ pub(super) fn take(boundary: Option<&str>, body: &[u8], fields: &mut Fields<'_>)
         }
         Ok::<_, multer::Error>(())
     };
-    // All of the body is there, so that nothing is ever waited for.
+    // The body is fully buffered, so one poll is enough.
     match pin!(read).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(done) => done.map_err(|error| error.to_string()),
         Poll::Pending => Err("it is truncated".to_owned()),
     }
 }
 
-/// A stream of one part.
+/// A stream that yields a single chunk.
 struct Whole(Option<Bytes>);
 
 impl futures_util::Stream for Whole {

@@ -1,14 +1,14 @@
-//! The report as a table.
+//! Renders the diff report as text.
 
 use std::fmt::Write as _;
 
 use super::{NodeShares, Report, ServiceDiff, Status};
 
-/// The report as a table for each changed service, and a line for every other.
+/// Renders a table for each changed service, and one line for each other service.
 pub(super) fn render(report: &Report) -> String {
     let mut text = String::new();
     for service in &report.services {
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "service {:?}: {}", service.name, headline(service, report.keys));
         nodes(&service.nodes, &mut text);
     }
@@ -44,7 +44,7 @@ fn nodes(nodes: &[NodeShares], text: &mut String) {
     if nodes.is_empty() {
         return;
     }
-    // A name may hold what would break the lines of a table.
+    // Escape names: control characters would break the table.
     let names = nodes.iter().map(|node| node.name.as_ref().unwrap_or(&node.address));
     let names: Vec<String> = names.map(|name| name.escape_debug().to_string()).collect();
     let width = names.iter().map(|name| name.chars().count()).chain([4]).max().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Answers: JSON with a newline behind it, whole or piece by piece.
+//! HTTP responses: newline-terminated JSON, buffered or streamed.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -13,15 +13,15 @@ use serde_json::json;
 
 use super::batch::BatchBody;
 
-/// A number that stands for the service's nodes: another one, other nodes.
+/// Header with a fingerprint of the service's nodes; it changes when they change.
 pub const GENERATION: HeaderName = HeaderName::from_static("keyrouter-generation");
 
-/// The body of an answer.
+/// A response body.
 #[derive(Debug)]
 pub enum AnswerBody {
-    /// None, or all of it.
+    /// A fully buffered body; `None` if there is none.
     Whole(Option<Bytes>),
-    /// The answer to a batch that is too large to be held, made as the client takes it.
+    /// A batch response that is too large to buffer, generated as the client reads it.
     Batch(Box<BatchBody>),
 }
 
@@ -63,14 +63,14 @@ impl From<BatchBody> for AnswerBody {
     }
 }
 
-/// A JSON answer with status 200.
+/// A JSON response with status 200.
 pub fn json(body: AnswerBody) -> Response<AnswerBody> {
     let mut response = Response::new(body);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
-/// The answer that says why a request is refused.
+/// The JSON error response for a rejected request.
 pub fn refused(refusal: &Refusal) -> Response<AnswerBody> {
     let mut body = json!({ "error": refusal.sentence }).to_string();
     body.push('\n');

@@ -1,4 +1,4 @@
-//! The answer to a batch, made piece by piece: a small request may ask for a very large answer.
+//! Streams batch responses in pieces, because a small request can produce a very large response.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -18,13 +18,13 @@ use crate::services::json::escape_into;
 
 /// A piece is finished when it is at least this long.
 const PIECE: usize = 32 * 1024;
-/// Nodes ranked in one time slice, which takes some tenths of a millisecond.
+/// Nodes ranked per time slice; a slice takes a few tenths of a millisecond.
 const NODES_PER_SLICE: usize = 6_000;
-/// How long a batch without memory for its next piece waits before it tries again.
+/// Retry delay when there is no buffer memory for the next piece.
 const MEMORY_RETRY: Duration = Duration::from_millis(20);
 
-/// Lets one batch of a thread work at a time, and the thread serve its sockets between two time slices: however many
-/// batches there are, other requests wait for one time slice at most.
+/// Lets one batch per thread run at a time, and lets the thread serve its sockets between time slices.
+/// However many batches are running, other requests wait for at most one slice.
 #[derive(Debug, Clone)]
 pub(super) struct BatchSlot(Arc<Semaphore>);
 
@@ -35,8 +35,8 @@ impl Default for BatchSlot {
 }
 
 impl BatchSlot {
-    /// Ends a time slice after the sockets were served. On a task of its own, since a client that does not read may
-    /// never poll the task that had it.
+    /// Releases the slot after the thread has polled its sockets. Uses a separate task, because the permit's
+    /// holder may never be polled again if its client stops reading.
     fn release(permit: OwnedSemaphorePermit) {
         tokio::task::spawn_local(async move {
             tokio::task::yield_now().await;
@@ -47,14 +47,14 @@ impl BatchSlot {
 
 type Pending = Pin<Box<dyn Future<Output = Option<OwnedSemaphorePermit>>>>;
 
-/// The nodes of many keys, as one JSON object.
+/// A streamed JSON object that maps each key to its nodes.
 pub struct BatchBody {
     pieces: Pieces,
     slot: BatchSlot,
     permit: Option<OwnedSemaphorePermit>,
-    /// Memory for the next piece, or a little more or less.
+    /// Memory reserved for the next piece; an estimate.
     memory: Option<Reserved>,
-    /// Of the keys, for as long as there are some.
+    /// Memory reserved for the keys, held as long as they are.
     keys: Reserved,
     max_buffer: u64,
     pending: Option<Pending>,
@@ -67,11 +67,11 @@ impl fmt::Debug for BatchBody {
 }
 
 impl BatchBody {
-    /// The first `count` nodes for each of `keys`, each key once, in the order given. `reserved` is the
-    /// memory that the keys take.
+    /// Starts a response with the first `count` nodes for each of `keys`, deduplicated and in request order.
+    /// `reserved` is the memory reserved for the keys.
     ///
     /// # Errors
-    /// [`BodyFault::BufferFull`] for even the first piece.
+    /// [`BodyFault::BufferFull`] if even the first piece does not fit.
     pub(super) async fn new(
         service: Arc<Service>,
         keys: Vec<Vec<u8>>,
@@ -89,13 +89,13 @@ impl BatchBody {
         Ok(body)
     }
 
-    /// All of it, if that is one piece.
+    /// Takes the whole response, if it fits in one piece.
     pub(super) fn take_whole(&mut self) -> Option<Bytes> {
         self.pieces.first.take_if(|_| self.pieces.done)
     }
 
-    /// The next piece. For a slow client no more than a few are prepared, and for all clients together
-    /// no more than there is memory for.
+    /// Produces the next piece. A slow client has only a few pieces buffered, and all clients together are
+    /// limited by `max-buffer`.
     pub(super) fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         if let Some(first) = self.pieces.first.take() {
             return Poll::Ready(Some(first));
@@ -118,7 +118,7 @@ impl BatchBody {
             let Some(permit) = self.permit.take() else {
                 self.memory = Some(memory);
                 let semaphore = self.slot.0.clone();
-                // Nobody closes it.
+                // The semaphore is never closed.
                 self.pending = Some(Box::pin(async { semaphore.acquire_owned().await.ok() }));
                 continue;
             };
@@ -136,7 +136,7 @@ impl BatchBody {
         memory.grow(self.pieces.expected(), self.max_buffer).ok().map(|()| memory)
     }
 
-    /// Whether nothing is left to come.
+    /// Whether all pieces have been yielded.
     pub(super) fn is_done(&self) -> bool {
         self.pieces.done && self.pieces.first.is_none()
     }
@@ -148,9 +148,9 @@ struct Pieces {
     keys: std::vec::IntoIter<Vec<u8>>,
     count: usize,
     ranking: Ranking,
-    /// Produced ahead, to know whether another piece follows.
+    /// The first piece, built early to find out whether the response needs streaming.
     first: Option<Bytes>,
-    /// In the making.
+    /// The piece being built.
     piece: Vec<u8>,
     begun: bool,
     done: bool,
@@ -166,16 +166,16 @@ impl Pieces {
         Self { service, keys, count, ranking, first: None, piece, begun: false, done: false }
     }
 
-    /// The length of a piece: it is full, and then comes the answer for one more key.
+    /// Estimated size of a piece: a full one plus the result for one more key.
     fn expected(&self) -> u64 {
         let all = self.service.names_length() / self.service.rings.len().max(1);
         (PIECE + self.count * all) as u64
     }
 
-    /// Works on the piece for one time slice; whether it is finished.
+    /// Extends the piece for one time slice. Returns whether it is finished.
     fn work(&mut self) -> bool {
         let cost = match self.service.algorithm {
-            // It weighs all nodes, which takes less each than ranking some.
+            // Rendezvous scores every node, but scoring one is cheaper than ranking one.
             Algorithm::Rendezvous => self.service.rings.len() / 16 + self.count,
             Algorithm::Ring | Algorithm::Keyrouter02 => self.count,
         };
@@ -196,7 +196,7 @@ impl Pieces {
     fn add(&mut self, key: &[u8]) {
         self.piece.push(if self.begun { b',' } else { b'{' });
         self.begun = true;
-        // Keys of a batch come out of JSON and are text.
+        // Batch keys come from JSON, so they are valid UTF-8.
         escape_into(&String::from_utf8_lossy(key), &mut self.piece);
         self.piece.push(b':');
         self.service.rings.route(key, self.count, &mut self.ranking);

@@ -1,12 +1,12 @@
-//! Requests, from the listener to the answer.
+//! HTTP request handling: access checks, dispatch and handlers.
 //!
-//! | route | answer |
+//! | route | response |
 //! | --- | --- |
 //! | `GET\|HEAD\|POST /service` | the names of all services, in the file's order |
 //! | `GET\|HEAD\|POST /service/NAME` | the nodes of a key |
 //! | `POST /batch/NAME` | the nodes of many keys |
-//! | `GET\|HEAD /nodes/NAME` | all nodes of a service, and since when |
-//! | `POST /confirm-empty/NAME` | how many nodes the service has, now that none are held for it |
+//! | `GET\|HEAD /nodes/NAME` | all nodes of a service, and when they were loaded |
+//! | `POST /confirm-empty/NAME` | the service's node count after its held nodes are dropped |
 //! | `/livez`, `/readyz`, `/healthz`, `/metrics`, `/version` | the admin routes of every daemon |
 
 pub mod answer;
@@ -37,20 +37,20 @@ use answer::{AnswerBody, GENERATION, json, refused};
 use batch::{BatchBody, BatchSlot};
 use route::{Route, route};
 
-/// Answers below this are not counted against the memory for bodies: a request's head takes as much.
+/// Smaller responses are not charged to `max-buffer`: a request head takes as much memory.
 const SMALL: usize = 1024;
 
-/// What all threads share.
+/// State shared by all worker threads.
 pub struct Shared {
-    /// The services; `None` until a good file was read.
+    /// The services; `None` until a valid file has been loaded.
     pub catalog: Arc<ArcSwapOption<Catalog>>,
-    /// Reloads their file.
+    /// Reloads the services file.
     pub services_file: Arc<Mutex<ServicesFile>>,
-    /// What a reload changes.
+    /// Access rules and limits; replaced on reload.
     pub reloadable: ArcSwap<ReloadableConfig>,
-    /// Memory for bodies.
+    /// Tracks the memory used by request and response bodies.
     pub buffer: Buffer,
-    /// Counters.
+    /// Request counters.
     pub metrics: Metrics,
     /// The admin routes.
     pub admin: Admin,
@@ -59,18 +59,18 @@ pub struct Shared {
 /// The part of the configuration that a reload changes: access and limits.
 #[derive(Debug, Clone)]
 pub struct ReloadableConfig {
-    /// Lookups too have to come with its token or certificate.
+    /// Access rules for lookups: a configured token or client certificate is required for reads too.
     guard: Guard,
-    /// The same for what changes something: pages of other origins may ask, and no more.
+    /// The same for mutating routes, which never allow cross-origin requests.
     guard_of_changes: Guard,
     bounds: Bounds,
 }
 
 impl ReloadableConfig {
-    /// As configured, with what the files hold.
+    /// Builds it from `config`, reading the token file.
     ///
     /// # Errors
-    /// A sentence that names the file.
+    /// The token file is unreadable or invalid. The message names it.
     pub fn read(config: &Config) -> Result<Self, String> {
         let certificates = config.tls.as_ref().is_some_and(|tls| tls.asks);
         let cors_origin = config.cors_origin.clone();
@@ -80,27 +80,27 @@ impl ReloadableConfig {
     }
 }
 
-/// Answers the requests of one thread.
+/// Handles the requests of one thread.
 pub struct Worker {
     shared: Arc<Shared>,
     ranking: RefCell<Ranking>,
     slot: BatchSlot,
 }
 
-/// What is known of a client for as long as its connection lasts.
+/// Per-connection information about the client.
 #[derive(Debug, Clone, Copy)]
 pub struct Client {
-    /// Loopback for a caller from the address that is listened on.
+    /// Rewritten to loopback if the client connects from the listen address.
     addr: SocketAddr,
     has_certificate: bool,
 }
 
 impl Client {
-    /// By what is known of the peer of a listener on `own`.
+    /// Describes `peer`, which connected to a listener on `own`.
     pub fn new(peer: &Peer, own: IpAddr) -> Self {
         let has_certificate = peer.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
         let mut addr = peer.addr;
-        // This host alone has that address.
+        // Only this host has that address.
         if addr.ip() == own {
             addr.set_ip(Ipv4Addr::LOCALHOST.into());
         }
@@ -109,12 +109,12 @@ impl Client {
 }
 
 impl Worker {
-    /// Answers from what all threads share.
+    /// Creates the handler for one thread.
     pub fn new(shared: Arc<Shared>) -> Self {
         Self { shared, ranking: RefCell::default(), slot: BatchSlot::default() }
     }
 
-    /// Answers one request.
+    /// Handles one request.
     pub async fn answer(&self, client: Client, request: Request<Incoming>) -> Response<AnswerBody> {
         let (head, body) = request.into_parts();
         let path = head.uri.path();
@@ -148,7 +148,7 @@ impl Worker {
         if head.method == Method::HEAD { without_body(answered) } else { answered }
     }
 
-    /// Whether the request may be made at all.
+    /// Checks the route, method and authorization.
     fn check(&self, client: Client, head: &http::request::Parts, route: &Route<'_>) -> Result<(), Refusal> {
         let Some(allowed) = route.allow() else {
             let sentence = format!(
@@ -159,7 +159,7 @@ impl Worker {
             return Err(Refusal::not_found(sentence));
         };
         let reloadable = self.shared.reloadable.load();
-        // A browser asks without token or cookie whether a page may ask.
+        // A CORS preflight carries no token or cookie.
         if head.method == Method::OPTIONS && reloadable.guard.cors_origin.is_some() {
             return Ok(());
         }
@@ -168,7 +168,7 @@ impl Worker {
             let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, sentence);
             return Err(Refusal { allow: Some(allowed), ..refusal });
         }
-        // The address that counts is the client's: without token and certificate, this host alone may change things.
+        // Check the client's address: with no token or client CA configured, only this host may make changes.
         let guard = if route.changes() { &reloadable.guard_of_changes } else { &reloadable.guard };
         match guard.check(&head.headers, client.has_certificate, client.addr) {
             Err(Forbidden::NoCertificate) => Err(Refusal::no_certificate()),
@@ -208,10 +208,10 @@ impl Worker {
         }
     }
 
-    /// Has the service lose the nodes that are held for it.
+    /// Drops the nodes that `--hold-empty` keeps for the service.
     async fn confirm_empty(&self, name: String) -> Result<Response<AnswerBody>, Refusal> {
         let (services_file, service) = (self.shared.services_file.clone(), name.clone());
-        // It reads the file and builds rings: not on a thread that answers.
+        // Reading the file and building rings would block the worker thread.
         let confirmed = tokio::task::spawn_blocking(move || {
             let outcome = lock(&services_file).confirm(&service);
             outcome.map(|outcome| outcome.reason().map_or(Ok(()), Err))
@@ -261,7 +261,7 @@ impl Worker {
             let bounds = self.shared.reloadable.load().bounds;
             received =
                 read_body(body, bounds.body, &mut self.shared.buffer.reserve(), bounds.max_buffer).await?;
-            // Reading the body may have taken a while.
+            // The services may have been reloaded while the body was read.
             service = self.service(name)?;
         }
         let lenient = service.algorithm == Algorithm::Keyrouter02;
@@ -291,7 +291,7 @@ impl Worker {
         })?;
         let count = count(service.rings.len(), requested.min, requested.max).map_err(too_few)?;
         let keys = requested.keys.len();
-        // The keys are copies of what the body held, each with a little around it.
+        // The key bytes are covered by the body's reservation; add the overhead per key.
         reserved.grow((keys * size_of::<Vec<u8>>()) as u64, bounds.max_buffer)?;
         let slot = self.slot.clone();
         let body =
@@ -313,12 +313,12 @@ impl Worker {
     }
 }
 
-/// The answer to a request that is not valid HTTP.
+/// The response to a request that is not valid HTTP.
 pub fn refuse(why: BadRequest) -> Response<AnswerBody> {
     refused(&Refusal { close: true, ..Refusal::new(why.status(), why.to_string()) })
 }
 
-/// The answer to HEAD: everything but the body, whose length it still states.
+/// Strips the body for a HEAD request, keeping its `Content-Length`.
 fn without_body(mut response: Response<AnswerBody>) -> Response<AnswerBody> {
     if let Some(length) = response.body().size_hint().exact() {
         response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
@@ -332,7 +332,7 @@ fn of(service: &Service, body: AnswerBody) -> Response<AnswerBody> {
     response
 }
 
-/// The answer to a browser's question; what it wants to know is in the fields of [`Guard::add_cors`].
+/// The response to a CORS preflight; [`Guard::add_cors`] adds the headers.
 fn preflight() -> Response<AnswerBody> {
     let mut response = Response::new(AnswerBody::Whole(None));
     *response.status_mut() = StatusCode::NO_CONTENT;

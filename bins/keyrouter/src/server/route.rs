@@ -1,10 +1,10 @@
-//! Which route a path is.
+//! Maps request paths to routes.
 
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
 
-/// What is requested. Names are as they were sent but for their percent-encoding.
+/// A matched route. Names are percent-decoded but otherwise unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Route<'a> {
     /// `/service`: the names of all services.
@@ -15,7 +15,7 @@ pub(super) enum Route<'a> {
     Batch(Cow<'a, str>),
     /// `/nodes/NAME`: all nodes.
     Nodes(Cow<'a, str>),
-    /// `/confirm-empty/NAME`: the service is to have no nodes.
+    /// `/confirm-empty/NAME`: drop the service's held nodes.
     ConfirmEmpty(Cow<'a, str>),
     /// None of these.
     Other,
@@ -27,7 +27,7 @@ impl Route<'_> {
         matches!(self, Self::ConfirmEmpty(_))
     }
 
-    /// The methods that it takes; none where there is no such route.
+    /// The allowed methods; `None` for an unknown route.
     pub(super) const fn allow(&self) -> Option<&'static str> {
         match self {
             Self::Services | Self::Lookup(_) => Some("GET, HEAD, POST"),
@@ -38,7 +38,7 @@ impl Route<'_> {
     }
 }
 
-/// A name is all of the path after the route: slashes, dots and all.
+/// Matches `path`. The name is the whole rest of the path, including slashes and dots.
 pub(super) fn route(path: &str) -> Route<'_> {
     if let Some(name) = path.strip_prefix("/service/") {
         Route::Lookup(decode(name))
@@ -55,7 +55,7 @@ pub(super) fn route(path: &str) -> Route<'_> {
     }
 }
 
-/// A `%` without two hex digits stays as it is, and bytes that are no UTF-8 become U+FFFD.
+/// Percent-decodes a name. A `%` without two hex digits is kept, and invalid UTF-8 becomes U+FFFD.
 fn decode(name: &str) -> Cow<'_, str> {
     percent_decode_str(name).decode_utf8_lossy()
 }

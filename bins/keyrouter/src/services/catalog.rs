@@ -1,4 +1,4 @@
-//! What lookups use: the rings of all services and the JSON of their nodes, built once, never changed.
+//! The immutable catalog that serves lookups: each service's rings and prebuilt JSON.
 
 use std::collections::HashMap;
 use std::io::Write as _;
@@ -14,10 +14,10 @@ use super::error::Error;
 use super::json::escape_into;
 use super::spec::{ServiceSpec, Spec};
 
-/// All services of one load of the file.
+/// All services from one load of the file.
 #[derive(Debug)]
 pub struct Catalog {
-    /// In the order of the file.
+    /// In file order.
     services: Vec<Arc<Service>>,
     by_name: HashMap<Box<str>, usize>,
     names_json: Bytes,
@@ -25,12 +25,13 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// The catalog of `spec`. What is as it was in `previous` is shared with it instead of built.
+    /// Builds the catalog for `spec`, reusing whatever is unchanged in `previous`.
     ///
-    /// `default` is the algorithm of services for which the file names none.
+    /// `default` is the algorithm for services that do not set one.
     ///
     /// # Errors
-    /// Nodes that make no ring; a spec that was parsed for this `default` has none.
+    /// A ring cannot be built from a service's nodes. This cannot happen if `spec` was parsed with the same
+    /// `default`.
     pub fn build(
         spec: &Spec,
         default: Algorithm,
@@ -62,25 +63,25 @@ impl Catalog {
         })
     }
 
-    /// The service of this name.
+    /// Finds a service by name.
     #[must_use]
     pub fn service(&self, name: &str) -> Option<&Arc<Service>> {
         self.by_name.get(name).map(|&index| &self.services[index])
     }
 
-    /// All services in the order of the file.
+    /// All services, in file order.
     #[must_use]
     pub fn services(&self) -> &[Arc<Service>] {
         &self.services
     }
 
-    /// Their names in that order: `["a","b"]` and a newline.
+    /// The service names in file order, as JSON with a newline: `["a","b"]`.
     #[must_use]
     pub fn names_json(&self) -> &Bytes {
         &self.names_json
     }
 
-    /// How many nodes all services have together.
+    /// Total number of nodes across all services.
     #[must_use]
     pub fn node_count(&self) -> usize {
         self.node_count
@@ -92,21 +93,21 @@ impl Catalog {
 pub struct Service {
     /// Its name, which may be empty.
     pub name: Box<str>,
-    /// How keys find its nodes.
+    /// The hashing algorithm.
     pub algorithm: Algorithm,
-    /// Stands for its algorithm and nodes: the same everywhere for the same ones. Their order does not count.
+    /// Fingerprint of the algorithm and nodes. It is the same on every machine and ignores node order.
     pub generation: u64,
-    /// The same as the value of a header.
+    /// The generation as a header value.
     pub generation_header: HeaderValue,
-    /// When that was last loaded as something else.
+    /// When the generation last changed.
     pub loaded_at: Timestamp,
-    /// Its nodes that have keys. Services of the same nodes share it.
+    /// The rings of its nodes with non-zero weight. Shared by services with identical nodes.
     pub rings: Arc<Rings>,
-    /// What the file says about it.
+    /// Its definition in the file.
     pub spec: Arc<ServiceSpec>,
-    /// Each node's address as JSON and a comma, one after the other.
+    /// Each node's address as a JSON string plus a comma, concatenated.
     fragments: Box<[u8]>,
-    /// Where each of them begins, and where the last one ends.
+    /// Start offset of each fragment, plus the end of the last.
     offsets: Box<[usize]>,
 }
 
@@ -157,12 +158,12 @@ impl Service {
         }))
     }
 
-    /// Where the node of this name is.
+    /// The address of the node `name`.
     pub fn address<'a>(&'a self, name: &'a str) -> &'a str {
         self.spec.address(name)
     }
 
-    /// The names of its nodes with their weights, in the order of the file; those without keys last.
+    /// Node names and weights, in file order but with drained nodes last.
     pub fn nodes(&self) -> impl Iterator<Item = (&str, f64)> {
         self.spec.with_keys().chain(self.spec.drained())
     }
@@ -176,14 +177,14 @@ impl Service {
     /// The address of the node at `index` as a JSON string.
     ///
     /// # Panics
-    /// When there is no such node.
+    /// If `index` is out of range.
     #[must_use]
     pub fn fragment(&self, index: u32) -> &[u8] {
         let with_comma = self.with_comma(index);
         &with_comma[..with_comma.len() - 1]
     }
 
-    /// How many bytes the addresses of all nodes take as JSON, with a comma each.
+    /// Total length of all node addresses as JSON, with one comma each.
     #[must_use]
     pub fn names_length(&self) -> usize {
         self.fragments.len()
@@ -194,10 +195,10 @@ impl Service {
         &self.fragments[self.offsets[index]..self.offsets[index + 1]]
     }
 
-    /// Appends the addresses of `nodes`, given as indices, as a JSON array. Allocates once at most.
+    /// Appends the addresses of `nodes`, given as indices, as a JSON array. Allocates at most once.
     ///
     /// # Panics
-    /// When there is no node of one of the indices.
+    /// If an index is out of range.
     pub fn write_nodes(&self, nodes: &[u32], out: &mut Vec<u8>) {
         let length: usize = nodes.iter().map(|&index| self.with_comma(index).len()).sum();
         out.reserve(length + 2);
@@ -206,7 +207,7 @@ impl Service {
         close_list(out);
     }
 
-    /// All that is known about the service and its nodes, in the order of the file, as JSON with a newline.
+    /// The `/nodes/NAME` response: the service and its nodes in file order, as JSON with a newline.
     #[must_use]
     pub fn nodes_json(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.fragments.len() + 32 * self.rings.len() + 160);
@@ -240,7 +241,7 @@ fn has_nodes(rings: &Rings, nodes: &[(&str, f64)]) -> bool {
     members.eq(nodes.iter().copied())
 }
 
-/// The number that stands for these nodes under this algorithm, on every machine. JavaScript can hold it.
+/// Hashes the algorithm and nodes, identically on every machine. The result fits a JavaScript number.
 fn generation(algorithm: Algorithm, spec: &ServiceSpec) -> u64 {
     let mut nodes: Vec<_> = spec.nodes.iter().collect();
     nodes.sort_unstable_by(|one, other| one.0.cmp(&other.0));
@@ -261,7 +262,7 @@ fn generation(algorithm: Algorithm, spec: &ServiceSpec) -> u64 {
     (u64::from_le_bytes(first) >> 11).max(1)
 }
 
-/// Ends a list whose members each have a comma behind them.
+/// Closes a JSON array, replacing the trailing comma if there is one.
 fn close_list(out: &mut Vec<u8>) {
     match out.last_mut() {
         Some(comma) if *comma == b',' => *comma = b']',

@@ -6,24 +6,24 @@ use std::sync::Arc;
 use super::catalog::{Catalog, Service};
 use super::quote::quoted;
 
-/// How many names a sentence lists.
+/// Maximum number of names listed in a message.
 const MAX_LISTED: usize = 20;
 
 /// The names of services that changed, by kind of change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// They were not there.
+    /// Services that are only in the new catalog.
     pub added: Vec<Box<str>>,
-    /// They are not there any more.
+    /// Services that are only in the old catalog.
     pub removed: Vec<Box<str>>,
-    /// Other nodes, weights or another algorithm: another generation.
+    /// Services with a new generation: their nodes, weights or algorithm changed.
     pub changed: Vec<Box<str>>,
-    /// Nothing of the above, but services, or nodes within one, stand in another order.
+    /// Only the order of services, or of the nodes within one, changed.
     pub reordered: bool,
 }
 
 impl Changes {
-    /// What leads from `old` to `new`.
+    /// Compares `old` with `new`.
     #[must_use]
     pub fn between(old: Option<&Catalog>, new: &Catalog) -> Self {
         let mut changes = Self::default();
@@ -39,7 +39,7 @@ impl Changes {
         let before = old.map_or(&[][..], Catalog::services);
         let gone = |service: &&Arc<Service>| new.service(&service.name).is_none();
         changes.removed = before.iter().filter(gone).map(|service| service.name.clone()).collect();
-        // What is neither new nor changed is shared, unless the order within it is another.
+        // Both catalogs share an unchanged service, unless its nodes were reordered.
         let differs = before.len() != new.services().len()
             || !before.iter().zip(new.services()).all(|(before, now)| Arc::ptr_eq(before, now));
         let explained =
@@ -48,7 +48,7 @@ impl Changes {
         changes
     }
 
-    /// Whether the two are the same.
+    /// Whether nothing changed.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

@@ -1,32 +1,32 @@
-//! Errors of the file of services.
+//! Errors from loading the services file.
 
 use std::io;
 
 use common::ring::RosterError;
 use daemon::settings::format_size;
 
-/// Why a file of services cannot be taken. The message does not name the file.
+/// Why a services file cannot be loaded. The message does not name the file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// It is not there, or may not be read.
+    /// The file is missing or unreadable.
     #[error("cannot be read: {0}")]
     Read(#[from] io::Error),
     /// A directory, a pipe, a device or a socket.
     #[error("is {0}, not a file: specify a regular file or a symlink to one")]
     NotAFile(&'static str),
-    /// Larger than allowed. Nothing beyond the limit was read.
+    /// The file exceeds the size limit. Reading stopped there.
     #[error("{}, more than --max-services-size allows ({})", grown(*size), format_size(*max))]
     TooLarge {
-        /// Its size in bytes, where the system knows it.
+        /// Its size in bytes, if known.
         size: Option<u64>,
-        /// How many bytes it may have.
+        /// The limit, in bytes.
         max: u64,
     },
-    /// The nodes of a service make no ring.
+    /// A ring cannot be built from a service's nodes.
     #[error("service {service:?}: {source}")]
     Roster {
-        /// The service.
+        /// The service's name.
         service: Box<str>,
         /// What is wrong with its nodes.
         source: RosterError,

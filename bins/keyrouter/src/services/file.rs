@@ -1,4 +1,4 @@
-//! Reading the file of services: no more than allowed, and for a daemon never from what might not end.
+//! Reads the services file with a size limit. The daemon never reads pipes or devices, which may not end.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::Read as _;
@@ -11,24 +11,24 @@ use twox_hash::XxHash3_128;
 
 use super::error::Error;
 
-/// The XXH3 of a file's content, as `xxh128sum` prints it.
+/// The XXH3 hash of a file's content, as `xxh128sum` prints it.
 pub type Hash = u128;
 
-/// The first few digits of a hash, for people.
+/// Abbreviates a hash for display.
 #[must_use]
 pub fn short(hash: Hash) -> String {
     format!("{:012x}", hash >> 80)
 }
 
-/// What the system says about a file without reading it. Links are followed.
+/// File metadata that reveals changes without reading the content. Symlinks are followed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
     device: u64,
     inode: u64,
     size: u64,
-    /// Seconds and nanoseconds.
+    /// The mtime, in seconds and nanoseconds.
     modified: (i64, i64),
-    /// Seconds and nanoseconds. Grows also where a tool sets the time of modification back.
+    /// The ctime, in seconds and nanoseconds. It advances even if a tool resets the mtime.
     changed: (i64, i64),
 }
 
@@ -36,7 +36,7 @@ impl Stamp {
     /// The stamp of the file at `path`.
     ///
     /// # Errors
-    /// It is not there, or is not a regular file.
+    /// The file is missing or is not a regular file.
     pub fn of(path: &Path) -> Result<Self, Error> {
         Ok(Self::from(&regular(std::fs::metadata(path)?)?))
     }
@@ -44,7 +44,7 @@ impl Stamp {
 
 #[cfg(test)]
 impl Stamp {
-    /// One of many that differ.
+    /// A stamp that is distinct for each `number`.
     pub(crate) fn numbered(number: u64) -> Self {
         Self { device: 1, inode: number, size: 1, modified: (0, 0), changed: (0, 0) }
     }
@@ -65,30 +65,30 @@ impl From<&Metadata> for Stamp {
 /// The content of a file.
 #[derive(Debug, Clone)]
 pub struct Content {
-    /// All of it.
+    /// The whole file.
     pub bytes: Vec<u8>,
     /// The file's metadata when it was opened.
     pub stamp: Stamp,
-    /// Its hash.
+    /// The hash of `bytes`.
     pub hash: Hash,
-    /// Whether the file has no name any more, though it was found by its path: it is mounted by itself, and another one has
-    /// its name outside.
+    /// Whether the file is unlinked although its path still resolves: it is a single-file bind mount, and the
+    /// host has replaced it.
     pub is_replaced: bool,
 }
 
-/// What a read of the file found.
+/// The result of reading the file, reduced to what can be compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Observed {
     /// Content with this hash.
     Content(Hash),
-    /// The same, of a file that was replaced behind its mount.
+    /// Content with this hash, from a bind-mounted file that the host has replaced.
     Replaced(Hash),
-    /// Nothing: it is not there, or cannot be taken for another reason.
+    /// The file is missing or cannot be read.
     Unreadable,
 }
 
 impl Observed {
-    /// What `read` found.
+    /// Summarizes `read`.
     #[must_use]
     pub fn of(read: &Result<Content, Error>) -> Self {
         match read {
@@ -99,59 +99,59 @@ impl Observed {
     }
 }
 
-/// The last read that was meant to be put in force, whether it was or not.
+/// The most recent load attempt, successful or not.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LastRead {
-    /// Grows with each read, which tells two of the same content apart.
+    /// Incremented by each read, to distinguish reads of identical content.
     pub number: u64,
-    /// What it found; `None` before the first.
+    /// What the read found; `None` before the first.
     pub observed: Option<Observed>,
 }
 
 impl LastRead {
-    /// The next read, which found `observed`.
+    /// The state after one more read, which found `observed`.
     #[must_use]
     pub fn then(self, observed: Observed) -> Self {
         Self { number: self.number + 1, observed: Some(observed) }
     }
 }
 
-/// The same, shared by the reloader and the watcher.
+/// The most recent load attempt, shared by the reloader and the watcher.
 #[derive(Debug, Clone, Default)]
 pub struct SharedLastRead(Arc<Mutex<LastRead>>);
 
 impl SharedLastRead {
-    /// What was read last.
+    /// Returns the most recent read.
     #[must_use]
     pub fn get(&self) -> LastRead {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes what was read.
+    /// Records a read.
     pub fn set(&self, observed: Observed) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *known = known.then(observed);
     }
 }
 
-/// Reads the file at `path`, at most `max` bytes, following links.
+/// Reads at most `max` bytes from the file at `path`, following symlinks.
 ///
 /// # Errors
-/// It is not there, may not be read, is not a regular file, or has more than `max` bytes.
+/// The file is missing, unreadable, not a regular file, or larger than `max` bytes.
 pub fn read(path: &Path, max: u64) -> Result<Content, Error> {
-    // Looked at before it is opened: to open some devices has effects.
+    // Check before opening: opening some devices has side effects.
     regular(std::fs::metadata(path)?)?;
-    // And after, because it may have been replaced: without waiting, a pipe opens at once.
+    // Check again after opening, in case the file was replaced. NONBLOCK keeps a pipe from blocking the open.
     let flags = OFlags::NONBLOCK | OFlags::NOCTTY;
     let file = OpenOptions::new().read(true).custom_flags(flags.bits().cast_signed()).open(path)?;
     let metadata = regular(file.metadata()?)?;
     take_in(&file, &metadata, max)
 }
 
-/// The same for commands, which may wait: reads pipes and devices too, to their end or their limit.
+/// Like `read`, but for subcommands, which may block: also reads pipes and devices, up to EOF or `max`.
 ///
 /// # Errors
-/// It is not there, may not be read, is a directory, or has more than `max` bytes.
+/// The file is missing, unreadable, a directory, or larger than `max` bytes.
 pub fn read_to_end(path: &Path, max: u64) -> Result<Content, Error> {
     let file = File::open(path)?;
     let metadata = file.metadata()?;
@@ -167,7 +167,7 @@ fn take_in(file: &File, metadata: &Metadata, max: u64) -> Result<Content, Error>
     Ok(Content { bytes, stamp: Stamp::from(metadata), hash, is_replaced: metadata.nlink() == 0 })
 }
 
-/// Reads what `file` has, which may be more than the `expected` size: it grows, or is made as it is read.
+/// Reads `file`, which may exceed the `expected` size if it is growing or generated on the fly.
 fn read_bounded(file: &File, expected: u64, max: u64) -> Result<Vec<u8>, Error> {
     if expected > max {
         return Err(Error::TooLarge { size: Some(expected), max });
@@ -230,7 +230,7 @@ mod tests {
         rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RWXU).unwrap();
         for (limit, expected) in [(5, Ok(b"12345".to_vec())), (4, Err("is too long, more than"))] {
             let read = std::thread::scope(|scope| {
-                // To open a pipe waits for the other side.
+                // Opening a pipe blocks until the other end is opened.
                 scope.spawn(|| std::fs::write(&pipe, "12345").unwrap());
                 read_to_end(&pipe, limit)
             });
@@ -253,7 +253,7 @@ mod tests {
         let path = dir.join("huge");
         File::create(&path).unwrap().set_len(1 << 30).unwrap();
         assert!(matches!(read(&path, 1 << 20), Err(Error::TooLarge { size: Some(0x4000_0000), .. })));
-        // The system gives such files the size 0.
+        // Files in /proc report a size of 0.
         assert!(matches!(read(Path::new("/proc/self/status"), 10), Err(Error::TooLarge { size: None, .. })));
     }
 }

@@ -1,8 +1,9 @@
-//! Texts as JSON, escaped as keyrouter 0.2 does.
+//! JSON string escaping, byte-compatible with keyrouter 0.2.
 
 /// Appends `text` as a JSON string, quotes included.
 ///
-/// Beyond what JSON asks for, `<`, `>`, `&`, U+2028 and U+2029 are escaped: clients of keyrouter 0.2 compare bytes.
+/// Also escapes `<`, `>`, `&`, U+2028 and U+2029, which JSON does not require: clients of keyrouter 0.2
+/// compare bytes.
 pub fn escape_into(text: &str, out: &mut Vec<u8>) {
     const HEX: &[u8; 16] = b"0123456789abcdef";
     let bytes = text.as_bytes();

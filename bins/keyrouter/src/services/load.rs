@@ -1,4 +1,4 @@
-//! Reads and parses the file of services.
+//! Reads and parses the services file.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -14,27 +14,27 @@ use super::spec::{Sections, Spec};
 const REPLACED: &str = "the file is a single-file bind mount and was replaced on the host, so the new \
                         version is not visible here: mount its directory";
 
-/// How to read the file of services; may differ from one reload to the next.
+/// Options for loading the services file. They can change on reload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LoadOptions {
-    /// The algorithm of services for which the file names none.
+    /// The algorithm for services that do not set one.
     pub algorithm: Algorithm,
-    /// Whether services keep their nodes when the file has none for them any more.
+    /// Whether a service keeps its previous nodes when the file leaves it empty.
     pub hold_empty: bool,
-    /// How many bytes the file may have.
+    /// Maximum file size, in bytes.
     pub max_size: u64,
 }
 
-/// Reads and parses the file at `path`, at most `max` bytes. All that is wrong goes into `problems`, and
-/// then there is no spec.
+/// Reads and parses at most `max` bytes from `path`. On failure, adds every error to `problems` and returns
+/// `None`.
 pub fn load(path: &Path, algorithm: Algorithm, max: u64, problems: &mut Problems) -> Option<Spec> {
     interpret(path, &file::read(path, max), algorithm, &mut Sections::default(), problems)
 }
 
-/// Reads and parses the file at `path` for a command that needs it to be valid. The file may be a pipe.
+/// Reads and parses the file at `path` for a subcommand. The file may be a pipe.
 ///
 /// # Errors
-/// Exit code 78 without a message: all problems were written to stderr, each on a line of its own.
+/// Exit code 78 with no message: the problems have already been written to stderr, one per line.
 pub fn require(path: &Path, options: &LoadOptions) -> Result<Spec, Failure> {
     load_or_report(path, options, &mut io::stderr())
 }
@@ -43,13 +43,13 @@ fn load_or_report(path: &Path, options: &LoadOptions, errors: &mut dyn Write) ->
     let mut problems = Problems::default();
     let read = file::read_to_end(path, options.max_size);
     let spec = interpret(path, &read, options.algorithm, &mut Sections::default(), &mut problems);
-    // Without stderr there is nowhere to report to.
+    // If stderr fails, there is nowhere to report that.
     problems.warnings().for_each(|warning| drop(writeln!(errors, "keyrouter: warning: {warning}")));
     problems.iter().for_each(|problem| drop(writeln!(errors, "{problem}")));
     spec.ok_or_else(|| Failure::configuration(""))
 }
 
-/// What was `read` from `path` says. All that is wrong goes into `problems`, and then there is no spec.
+/// Parses what was `read` from `path`. On failure, adds every error to `problems` and returns `None`.
 pub(super) fn interpret(
     path: &Path,
     read: &Result<Content, Error>,

@@ -1,17 +1,17 @@
-//! The file of services: parsed, built into rings, watched, reloaded.
+//! Parses, watches and reloads the services file, and builds the rings.
 //!
 //! | module | concern |
 //! | --- | --- |
-//! | [`spec`] | what the file says, typed; every problem with its line. Pure |
-//! | [`catalog`] | what lookups use: rings and prebuilt JSON, immutable. Pure |
-//! | [`mod@select`] | how many nodes `min` and `max` ask for. Pure |
-//! | [`changes`] | what one catalog has that another has not. Pure |
-//! | [`file`](mod@file) | reading no more than allowed, and pipes only for commands |
+//! | [`spec`] | parses and validates the file, reporting problems by line. Pure |
+//! | [`catalog`] | immutable rings and prebuilt JSON for lookups. Pure |
+//! | [`mod@select`] | applies `min` and `max` to a lookup. Pure |
+//! | [`changes`] | compares two catalogs. Pure |
+//! | [`file`](mod@file) | size-limited reads; pipes only for subcommands |
 //! | [`load()`] | reads and parses the file |
 //! | [`reloader`] | reloads the file and keeps the last good catalog published |
-//! | [`watch`] | notices that the content changed |
+//! | [`watch`] | detects content changes |
 //! | `quote` | quotes untrusted text in messages |
-//! | [`json`] | texts as keyrouter 0.2 writes them |
+//! | [`json`] | JSON escaping compatible with keyrouter 0.2 |
 
 pub mod catalog;
 pub mod changes;

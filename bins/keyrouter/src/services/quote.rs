@@ -1,9 +1,9 @@
 //! Quotes untrusted text in messages.
 
-/// How much of a text a message repeats, in characters.
+/// Maximum number of characters quoted.
 const QUOTED: usize = 80;
 
-/// `text` in quotes, as much of it as fits a message.
+/// Quotes `text`, truncating it if it is long.
 pub(crate) fn quoted(text: &str) -> String {
     match text.char_indices().nth(QUOTED) {
         Some((end, _)) => format!("{:?}...", &text[..end]),

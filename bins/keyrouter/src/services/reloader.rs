@@ -1,4 +1,4 @@
-//! Reloads the file of services and publishes the catalog in force.
+//! Reloads the services file and publishes the current catalog.
 
 mod hold_empty;
 mod outcome;
@@ -22,10 +22,10 @@ use super::load::{LoadOptions, interpret};
 use super::spec::{Sections, Spec};
 use super::watch::Change;
 
-/// Reads the file of services and keeps the last good catalog published.
+/// Reads the services file and keeps the last good catalog published.
 ///
-/// A reload takes as long as the file and the rings that changed ask for, so it has no place on a thread
-/// that answers lookups; those continue with the previous catalog.
+/// A reload can be slow, depending on the file's size and the rings that changed, so it must not run on a
+/// worker thread. Lookups use the previous catalog meanwhile.
 #[derive(Debug)]
 pub struct ServicesReloader {
     path: PathBuf,
@@ -38,13 +38,13 @@ pub struct ServicesReloader {
 /// The parsed file.
 struct Parsed {
     observed: Observed,
-    /// `None` when the file is bad.
+    /// `None` if the file is invalid.
     spec: Option<Spec>,
     problems: Problems,
 }
 
 impl ServicesReloader {
-    /// A reloader that has read nothing yet.
+    /// Creates a reloader without reading the file.
     #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self {
@@ -56,19 +56,19 @@ impl ServicesReloader {
         }
     }
 
-    /// Where the catalog in force can always be found; empty until a good file was read.
+    /// A handle to the current catalog; empty until a valid file has been loaded.
     #[must_use]
     pub fn published(&self) -> Arc<ArcSwapOption<Catalog>> {
         Arc::clone(&self.published)
     }
 
-    /// What was read last, for [`watch`](super::watch::watch).
+    /// The most recent read, for [`watch`](super::watch::watch).
     #[must_use]
     pub fn last_read(&self) -> SharedLastRead {
         self.last_read.clone()
     }
 
-    /// The file.
+    /// Path of the services file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
@@ -80,13 +80,13 @@ impl ServicesReloader {
         &self.status
     }
 
-    /// Reads the file and puts it in force if it is good.
+    /// Reads the file and applies it if it is valid.
     pub fn reload(&mut self, options: &LoadOptions, now: Timestamp) -> ReloadOutcome {
         self.read(None, options, now)
     }
 
-    /// The same, and `service` loses the nodes that are held for it, because a user confirmed that it is to have none.
-    /// `None` when none are held for it.
+    /// Reloads and drops the nodes held for `service`, which an operator has confirmed as empty. Returns
+    /// `None` if none are held.
     pub fn confirm(&mut self, service: &str, options: &LoadOptions, now: Timestamp) -> Option<ReloadOutcome> {
         let held = self.status.held.iter().any(|held| **held == *service);
         held.then(|| self.read(Some(service), options, now))
@@ -97,8 +97,8 @@ impl ServicesReloader {
         self.apply_parsed(parsed, confirmed, options, now)
     }
 
-    /// Puts in force what [`watch`](super::watch::watch) has read; `None` when it does not count, and the
-    /// watcher has to check again: the file was read since then, or what was read may be half a file.
+    /// Applies a change read by [`watch`](super::watch::watch). Returns `None`, and the watcher must check
+    /// again, if the change is stale or the file may be half written.
     pub fn take(&mut self, change: Change, options: &LoadOptions, now: Timestamp) -> Option<ReloadOutcome> {
         if change.after != self.last_read.get().number {
             return None;
@@ -136,7 +136,7 @@ impl ServicesReloader {
         outcome
     }
 
-    /// Whether `spec` has no node, while there are some in force.
+    /// Whether applying `spec` would remove every current node.
     fn empties(&self, spec: &Spec) -> bool {
         spec.node_count() == 0 && self.status.nodes > 0
     }

@@ -1,10 +1,10 @@
-//! How many nodes a lookup gives.
+//! Applies `min` and `max` to a lookup.
 
 use common::ring::{Ranking, Router as _};
 
 use super::catalog::Service;
 
-/// Why a lookup gives no answer.
+/// Why a lookup cannot satisfy `min` and `max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Shortage {
     /// The requested maximum is below the requested minimum.
@@ -20,14 +20,14 @@ pub enum Shortage {
     TooFewNodes {
         /// The requested minimum.
         min: i64,
-        /// How many there are.
+        /// The service's node count.
         nodes: usize,
     },
 }
 
-/// How many of `nodes` nodes a lookup gives: `max` of them, or all if there are fewer.
+/// Number of nodes to return out of `nodes`: `max`, or all if there are fewer.
 ///
-/// Zero and less count as none, so that `min` of zero is content with an empty ranking.
+/// Negative values act as zero, and a `min` of zero allows an empty result.
 ///
 /// # Errors
 /// `max` is less than `min`, or there are fewer nodes than `min`.
@@ -41,10 +41,10 @@ pub fn count(nodes: usize, min: i64, max: i64) -> Result<usize, Shortage> {
     Ok(usize::try_from(max).unwrap_or(0).min(nodes))
 }
 
-/// Leaves in `ranking` as many nodes of `service` for `key` as [`count`] says.
+/// Fills `ranking` with the best nodes of `service` for `key`; [`count`] decides how many.
 ///
 /// # Errors
-/// Those of [`count`]. `ranking` is not touched then.
+/// Same as [`count`]. `ranking` is then left unchanged.
 pub fn select(
     service: &Service,
     key: &[u8],

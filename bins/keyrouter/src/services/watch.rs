@@ -1,4 +1,4 @@
-//! Notices changes of the file by polling it (docs/adr/0025).
+//! Detects changes to the services file by polling (docs/adr/0025).
 
 #[cfg(test)]
 mod tests;
@@ -9,23 +9,23 @@ use std::time::{Duration, Instant};
 use super::error::Error;
 use super::file::{self, Content, LastRead, Observed, SharedLastRead, Stamp};
 
-/// Interval between checks: twice within two seconds, with a margin for a slow system.
+/// Polling interval: allows two checks within two seconds, with a margin for a slow system.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long after a stamp was first observed the file may change without getting another one: a coarse file
-/// system counts in whole or even two seconds.
+/// How long after a stamp is first seen the file can change without changing it: some file systems have a
+/// timestamp resolution of one or two seconds.
 const STAMP_AMBIGUOUS_FOR: Duration = Duration::from_secs(2);
 
-/// After this many checks in a row that each found something else, the content is reported as it was read, so that
-/// a file that changes all the time is reported within 2 s, too.
+/// After this many consecutive checks with different content, report it anyway, so that a constantly changing
+/// file is still picked up within 2 s.
 const UNSTABLE_CHECKS: u32 = 3;
 
 /// Result of one check of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CheckResult {
-    /// Its stamp says that the content is the one in force, so it was not read again.
+    /// The stamp shows that the content is unchanged, so the file was not read.
     SameStamp,
-    /// What reading it found, and its stamp if it has content.
+    /// The result of reading the file, and its stamp if it was readable.
     Read(Observed, Option<Stamp>),
 }
 
@@ -34,41 +34,42 @@ pub enum CheckResult {
 pub struct DetectedChange {
     /// What the check found.
     pub observed: Observed,
-    /// Whether the check before found the same version.
+    /// Whether the previous check found the same version.
     pub stable: bool,
 }
 
-/// Content that was read because it differs from the last read.
+/// A version of the file that differs from the last one read.
 #[derive(Debug)]
 pub struct Change {
-    /// The content, or why there is none.
+    /// The content, or the read error.
     pub read: Result<Content, Error>,
-    /// The number of the last read before the check. If there was another since, this change is stale.
+    /// Number of the last read before this check. A later read makes this change stale.
     pub after: u64,
     /// Whether two checks in a row found this version. If not, the file may be half written.
     pub stable: bool,
 }
 
-/// Decides when to read and what is a change.
+/// Decides when to read the file and when to report a change.
 ///
-/// A change counts when two checks in a row find the same version, so that a file is not taken while it is being
-/// written. A file that changes from check to check is reported as not stable, from the third check on.
+/// A change is reported once two consecutive checks find the same version, so that a half-written file is not
+/// loaded. A file that differs at every check is reported as unstable from the third check on.
 #[derive(Debug, Clone, Default)]
 pub struct Watcher {
-    /// What was read last.
+    /// The watcher's most recent read.
     read: Option<Reading>,
-    /// What the last check found, if that has to be confirmed by another.
+    /// The version found by the last check, if it awaits confirmation.
     candidate: Option<Candidate>,
-    /// How many checks in a row found something new, and the number of the last read then.
+    /// Number of consecutive checks that found a new version, and the read number at that time.
     unstable: (u32, u64),
-    /// What was reported last, and the number of the last read then: not to be reported again before the next.
+    /// The last version reported, and the read number at that time. It is not reported again until that
+    /// number changes.
     reported: Option<(Observed, u64)>,
 }
 
-/// What has to be confirmed: the same content, and not written again in between.
+/// A version awaiting confirmation: the next check must find the same content and stamp.
 type Candidate = (Observed, Option<Stamp>);
 
-/// One reading of the content.
+/// One read of the file.
 #[derive(Debug, Clone, Copy)]
 struct Reading {
     stamp: Stamp,
@@ -80,7 +81,7 @@ struct Reading {
 }
 
 impl Watcher {
-    /// Whether the content has to be read, now that the file has this stamp.
+    /// Whether the file must be read, given its current `stamp`.
     #[must_use]
     pub fn must_read(&self, stamp: &Stamp, known: LastRead) -> bool {
         let stable = |read: &Reading| {
@@ -91,9 +92,9 @@ impl Watcher {
         !self.read.as_ref().is_some_and(stable)
     }
 
-    /// Takes in the result of a check at the time `now`. Returns a change to reload, if there is one.
+    /// Processes the result of a check made at `now`. Returns a change to reload, if there is one.
     ///
-    /// `known` is what was last read to be put in force, by whatever cause.
+    /// `known` is the reloader's most recent read, whatever triggered it.
     pub fn check(&mut self, result: CheckResult, known: LastRead, now: Instant) -> Option<DetectedChange> {
         let CheckResult::Read(observed, stamp) = result else { return self.reset() };
         self.read = stamp.map(|stamp| {
@@ -112,21 +113,21 @@ impl Watcher {
         self.candidate = Some((observed, stamp));
         let looks = if self.unstable.1 == known.number { self.unstable.0 + 1 } else { 1 };
         self.unstable = (looks.min(UNSTABLE_CHECKS), known.number);
-        // That there is no file for a moment is no content to take.
+        // Do not report a file that is only briefly missing.
         (looks >= UNSTABLE_CHECKS && observed != Observed::Unreadable)
             .then_some(DetectedChange { observed, stable: false })
     }
 
-    /// Nothing has to be confirmed.
+    /// Discards the candidate.
     fn reset(&mut self) -> Option<DetectedChange> {
         self.candidate = None;
         self.unstable = (0, 0);
         None
     }
 
-    /// Checks the file at `path` and returns what was read, if there is something to reload.
+    /// Checks the file at `path` and returns the change to reload, if there is one.
     ///
-    /// Reads the disk, so this may take a while.
+    /// Blocks on disk I/O.
     pub fn check_file(&mut self, path: &Path, max: u64, known: LastRead, now: Instant) -> Option<Change> {
         let read = match Stamp::of(path) {
             Ok(stamp) if !self.must_read(&stamp, known) => {
@@ -143,12 +144,11 @@ impl Watcher {
     }
 }
 
-/// Watches the file at `path` until it is dropped, and passes on what was read whenever that is other
-/// than what `last_read` has: content to put in force, or why there is none. What is not taken is handed
-/// over again after further looks.
+/// Polls the file at `path` until this future is dropped. Whenever the content or read error differs from
+/// `last_read`, passes it to `on_change`. A change that is not applied is offered again after further checks.
 ///
-/// `max` is called at each check and returns the size limit in bytes. Checks run on the runtime's blocking threads,
-/// one at a time. `on_change` says whether to go on.
+/// `max` is called at each check and returns the size limit in bytes. Checks run on the runtime's blocking
+/// threads, one at a time. `on_change` returns false to stop watching.
 pub async fn watch(
     path: PathBuf,
     last_read: SharedLastRead,
@@ -164,7 +164,7 @@ pub async fn watch(
             let change = watcher.check_file(&path, max, known, Instant::now());
             (watcher, change)
         });
-        // It fails only when the runtime ends.
+        // This fails only when the runtime shuts down.
         let Ok((back, change)) = check.await else { return };
         watcher = back;
         if change.is_some_and(|change| !on_change(change)) {

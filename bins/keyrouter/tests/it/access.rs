@@ -1,4 +1,4 @@
-//! Who may ask: everybody, who has the token, who has a certificate.
+//! Access control: open access, bearer tokens and client certificates.
 
 use testkit::http::{Response, ask};
 use testkit::{Pki, TempDir};
@@ -23,7 +23,7 @@ async fn with_a_token_file_lookups_ask_for_it_and_admin_routes_do_not() {
     for target in ["/livez", "/healthz", "/readyz", "/metrics", "/version"] {
         assert_eq!(router.get(target).await.status, 200, "{target}");
     }
-    // A new token counts from the reload on.
+    // A new token takes effect on reload.
     std::fs::write(&token, "fedcba9876543210").unwrap();
     router.hup_and_loaded().await;
     let with = |token: &str| ask("GET", "/service").header("Authorization", format!("Bearer {token}"));
@@ -38,7 +38,7 @@ async fn pages_of_the_named_origin_may_ask() {
     let file = dir.write("services.toml", service("s", &["a:1"]));
     let flags = ["--api-token-file", token.to_str().unwrap(), "--cors-origin", "https://app.example"];
     let router = Router::start_in(dir, file, &flags).await;
-    // As a browser asks before it sends the token: without it.
+    // A CORS preflight carries no token.
     let before = ask("OPTIONS", LOOKUP)
         .header("Origin", "https://app.example")
         .header("Access-Control-Request-Method", "GET")
@@ -68,7 +68,7 @@ async fn pages_of_the_named_origin_may_ask() {
     assert_eq!(change.status, 403, "they may ask, and no more");
 }
 
-/// A router within TLS, and what made its certificates.
+/// Starts a router with TLS; also returns the PKI that issued its certificates.
 pub(crate) async fn with_tls(flags: &[&str]) -> (Router, Pki) {
     let dir = TempDir::new();
     let pki = Pki::new(&dir);
@@ -98,7 +98,7 @@ async fn within_tls_a_reload_takes_new_certificates() {
         (shown().await != before).then_some(())
     })
     .await;
-    // One that does not fit its key changes nothing.
+    // A certificate that does not match its key is not applied.
     let renewed = shown().await;
     std::fs::write(&pki.key, "no key").unwrap();
     router.process.hup();

@@ -1,4 +1,4 @@
-//! Routes and the ways to pass arguments, row for row as keyrouter 0.2 answered where it was right.
+//! Routes and argument encodings. Each row matches keyrouter 0.2, except where that was wrong.
 
 use testkit::http::{Ask, Response, ask};
 

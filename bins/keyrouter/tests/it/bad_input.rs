@@ -1,4 +1,4 @@
-//! What is too large, too slow or no HTTP gets a clear answer and harms nobody else.
+//! Oversized, slow and malformed requests get a clear error and do not affect other clients.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ async fn a_body_beyond_the_limit_is_refused_before_it_is_sent() {
             .of(router.addr)
             .await;
         assert!(declared.status == 413 && error(&declared).contains("max-body"), "{target} {kind}");
-        // Without a length it is found out on the way.
+        // Without a `Content-Length`, the limit is enforced while reading.
         let mut raw = Raw::connect(router.addr).await;
         raw.send(format!(
             "POST {target} HTTP/1.1\r\nHost: x\r\nContent-Type: {kind}\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -135,7 +135,7 @@ async fn slow_clients_delay_no_other_client() {
     let mut slow = Vec::with_capacity(SLOW);
     for number in 0..SLOW {
         let Ok(mut raw) = Raw::try_connect(router.addr).await else {
-            // The machine's own limit of open files; what is open has to do.
+            // We hit the open-file limit; make do with the connections we have.
             assert!(number > 400, "only {number} connections");
             break;
         };

@@ -1,4 +1,4 @@
-//! Many keys at once.
+//! Batch lookups.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ async fn small_and_odd_batches() {
         assert!(answer.status == status && error(&answer).contains(named), "{body}: {}", answer.text());
     }
     assert_eq!(router.post_json("/batch/none", r#"{"keys":[]}"#).await.status, 404);
-    // The type does not matter: there is one form alone.
+    // The content type is ignored: batches are always JSON.
     let untyped = ask("POST", "/batch/s").body(r#"{"keys":["a"]}"#).of(router.addr).await;
     assert_eq!(untyped.status, 200);
 }
@@ -95,7 +95,7 @@ async fn client_that_does_not_read_uses_bounded_memory() {
     let router = Router::start(&service("s", &nodes("n", 2_000)), &flags).await;
     let before = router.process.rss();
     let mut silent = Vec::new();
-    // More than the system's buffers take in.
+    // More than the socket buffers can hold.
     let keys: Vec<String> = (0..1_000).map(|number| format!("k{number}")).collect();
     let body = json!({ "keys": keys, "max": 1_000_000 }).to_string();
     for _ in 0..40 {
@@ -106,7 +106,7 @@ async fn client_that_does_not_read_uses_bounded_memory() {
     }
     let used = async || router.metric("keyrouter_buffer_bytes").await;
     eventually("the memory to be used up", SOON, async || (used().await > 1_900_000.0).then_some(())).await;
-    // The last of the memory may be enough for one more to begin, which then goes on slowly: it is given up.
+    // The remaining memory may let one more batch start and then crawl; the timeout abandons it.
     let refused = eventually("a request to be refused", SOON, async || {
         let request = router.post_json("/batch/s", body.clone());
         let answer = tokio::time::timeout(Duration::from_secs(1), request).await.ok()?;

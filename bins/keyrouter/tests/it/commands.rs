@@ -1,4 +1,4 @@
-//! The command line: lookups and differences without a daemon, checks, usage.
+//! The command line: `lookup`, `diff`, configuration checks and usage.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -89,7 +89,7 @@ fn the_check_covers_the_file_of_services() {
     assert!(stderr.contains("Algorithm"), "a hint in {stderr}");
     std::fs::remove_file(&file).unwrap();
     assert_eq!(check("-t").status.code(), Some(78));
-    // All that is wrong is reported at once, and what is merely odd as well.
+    // All errors are reported together, and so are warnings.
     let both = keyrouter(&["--services", path(&file), "--max-batch", "0", "--max-buffer", "1KiB", "-t"]);
     let stderr = text(&both.stderr);
     assert!(
@@ -150,7 +150,7 @@ fn wrong_calls_are_usage_errors() {
     assert_eq!(failed.status.code(), Some(78));
     let stderr = text(&failed.stderr);
     assert!(stderr.contains("keyrouter.toml:1") && stderr.contains("watch"), "{stderr}");
-    // The file of services, taken for the configuration.
+    // The services file is passed as the configuration file by mistake.
     let services = dir.write("services.toml", service("s", &["a:1"]));
     let failed = keyrouter(&["--config", path(&services), "-t"]);
     let stderr = text(&failed.stderr);

@@ -1,4 +1,4 @@
-//! `deploy/services.toml.tmpl`, rendered as consul-template would, and what a router makes of it.
+//! Renders `deploy/services.toml.tmpl` as consul-template would, and loads the result into a router.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -11,10 +11,10 @@ use crate::harness::Router;
 
 const TEMPLATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/services.toml.tmpl");
 const CATALOG: &str = include_str!("../data/consul-catalog.json");
-/// What Go's own text/template makes of both.
+/// The output of Go's text/template for that template and catalog.
 const RENDERED: &str = include_str!("../data/consul-services.toml");
 
-/// What Consul holds.
+/// A fake Consul catalog.
 #[derive(Debug, Clone, Deserialize)]
 struct Catalog(Vec<Service>);
 
@@ -30,7 +30,7 @@ struct Instance {
     address: String,
     port: u16,
     healthy: bool,
-    /// It is another part of the service, such as its exporter.
+    /// The instance is another part of the service, such as its exporter.
     #[serde(default)]
     untagged: bool,
 }
@@ -92,7 +92,7 @@ fn expected_nodes(catalog: &Catalog) -> BTreeMap<String, Vec<String>> {
         .collect()
 }
 
-/// Sorted, and each once: an instance may be registered twice.
+/// Sorts and deduplicates: an instance may be registered twice.
 fn sorted(nodes: impl IntoIterator<Item = String>) -> Vec<String> {
     BTreeSet::from_iter(nodes).into_iter().collect()
 }
@@ -108,7 +108,7 @@ fn assert_good(router: &Router) {
     assert_eq!(output.status.code(), Some(0), "{said}");
 }
 
-/// Puts `text` in place, checks it, reloads, and compares all services and nodes with what is expected.
+/// Writes, checks and reloads `text`, then compares all services and nodes with `expected`.
 async fn assert_served(router: &Router, text: &str, expected: &BTreeMap<String, Vec<String>>) {
     router.write(text);
     assert_good(router);
@@ -127,7 +127,7 @@ async fn assert_served(router: &Router, text: &str, expected: &BTreeMap<String, 
     }
 }
 
-/// So that the rest says something about consul-template: it renders with that engine.
+/// Our renderer must match Go's engine, which consul-template uses, or the other tests prove nothing.
 #[test]
 fn the_template_renders_as_by_the_engine_of_consul_template() {
     assert_eq!(render(&serde_json::from_str(CATALOG).unwrap()), RENDERED);
@@ -142,7 +142,7 @@ async fn whatever_the_catalog_holds_the_router_follows_it() {
     for catalog in [
         odd.clone(),
         Catalog(vec![service("large", hosts(1000)), service("small", hosts(1)), untagged.clone()]),
-        // One instance goes, a service empties.
+        // One instance is removed, and one service becomes empty.
         Catalog(vec![service("large", hosts(999)), service("small", hosts(0))]),
         Catalog(vec![untagged]),
         Catalog(vec![]),
@@ -152,7 +152,7 @@ async fn whatever_the_catalog_holds_the_router_follows_it() {
     }
 }
 
-/// Two instances with Consul's usual ID, one of them at this address.
+/// Two instances with Consul's default ID, one of them at this address.
 struct Named(&'static str);
 
 impl Source for Named {
@@ -191,7 +191,7 @@ async fn with_names_a_node_keeps_its_keys_under_another_address() {
     assert_eq!(owners[0], owners[1]);
 }
 
-/// Other people's templates: every list ends in a comma, and blank lines stand anywhere.
+/// Third-party templates: every list has a trailing comma, and blank lines appear anywhere.
 #[tokio::test]
 async fn naive_template_works_too() {
     let text = "\n\n\n[[Services]]\nName = \"bar\"\n\nNodes = [\n\n    \"bar1:8080\",\n\n\n    \"bar2:8080\",\n\n]\n\n\n\n\

@@ -1,4 +1,4 @@
-//! The checks of `fuzz/`.
+//! Runs the checks in `fuzz/` as ordinary tests.
 
 use std::path::Path;
 

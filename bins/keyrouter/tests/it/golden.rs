@@ -1,4 +1,5 @@
-//! `--algorithm keyrouter-0.2` answers what that program answered, over HTTP and through its reloads.
+//! Golden tests: `--algorithm keyrouter-0.2` gives the same answers as that version, over HTTP and across
+//! reloads.
 
 use serde_json::Value;
 use testkit::http::ask;
@@ -8,7 +9,7 @@ use crate::harness::{Router, service};
 const GOLDEN: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/common/tests/data/keyrouter-0.2.json");
 
-/// The names of a step.
+/// The node names in one step.
 fn names(step: &Value) -> Vec<String> {
     step.as_array().unwrap().iter().map(|name| name.as_str().unwrap().to_owned()).collect()
 }
@@ -21,11 +22,11 @@ fn from_hex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap()).collect()
 }
 
-/// One lookup of the vectors: key, count, places in the last step or null for an error.
+/// Checks one test vector: key, count, and indices into the last step, or null for an error.
 async fn matches(router: &Router, key: &[u8], lookup: &Value, last: &[String]) -> bool {
     let count = &lookup[1];
     let target = format!("/service/s?key={}&min={count}&max={count}", encoded(key));
-    // A long key does not fit into a head.
+    // A long key does not fit in the request head.
     let answer = if target.len() < 60_000 {
         router.get(&target).await
     } else {

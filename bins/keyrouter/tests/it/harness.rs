@@ -1,4 +1,4 @@
-//! A real keyrouter over a file of services.
+//! Runs a real keyrouter process with a services file.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,20 +18,20 @@ pub(crate) struct Router {
     pub(crate) dir: TempDir,
 }
 
-/// A file of one service.
+/// A services file with one service.
 pub(crate) fn service(name: &str, nodes: &[impl AsRef<str>]) -> String {
-    // JSON's way to write a text is one of TOML's.
+    // A JSON string is also a valid TOML string.
     let quote = |text: &str| Value::from(text).to_string();
     let nodes: Vec<String> = nodes.iter().map(|node| quote(node.as_ref())).collect();
     format!("[[Services]]\nName = {}\nNodes = [{}]\n", quote(name), nodes.join(", "))
 }
 
-/// `count` nodes that are called `name-0:80` and so on.
+/// `count` nodes named `name-0:80` and so on.
 pub(crate) fn nodes(name: &str, count: usize) -> Vec<String> {
     (0..count).map(|number| format!("{name}-{number}:80")).collect()
 }
 
-/// The program with the file that it reads.
+/// The keyrouter command for this services file.
 pub(crate) fn program(file: &Path, flags: &[&str]) -> Program {
     Program::new(env!("CARGO_BIN_EXE_keyrouter"))
         .args(["--address", "127.0.0.1:0", "--log-format", "json", "--services"])
@@ -69,13 +69,13 @@ impl Router {
         answer.json().as_array().unwrap().iter().map(|node| node.as_str().unwrap().to_owned()).collect()
     }
 
-    /// Replaces the file at once, as a good writer does.
+    /// Replaces the file atomically.
     pub(crate) fn write(&self, services: &str) {
         let new = self.dir.write("services.toml.new", services);
         std::fs::rename(new, &self.file).unwrap();
     }
 
-    /// SIGHUP, and waits until the reload was done, whatever came of it.
+    /// Sends SIGHUP and waits for the reload to finish, successfully or not.
     pub(crate) async fn hup_and_loaded(&self) {
         let before = self.metric("config_reloads_total").await;
         self.process.hup();
@@ -85,7 +85,7 @@ impl Router {
         .await;
     }
 
-    /// A metric by its name, with its labels as they are shown; 0 where it is not there yet.
+    /// The value of a metric, given its name and labels as exposed; 0 if the series does not exist yet.
     pub(crate) async fn metric(&self, name: &str) -> f64 {
         let text = self.get("/metrics").await.text();
         let line = text.lines().find(|line| line.split(' ').next() == Some(name));
@@ -107,7 +107,7 @@ impl Router {
         self.info(service).await["generation"].as_u64().unwrap()
     }
 
-    /// What `/nodes` says of a service.
+    /// The `/nodes` response for a service.
     pub(crate) async fn info(&self, service: &str) -> Value {
         let answer = self.get(&format!("/nodes/{service}")).await;
         assert_eq!(answer.status, 200, "{}", answer.text());
@@ -115,7 +115,7 @@ impl Router {
     }
 }
 
-/// The sentence of an error.
+/// The message of an error response.
 pub(crate) fn error(answer: &Response) -> String {
     assert_eq!(answer.header("content-type"), Some("application/json"));
     answer.json()["error"].as_str().unwrap_or_else(|| panic!("no error in {}", answer.text())).to_owned()

@@ -1,4 +1,4 @@
-//! Reloads under load: no lookup is dropped, and each sees one file, whole.
+//! Reloads under load: no lookup is dropped, and each sees one consistent version of the file.
 
 use testkit::Raw;
 
@@ -6,12 +6,12 @@ use crate::harness::{Router, SOON, nodes, service};
 
 const LOADS: usize = 20;
 
-/// A service of 1,000 nodes that are all called after the version, beside one that never changes.
+/// A service of 1,000 nodes named after the version, and another service that never changes.
 fn version(number: usize) -> String {
     [service("changes", &nodes(&format!("v{number}"), 1000)), service("stays", &nodes("n", 3))].concat()
 }
 
-/// Asks both services again and again, until it has received the last version.
+/// Queries both services in a loop until it sees the last version.
 async fn client(addr: std::net::SocketAddr) {
     let mut connection = Raw::connect(addr).await;
     let (mut lookups, mut newest) = (0, 0);

@@ -1,4 +1,4 @@
-//! keyrouter as a process: what it answers, what reloads do, and what bad input does to it.
+//! Integration tests of the keyrouter process: responses, reloads and bad input.
 
 #![expect(clippy::unwrap_used, reason = "a test that meets what it did not expect has failed")]
 

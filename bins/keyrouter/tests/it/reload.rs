@@ -1,4 +1,4 @@
-//! SIGHUP: a good file is taken whole, a bad one leaves everything as it was.
+//! SIGHUP: a valid file is applied atomically, and an invalid one changes nothing.
 
 use testkit::http::ask;
 use testkit::{TempDir, eventually};
@@ -66,18 +66,18 @@ async fn services_come_and_go_with_the_file_and_generations_stand_for_their_node
     let router = Router::start(&[&*a, &*b].concat(), &[]).await;
     let of = async |name: &str| router.generation(name).await;
     let (first_a, first_b) = (of("a").await, of("b").await);
-    // Another order of services and nodes changes nothing but the list.
+    // Reordering services and nodes changes only the listing.
     router.write(&[service("b", &["b:2", "b:1"]), a.clone()].concat());
     router.hup_and_loaded().await;
     assert_eq!((of("a").await, of("b").await), (first_a, first_b));
     assert_eq!(router.get("/service").await.text(), "[\"b\",\"a\"]\n");
     assert_eq!(router.info("b").await["nodes"][0]["address"], "b:2");
-    // A node more.
+    // Add a node.
     router.write(&[&*a, &*service("b", &["b:1", "b:2", "b:3"])].concat());
     router.hup_and_loaded().await;
     assert!(of("a").await == first_a && of("b").await != first_b);
     assert_eq!(router.nodes("b", "k", 9).await.len(), 3);
-    // Gone, and back again.
+    // Remove the service, then add it back.
     router.write(&a);
     router.hup_and_loaded().await;
     assert_eq!(router.get("/service/b?key=k&min=0&max=1").await.status, 404);
@@ -120,14 +120,14 @@ async fn service_keeps_its_nodes_until_confirm_empty() {
         router.hup_and_loaded().await;
         (router.nodes("s", "k", 1).await.len(), router.nodes("other", "k", 1).await.len())
     };
-    // Checks fail, then the instances are taken out.
+    // Health checks fail, then the instances are deregistered.
     for text in [&empty, "# no services", "no good", &empty] {
         assert_eq!(reload(text).await, (1, 1), "{text}");
     }
     let (status, ok, detail) = router.condition("services-file").await;
     assert!(status == 200 && !ok && detail.contains(r#""s", "other""#), "{detail}");
     assert_eq!(router.metric("keyrouter_services_file_ok").await, 0.0);
-    // The subcommand, by the settings that the daemon has.
+    // Run the subcommand with the daemon's settings.
     let address = router.addr.to_string();
     let confirm = |service: &str| {
         let output = keyrouter(&["confirm-empty", service, "--address", &address]);
@@ -233,14 +233,14 @@ async fn settings_are_read_again_whatever_the_services_are_like() {
     router.hup_and_loaded().await;
     assert_eq!(router.post_json("/batch/s", two).await.status, 200);
     assert_eq!(router.info("s").await["algorithm"], "rendezvous");
-    // A bad file of services does not keep a token from counting.
+    // An invalid services file does not stop a new token from taking effect.
     router.write("no good");
     std::fs::write(&config, format!("api.token-file = {:?}\n", token.to_str().unwrap())).unwrap();
     router.hup_and_loaded().await;
     assert_eq!(router.get("/service").await.status, 401);
     assert!(!router.condition("services-file").await.1);
     router.process.logs("a file that they name was refused").await;
-    // Nor does a bad setting, or a token that is gone, keep good services from counting.
+    // Nor does an invalid setting or a missing token stop a valid services file from loading.
     for (load, settings) in [(3.0, "max-batch = 0\n"), (4.0, "api.token-file = '/none/such'\n")] {
         router.write(&service("t", &[format!("a:{load}")]));
         std::fs::write(&config, settings).unwrap();

@@ -1,4 +1,4 @@
-//! `--watch`: the file is read again when its content changes, however it is changed.
+//! `--watch`: the file is reloaded when its content changes, however it is modified.
 
 use std::os::unix::fs::{FileExt, symlink};
 use std::time::Duration;
@@ -15,15 +15,15 @@ async fn has(router: &Router, node: &str) {
     .await;
 }
 
-/// How many reads of the file came to this.
+/// Number of file reads with this outcome.
 async fn reads(router: &Router, outcome: &str) -> f64 {
     let name = format!("keyrouter_services_reads_total{{outcome=\"{outcome}\"}} ");
     let text = router.get("/metrics").await.text();
-    // One that never happened is not listed.
+    // An outcome that never occurred has no series.
     text.lines().find_map(|line| line.strip_prefix(&name)).map_or(0.0, |count| count.parse().unwrap())
 }
 
-/// Waits until so many reads are counted: a file answers a moment before it is.
+/// Waits for these read counts: a file is served a moment before its read is counted.
 async fn counted(router: &Router, applied: f64, unchanged: f64) {
     eventually(format!("{applied} reads applied, {unchanged} unchanged"), SOON, async || {
         let counts = (reads(router, "applied").await, reads(router, "unchanged").await);
@@ -36,15 +36,16 @@ async fn counted(router: &Router, applied: f64, unchanged: f64) {
 async fn any_way_of_changing_the_file_is_noticed() {
     let router = Router::start(&service("s", &["a:1"]), &["--watch"]).await;
     has(&router, "a:1").await;
-    // Replaced, of the same length.
+    // Replace it with a file of the same length.
     router.write(&service("s", &["b:1"]));
     has(&router, "b:1").await;
-    // Written over in place. Not truncated first: a file that stays empty for two checks is one more version.
+    // Overwrite in place, without truncating: a file that stays empty for two checks would be an extra
+    // version.
     let file = std::fs::File::options().write(true).open(&router.file).unwrap();
     file.write_all_at(service("s", &["c:1"]).as_bytes(), 0).unwrap();
     drop(file);
     has(&router, "c:1").await;
-    // Gone for a while.
+    // Remove it for a while.
     std::fs::remove_file(&router.file).unwrap();
     eventually("the loss to be reported", SOON, async || {
         (!router.condition("services-file").await.1).then_some(())
@@ -53,7 +54,7 @@ async fn any_way_of_changing_the_file_is_noticed() {
     has(&router, "c:1").await;
     router.write(&service("s", &["d:1"]));
     has(&router, "d:1").await;
-    // By signal as well; and what is the same is not a change.
+    // SIGHUP still works, and identical content is not a change.
     router.hup_and_loaded().await;
     counted(&router, 4.0, 1.0).await;
     router.write(&service("s", &["d:1"]));
@@ -70,7 +71,7 @@ async fn file_that_changes_all_the_time_is_reloaded() {
     eventually("two of the versions to be served", SOON, async || {
         number += 1;
         router.write(&service("s", &[format!("n-{number}:1")]));
-        // Between any two looks there is another version.
+        // Every check sees a different version.
         tokio::time::sleep(Duration::from_millis(200)).await;
         generations.insert(router.generation("s").await);
         (generations.len() >= 3).then_some(())

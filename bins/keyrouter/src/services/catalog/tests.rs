@@ -14,7 +14,7 @@ fn spec(text: &str) -> Spec {
     Spec::parse("f", text.as_bytes(), Algorithm::Ring, &mut problems).unwrap_or_else(|| panic!("{problems}"))
 }
 
-/// One line a service: its name, then its nodes, `xN` for the weight.
+/// Builds a spec from one line per service: its name, then its nodes, with `xN` for a weight.
 fn services(lines: &[&str]) -> Spec {
     let service = |line: &&str| {
         let mut words = line.split(' ');

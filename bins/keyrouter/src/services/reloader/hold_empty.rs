@@ -1,4 +1,4 @@
-//! `--hold-empty`: a service keeps its nodes when the file has none with keys for it any more.
+//! `--hold-empty`: a service keeps its previous nodes when the file removes or drains all of them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use common::ring::Router as _;
 use super::super::catalog::Catalog;
 use super::super::spec::{ServiceSpec, Spec};
 
-/// Gives each service that has nodes in force, and in `spec` none but those of weight 0, the nodes that it has.
-/// Returns their names. The one that is `confirmed` is left as the file has it.
+/// Restores the current nodes of each service that `spec` would leave with none of non-zero weight, except
+/// the `confirmed` one. Returns the names of those services.
 pub(super) fn hold_nodes(spec: &mut Spec, in_force: &Catalog, confirmed: Option<&str>) -> Vec<Box<str>> {
     let places: HashMap<&str, usize> =
         spec.services.iter().enumerate().map(|(place, service)| (&*service.name, place)).collect();

@@ -7,32 +7,32 @@ use jiff::Timestamp;
 
 use super::super::changes::{Changes, Names};
 
-/// Outcome of a reload. In every case but `Applied` the catalog in force stays.
+/// Outcome of a reload. Only `Applied` replaces the current catalog.
 #[derive(Debug)]
 pub enum ReloadOutcome {
-    /// A new catalog is in force.
+    /// A new catalog was published.
     Applied(Applied),
     /// The file defines the same services as before.
     Unchanged {
-        /// What is noteworthy in the file.
+        /// Warnings about the file.
         warnings: Vec<String>,
     },
-    /// The file cannot be read, or is wrong.
+    /// The file is unreadable or invalid.
     Failed(Problems),
 }
 
-/// A catalog that came into force.
+/// Summary of a newly published catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// The number of this load.
+    /// Sequence number of this load, from 1.
     pub load: u64,
-    /// How many services there are.
+    /// Number of services.
     pub services: usize,
-    /// How many nodes they have together.
+    /// Total number of nodes.
     pub nodes: usize,
-    /// What is different from before.
+    /// Differences from the previous catalog.
     pub changes: Changes,
-    /// What is noteworthy in the file.
+    /// Warnings about the file.
     pub warnings: Vec<String>,
 }
 
@@ -57,7 +57,7 @@ fn counts(f: &mut fmt::Formatter<'_>, services: usize, nodes: usize, load: u64) 
 }
 
 impl ReloadOutcome {
-    /// Why the file is not in force, in one sentence.
+    /// Why the reload failed, in one line; `None` if it succeeded.
     #[must_use]
     pub fn reason(&self) -> Option<String> {
         match self {
@@ -75,30 +75,30 @@ impl ReloadOutcome {
 /// Status of the services, for readiness and metrics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServicesStatus {
-    /// Why the file as last read is not in force. `None`: it is, but for what is `held`.
+    /// Why the last reload failed. `None` if it was applied, except for the services in `held`.
     pub problem: Option<String>,
-    /// The services that keep their nodes although the file in force has none for them.
+    /// Services that keep their previous nodes although the file has none for them.
     pub held: Vec<Box<str>>,
-    /// The number of the load in force; 0 before the first.
+    /// Sequence number of the current load; 0 before the first.
     pub load: u64,
-    /// When that was.
+    /// When the current catalog was loaded.
     pub loaded_at: Option<Timestamp>,
-    /// How many services are in force.
+    /// Number of loaded services.
     pub services: usize,
-    /// How many nodes they have together.
+    /// Total number of nodes.
     pub nodes: usize,
-    /// The first digits of the XXH3 of the content in force.
+    /// Abbreviated XXH3 hash of the loaded file.
     pub content: Option<String>,
 }
 
 impl ServicesStatus {
-    /// Whether a catalog is in force.
+    /// Whether a catalog has been loaded.
     #[must_use]
     pub fn is_loaded(&self) -> bool {
         self.load > 0
     }
 
-    /// Which services keep their nodes against the file, and what to do about it. `None`: none do.
+    /// A message that lists the services with held nodes and says what to do; `None` if there are none.
     #[must_use]
     pub fn held(&self) -> Option<String> {
         let held = || {
@@ -112,7 +112,7 @@ impl ServicesStatus {
     }
 }
 
-/// `3 services, 12 nodes (load 4), content 4af3da69f61e`, and what is wrong with the file now.
+/// `3 services, 12 nodes (load 4), content 4af3da69f61e`, followed by any current problem with the file.
 impl fmt::Display for ServicesStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_loaded() {

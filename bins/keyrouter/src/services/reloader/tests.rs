@@ -18,7 +18,7 @@ fn now() -> Timestamp {
     Timestamp::from_second(1_700_000_000).unwrap()
 }
 
-/// The names in force, or `-` when there is no catalog.
+/// The loaded service names, or `-` if there is no catalog.
 fn names(reloader: &ServicesReloader) -> String {
     reloader.published().load().as_ref().map_or_else(
         || "-".to_owned(),
@@ -93,7 +93,7 @@ fn equal_content_is_not_a_new_load() {
     assert_eq!(warnings.len(), 1);
     assert_eq!(reloader.status().load, 1);
     assert_ne!(reloader.status().content, content);
-    // Another default is a change though the file is the same.
+    // A new default algorithm is a change even if the file is the same.
     let options = LoadOptions { algorithm: Algorithm::Rendezvous, ..OPTIONS };
     assert!(matches!(reloader.reload(&options, now()), ReloadOutcome::Applied(_)));
     assert_eq!(reloader.status().load, 2);
@@ -147,7 +147,7 @@ fn nodes_are_held_until_others_come_or_confirm_empty() {
     assert_eq!(step(&mut reloader, EMPTY, &OPTIONS), held(0, ""), "nothing is held unless asked for");
 }
 
-/// What the watcher would report of the file now.
+/// The change that the watcher would report for the file now.
 fn change(reloader: &ServicesReloader, path: &Path, stable: bool) -> Change {
     Change { read: file::read(path, 1 << 20), after: reloader.last_read().get().number, stable }
 }

@@ -1,4 +1,4 @@
-//! The top level of a file, and its services.
+//! Parses the top level of the file and its services.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use super::table::{Field, noun};
 use super::types::{ServiceSpec, Spec};
 
 impl Reader<'_, '_> {
-    /// What the file says.
+    /// Parses the file into a spec.
     pub(super) fn read(mut self, default: Algorithm) -> Option<Spec> {
         let table = self.parse()?;
         let [algorithm, services] = self.fields(table.get_ref(), ["Algorithm", "Services"]);
-        // `None`: unknown, because what the file says is wrong. Nothing is checked against it then.
+        // `None` if the algorithm is invalid; checks that depend on it are then skipped.
         let top = algorithm.map(|field| self.algorithm(field));
         let default = top.unwrap_or(Some(default));
         let services = services.map(|field| self.services(field, default)).unwrap_or_default();

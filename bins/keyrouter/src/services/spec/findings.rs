@@ -1,11 +1,12 @@
-//! Problems of a file by line, up to a limit.
+//! Collects a file's errors and warnings by line, up to a limit.
 
 use daemon::settings::{Place, Problems};
 
-/// How many problems and how many warnings are reported.
+/// Maximum number of errors reported, and likewise of warnings.
 const MAX_REPORTED: usize = 100;
 
-/// How many are stored, so that those of the first lines can be reported. The search ends at this number.
+/// Maximum number stored; more than are reported, so that the earliest lines can be picked. Validation stops
+/// at this many errors.
 const MAX_STORED: usize = 1000;
 
 /// Problems and warnings of one file.
@@ -13,7 +14,7 @@ const MAX_STORED: usize = 1000;
 pub(super) struct Findings {
     errors: List,
     warnings: List,
-    /// Lines with an error of syntax, in order: what was recovered from them means nothing.
+    /// Lines with syntax errors, sorted. Values recovered from them are meaningless.
     broken: Vec<usize>,
 }
 
@@ -25,7 +26,7 @@ struct List {
 }
 
 impl Findings {
-    /// Line `line` is not TOML.
+    /// Records a TOML syntax error.
     pub(super) fn syntax(&mut self, line: usize, message: &str) {
         let message = message.split('\n').map(str::trim).collect::<Vec<_>>().join(", ");
         self.errors.add(line, message);
@@ -34,24 +35,24 @@ impl Findings {
         }
     }
 
-    /// Line `line` is TOML and still wrong.
+    /// Records a validation error, unless the line has a syntax error.
     pub(super) fn error(&mut self, line: usize, message: String) {
         if self.broken.binary_search(&line).is_err() {
             self.errors.add(line, message);
         }
     }
 
-    /// Line `line` is fine but perhaps not meant.
+    /// Records a warning: the line is valid but may be a mistake.
     pub(super) fn warning(&mut self, line: usize, message: String) {
         self.warnings.add(line, message);
     }
 
-    /// Whether parts of the file may be missing from what was recovered.
+    /// Whether there were syntax errors, so that parts of the file may be missing from the parse.
     pub(super) fn has_syntax_errors(&self) -> bool {
         !self.broken.is_empty()
     }
 
-    /// Whether there are so many problems that more would not be reported.
+    /// Whether the error limit has been reached.
     pub(super) fn is_full(&self) -> bool {
         self.errors.is_truncated
     }
@@ -61,7 +62,7 @@ impl Findings {
         self.errors.stored.is_empty() && self.warnings.stored.is_empty()
     }
 
-    /// Reports all to `problems`. Returns whether there was no error.
+    /// Moves all findings to `problems`. Returns true if there were no errors.
     pub(super) fn report(self, file: &str, problems: &mut Problems) -> bool {
         let good = self.errors.stored.is_empty();
         self.errors.report(|line, message| problems.at(&Place::line_of(file, line), message));

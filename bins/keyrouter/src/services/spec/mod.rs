@@ -1,4 +1,4 @@
-//! What a file of services says, typed, and everything that is wrong with it.
+//! Parses and validates the services file.
 //!
 //! ```toml
 //! Algorithm = "ring"
@@ -8,7 +8,7 @@
 //! Nodes = ["10.0.0.1:80", { Name = "b", Address = "10.0.0.2:80", Weight = 2 }]
 //! ```
 //!
-//! Upper and lower case make no difference in keys, as in keyrouter 0.2.
+//! Keys are case-insensitive, as in keyrouter 0.2.
 
 mod document;
 mod findings;
@@ -29,16 +29,16 @@ pub use sections::Sections;
 pub use types::{ServiceSpec, Spec};
 
 impl Spec {
-    /// Reads the content of a file, which messages call `file`. `default` is the algorithm of services
-    /// for which the file names none.
+    /// Parses `content`. `file` is its name in messages; `default` is the algorithm for services that do not
+    /// set one.
     ///
-    /// All that is wrong goes into `problems`, with lines, and then there is no spec; of more than a
-    /// hundred problems the first hundred and the number of the others, which stops at a thousand.
+    /// On failure, adds the errors to `problems` with their line numbers and returns `None`. Only the first
+    /// 100 are listed; the rest are counted, up to 1,000 in total.
     pub fn parse(file: &str, content: &[u8], default: Algorithm, problems: &mut Problems) -> Option<Self> {
         Self::parse_again(file, content, default, &mut Sections::default(), problems)
     }
 
-    /// The same, and sections that are as they were are not read again.
+    /// Like `parse`, but reuses unchanged sections from `sections`.
     pub fn parse_again(
         file: &str,
         content: &[u8],

@@ -1,4 +1,4 @@
-//! The nodes of one service.
+//! Parses and validates the nodes of one service.
 
 use std::collections::HashMap;
 
@@ -11,17 +11,17 @@ use super::findings::Findings;
 use super::reader::Reader;
 use super::table::{Field, noun};
 
-/// The name and weight of each node, and the addresses of those that have a name.
+/// Each node's name and weight, and the addresses of named nodes.
 pub(super) type Nodes = (Vec<(Box<str>, f64)>, HashMap<Box<str>, Box<str>>);
 
-/// Whether several addresses stand in one text.
+/// Whether `text` looks like several addresses in one string.
 fn is_list(text: &str) -> bool {
     // One URL may name several hosts.
     text.matches("://").count() != 1
         && text.split([',', ';', '|', ' ', '\t']).filter(|part| part.contains(':')).count() > 1
 }
 
-/// What the file says about one node.
+/// One node as written in the file.
 #[derive(Clone, Copy)]
 struct Node<'a> {
     name: Option<&'a str>,
@@ -31,19 +31,19 @@ struct Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// What decides which keys it owns.
+    /// The string that is hashed to decide which keys the node owns.
     fn key(&self) -> &'a str {
         self.name.unwrap_or(self.address)
     }
 
-    /// Its name and its address, if these differ.
+    /// Its name and address, if they differ.
     fn named(&self) -> Option<(Box<str>, Box<str>)> {
         (self.key() != self.address).then(|| (self.key().into(), self.address.into()))
     }
 }
 
 impl Reader<'_, '_> {
-    /// The nodes of `service`. Without an `algorithm`, nothing is checked that depends on it.
+    /// Parses the nodes of `service`. If `algorithm` is `None`, skips the checks that depend on it.
     pub(super) fn nodes(&mut self, service: &str, field: Field<'_>, algorithm: Option<Algorithm>) -> Nodes {
         let DeValue::Array(items) = field.value.get_ref() else {
             let message = format!("'Nodes' must be a list, not {}", noun(field.value.get_ref()));
@@ -56,8 +56,7 @@ impl Reader<'_, '_> {
         };
         let expected = items.len().min(limit);
         let (mut nodes, mut addresses) = (Vec::with_capacity(expected), HashMap::new());
-        // By name and by address: neither may stand for two addresses.
-        // Each with its place in `nodes`.
+        // Nodes by name and by address, each with its index in `nodes`. Neither may map to two addresses.
         let mut seen: HashMap<&str, (Node<'_>, usize)> = HashMap::with_capacity(expected);
         for item in items.iter() {
             if self.findings.is_full() {
@@ -66,13 +65,13 @@ impl Reader<'_, '_> {
             let Some(node) = self.node(item) else { continue };
             let known = [Some(node.address), node.name].into_iter().flatten();
             let known = known.filter_map(|text| seen.get(text).copied());
-            // Rather one with another address, which is an error.
+            // Prefer a match with a different address, because that is an error.
             let first = known.max_by_key(|(first, _)| first.address != node.address);
             match first {
                 Some((first, at)) => {
                     self.repeated(service, &node, &first);
                     seen.extend(node.name.map(|name| (name, (node, at))));
-                    // The lowest name counts, so that the order in the file moves no key.
+                    // The lowest name wins, so that reordering the file moves no keys.
                     let (kept, _): &mut (Box<str>, f64) = &mut nodes[at];
                     if node.key() < &**kept {
                         self.check(&node, algorithm);
@@ -99,7 +98,7 @@ impl Reader<'_, '_> {
         (nodes, addresses)
     }
 
-    /// `"a:1"`, or `{ Name = "a", Address = "a:1", Weight = 2 }`.
+    /// Parses `"a:1"` or `{ Name = "a", Address = "a:1", Weight = 2 }`.
     fn node<'t>(&mut self, item: &'t Spanned<DeValue<'t>>) -> Option<Node<'t>> {
         let line = self.line_of(item.span().start);
         match item.get_ref() {
@@ -132,7 +131,7 @@ impl Reader<'_, '_> {
     fn weight(&mut self, field: Field<'_>) -> Option<f64> {
         let number = match field.value.get_ref() {
             DeValue::Integer(number) => {
-                // One too large for the type is out of range in any case.
+                // A number that overflows is out of range anyway.
                 i64::from_str_radix(number.as_str(), number.radix())
                     .map_or(f64::INFINITY, |number| number as f64)
             }
@@ -143,7 +142,7 @@ impl Reader<'_, '_> {
                 return None;
             }
         };
-        // A range holds no NaN.
+        // The range check also rejects NaN.
         if number == 0.0 || (MIN_WEIGHT..=MAX_WEIGHT).contains(&number) {
             return Some(number.abs());
         }
@@ -155,7 +154,7 @@ impl Reader<'_, '_> {
 
     fn check(&mut self, node: &Node<'_>, algorithm: Option<Algorithm>) {
         let legacy = algorithm == Some(Algorithm::Keyrouter02);
-        // keyrouter 0.2 accepts any text as an address.
+        // keyrouter 0.2 accepts any string as an address.
         let report: fn(&mut Findings, usize, String) =
             if legacy { Findings::warning } else { Findings::error };
         if legacy && node.weight != 1.0 {
@@ -183,7 +182,7 @@ impl Reader<'_, '_> {
         }
         for text in [Some(node.address), node.name].into_iter().flatten() {
             if let Some(odd) = text_file::unseen(text) {
-                // A name may be the ID that somebody registered: it must not block the other services.
+                // Only warn: a name may be a registered instance ID, and must not block the other services.
                 let report = if text == node.address { report } else { Findings::warning };
                 report(self.findings, node.line, format!("node {} has {odd}: retype it", quoted(text)));
             } else if text.trim() != text {
@@ -205,7 +204,7 @@ impl Reader<'_, '_> {
             );
             return self.findings.error(node.line, message);
         }
-        // An instance that was killed and restarted may be in a store under two IDs.
+        // An instance that was killed and restarted may be registered under two IDs.
         let address = quoted(node.address);
         if first.weight == node.weight {
             let how = if first.key() == node.key() { "" } else { ", under its lowest name" };

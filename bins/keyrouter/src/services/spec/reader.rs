@@ -1,4 +1,4 @@
-//! From a file's bytes to TOML, with the line of each offset.
+//! Decodes the file as TOML and maps byte offsets to line numbers.
 
 use std::cell::OnceCell;
 
@@ -7,20 +7,19 @@ use toml::de::DeTable;
 
 use super::findings::Findings;
 
-/// Up to this size all errors of syntax are reported, beyond it the first: each one takes memory.
+/// Larger files report only their first syntax error, because each error takes memory.
 const ALL_ERRORS_UP_TO: usize = 1 << 20;
 
-/// Reads one file.
+/// Parser state for one file.
 pub(super) struct Reader<'a, 'f> {
     pub(super) text: &'a str,
-    /// Where each line starts, to turn an offset into a line. Made after the text was parsed, which is
-    /// when most memory is in use.
+    /// Start offset of each line. Built lazily, to keep it out of the memory peak during parsing.
     lines: OnceCell<Vec<usize>>,
     pub(super) findings: &'f mut Findings,
 }
 
 impl<'a, 'f> Reader<'a, 'f> {
-    /// A reader of `content`, unless it is not a text.
+    /// Creates a reader; `None` if `content` is not UTF-8 text.
     pub(super) fn new(content: &'a [u8], findings: &'f mut Findings) -> Option<Self> {
         let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
         let line_of = |offset: usize| memchr::memchr_iter(b'\n', &content[..offset]).count() + 1;
@@ -28,7 +27,7 @@ impl<'a, 'f> Reader<'a, 'f> {
             findings.syntax(1, "this is UTF-16 text: save the file as UTF-8");
             return None;
         }
-        // Reported at once: a file that was cut off by a crash may be nothing else.
+        // Stop at the first NUL: a file damaged by a crash may contain nothing else.
         if let Some(at) = memchr::memchr(0, content) {
             findings.syntax(line_of(at), "unexpected NUL byte: the file is corrupt");
             return None;
@@ -45,12 +44,12 @@ impl<'a, 'f> Reader<'a, 'f> {
         Some(Self::of(text, findings))
     }
 
-    /// A reader of text that was checked before, or a part of it.
+    /// Creates a reader for all or part of an already validated text.
     pub(super) fn of(text: &'a str, findings: &'f mut Findings) -> Self {
         Self { text, lines: OnceCell::new(), findings }
     }
 
-    /// The line of an offset, counted from 1.
+    /// The 1-based line number of a byte offset.
     pub(super) fn line_of(&self, offset: usize) -> usize {
         let lines = self.lines.get_or_init(|| {
             let breaks = memchr::memchr_iter(b'\n', self.text.as_bytes());
@@ -59,7 +58,7 @@ impl<'a, 'f> Reader<'a, 'f> {
         lines.partition_point(|start| *start <= offset)
     }
 
-    /// The top-level table. Syntax errors go to the findings.
+    /// Parses the top-level table, recording syntax errors in the findings.
     pub(super) fn parse(&mut self) -> Option<Spanned<DeTable<'a>>> {
         let (table, errors) = if self.text.len() <= ALL_ERRORS_UP_TO {
             let (table, errors) = DeTable::parse_recoverable(self.text);

@@ -1,4 +1,5 @@
-//! A file read section by section, so that a reload reads only what has changed, and a large file takes little memory.
+//! Parses the file section by section, so that reloads skip unchanged services and large files need little
+//! memory.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher;
@@ -11,28 +12,28 @@ use super::findings::Findings;
 use super::reader::Reader;
 use super::types::{ServiceSpec, Spec};
 
-/// What begins a service where it begins a line.
+/// Starts a section when it appears at the start of a line.
 const HEADER: &str = "[[Services]]";
 
-/// The services of the file as it was read last, by the hash of the text of each.
+/// Cache of the services from the last parse, keyed by the hash of each section's text.
 #[derive(Debug, Default)]
 pub struct Sections {
     hasher: RandomState,
-    /// What services without an algorithm were checked for.
+    /// The default algorithm that the cached services were validated against.
     default: Algorithm,
     known: HashMap<u64, Arc<ServiceSpec>>,
 }
 
 impl Sections {
-    /// What `text` says, if each of its sections can be read by itself and there is nothing to report about any. A header within
-    /// a string or a list leaves the section before it unfinished.
+    /// Parses `text` by sections; `None` unless each parses on its own with no errors or warnings. A header
+    /// inside a string or list leaves the previous section unterminated, so that gives `None` too.
     pub(super) fn read(&mut self, text: &str, default: Algorithm) -> Option<Spec> {
         let found = memchr::memmem::find_iter(text.as_bytes(), HEADER);
         let begins_line = |at: &usize| *at == 0 || text.as_bytes()[at - 1] == b'\n';
         let mut starts: Vec<usize> = found.filter(begins_line).collect();
         let top = &text[..*starts.first()?];
         starts.push(text.len());
-        // With a header behind it, so that `Services` cannot be there in another form.
+        // Append a header, so that any other definition of `Services` is an error.
         let top = clean(&format!("{top}{HEADER}\nName = \"\"\n"), default)?;
         let default = top.algorithm.unwrap_or(default);
         if default != self.default {
@@ -59,7 +60,7 @@ impl Sections {
     }
 }
 
-/// What a text says, if there is nothing to report about it.
+/// Parses `text`; `None` if there are any errors or warnings.
 fn clean(text: &str, default: Algorithm) -> Option<Spec> {
     let mut findings = Findings::default();
     let spec = Reader::of(text, &mut findings).read(default);

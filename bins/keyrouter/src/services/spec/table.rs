@@ -1,4 +1,4 @@
-//! The keys of one table, matched in any case.
+//! Matches the keys of a TOML table, ignoring case.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -6,19 +6,19 @@ use toml::de::{DeTable, DeValue};
 use super::super::quote::quoted;
 use super::reader::Reader;
 
-/// A value of the file with the line of its key.
+/// A TOML value and the line of its key.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Field<'a> {
     pub(super) line: usize,
     pub(super) value: &'a Spanned<DeValue<'a>>,
 }
 
-/// Longer keys are no slips of a known one, and to compare them takes memory.
+/// Longer keys cannot be typos of a known one, and comparing them would take memory.
 const LONGEST_SLIP: usize = 32;
 
 impl Reader<'_, '_> {
-    /// The values of the `known` keys in their order. A key that is not known, and one that stands twice
-    /// in different spellings, is an error.
+    /// Returns the values of the `known` keys, in that order. Reports unknown keys, and duplicates that
+    /// differ only in case.
     pub(super) fn fields<'t, const N: usize>(
         &mut self,
         table: &'t DeTable<'t>,
@@ -50,7 +50,7 @@ impl Reader<'_, '_> {
         found.map(|field| field.map(|(_, field)| field))
     }
 
-    /// The text that `field` has to be.
+    /// Returns `field` as a string, or reports a type error.
     pub(super) fn text<'t>(&mut self, key: &str, field: Field<'t>) -> Option<&'t str> {
         if let DeValue::String(text) = field.value.get_ref() {
             return Some(text);
@@ -75,7 +75,7 @@ fn unknown(name: &str, known: &[&str]) -> String {
     message
 }
 
-/// What a message calls this kind of value.
+/// The name of a value's type, for error messages.
 pub(super) fn noun(value: &DeValue<'_>) -> &'static str {
     match value {
         DeValue::String(_) => "a string",

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::*;
 
-/// What reading `content` gives: the spec, the problems and the warnings.
+/// Parses `content` and returns the spec, the problems and the warnings.
 fn read(content: impl AsRef<[u8]>, default: Algorithm) -> (Option<Spec>, Vec<String>, Vec<String>) {
     let mut problems = Problems::default();
     let spec = Spec::parse("f", content.as_ref(), default, &mut problems);
     assert_eq!(spec.is_some(), problems.is_empty());
-    // Read as a whole, it says the same.
+    // Parsing the file as a whole must give the same result as parsing it by sections.
     let mut findings = Findings::default();
     let whole = Reader::new(content.as_ref(), &mut findings).and_then(|reader| reader.read(default));
     assert_eq!(spec, findings.report("f", &mut Problems::default()).then_some(whole).flatten());
@@ -288,7 +288,7 @@ fn what_depends_on_the_algorithm_follows_the_one_in_force() {
         warnings,
         [r#"f:3: node "a:1,b:1" has several addresses in one string: write ["a:1", "b:1"]"#]
     );
-    // What is not known is not held against anything.
+    // An unknown algorithm causes no follow-on errors.
     assert_eq!(read(format!("Algorithm='x'\n{service}"), Algorithm::Ring).1.len(), 1);
 }
 
@@ -400,7 +400,7 @@ proptest::proptest! {
             proptest::prop_assert!(line.is_some_and(|line: usize| (1..=lines).contains(&line)), "{}", problem);
         }
         if let Some(spec) = spec {
-            // All that `ring` could refuse was refused here.
+            // The parser has already rejected everything that `ring` could reject.
             for service in &spec.services {
                 let algorithm = spec.algorithm_of(service, Algorithm::Ring);
                 proptest::prop_assert!(common::ring::Rings::build(algorithm, &service.nodes).is_ok());

@@ -1,44 +1,44 @@
-//! The content of a file of services, as plain data.
+//! The content of a services file, as plain data.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use common::ring::Algorithm;
 
-/// What a file says.
+/// A parsed services file.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Spec {
-    /// For services that name none.
+    /// The file's default for services that do not set an algorithm.
     pub algorithm: Option<Algorithm>,
-    /// In the order of the file; no two have one name.
+    /// In file order; names are unique.
     pub services: Vec<Arc<ServiceSpec>>,
 }
 
-/// What a file says about one service.
+/// One service as defined in the file.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ServiceSpec {
     /// Its name, which may be empty.
     pub name: Box<str>,
-    /// Its own algorithm.
+    /// Overrides the default algorithm.
     pub algorithm: Option<Algorithm>,
-    /// Name and weight of each node, in the order of the file; no two have one name. Without one it is the address.
+    /// Each node's name and weight, in file order. Names are unique; an unnamed node uses its address.
     pub nodes: Vec<(Box<str>, f64)>,
-    /// Where the nodes are that have a name, by that name; no two have one address.
+    /// Addresses of the named nodes, by name. Addresses are unique.
     pub addresses: HashMap<Box<str>, Box<str>>,
 }
 
 impl ServiceSpec {
-    /// The names of its nodes that have keys, with their weights.
+    /// Names and weights of the nodes that own keys, that is, those with non-zero weight.
     pub fn with_keys(&self) -> impl Iterator<Item = (&str, f64)> {
         self.nodes.iter().filter(|node| node.1 > 0.0).map(|(name, weight)| (&**name, *weight))
     }
 
-    /// Those of weight 0.
+    /// The nodes with weight 0.
     pub fn drained(&self) -> impl Iterator<Item = (&str, f64)> {
         self.nodes.iter().filter(|node| node.1 == 0.0).map(|(name, weight)| (&**name, *weight))
     }
 
-    /// Where the node of this name is.
+    /// The address of the node `name`.
     #[must_use]
     pub fn address<'a>(&'a self, name: &'a str) -> &'a str {
         self.addresses.get(name).map_or(name, |address| address)
@@ -46,13 +46,13 @@ impl ServiceSpec {
 }
 
 impl Spec {
-    /// The algorithm that counts for `service`.
+    /// The effective algorithm for `service`.
     #[must_use]
     pub fn algorithm_of(&self, service: &ServiceSpec, default: Algorithm) -> Algorithm {
         service.algorithm.or(self.algorithm).unwrap_or(default)
     }
 
-    /// How many nodes all services have together.
+    /// Total number of nodes across all services.
     #[must_use]
     pub fn node_count(&self) -> usize {
         self.services.iter().map(|service| service.nodes.len()).sum()

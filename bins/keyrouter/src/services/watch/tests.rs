@@ -13,7 +13,7 @@ fn content(number: u8) -> Observed {
     Observed::Content(number.into())
 }
 
-/// A check that read this content under this stamp.
+/// The result of a check that found this stamp and content.
 fn read(stamp: u64, number: u8) -> CheckResult {
     CheckResult::Read(content(number), Some(Stamp::numbered(stamp)))
 }
@@ -26,9 +26,9 @@ fn stable(number: u8) -> Option<DetectedChange> {
     Some(DetectedChange { observed: content(number), stable: true })
 }
 
-/// Plays looks half a second apart: digits are contents under stamps of their own, `x` is unreadable.
-/// What is reported is put in force at once, if it is stable or `taken`. Returns what was reported at which check,
-/// with `?` when it was not stable.
+/// Simulates checks half a second apart. Each digit is a content with its own stamp; `x` is an unreadable
+/// file. A reported change is applied at once if it is stable or `taken` is set. Returns each report with its
+/// check's index, marked `?` if unstable.
 fn play(known: LastRead, looks: &str, taken: bool) -> Vec<(usize, String)> {
     let (mut watcher, mut known, start) = (Watcher::default(), known, Instant::now());
     let mut told = Vec::new();
@@ -89,7 +89,7 @@ fn file_that_changes_all_the_time_is_reported_at_the_third_check() {
         ("123444", true, "3:4?"),
         ("12x34", true, "3:3?"),
         ("12x2xx", true, "3:2? 5:x"),
-        // What was not taken, because it is half a file, is reported again: changed at once, the same once more.
+        // A change skipped as half written is reported again: at once if it differs, else once it is stable.
         ("1234567", false, "3:4? 4:5? 5:6? 6:7?"),
         ("12344444", false, "3:4? 4:4"),
         ("1234155", false, "3:4? 6:5"),
@@ -157,9 +157,9 @@ fn a_file_that_is_replaced_behind_its_mount_is_a_change() {
 enum Event {
     Write(u8),
     Remove,
-    /// A reload by other means.
+    /// A reload that the watcher did not trigger.
     Signal,
-    /// The first change that was reported is put in force, unless it is stale.
+    /// Applies the oldest reported change, unless it is stale.
     Take,
     Wait,
 }
@@ -183,10 +183,10 @@ proptest! {
         let (mut watcher, start) = (Watcher::default(), Instant::now());
         let (mut current, mut stamp) = (Observed::Unreadable, 0);
         let mut known = known(current);
-        // When what is in force was read.
+        // The tick at which the applied content was read.
         let mut known_at = 0;
         let mut queue = VecDeque::new();
-        // The last three looks, whether they read or not.
+        // The last three checks, whether or not they read the file.
         let mut before = [None; 3];
         let quiet = std::iter::repeat_n(Event::Take, 40);
         for (tick, event) in events.into_iter().chain(quiet).enumerate() {
@@ -262,7 +262,7 @@ async fn real_changes_are_handed_over_once_each() {
         (&|| fs::write(&path, "three").unwrap(), "three"),
         (
             &|| {
-                // As an editor does that keeps the time and the size.
+                // Mimic an editor that preserves the mtime and size.
                 let time = fs::metadata(&path).unwrap().modified().unwrap();
                 fs::write(&path, "there").unwrap();
                 fs::File::open(&path).unwrap().set_modified(time).unwrap();
