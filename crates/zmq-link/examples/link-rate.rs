@@ -1,9 +1,9 @@
-//! Messages a second through the handles and over bare libzmq, in one sitting:
+//! Compares the message rate of the handles with that of bare libzmq, in one run:
 //! `cargo run --release -p zmq-link --example link-rate -- [BYTES] [MESSAGES] [ROUNDS]`
 //!
-//! Prints a line per round, with the processor's time a message in microseconds (all threads), and the median of
-//! the ratios of rates and of processor times; the latter hold on a busy machine too. Same sockets, same addresses, one message a send call on
-//! the bare side; on ours `single` is one call a message, `batch` is 100.
+//! Prints one line per round with the CPU time per message in microseconds (all threads), then the median
+//! ratios of rates and of CPU times; the latter are reliable even on a busy machine. Both sides use the same
+//! sockets and addresses. Bare libzmq and `single` send one message per call; `batch` sends 100.
 
 #![expect(clippy::print_stdout, clippy::unwrap_used, reason = "a measuring program")]
 
@@ -40,14 +40,14 @@ fn main() {
     println!("{bytes} B: messages a processor second, ours to bare: single {single:.2}, batch {batch:.2}");
 }
 
-/// The rate, and the microseconds of processor time a message.
+/// Returns the rate, and the CPU time per message in microseconds.
 fn timed(messages: usize, run: impl FnOnce() -> f64) -> (f64, f64) {
     let before = processor_seconds();
     let rate = run();
     (rate, (processor_seconds() - before) * 1e6 / messages as f64)
 }
 
-/// Of all threads so far, also those that have ended, in steps of 10 ms.
+/// CPU time of all threads so far, including exited ones, with 10 ms resolution.
 fn processor_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap().split_whitespace().collect();

@@ -1,4 +1,4 @@
-//! The public keys that may connect, and their names.
+//! The allowlist of public keys, and their names.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use crate::error::KeyError;
 use crate::key::PublicKey;
 
-/// The keys that may connect to a socket, each with a name; everybody else is refused. Clones share the list.
+/// The keys that may connect to a socket, each with a name; all others are rejected. Clones share the list.
 #[derive(Debug, Clone)]
 pub struct Authenticator(Arc<Allowed>);
 
@@ -18,22 +18,21 @@ struct Allowed {
 }
 
 impl Authenticator {
-    /// Lets these keys in.
+    /// Creates an allowlist of these keys.
     ///
     /// # Errors
     ///
-    /// [`KeyError::Name`] for a name of no or more than 200 characters, or with a control character.
+    /// [`KeyError::Name`] if a name is empty, exceeds 200 characters or contains a control character.
     pub fn new<N: Into<String>>(keys: impl IntoIterator<Item = (PublicKey, N)>) -> Result<Self, KeyError> {
         let names = RwLock::new(checked(keys)?);
         Ok(Self(Arc::new(Allowed { names, generation: AtomicU64::new(0) })))
     }
 
-    /// Lets these keys in, and no others, from now on. Connections of keys that are gone stay open, but nothing
-    /// that comes from them is taken in any more.
+    /// Replaces the allowlist. Connections with a removed key stay open, but their messages are discarded.
     ///
     /// # Errors
     ///
-    /// As [`Authenticator::new`]; then nothing changes.
+    /// Same as [`Authenticator::new`]; the list is then unchanged.
     pub fn replace<N: Into<String>>(
         &self,
         keys: impl IntoIterator<Item = (PublicKey, N)>,
@@ -44,12 +43,12 @@ impl Authenticator {
         Ok(())
     }
 
-    /// The name of a key that may connect.
+    /// The name of `key`; `None` if it is not allowed.
     pub fn name_of(&self, key: &PublicKey) -> Option<Arc<str>> {
         self.0.names.read().unwrap_or_else(PoisonError::into_inner).get(key).cloned()
     }
 
-    /// Grows with each replacement.
+    /// Incremented by each replacement.
     pub(crate) fn generation(&self) -> u64 {
         self.0.generation.load(SeqCst)
     }

@@ -1,9 +1,9 @@
 //! Turns libzmq's monitor events into connection events. Pure.
 //!
-//! libzmq names the connection (by its descriptor) when it begins and when it ends, but not when its handshake
-//! succeeds or fails. On a listening socket the tracker infers it: a failed handshake, unless it is a refused
-//! key, is followed at once by the end of its connection; a refused key comes with the address that the ZAP
-//! handler saw. A success belongs to the one connection in its handshake; with several, the address stays unknown.
+//! libzmq identifies a connection by its descriptor when it opens and closes, but not in handshake events. On
+//! a listening socket the tracker infers it. A rejected key comes with the address that the ZAP handler saw;
+//! any other failed handshake is immediately followed by its disconnect. A successful handshake belongs to
+//! the only connection that is handshaking; if there are several, the address stays unknown.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -23,9 +23,9 @@ pub(crate) struct MonitorEvent {
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionTracker {
     connections: HashMap<i32, Connection>,
-    /// A failed handshake; the next disconnect says of which connection.
+    /// A failed handshake; the next disconnect identifies its connection.
     failed: Option<HandshakeFailure>,
-    /// Addresses of refused keys whose connections have not ended yet.
+    /// Addresses of peers whose key was rejected and whose connection is still open.
     refused: Vec<String>,
     /// Number of established connections that could not be told apart.
     unidentified: usize,
@@ -37,12 +37,13 @@ struct Connection {
     established: bool,
 }
 
-/// The peer's address, where it is known, and what happened.
+/// The peer's address, if known, and the event.
 pub(crate) type ConnectionEvent = (Option<String>, EventKind);
 
 impl ConnectionTracker {
-    /// Takes in a monitor event and returns what it means. `peer` is the address behind the descriptor where the event
-    /// carries one, or the server's on a connecting socket; `denial` is called when a key was refused.
+    /// Processes a monitor event and returns the resulting connection event, if any. `peer` is the
+    /// descriptor's remote address if the event has one, or the server's address on a connecting socket.
+    /// `denial` is called when a key was rejected.
     pub(crate) fn track(
         &mut self,
         raw: &MonitorEvent,
@@ -76,8 +77,8 @@ impl ConnectionTracker {
         }
     }
 
-    /// Records that this socket closed all its connections, which libzmq does not report. Returns the peers of the
-    /// established ones.
+    /// Records that this socket closed all its connections, which libzmq does not report. Returns the peers
+    /// of the established ones.
     pub(crate) fn all_ended(&mut self) -> Vec<Option<String>> {
         let established = self.connections.drain().filter(|(_, connection)| connection.established);
         let mut peers: Vec<Option<String>> = established.map(|(_, connection)| connection.peer).collect();
@@ -101,7 +102,7 @@ impl ConnectionTracker {
         let key = denial.as_ref().and_then(|denial| denial.key);
         let address = denial.map(|denial| denial.address);
         let in_handshake = || self.connections.values().filter(|connection| !connection.established);
-        // The address with its port, where only one connection can be meant.
+        // Use the full address, with its port, if only one connection is handshaking.
         let exact =
             in_handshake().next().filter(|_| in_handshake().count() == 1).and_then(|only| only.peer.clone());
         if self.refused.len() < self.connections.len() {

@@ -1,30 +1,30 @@
-//! What each socket counts.
+//! Per-socket counters for metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 macro_rules! counters {
     ($($name:ident: $help:literal,)*) => {
-        /// The counters of one socket, as they are written.
+        /// The live counters of one socket.
         #[derive(Debug, Default)]
         pub(crate) struct Counters {
             $(pub(crate) $name: AtomicU64,)*
         }
 
         impl Counters {
-            /// What they say now.
+            /// Reads the current values.
             pub(crate) fn snapshot(&self) -> Snapshot {
                 Snapshot { $($name: self.$name.load(Relaxed),)* }
             }
         }
 
-        /// The counters of one socket at one time; all of them only grow.
+        /// A snapshot of one socket's counters. All are monotonic.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
         pub struct Snapshot {
             $(#[doc = $help] pub $name: u64,)*
         }
 
         impl Snapshot {
-            /// Gives each counter's name, meaning and value, for a daemon's `/metrics`.
+            /// Calls `to` with each counter's name, help text and value, for a daemon's `/metrics`.
             pub fn each(&self, mut to: impl FnMut(&'static str, &'static str, u64)) {
                 $(to(stringify!($name), $help, self.$name);)*
             }
@@ -60,12 +60,12 @@ counters! {
     zap_denied: "Keys rejected",
 }
 
-/// Counts one more.
+/// Increments a counter.
 pub(crate) fn one(counter: &AtomicU64) {
     counter.fetch_add(1, Relaxed);
 }
 
-/// Adds this many.
+/// Adds `number` to a counter.
 pub(crate) fn many(counter: &AtomicU64, number: usize) {
     counter.fetch_add(number as u64, Relaxed);
 }

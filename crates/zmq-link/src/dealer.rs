@@ -12,8 +12,7 @@ use crate::handle::{Handle, Inbound, Refused};
 use crate::message::{Incoming, Multipart, PeerId};
 use crate::owner::CloseReport;
 
-/// A socket that is connected to one server, or on its way there. Closed on drop, without waiting, unless senders
-/// are left.
+/// A socket that connects to one server. Dropping it closes it without waiting, unless senders remain.
 #[derive(Debug)]
 pub struct Dealer {
     sender: DealerSender,
@@ -44,55 +43,57 @@ impl Dealer {
         self.sender.clone()
     }
 
-    /// The next message; `None` when the socket was closed and all was read. Safe to cancel.
+    /// Receives the next message; `None` once the socket is closed and drained. Cancel-safe.
     pub async fn recv(&mut self) -> Option<Incoming> {
         self.inbound.recv().await
     }
 
-    /// Waits for messages and appends what is there; 0 when no more will come. Safe to cancel.
+    /// Waits for messages, appends those available and returns their number; 0 once closed and drained.
+    /// Cancel-safe.
     pub async fn recv_many(&mut self, into: &mut Vec<Incoming>) -> usize {
         self.inbound.recv_many(into).await
     }
 
-    /// The next message if it is there already.
+    /// Receives the next message without waiting.
     pub fn try_recv(&mut self) -> Option<Incoming> {
         self.inbound.try_recv()
     }
 
-    /// Takes no more messages, sends what is queued within `linger`, and closes.
-    /// `None` when the link was closed before.
+    /// Stops accepting messages, flushes the queue for up to `linger`, and closes. Returns `None` if the link
+    /// was already closed.
     pub async fn close(self, linger: Duration) -> Option<CloseReport> {
         self.sender.0.close(linger).await
     }
 
-    /// What happens to the socket from now on. A reader that falls 1024 events behind learns how many it missed.
+    /// Subscribes to the socket's events. A receiver that lags by 1024 events is told how many it missed.
     pub fn events(&self) -> broadcast::Receiver<Event> {
         self.sender.events()
     }
 
-    /// What was counted so far.
+    /// A snapshot of the socket's counters.
     pub fn counters(&self) -> Snapshot {
         self.sender.counters()
     }
 }
 
 impl DealerSender {
-    /// Queues a message, waiting for capacity, in the order of the calls. Without a connection the queue fills.
+    /// Queues a message, waiting for capacity. Messages keep call order. While disconnected, the queue fills
+    /// up.
     ///
     /// # Errors
     ///
-    /// At once for a message that exceeds the limits, and when the socket is closed. A future that is dropped while
-    /// it waits has sent nothing.
+    /// Fails immediately if the message exceeds the limits or the socket is closed. Dropping the future while
+    /// it waits sends nothing.
     pub async fn send(&self, message: Multipart) -> Result<(), SendError> {
         self.0.send(&SERVER(), message).await
     }
 
-    /// Queues several messages, for less than the sum of single ones.
+    /// Queues several messages; cheaper than sending them one by one.
     ///
     /// # Errors
     ///
-    /// As [`DealerSender::send`]; when one message exceeds the limits, none is sent. A future that is dropped while
-    /// it waits may have queued the first ones.
+    /// Same as [`DealerSender::send`]; if any message exceeds the limits, none is sent. Dropping the future
+    /// while it waits may leave the first ones queued.
     pub async fn send_all(&self, messages: impl IntoIterator<Item = Multipart>) -> Result<(), SendError> {
         self.0.send_all(&SERVER(), messages).await
     }
@@ -101,13 +102,13 @@ impl DealerSender {
     ///
     /// # Errors
     ///
-    /// Gives the message back, with [`SendError::Full`] when the queue is full.
+    /// Returns the message to the caller, with [`SendError::Full`] if the queue is full.
     pub fn try_send(&self, message: Multipart) -> Result<(), Refused> {
         self.0.try_send(&SERVER(), message)
     }
 
-    /// Queues a message and waits until libzmq took it for an established connection. It is no acknowledgement: a
-    /// connection that ends takes along what it had not delivered.
+    /// Queues a message and waits until libzmq has accepted it for an established connection. This is not an
+    /// acknowledgement: messages in flight are lost if the connection closes.
     ///
     /// # Errors
     ///

@@ -1,12 +1,12 @@
-//! Everything that can go wrong on a link.
+//! Error types for keys, links and messages.
 
 use std::io;
 use std::path::PathBuf;
 
-/// Why there is no key.
+/// Why a key cannot be generated, parsed or used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// The library cannot encrypt.
+    /// libzmq was built without CURVE.
     #[error(
         "libzmq {version} on this machine was built without CURVE, so links cannot be encrypted: install the \
          distribution's libzmq5 (to build: libzmq3-dev) and restart"
@@ -15,25 +15,25 @@ pub enum KeyError {
         /// The library's version.
         version: String,
     },
-    /// Not a key's text.
+    /// The text is not a Z85-encoded key.
     #[error("the {what} is not 40 characters of Z85")]
     NotZ85 {
-        /// Which of the keys.
+        /// `public key` or `secret key`.
         what: &'static str,
     },
-    /// The halves do not belong together.
+    /// The public key does not match the secret key.
     #[error("the public key does not match the secret key")]
     NotAPair,
     /// An invalid line in a key file.
     #[error("line {line} is not `version = N`, `public = \"...\"` or `secret = \"...\"`")]
     Line {
-        /// Counted from 1.
+        /// The 1-based line number.
         line: usize,
     },
-    /// A line is not there.
+    /// A required line is missing from a key file.
     #[error("the line `{what} = ...` is missing")]
     Missing {
-        /// Its key.
+        /// The name of the missing field.
         what: &'static str,
     },
     /// A key file of an unknown version.
@@ -41,37 +41,37 @@ pub enum KeyError {
     Version {
         /// The file's version.
         found: u32,
-        /// The newest known one.
+        /// The supported version.
         known: u32,
     },
-    /// A name that cannot travel with a connection.
+    /// A key name that cannot be attached to a connection.
     #[error("{0:?} is not a valid key name: 1 to 200 characters, none of them a control character")]
     Name(String),
-    /// libzmq refused.
+    /// libzmq returned an error.
     #[error("libzmq could not generate the key: {0}")]
     Libzmq(io::Error),
 }
 
-/// Why a key file was not read or written.
+/// Why a key file could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
-    /// The system refused the reading.
+    /// Reading failed.
     #[error("the key file {} cannot be read: {source}", path.display())]
     Read {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The system refused the writing.
+    /// Writing failed.
     #[error("the key file {} cannot be written: {source}", path.display())]
     Write {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Others may read or change it.
+    /// Other users can read or write the file.
     #[error("the key file {0} can be read or changed by others (mode {mode:04o}): run  chmod 600 {0}", path.display())]
     Exposed {
         /// The file.
@@ -79,7 +79,7 @@ pub enum KeyFileError {
         /// Its permission bits.
         mode: u32,
     },
-    /// It holds no key pair.
+    /// The file does not contain a valid key pair.
     #[error("the key file {} has no valid key pair: {reason}", path.display())]
     Content {
         /// The file.
@@ -101,18 +101,18 @@ impl From<text_file::Error> for KeyFileError {
     }
 }
 
-/// Errors when a link or a socket is opened or changed.
+/// Errors from opening or changing a link or socket.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
-    /// No CURVE, or no key.
+    /// CURVE is unavailable, or a key is invalid.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// The system gave no thread or descriptor.
+    /// A thread or file descriptor could not be created.
     #[error("cannot start the thread for link {link}: {source}")]
     Start {
         /// The link's name.
         link: String,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
     /// The socket cannot listen on the address, or connect to it.
@@ -120,29 +120,29 @@ pub enum LinkError {
     Endpoint {
         /// The socket's name.
         socket: String,
-        /// `listen on` or `connect to`.
+        /// `listen on`, `stop listening on` or `connect to`.
         doing: &'static str,
         /// The address.
         endpoint: String,
-        /// What libzmq said.
+        /// The libzmq error.
         source: io::Error,
     },
-    /// libzmq refused a setting.
+    /// libzmq rejected a socket option.
     #[error("{socket}: libzmq rejected socket option {option}: {source}")]
     Option {
         /// The socket's name.
         socket: String,
-        /// The setting.
+        /// The option's name.
         option: &'static str,
-        /// What libzmq said.
+        /// The libzmq error.
         source: io::Error,
     },
-    /// The options contradict each other.
+    /// The options are invalid or inconsistent.
     #[error("{socket}: {problem}")]
     Options {
         /// The socket's name.
         socket: String,
-        /// What contradicts what.
+        /// The rule that they violate.
         problem: &'static str,
     },
     /// The link was closed.
@@ -150,33 +150,33 @@ pub enum LinkError {
     Closed,
 }
 
-/// Why a message was not taken, or not delivered.
+/// Why a message was rejected or not delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
-    /// The queue is full; only without waiting.
+    /// The queue is full. Only `try_send` returns this.
     #[error("the queue to this peer is full")]
     Full,
-    /// No connection to this peer. What was in its queue is undelivered.
+    /// The peer is not connected. Its queued messages are not delivered.
     #[error("the peer is not connected")]
     Unreachable,
-    /// More bytes or frames than the socket's limits.
+    /// The message exceeds the socket's byte or frame limit.
     #[error("the message is larger than the link allows")]
     TooLarge,
-    /// A message has one frame or more.
+    /// The message has no frames.
     #[error("cannot send a message with no frames")]
     Empty,
-    /// The socket was closed with the message unsent, or before.
+    /// The socket closed before the message was sent.
     #[error("the link is closed")]
     Closed,
 }
 
-/// Why there is no answer to a request.
+/// Why a request got no reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// It could not be sent.
+    /// The request could not be sent.
     #[error(transparent)]
     Send(#[from] SendError),
-    /// Nothing came in time. The peer may have taken the request all the same.
+    /// No reply arrived in time. The peer may still have processed the request.
     #[error("the request timed out")]
     TimedOut,
 }

@@ -12,13 +12,13 @@ use crate::message::PeerId;
 pub struct Event {
     /// The socket's name.
     pub socket: Arc<str>,
-    /// The other end's address, as far as it is known.
+    /// The peer's address, if known.
     pub peer: Option<String>,
     /// What happened.
     pub kind: EventKind,
 }
 
-/// What happened.
+/// The kinds of socket events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EventKind {
@@ -28,43 +28,43 @@ pub enum EventKind {
     Disconnected,
     /// A connection was made and the handshake failed.
     HandshakeFailed(HandshakeFailure),
-    /// A DEALER tries again after this time.
+    /// A DEALER will try to connect again.
     Retried {
-        /// The wait.
+        /// The delay before the next attempt.
         after: Duration,
     },
-    /// A connection could not be accepted: too many open files, mostly.
+    /// A connection could not be accepted, usually because of too many open files.
     AcceptFailed {
-        /// What the system said.
+        /// The OS error.
         error: String,
     },
-    /// An address could not be listened on.
+    /// Binding an address failed.
     BindFailed {
-        /// What the system said.
+        /// The OS error.
         error: String,
     },
-    /// Messages that were taken into the queue will not be delivered.
+    /// Queued messages will not be delivered.
     Undelivered {
         /// The recipient; empty on a DEALER.
         to: PeerId,
-        /// How many messages.
+        /// Number of messages.
         messages: usize,
-        /// Why.
+        /// Why they will not be delivered.
         reason: SendError,
     },
-    /// A message that came in was discarded.
+    /// An inbound message was discarded.
     Discarded {
         /// The sender; empty on a DEALER.
         from: PeerId,
-        /// Why.
+        /// Why it was discarded.
         reason: Discard,
     },
 }
 
-/// Why a message that came in was discarded.
+/// Why an inbound message was discarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Discard {
-    /// More frames or bytes than the socket's limits.
+    /// It exceeds the socket's byte or frame limit.
     TooLarge,
     /// The sender's key is no longer allowed.
     NotAllowed,
@@ -73,20 +73,20 @@ pub enum Discard {
 /// Why a handshake failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HandshakeFailure {
-    /// A key was refused: the other's by us, or ours by the other.
+    /// We rejected the peer's key, or the peer rejected ours.
     Auth {
-        /// The key that was refused, where it is known.
+        /// The rejected key, if known.
         key: Option<KeyId>,
     },
-    /// The other end used the wrong server key, sent what could not be deciphered.
+    /// The peer used the wrong server key, so its handshake could not be decrypted.
     WrongServerKey,
     /// One end encrypts and the other does not.
     MechanismMismatch,
-    /// Anything else against the protocol; the number is libzmq's.
+    /// Any other protocol error, with libzmq's code.
     Protocol(u32),
-    /// The connection ended, or nothing came in time.
+    /// The connection closed or timed out.
     NoDetail {
-        /// What the system said.
+        /// The OS error.
         error: String,
     },
 }

@@ -1,4 +1,4 @@
-//! What the binding leaves out of libzmq: every line of unsafe code of this crate.
+//! Direct libzmq calls that the `zmq` binding lacks. All of this crate's unsafe code is here.
 #![expect(unsafe_code, reason = "calls into libzmq and on descriptors that libzmq owns")]
 
 use std::ffi::{CString, c_char, c_int, c_void};
@@ -16,10 +16,10 @@ pub(crate) use zmq_sys::{
     ZMQ_PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC, ZMQ_PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH,
 };
 
-/// Not in the binding: without it, a CURVE server whose ZAP handler is gone lets everybody in.
+/// Missing from the binding. Without it, a CURVE server with no ZAP handler accepts every client.
 const ZMQ_ZAP_ENFORCE_DOMAIN: c_int = 93;
 
-// SAFETY: the signature of zmq.h, where it is since libzmq 4.2.
+// SAFETY: matches the declaration in zmq.h, present since libzmq 4.2.
 unsafe extern "C" {
     fn zmq_curve_public(public_z85: *mut c_char, secret_z85: *const c_char) -> c_int;
 }
@@ -34,16 +34,18 @@ fn c_endpoint(endpoint: &str) -> io::Result<CString> {
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "the endpoint contains a NUL byte"))
 }
 
-/// The descriptor by which libzmq says, once, that the socket may have something. A copy, which outlives the socket.
+/// Duplicates and registers the socket's edge-triggered notification descriptor. The copy outlives the
+/// socket.
 pub(crate) fn watch(socket: &zmq::Socket) -> io::Result<AsyncFd<OwnedFd>> {
     let raw = socket.get_fd()?;
     // SAFETY: libzmq keeps it open as long as the socket, which is borrowed here.
     let copy = unsafe { BorrowedFd::borrow_raw(raw) }.try_clone_to_owned()?;
-    // SAFETY: the owner of a descriptor keeps it open, and names the same one each time.
+    // SAFETY: an `OwnedFd` keeps its descriptor open and always returns the same one.
     Ok(unsafe { AsyncFd::register_with_interest(copy, Interest::READABLE) }?)
 }
 
-/// Binds. The binding's own call panics on errors that it has no name for, such as a read-only file system.
+/// Binds the socket. The binding's version panics on errors that it does not know, such as a read-only file
+/// system.
 pub(crate) fn bind(socket: &mut zmq::Socket, endpoint: &str) -> io::Result<()> {
     let endpoint = c_endpoint(endpoint)?;
     // SAFETY: the socket is open and borrowed by this thread alone, the string ends with NUL.
@@ -51,7 +53,7 @@ pub(crate) fn bind(socket: &mut zmq::Socket, endpoint: &str) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(last_error()) }
 }
 
-/// Stops listening there. The binding has no call for it.
+/// Stops listening on `endpoint`. The binding has no call for this.
 pub(crate) fn unbind(socket: &mut zmq::Socket, endpoint: &str) -> io::Result<()> {
     let endpoint = c_endpoint(endpoint)?;
     // SAFETY: as in `bind`.
@@ -67,8 +69,8 @@ pub(crate) fn connect(socket: &mut zmq::Socket, endpoint: &str) -> io::Result<()
     if result == 0 { Ok(()) } else { Err(last_error()) }
 }
 
-/// Sends a frame without waiting, with `more` to follow. The binding's own call moves a message about for it, which
-/// costs as much as the sending of a short one.
+/// Sends a frame without blocking; `more` says that another follows. The binding's version moves a message
+/// object around, which costs as much as sending a short frame.
 pub(crate) fn send(socket: &mut zmq::Socket, frame: &[u8], more: bool) -> Result<(), zmq::Error> {
     let flags = zmq::DONTWAIT | if more { zmq::SNDMORE } else { 0 };
     // SAFETY: the socket is open and borrowed by this thread alone; the bytes are copied in the call.
@@ -79,7 +81,7 @@ pub(crate) fn send(socket: &mut zmq::Socket, frame: &[u8], more: bool) -> Result
     if result < 0 { Err(zmq::Error::from_raw(unsafe { zmq_sys::zmq_errno() })) } else { Ok(()) }
 }
 
-/// Has libzmq refuse every handshake that no ZAP handler has decided on.
+/// Makes libzmq reject every handshake that no ZAP handler has approved.
 pub(crate) fn enforce_zap(socket: &mut zmq::Socket) -> io::Result<()> {
     let on: c_int = 1;
     let value: *const c_int = &raw const on;
@@ -95,7 +97,7 @@ pub(crate) fn enforce_zap(socket: &mut zmq::Socket) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(last_error()) }
 }
 
-/// The Z85 text of the public key that belongs to a secret one, also given as Z85.
+/// Derives the public key from a secret key. Both are in Z85.
 pub(crate) fn curve_public(secret_z85: &str) -> io::Result<String> {
     let secret = Zeroizing::new([secret_z85.as_bytes(), &[0]].concat());
     let mut public = [0_u8; 41];
@@ -111,14 +113,16 @@ pub(crate) fn curve_public(secret_z85: &str) -> io::Result<String> {
     Ok(public[..40].iter().copied().map(char::from).collect())
 }
 
-/// The remote address of a connection of libzmq's, as `ip:port`.
+/// The remote address of a libzmq connection, as `ip:port`.
 ///
-/// libzmq may have closed it by now, and the number may be another descriptor's: good for a log, not for a decision.
+/// libzmq may have closed the descriptor, and its number may have been reused: use the result only for
+/// logging.
 pub(crate) fn peer_of(fd: RawFd) -> Option<String> {
     if fd < 0 {
         return None;
     }
-    // SAFETY: the borrow lasts for one system call that only asks; a stale number makes it fail or answer for another.
+    // SAFETY: the borrow lasts for one read-only system call; a stale descriptor makes it fail or describe
+    // another socket.
     let address = rustix::net::getpeername(unsafe { BorrowedFd::borrow_raw(fd) }).ok().flatten()?;
     let address = std::net::SocketAddr::try_from(address).ok()?;
     let ip = address.ip().to_canonical();

@@ -1,33 +1,33 @@
-//! The form of a protocol's messages: a version byte first, and bounds.
+//! Message framing for a protocol: a leading version byte, and size limits.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::message::Multipart;
 
-/// The form of one protocol's messages. The first frame is the version byte and a header, the others are bodies.
+/// The framing of one protocol. The first frame holds the version byte and a header; the others are bodies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Framing {
-    /// The version that is written and read.
+    /// The only version that is sent and accepted.
     pub version: u8,
-    /// The most frames of a message, the header's included.
+    /// Maximum number of frames per message, including the header.
     pub max_frames: usize,
-    /// The most bytes of all frames together.
+    /// Maximum total size of all frames, in bytes.
     pub max_bytes: usize,
 }
 
-/// A message taken apart.
+/// A decoded message.
 #[derive(Debug)]
 pub struct Framed {
-    /// What follows the version byte.
+    /// The first frame, without the version byte.
     pub header: Bytes,
     /// The other frames.
     pub bodies: Vec<Bytes>,
 }
 
-/// Why a message is not of the form.
+/// Why a message violates the framing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FramingError {
-    /// Nothing in it, or nothing in its first frame.
+    /// The message or its first frame is empty.
     #[error("message has no version byte")]
     Empty,
     /// Another protocol, or another version of it.
@@ -35,33 +35,33 @@ pub enum FramingError {
     Version {
         /// The first byte.
         found: u8,
-        /// The one that is read.
+        /// The expected version.
         known: u8,
     },
     /// Too many frames.
     #[error("message has {found} frames, the limit is {max}")]
     Frames {
-        /// How many.
+        /// The message's frame count.
         found: usize,
-        /// The bound.
+        /// The limit.
         max: usize,
     },
     /// Too many bytes.
     #[error("message has {found} bytes, the limit is {max}")]
     Bytes {
-        /// How many.
+        /// The message's size.
         found: usize,
-        /// The bound.
+        /// The limit.
         max: usize,
     },
 }
 
 impl Framing {
-    /// Puts a message together.
+    /// Encodes a message.
     ///
     /// # Errors
     ///
-    /// When it exceeds the bounds.
+    /// The message exceeds the limits.
     pub fn wrap(
         &self,
         header: &[u8],
@@ -76,11 +76,11 @@ impl Framing {
         Ok(message)
     }
 
-    /// Takes a message apart.
+    /// Decodes a message.
     ///
     /// # Errors
     ///
-    /// When it exceeds the bounds or is of another version.
+    /// The message exceeds the limits or has the wrong version.
     pub fn unwrap(&self, message: Multipart) -> Result<Framed, FramingError> {
         self.check(&message)?;
         let mut frames = message.into_frames();

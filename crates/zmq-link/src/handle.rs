@@ -1,4 +1,4 @@
-//! What every handle of a socket does.
+//! Socket handle logic shared by ROUTER and DEALER.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use crate::outbox::Outgoing;
 use crate::owner::{CloseReport, Command, CommandQueue, Opened};
 use crate::shared::Shared;
 
-/// A message that was refused at once, given back.
+/// A rejected message, returned to the caller.
 #[derive(Debug)]
 pub struct Refused {
-    /// Why.
+    /// Why it was rejected.
     pub error: SendError,
-    /// The message.
+    /// The unsent message.
     pub message: Multipart,
 }
 
-/// A socket of a link; closed when the last handle goes.
+/// A handle to one socket of a link. Dropping it closes the socket.
 #[derive(Debug)]
 pub(crate) struct Handle {
     commands: Arc<CommandQueue>,
@@ -87,7 +87,7 @@ impl Handle {
         answer.await.unwrap_or(Err(LinkError::Closed))
     }
 
-    /// `None` when it is closed already.
+    /// Returns `None` if the socket is already closed.
     pub(crate) async fn close(&self, linger: Duration) -> Option<CloseReport> {
         let (reply, answer) = oneshot::channel();
         self.commands.push(Command::Close(self.id, linger, Some(reply)));

@@ -13,7 +13,7 @@ use crate::wake::Signal;
 /// A reader takes batches until it has this many messages.
 const PORTION: usize = 512;
 
-/// The queue.
+/// The inbound queue of one socket.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     state: Mutex<InboxState>,
@@ -22,7 +22,7 @@ pub(crate) struct Inbox {
     signal: Arc<Signal>,
 }
 
-/// Messages that came together, and pass through as they are.
+/// Messages that were received together and move through the queue as a unit.
 #[derive(Debug)]
 struct Batch {
     messages: Vec<Incoming>,
@@ -32,7 +32,7 @@ struct Batch {
 #[derive(Debug, Default)]
 struct InboxState {
     batches: VecDeque<Batch>,
-    /// In all batches.
+    /// Total across all batches.
     messages: usize,
     bytes: usize,
     /// The owner does not read the socket until it is signalled that there is capacity.
@@ -49,8 +49,8 @@ impl Inbox {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How much the owner may read now, a quarter of all bytes at most, which a reader then has beside the queue.
-    /// None: it is signalled when there is capacity again.
+    /// How much the owner may read now. Capped at a quarter of the byte limit, because the reader holds a
+    /// batch in addition to the queue. If zero, the owner is signalled when capacity frees up.
     pub(crate) fn capacity(&self) -> Limits {
         let mut state = self.lock();
         let messages = self.limits.messages.saturating_sub(state.messages);
@@ -84,13 +84,13 @@ impl Inbox {
         self.lock().messages
     }
 
-    /// Nothing more will come; what is there can still be read.
+    /// Marks the end of input. Queued messages can still be read.
     pub(crate) fn close(&self) {
         self.lock().closed = true;
         self.filled.notify_one();
     }
 
-    /// What is there, up to a portion.
+    /// Takes up to one portion of messages, without waiting.
     pub(crate) fn take(&self) -> Vec<Incoming> {
         let mut taken = Vec::new();
         let resumed = {
@@ -109,7 +109,7 @@ impl Inbox {
                     taken.extend(messages);
                 }
             }
-            // Half empty before the socket is read again, so that the two do not wake each other at each message.
+            // Resume only when half empty, so that owner and reader do not wake each other for every message.
             let half_empty =
                 state.messages <= self.limits.messages / 2 && state.bytes <= self.limits.bytes / 2;
             let resumed = state.paused && half_empty;
@@ -122,10 +122,10 @@ impl Inbox {
         taken
     }
 
-    /// Waits for messages and takes a portion; an empty one when no more will come.
+    /// Waits for messages and takes a portion; returns an empty one once closed and drained.
     pub(crate) async fn wait(&self) -> Vec<Incoming> {
         loop {
-            // Before the look at what is there: nothing is added after the end.
+            // Check this before taking: nothing is added after the close.
             let closed = self.lock().closed;
             let taken = self.take();
             if closed || !taken.is_empty() {

@@ -1,4 +1,4 @@
-//! CURVE keys: made, derived, shown as Z85, and never logged.
+//! CURVE keys: generation, derivation and Z85 encoding. Secrets are never logged.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use zeroize::{Zeroize, Zeroizing};
 use crate::error::KeyError;
 use crate::{ffi, z85};
 
-/// Refuses when the linked libzmq cannot encrypt. Every daemon that uses ZeroMQ asks this at its start.
+/// Checks that the linked libzmq supports CURVE. Every daemon that uses ZeroMQ calls this at startup.
 ///
 /// # Errors
 ///
@@ -28,17 +28,17 @@ pub fn require_curve() -> Result<(), KeyError> {
 pub struct PublicKey([u8; 32]);
 
 impl PublicKey {
-    /// The key of these bytes.
+    /// Wraps raw key bytes.
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// Its bytes.
+    /// The raw key bytes.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// A short name for logs: the first 8 hexadecimal digits of the key's SHA-256. Tells keys apart, proves nothing.
+    /// A short ID for logs: the first 8 hex digits of the key's SHA-256. Not suitable for authentication.
     pub fn id(&self) -> KeyId {
         let hash = Sha256::digest(self.0);
         KeyId([hash[0], hash[1], hash[2], hash[3]])
@@ -65,7 +65,7 @@ impl FromStr for PublicKey {
     }
 }
 
-/// The short name of a public key.
+/// The short ID of a public key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct KeyId([u8; 4]);
 
@@ -81,9 +81,9 @@ impl fmt::Debug for KeyId {
     }
 }
 
-/// A secret key with its public one. Clones share the secret; it is wiped when the last one goes.
+/// A secret key and its public key. Clones share the secret, which is wiped when the last one is dropped.
 ///
-/// libzmq keeps copies of its own in each socket, which it does not wipe.
+/// libzmq keeps its own copy in each socket and does not wipe it.
 #[derive(Clone)]
 pub struct KeyPair {
     public: PublicKey,
@@ -91,11 +91,11 @@ pub struct KeyPair {
 }
 
 impl KeyPair {
-    /// A fresh pair from the system's random source.
+    /// Generates a pair from the system's random source.
     ///
     /// # Errors
     ///
-    /// [`KeyError::NoCurve`] when libzmq cannot.
+    /// [`KeyError::NoCurve`] if libzmq lacks CURVE.
     pub fn generate() -> Result<Self, KeyError> {
         require_curve()?;
         let mut pair = zmq::CurveKeyPair::new().map_err(|error| KeyError::Libzmq(error.into()))?;
@@ -105,12 +105,12 @@ impl KeyPair {
         Ok(made)
     }
 
-    /// The pair of 32 secret bytes, for instance those of a key derivation. Any bytes do: they are clamped as
-    /// Curve25519 asks, so that the same bytes make the same pair everywhere.
+    /// Derives a pair from 32 secret bytes, such as the output of a key derivation. Any bytes work: they are
+    /// clamped as Curve25519 requires, so the same bytes give the same pair everywhere.
     ///
     /// # Errors
     ///
-    /// [`KeyError::NoCurve`] when libzmq cannot.
+    /// [`KeyError::NoCurve`] if libzmq lacks CURVE.
     pub fn from_secret_bytes(secret: [u8; 32]) -> Result<Self, KeyError> {
         require_curve()?;
         let mut secret = Zeroizing::new(secret);
@@ -131,7 +131,7 @@ impl KeyPair {
         &self.secret
     }
 
-    /// The pair whose halves these are, as 40 characters of Z85 each.
+    /// Parses a pair from two Z85 strings, and checks that they match.
     pub(crate) fn from_z85(public: &str, secret: &str) -> Result<Self, KeyError> {
         let public: PublicKey = public.parse()?;
         let secret = z85::decode(secret).ok_or(KeyError::NotZ85 { what: "secret key" })?;

@@ -1,4 +1,4 @@
-//! The file that holds a key pair.
+//! Reads and writes key pair files.
 //!
 //! ```text
 //! # A CURVE key pair of Muster. Keep it secret ...
@@ -17,12 +17,12 @@ use zeroize::Zeroizing;
 use crate::error::{KeyError, KeyFileError};
 use crate::key::KeyPair;
 
-/// The newest format that is read, and the one that is written.
+/// The format version that is read and written.
 const VERSION: u32 = 1;
 const PUBLIC: &str = "public";
 const SECRET: &str = "secret";
 
-/// The text of a key file; for printing on stdout, which the user redirects.
+/// Renders a key file, for printing to stdout.
 pub fn render(pair: &KeyPair) -> Zeroizing<String> {
     Zeroizing::new(format!(
         "# A CURVE key pair of Muster. Anyone who has it can join: mode 0600, never in a repository.\n\
@@ -36,7 +36,7 @@ pub fn render(pair: &KeyPair) -> Zeroizing<String> {
 ///
 /// # Errors
 ///
-/// When the file exists already (no key is ever overwritten) or cannot be written.
+/// The file already exists (a key is never overwritten) or cannot be written.
 pub fn write(path: &Path, pair: &KeyPair) -> Result<(), KeyFileError> {
     let failed = |source| KeyFileError::Write { path: path.to_owned(), source };
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
@@ -47,7 +47,7 @@ pub fn write(path: &Path, pair: &KeyPair) -> Result<(), KeyFileError> {
 ///
 /// # Errors
 ///
-/// When others than the owner may read or write it, and when it holds no key pair of a known version.
+/// Other users can read or write the file, or it has no valid key pair of a known version.
 pub fn read(path: &Path) -> Result<KeyPair, KeyFileError> {
     let text = text_file::secret::private_text(path)?;
     parse(&text).map_err(|reason| KeyFileError::Content { path: path.to_owned(), reason })
@@ -70,7 +70,7 @@ fn parse(text: &str) -> Result<KeyPair, KeyError> {
             SECRET => secret = Some(text().ok_or_else(line_error)?),
             _ => return Err(line_error()),
         }
-        // What comes after the version may look otherwise in a newer one.
+        // Check the version at once: later lines may have another syntax in a newer format.
         if let Some(found) = version.filter(|found| *found != VERSION) {
             return Err(KeyError::Version { found, known: VERSION });
         }

@@ -1,8 +1,9 @@
-//! Links between processes over ZeroMQ: the only crate that touches it.
+//! Links between processes over ZeroMQ. No other crate uses ZeroMQ directly.
 //!
-//! A [`Link`] is a set of sockets that one thread or task owns; nobody else touches them. [`Router`] and [`Dealer`] are
-//! handles for async code, behind bounded queues: `send` waits for capacity, a full inbound queue slows the senders,
-//! and nothing is dropped without being counted and reported. `docs/design/cluster.md` has the whole picture.
+//! A [`Link`] is a set of sockets that only its owner, one thread or task, touches. [`Router`] and [`Dealer`]
+//! are async handles backed by bounded queues: `send` waits for capacity, a full inbound queue applies
+//! back-pressure, and every dropped message is counted and reported. See `docs/design/cluster.md` for the
+//! design.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {

@@ -19,7 +19,7 @@ use crate::zap::Zap;
 
 /// A set of sockets with a libzmq context and a ZAP handler.
 ///
-/// One thread or task owns the sockets of a link; sockets that need a processor each get links of their own.
+/// One thread or task owns all sockets of a link. Give a socket its own link if it needs a whole CPU core.
 #[derive(Debug)]
 pub struct Link {
     commands: Arc<CommandQueue>,
@@ -27,11 +27,11 @@ pub struct Link {
 }
 
 impl Link {
-    /// Starts the link on a thread of its own; `name` is the link's in logs and in the list of threads.
+    /// Starts the link on its own thread. `name` appears in logs and in the thread's name.
     ///
     /// # Errors
     ///
-    /// When libzmq lacks CURVE, or the system gives no thread or descriptor.
+    /// libzmq lacks CURVE, or a thread or file descriptor cannot be created.
     pub fn start(name: &str) -> Result<Self, LinkError> {
         let failed = |source: io::Error| LinkError::Start { link: name.to_owned(), source };
         let (mut link, work) = Self::prepare(name)?;
@@ -41,8 +41,8 @@ impl Link {
         Ok(link)
     }
 
-    /// A link and its work, which has to be spawned: on the runtime of those who use the sockets, a message changes threads less
-    /// often.
+    /// Returns a link and its owner future, which the caller must spawn. Spawning it on the runtime that uses
+    /// the sockets saves thread hops.
     ///
     /// # Errors
     ///
@@ -61,7 +61,7 @@ impl Link {
     ///
     /// # Errors
     ///
-    /// When the options contradict each other or the address cannot be had.
+    /// The options are invalid, or the address cannot be bound.
     pub async fn router(&self, options: RouterOptions) -> Result<Router, LinkError> {
         let opened = self.open(|reply| Command::Router(options, reply)).await?;
         Ok(Router::new(Handle::new(Arc::clone(&self.commands), &opened), opened.endpoint))
@@ -71,7 +71,7 @@ impl Link {
     ///
     /// # Errors
     ///
-    /// When the options contradict each other or the address is none.
+    /// The options or the address are invalid.
     pub async fn dealer(&self, options: DealerOptions) -> Result<Dealer, LinkError> {
         let opened = self.open(|reply| Command::Dealer(options, reply)).await?;
         Ok(Dealer::new(Handle::new(Arc::clone(&self.commands), &opened), opened.endpoint))
@@ -86,14 +86,14 @@ impl Link {
         answer.await.unwrap_or(Err(LinkError::Closed))
     }
 
-    /// Closes all sockets: what is queued is sent within `linger`, then the thread ends. Tells, per socket that was
-    /// open, what was not sent. When it returns, every address is free again.
+    /// Closes all sockets, flushing their queues for up to `linger`, and stops the thread. Returns a report
+    /// of unsent messages for each open socket. All addresses are free on return.
     pub async fn close(mut self, linger: Duration) -> Vec<(Arc<str>, CloseReport)> {
         let (reply, answer) = oneshot::channel();
         self.commands.push(Command::CloseAll(linger, Some(reply)));
         let reports = answer.await.unwrap_or_default();
         if let Some(thread) = self.thread.take() {
-            // It has sent its reports and returns at once.
+            // The thread has sent its reports, so it exits at once.
             let _ = thread.join();
         }
         reports
@@ -101,7 +101,7 @@ impl Link {
 }
 
 impl Drop for Link {
-    /// Without [`Link::close`], nothing is waited for: what is unsent is dropped, counted and logged.
+    /// Unlike [`Link::close`], does not wait: unsent messages are dropped, counted and logged.
     fn drop(&mut self) {
         self.commands.push(Command::CloseAll(Duration::ZERO, None));
     }

@@ -10,7 +10,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 /// Number of kinds throttled separately; the rest share one entry.
 const KINDS: usize = 512;
 
-/// Lets the first line of a kind through, then ever fewer, each with the number of those left out.
+/// Logs the first line of each kind, then backs off, counting the suppressed lines.
 #[derive(Debug)]
 pub(crate) struct LogThrottle<K> {
     kinds: HashMap<K, Kind>,
@@ -31,7 +31,8 @@ impl<K> Default for LogThrottle<K> {
 }
 
 impl<K: Hash + Eq> LogThrottle<K> {
-    /// `Some(n)`: log this one, and say that `n` were left out before it. `None`: leave it out.
+    /// Returns `Some(n)` if the line should be logged, where `n` lines were suppressed before it; `None` to
+    /// suppress it.
     pub(crate) fn admit(&mut self, kind: K, now: Instant) -> Option<u64> {
         if self.kinds.len() >= KINDS && !self.kinds.contains_key(&kind) {
             self.kinds.retain(|_, kind| now < kind.quiet_until + kind.pause);
@@ -54,7 +55,7 @@ impl Kind {
             self.left_out += 1;
             return None;
         }
-        // Quiet for another whole pause: start again with the first one.
+        // Reset the back-off after a whole extra pause with no lines.
         let long_quiet = now >= self.quiet_until + self.pause;
         self.pause = if long_quiet { FIRST_PAUSE } else { (self.pause * 2).min(LONGEST_PAUSE) };
         self.quiet_until = now + self.pause;

@@ -1,4 +1,4 @@
-//! How a socket is set up. Everything has a bound and a default; whether it encrypts has to be said.
+//! Socket options. Every limit has a default; encryption must be chosen explicitly.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use crate::auth::Authenticator;
 use crate::error::LinkError;
 use crate::key::{KeyPair, PublicKey};
 
-/// The bounds of a queue: it is full when either is reached.
+/// The limits of a queue: it is full when either is reached.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Messages.
+    /// Number of messages.
     pub messages: usize,
     /// Bytes, with 64 added for each frame.
     pub bytes: usize,
@@ -20,21 +20,21 @@ pub struct Limits {
 pub enum Security {
     /// Encrypted; only clients whose keys the authenticator knows can connect.
     Curve {
-        /// Our own pair.
+        /// Our key pair.
         key: KeyPair,
         /// The keys that may connect.
         allowed: Authenticator,
     },
-    /// Neither encrypted nor authenticated: for loopback, and for peers that know no CURVE.
+    /// Neither encrypted nor authenticated: for loopback, and for peers without CURVE.
     PlainText,
 }
 
-/// What a connecting socket asks of the server.
+/// What a connecting socket requires of the server.
 #[derive(Debug, Clone)]
 pub enum ServerSecurity {
-    /// Encrypted; the server has to have this key.
+    /// Encrypted; the server must have the given key.
     Curve {
-        /// Our own pair.
+        /// Our key pair.
         key: KeyPair,
         /// The server's public key.
         server: PublicKey,
@@ -43,27 +43,27 @@ pub enum ServerSecurity {
     PlainText,
 }
 
-/// What both kinds of sockets share.
+/// Options common to ROUTER and DEALER sockets.
 #[derive(Debug, Clone)]
 pub struct SocketOptions {
     /// The name in logs, events and metrics.
     pub name: String,
-    /// The queue of messages that came in. When it is full the socket is not read, which slows the senders; those who
-    /// hear nothing for their `heartbeat_timeout` because of that end the connection.
+    /// Limits of the inbound queue. When it is full, reading pauses, which slows the senders. A sender that
+    /// then receives nothing for its `heartbeat_timeout` disconnects.
     pub inbound: Limits,
-    /// The queue to each peer. When it is full, senders wait.
+    /// Limits of each peer's outbound queue. When it is full, senders wait.
     pub outbound: Limits,
-    /// The most bytes of a message. A single frame above it ends the connection that sent it.
+    /// Maximum message size, in bytes. A peer that sends a single larger frame is disconnected.
     pub max_message: usize,
-    /// The most frames of a message, without the routing id.
+    /// Maximum number of frames per message, excluding the routing ID.
     pub max_frames: usize,
-    /// Messages that libzmq itself holds for a peer, in each direction, beside the queues.
+    /// Messages that libzmq itself buffers per peer and direction, in addition to the queues.
     pub high_water_mark: i32,
-    /// Time between signs of life on a silent connection. Also its resolution is no better than 0.1 s.
+    /// Heartbeat interval on an idle connection. The resolution is 0.1 s at best.
     pub heartbeat: Duration,
-    /// Silence after which a connection is closed.
+    /// A connection that stays silent for this long is closed.
     pub heartbeat_timeout: Duration,
-    /// Timeout of a handshake.
+    /// Handshake timeout.
     pub handshake: Duration,
 }
 
@@ -99,48 +99,48 @@ impl SocketOptions {
     }
 }
 
-/// A ROUTER: listens, knows its peers apart, sends to each by name.
+/// Options for a ROUTER, which listens and addresses each peer by its routing ID.
 ///
-/// Mandatory routing is on: what cannot be routed is reported. A routing id that is in use is taken over by a newer
-/// connection only without CURVE, where it proves nothing and a restarted client must not be locked out; with
-/// CURVE the first keeps it, so that nobody is sent what was meant for another.
+/// Mandatory routing is on, so unroutable messages are reported. Without CURVE, a new connection takes over a
+/// routing ID that is in use: the ID proves nothing, and a restarted client must not be locked out. With
+/// CURVE the first connection keeps it, so that no peer receives another's messages.
 #[derive(Debug, Clone)]
 pub struct RouterOptions {
-    /// `tcp://IP:PORT`, `tcp://[IPv6]:PORT`, `ipc://PATH`; `*` or 0 as the port takes a free one.
+    /// `tcp://IP:PORT`, `tcp://[IPv6]:PORT` or `ipc://PATH`. Port `*` or 0 picks a free port.
     pub endpoint: String,
-    /// Who may connect.
+    /// Encryption and client authentication.
     pub security: Security,
-    /// The rest.
+    /// Limits and timeouts.
     pub socket: SocketOptions,
 }
 
 impl RouterOptions {
-    /// With the defaults: 10,000 messages or 16 MiB in each queue, messages of 4 MiB, signs of life each 0.5 s.
+    /// Uses the defaults: 10,000 messages or 16 MiB per queue, 4 MiB per message, a heartbeat every 0.5 s.
     pub fn new(name: impl Into<String>, endpoint: impl Into<String>, security: Security) -> Self {
         Self { endpoint: endpoint.into(), security, socket: SocketOptions::new(name) }
     }
 }
 
-/// A DEALER: connects to one address, and again whenever the connection ends.
+/// Options for a DEALER, which connects to one address and reconnects automatically.
 ///
-/// It gives libzmq messages only while a connection is up (`IMMEDIATE`): otherwise they wait in our queue, where
-/// they are counted, and what the connection before did not deliver never arrives late at the next.
+/// Messages are handed to libzmq only while a connection is up (`IMMEDIATE`). Otherwise they wait in our
+/// queue, where they are counted. Messages lost with one connection never arrive late on the next.
 #[derive(Debug, Clone)]
 pub struct DealerOptions {
     /// `tcp://HOST:PORT`, `tcp://[IPv6]:PORT`, `ipc://PATH`.
     pub endpoint: String,
-    /// What is required of the server.
+    /// Encryption and server authentication.
     pub security: ServerSecurity,
-    /// First wait before it connects again; it doubles.
+    /// Initial reconnect delay; doubles with each attempt.
     pub reconnect: Duration,
-    /// Longest wait before it connects again.
+    /// Maximum reconnect delay.
     pub reconnect_max: Duration,
-    /// The rest.
+    /// Limits and timeouts.
     pub socket: SocketOptions,
 }
 
 impl DealerOptions {
-    /// With the defaults of [`RouterOptions::new`], connecting again after 50 ms up to 2 s.
+    /// Uses the defaults of [`RouterOptions::new`], and a reconnect delay from 50 ms to 2 s.
     pub fn new(name: impl Into<String>, endpoint: impl Into<String>, security: ServerSecurity) -> Self {
         Self {
             endpoint: endpoint.into(),

@@ -17,7 +17,7 @@ use crate::wake::Signal;
 pub(crate) struct Outgoing {
     pub(crate) to: PeerId,
     pub(crate) messages: VecDeque<Multipart>,
-    /// Gets the outcome, if the sender requested it; then it is a single message.
+    /// Receives the outcome, if the sender asked for it. Set only for a single message.
     pub(crate) reply: Option<oneshot::Sender<Result<(), SendError>>>,
 }
 
@@ -47,12 +47,12 @@ pub(crate) struct Outbox {
 #[derive(Debug, Default)]
 struct OutboxState {
     closed: bool,
-    /// What the owner has not fetched yet, of all lanes, in order.
+    /// Messages from all lanes that the owner has not fetched yet, in order.
     intake: Vec<Outgoing>,
     lanes: HashMap<PeerId, Lane>,
 }
 
-/// What a peer's messages take, from the sender's call until libzmq took them.
+/// The capacity that one peer's messages use, from the send call until libzmq accepts them.
 #[derive(Debug, Default)]
 struct Lane {
     used: Limits,
@@ -60,7 +60,7 @@ struct Lane {
 }
 
 impl Limits {
-    /// Adds messages from the front while they stay within `limits`; how many.
+    /// Reserves capacity for leading messages while they fit within `limits`. Returns how many fit.
     fn take(&mut self, messages: &VecDeque<Multipart>, limits: Self) -> usize {
         let before = self.messages;
         for message in messages {
@@ -77,13 +77,13 @@ impl Limits {
 /// Senders that wait for capacity, first come, first served.
 #[derive(Debug, Default)]
 struct Waiters {
-    /// Held by the sender that is next.
+    /// Held by the sender at the front of the queue.
     front: tokio::sync::Mutex<()>,
     freed: Notify,
     waiting: AtomicUsize,
 }
 
-/// Counts a waiting sender until it is dropped, also when its future is cancelled.
+/// Counts a sender as waiting until dropped, even if its future is cancelled.
 struct Waiter(Arc<Waiters>);
 
 impl Drop for Waiter {
@@ -92,7 +92,7 @@ impl Drop for Waiter {
     }
 }
 
-/// What a lane gets back.
+/// Capacity to return to a lane.
 #[derive(Debug)]
 pub(crate) struct Freed {
     pub(crate) to: PeerId,
@@ -108,7 +108,7 @@ impl Outbox {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Refuses what no socket of these options ever sends.
+    /// Rejects a message that is empty or exceeds the socket's limits.
     pub(crate) fn check(&self, message: &Multipart) -> Result<(), SendError> {
         if message.is_empty() {
             return Err(SendError::Empty);
@@ -120,7 +120,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// Takes as many from the front as there is capacity for, without waiting. Returns whether it took all.
+    /// Queues as many leading messages as fit, without waiting. Returns whether all did.
     pub(crate) fn offer(&self, item: &mut Outgoing) -> Result<bool, SendError> {
         self.offer_as(item, false)
     }
@@ -132,12 +132,12 @@ impl Outbox {
             if *closed {
                 return Err(SendError::Closed);
             }
-            // Most sends go to a peer that has a lane, and then its name need not be copied.
+            // The lane usually exists, so avoid cloning the peer ID.
             let lane = match lanes.get_mut(&item.to) {
                 Some(lane) => lane,
                 None => lanes.entry(item.to.clone()).or_default(),
             };
-            // Those who already wait come first.
+            // Senders that are already waiting go first.
             if !is_next && lane.waiters.waiting.load(Relaxed) > 0 {
                 return Ok(false);
             }
@@ -156,7 +156,7 @@ impl Outbox {
         Ok(item.messages.is_empty())
     }
 
-    /// Takes all, waiting for capacity. What was not taken when the future is dropped is not sent.
+    /// Queues all messages, waiting for capacity. If the future is dropped, the rest are not sent.
     pub(crate) async fn put(&self, mut item: Outgoing) -> Result<(), SendError> {
         if self.offer(&mut item)? {
             return Ok(());
@@ -175,12 +175,12 @@ impl Outbox {
         Ok(())
     }
 
-    /// What came since the last call, for the owner; `into` is empty.
+    /// Moves newly queued messages into `into`, which must be empty. Called by the owner.
     pub(crate) fn fetch(&self, into: &mut Vec<Outgoing>) {
         std::mem::swap(&mut self.lock().intake, into);
     }
 
-    /// Gives lanes their capacity back.
+    /// Returns capacity to the lanes.
     pub(crate) fn free(&self, freed: &mut Vec<Freed>) {
         if freed.is_empty() {
             return;
@@ -198,11 +198,11 @@ impl Outbox {
         }
     }
 
-    /// From now on no message is accepted; waiting senders get an error.
+    /// Stops accepting messages; waiting senders get an error.
     pub(crate) fn close(&self) {
         let mut state = self.lock();
         state.closed = true;
-        // Each one that is woken lets the next one go, which looks before it waits.
+        // Waking one is enough: it unblocks the next, which checks for the close before waiting.
         state.lanes.values().for_each(|lane| lane.waiters.freed.notify_one());
     }
 }

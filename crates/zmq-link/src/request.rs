@@ -1,7 +1,8 @@
-//! Requests and answers in the form of REQ and REP, for peers that use those sockets.
+//! Request-reply messaging, compatible with peers that use REQ and REP sockets.
 //!
-//! On the wire a request is an envelope, an empty frame, and the body. A ROUTER speaks to REQ sockets and a DEALER to
-//! REP sockets that way, without their lockstep: a lost answer blocks nobody, and one slow request no other.
+//! On the wire, a request is an envelope, an empty frame and the body. This lets a ROUTER talk to REQ sockets
+//! and a DEALER to REP sockets without their lockstep: neither a lost reply nor a slow request blocks other
+//! requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +14,10 @@ use crate::error::{RequestError, SendError};
 use crate::message::{Multipart, Peer};
 use crate::router::{Router, RouterSender};
 
-/// The most frames that an envelope may have.
+/// Maximum number of frames in an envelope.
 const ENVELOPE: usize = 8;
 
-/// Takes requests, as a REP socket does.
+/// Receives requests, like a REP socket.
 #[derive(Debug)]
 pub struct Responder {
     router: Router,
@@ -27,14 +28,14 @@ pub struct Responder {
 pub struct Request {
     /// The peer that sent it.
     pub from: Arc<Peer>,
-    /// The frames behind the envelope.
+    /// The frames after the envelope.
     pub body: Vec<Bytes>,
     envelope: Vec<Bytes>,
     sender: RouterSender,
 }
 
 impl Responder {
-    /// Takes requests from this socket.
+    /// Receives requests on this socket.
     pub fn new(router: Router) -> Self {
         Self { router }
     }
@@ -49,8 +50,8 @@ impl Responder {
         self.router
     }
 
-    /// The next request; `None` when the socket was closed. A message without an envelope is none and is passed
-    /// over, as REP does. Safe to cancel.
+    /// Receives the next request; `None` once the socket is closed. Like REP, skips messages without an
+    /// envelope. Cancel-safe.
     pub async fn recv(&mut self) -> Option<Request> {
         loop {
             let incoming = self.router.recv().await?;
@@ -64,11 +65,11 @@ impl Responder {
 }
 
 impl Request {
-    /// Answers it; the outcome is that of [`RouterSender::deliver`].
+    /// Sends the reply with [`RouterSender::deliver`].
     ///
     /// # Errors
     ///
-    /// When the requester has gone, or the answer is too large.
+    /// The requester has disconnected, or the reply is too large.
     pub async fn answer(self, body: impl IntoIterator<Item = impl Into<Bytes>>) -> Result<(), SendError> {
         let mut message: Multipart = self.envelope.into_iter().collect();
         message.push(Bytes::new());
@@ -77,7 +78,7 @@ impl Request {
     }
 }
 
-/// Everything up to the first empty frame, and what follows it.
+/// Splits a message at its first empty frame into envelope and body.
 fn open_envelope(message: Multipart) -> Option<(Vec<Bytes>, Vec<Bytes>)> {
     let empty = message.iter().take(ENVELOPE + 1).position(|frame| frame.is_empty())?;
     let mut envelope: Vec<Bytes> = message.into_frames().collect();
@@ -86,7 +87,7 @@ fn open_envelope(message: Multipart) -> Option<(Vec<Bytes>, Vec<Bytes>)> {
     Some((envelope, body))
 }
 
-/// Sends requests, as a REQ socket does, but matches each answer to its request.
+/// Sends requests like a REQ socket, but matches each reply to its request.
 #[derive(Debug)]
 pub struct Requester {
     dealer: Dealer,
@@ -109,11 +110,11 @@ impl Requester {
         self.dealer
     }
 
-    /// Sends a request and waits for its answer. Answers to earlier requests are ignored.
+    /// Sends a request and waits for its reply. Replies to earlier requests are ignored.
     ///
     /// # Errors
     ///
-    /// [`RequestError::TimedOut`] after `limit`, the wait for a connection included.
+    /// [`RequestError::TimedOut`] after `limit`, which includes the wait for a connection.
     pub async fn request(
         &mut self,
         body: impl IntoIterator<Item = impl Into<Bytes>>,

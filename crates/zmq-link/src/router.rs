@@ -13,7 +13,8 @@ use crate::key::KeyPair;
 use crate::message::{Incoming, Multipart, PeerId};
 use crate::owner::CloseReport;
 
-/// A listening socket that knows its peers apart. Closed on drop, without waiting, unless senders are left.
+/// A listening socket that addresses each peer by its routing ID. Dropping it closes it without waiting,
+/// unless senders remain.
 #[derive(Debug)]
 pub struct Router {
     sender: RouterSender,
@@ -41,66 +42,68 @@ impl Router {
         self.sender.clone()
     }
 
-    /// The next message; `None` when the socket was closed and all was read. Safe to cancel.
+    /// Receives the next message; `None` once the socket is closed and drained. Cancel-safe.
     pub async fn recv(&mut self) -> Option<Incoming> {
         self.inbound.recv().await
     }
 
-    /// Waits for messages and appends what is there; 0 when no more will come. Safe to cancel.
+    /// Waits for messages, appends those available and returns their number; 0 once closed and drained.
+    /// Cancel-safe.
     pub async fn recv_many(&mut self, into: &mut Vec<Incoming>) -> usize {
         self.inbound.recv_many(into).await
     }
 
-    /// The next message if it is there already.
+    /// Receives the next message without waiting.
     pub fn try_recv(&mut self) -> Option<Incoming> {
         self.inbound.try_recv()
     }
 
-    /// Listens with another key pair. The listener closes and opens again on the same address; connections of
-    /// the old key end, and their clients have to know the new public key to come back.
+    /// Switches to another key pair by rebinding the same address. Existing connections close, and their
+    /// clients need the new public key to reconnect.
     ///
     /// # Errors
     ///
-    /// When it cannot listen on the address again within 2 s. No client can connect then; another call tries again.
+    /// The address cannot be rebound within 2 s. No client can connect until another call succeeds.
     pub async fn rebind(&self, key: KeyPair) -> Result<(), LinkError> {
         self.sender.0.rebind(key).await
     }
 
-    /// Takes no more messages, sends what is queued within `linger`, and closes.
-    /// `None` when the link was closed before.
+    /// Stops accepting messages, flushes the queue for up to `linger`, and closes. Returns `None` if the link
+    /// was already closed.
     pub async fn close(self, linger: Duration) -> Option<CloseReport> {
         self.sender.0.close(linger).await
     }
 
-    /// What happens to the socket from now on. A reader that falls 1024 events behind learns how many it missed.
+    /// Subscribes to the socket's events. A receiver that lags by 1024 events is told how many it missed.
     pub fn events(&self) -> broadcast::Receiver<Event> {
         self.sender.events()
     }
 
-    /// What was counted so far.
+    /// A snapshot of the socket's counters.
     pub fn counters(&self) -> Snapshot {
         self.sender.counters()
     }
 }
 
 impl RouterSender {
-    /// Queues a message, waiting for capacity in this peer's queue, in the order of the calls. When it turns out that
-    /// the peer is not connected, that is counted and reported as an event; [`RouterSender::deliver`] tells the caller.
+    /// Queues a message, waiting for capacity in this peer's queue. Messages keep call order. If the peer
+    /// turns out not to be connected, the loss is counted and reported as an event; use
+    /// [`RouterSender::deliver`] to get it as an error.
     ///
     /// # Errors
     ///
-    /// At once for a message that exceeds the limits, and when the socket is closed. A future that is dropped while
-    /// it waits has sent nothing.
+    /// Fails immediately if the message exceeds the limits or the socket is closed. Dropping the future while
+    /// it waits sends nothing.
     pub async fn send(&self, to: &PeerId, message: Multipart) -> Result<(), SendError> {
         self.0.send(to, message).await
     }
 
-    /// Queues several messages to one peer, for less than the sum of single ones.
+    /// Queues several messages to one peer; cheaper than sending them one by one.
     ///
     /// # Errors
     ///
-    /// As [`RouterSender::send`]; when one message exceeds the limits, none is sent. A future that is dropped while
-    /// it waits may have queued the first ones.
+    /// Same as [`RouterSender::send`]; if any message exceeds the limits, none is sent. Dropping the future
+    /// while it waits may leave the first ones queued.
     pub async fn send_all(
         &self,
         to: &PeerId,
@@ -113,13 +116,13 @@ impl RouterSender {
     ///
     /// # Errors
     ///
-    /// Gives the message back, with [`SendError::Full`] when the queue is full.
+    /// Returns the message to the caller, with [`SendError::Full`] if the queue is full.
     pub fn try_send(&self, to: &PeerId, message: Multipart) -> Result<(), Refused> {
         self.0.try_send(to, message)
     }
 
-    /// Queues a message and waits until libzmq took it for a connected peer, or until that is known to fail. It is
-    /// no acknowledgement: a connection that ends takes along what it had not delivered.
+    /// Queues a message and waits until libzmq has accepted it for a connected peer, or that has failed. This
+    /// is not an acknowledgement: messages in flight are lost if the connection closes.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! What the handles of a socket and its owner share.
+//! State shared by a socket's handles and its owner.
 
 use std::sync::Arc;
 
@@ -11,10 +11,11 @@ use crate::options::SocketOptions;
 use crate::outbox::Outbox;
 use crate::wake::Signal;
 
-/// Most events that wait for a slow reader; beyond these it learns how many it missed.
+/// Maximum number of events buffered for a slow subscriber; beyond it, the subscriber is told how many it
+/// missed.
 const EVENTS: usize = 1024;
 
-/// One socket.
+/// The queues, counters and event channel of one socket.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) name: Arc<str>,
@@ -46,7 +47,7 @@ impl Shared {
     }
 
     pub(crate) fn publish(&self, peer: Option<String>, kind: EventKind) {
-        // Without a subscriber, the log and the counters have it.
+        // Having no subscriber is fine: the event is also logged and counted.
         let _ = self.events.send(Event { socket: Arc::clone(&self.name), peer, kind });
     }
 }

@@ -1,4 +1,4 @@
-//! Waking a thread out of its poll, and the owner of a socket for its work.
+//! Wake-ups: an eventfd for a polling thread, and a signal for the owner task.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -42,7 +42,7 @@ impl Signal {
         Self { raised: AtomicBool::new(false), waker, counters: Counters::default() }
     }
 
-    /// To be called after the work was made visible.
+    /// Call after publishing the work.
     pub(crate) fn raise(&self) {
         if !self.raised.swap(true, SeqCst) {
             self.waker.notify_one();
@@ -53,7 +53,7 @@ impl Signal {
         self.raised.load(SeqCst)
     }
 
-    /// To be called before checking for work.
+    /// Call before checking for work.
     pub(crate) fn lower(&self) {
         self.raised.store(false, SeqCst);
     }

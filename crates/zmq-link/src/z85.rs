@@ -1,11 +1,11 @@
 //! Z85 (ZeroMQ RFC 32) for keys: 32 bytes as 40 printable characters.
 //!
-//! The binding's decoder takes any character for a digit and leaks its input, which may be a secret.
+//! The binding's decoder accepts any character as a digit and leaks its input, which may be a secret.
 
 const DIGITS: &[u8; 85] =
     b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ.-:+=^!/*?&<>()[]{}@%$#";
 
-/// The text of a key.
+/// Encodes a key.
 pub(crate) fn encode(key: &[u8; 32]) -> String {
     let mut text = String::with_capacity(40);
     for chunk in key.as_chunks::<4>().0 {
@@ -17,7 +17,7 @@ pub(crate) fn encode(key: &[u8; 32]) -> String {
     text
 }
 
-/// The key of a text; `None` when it is no 40 characters of Z85.
+/// Decodes a key; `None` unless `text` is 40 characters of valid Z85.
 pub(crate) fn decode(text: &str) -> Option<[u8; 32]> {
     let text: &[u8; 40] = text.as_bytes().try_into().ok()?;
     let mut key = [0; 32];

@@ -1,4 +1,4 @@
-//! The ZAP handler (ZeroMQ RFC 27): libzmq asks it about each CURVE handshake of the link.
+//! The ZAP handler (ZeroMQ RFC 27), which authorizes each CURVE handshake on the link.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -14,12 +14,12 @@ use crate::wake::Waker;
 const ENDPOINT: &str = "inproc://zeromq.zap.01";
 /// Version, request id, domain, address, routing id, mechanism, credentials.
 const REQUEST_FRAMES: usize = 7;
-/// Denials kept until the socket's monitor reports the failed handshake.
+/// Maximum number of denials kept until the monitor reports their failed handshakes.
 const DENIALS: usize = 256;
-/// The Z85 text of a key, with which a user id begins.
+/// Length of the Z85 key that starts a user ID.
 const KEY_TEXT: usize = 40;
 
-/// The thread, and the sockets it decides for.
+/// The ZAP thread, and the sockets it serves.
 #[derive(Debug)]
 pub(crate) struct Zap {
     domains: Arc<Domains>,
@@ -30,7 +30,7 @@ pub(crate) struct Zap {
 type Domains = Mutex<HashMap<String, Arc<Domain>>>;
 
 impl Zap {
-    /// Bound before this returns, so that no handshake comes before it.
+    /// Starts the handler. It is bound on return, so no handshake can precede it.
     pub(crate) fn start(context: &zmq::Context) -> io::Result<Self> {
         let socket = context.socket(zmq::REP)?;
         socket.set_linger(0)?;
@@ -56,7 +56,7 @@ impl Drop for Zap {
     fn drop(&mut self) {
         self.stop.wake();
         if let Some(thread) = self.thread.take() {
-            // It cannot panic, and if it did, there is nothing left for it to do.
+            // The thread cannot panic, and there would be nothing to do if it had.
             let _ = thread.join();
         }
     }
@@ -76,14 +76,14 @@ fn serve(socket: &zmq::Socket, domains: &Domains, stop: &Waker) {
         }
         while let Ok(request) = socket.recv_multipart(zmq::DONTWAIT) {
             let answer = answer(&request, domains);
-            // By reference: the binding frees a vector that it was given as if it had another size. Fails only when the
-            // asking end has gone.
+            // Send by reference: the binding frees an owned vector with the wrong size. Fails only if the
+            // requester is gone.
             let _ = socket.send_multipart(answer.iter().map(|frame| &frame[..]), zmq::DONTWAIT);
         }
     }
 }
 
-/// Everything that is not allowed is denied, a request that cannot be read included.
+/// Builds the reply. Denies by default, including for malformed requests.
 fn answer(request: &[Vec<u8>], domains: &Domains) -> [Vec<u8>; 6] {
     let request_id = request.get(1).cloned().unwrap_or_default();
     let user_id = decide(request, domains);
@@ -102,14 +102,14 @@ fn decide(request: &[Vec<u8>], domains: &Domains) -> Option<String> {
     domain.decide(&request[5], &request[6], &String::from_utf8_lossy(&request[3]))
 }
 
-/// A key that was refused, and the address it came from.
+/// A rejected key, and the address it came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Denial {
     pub(crate) key: Option<KeyId>,
     pub(crate) address: String,
 }
 
-/// A listening CURVE socket, as the ZAP thread knows it.
+/// The ZAP thread's view of a listening CURVE socket.
 #[derive(Debug)]
 pub(crate) struct Domain {
     pub(crate) allowed: Authenticator,
@@ -122,7 +122,7 @@ impl Domain {
         Self { allowed, shared, denials: Mutex::default() }
     }
 
-    /// Decides on a handshake: the user id that its messages will carry, or `None`.
+    /// Authorizes a handshake. Returns the user ID that its messages will carry, or `None` to deny it.
     pub(crate) fn decide(&self, mechanism: &[u8], credentials: &[u8], address: &str) -> Option<String> {
         let key = <[u8; 32]>::try_from(credentials).ok().filter(|_| mechanism == b"CURVE");
         let key = key.map(PublicKey::from_bytes);
@@ -139,13 +139,13 @@ impl Domain {
         None
     }
 
-    /// The oldest denial that was not fetched yet.
+    /// Takes the oldest denial.
     pub(crate) fn next_denial(&self) -> Option<Denial> {
         self.denials.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
     }
 }
 
-/// The key and the name of a user id that [`Domain::decide`] made.
+/// Splits a user ID from [`Domain::decide`] into its key and name.
 pub(crate) fn parse_user_id(user_id: &str) -> Option<(PublicKey, &str)> {
     let (key, name) = user_id.split_at_checked(KEY_TEXT)?;
     Some((key.parse().ok()?, name))

@@ -15,14 +15,14 @@ use crate::owner::driver::{Driver, NextService};
 use crate::owner::open;
 use crate::owner::pending::{CloseReport, Closing, Rebinding};
 
-/// libzmq gives a socket up when its linger time is over; a little later it must be gone.
+/// Extra time to wait, after the linger period, for libzmq to dispose of a socket.
 const GRACE: Duration = Duration::from_millis(500);
-/// The old listener closes in libzmq's own thread, a moment after it was told to.
+/// Timeout for a rebind: libzmq closes the old listener asynchronously.
 const REBIND_WITHIN: Duration = Duration::from_secs(2);
 const REBIND_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Driver {
-    /// Stops taking messages and sends what is there within `linger`.
+    /// Stops accepting messages and flushes the queue for up to `linger`.
     pub(super) fn close(&mut self, linger: Duration, reply: Option<oneshot::Sender<CloseReport>>) {
         let deadline = Instant::now() + linger;
         self.shared.outbox.close();
@@ -38,7 +38,7 @@ impl Driver {
         self.closing.as_ref().is_some_and(|closing| closing.done)
     }
 
-    /// Continues the close, or the change of key.
+    /// Advances a pending close or key change.
     pub(super) fn advance_close(&mut self, now: Instant, stopped: bool) -> NextService {
         let rebinding = self.try_rebind(now);
         let Some(closing) = &self.closing else { return rebinding };
@@ -53,7 +53,7 @@ impl Driver {
         if !stopped && now < deadline + GRACE {
             return NextService { again: false, by: Some(deadline + GRACE) };
         }
-        // libzmq ends a socket early only when nothing is left to write.
+        // libzmq closes a socket before the deadline only if it has written everything.
         self.finish(stopped && now < deadline);
         NextService::default()
     }
@@ -64,7 +64,7 @@ impl Driver {
         self.shared.inbox.close();
         many(&self.shared.counters().unread_at_close, unread);
         let Some(socket) = self.socket.take() else { return };
-        // At least a moment, so that a socket with nothing left to write can be told from one that was cut off.
+        // A non-zero linger lets us tell a flushed socket from one that was cut off.
         let linger = i32::try_from(linger.as_millis()).unwrap_or(i32::MAX);
         if let Err(error) = socket.set_linger(linger) {
             tracing::debug!(socket = &*self.shared.name, %error, "cannot set the linger time");
@@ -86,7 +86,7 @@ impl Driver {
         let CloseReport { unsent, unsent_bytes, unread, flushed } = report;
         let socket = &*self.shared.name;
         if !flushed {
-            // Of a socket that is closed without waiting nothing else is known, and often nothing was missed.
+            // Debug only: this is normal when closing without linger, and often nothing was lost.
             tracing::debug!(socket, unread, "closed before libzmq confirmed the flush");
         }
         if unsent > 0 {
@@ -98,14 +98,14 @@ impl Driver {
         }
     }
 
-    /// Listens with another pair: the listener goes, and one with the new pair takes its place.
+    /// Starts replacing the listener with one that uses `key`.
     pub(super) fn rebind(&mut self, key: &KeyPair, reply: oneshot::Sender<Result<(), LinkError>>) {
         let outcome = match &mut self.socket {
             None => Err(LinkError::Closed),
             Some(_) if self.closing.is_some() || self.rebinding.is_some() => Err(LinkError::Closed),
             Some(socket) => open::change_key(socket, &self.options, key).and_then(|()| {
                 match ffi::unbind(socket, &self.endpoint) {
-                    // Not bound: the rebind before this one failed.
+                    // NotFound is fine: the previous rebind failed, so nothing is bound.
                     Err(error) if error.kind() != io::ErrorKind::NotFound => Err(LinkError::Endpoint {
                         socket: self.options.name.clone(),
                         doing: "stop listening on",

@@ -1,4 +1,4 @@
-//! One socket of the owner: what comes in, what goes out, how it ends.
+//! Drives one socket for the owner: receives, sends and closes.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -22,50 +22,50 @@ use crate::owner::reconnect::Reconnector;
 use crate::owner::sender_auth::SenderAuth;
 use crate::shared::Shared;
 
-/// Most messages read in one go, so that the other sockets are served too.
+/// Maximum number of messages read at once, so that other sockets are not starved.
 const BATCH: usize = 512;
-/// How long a ROUTER may miss that a peer has capacity again. libzmq's sign of it is noticed at once but for a rare race.
+/// Retry interval for a ROUTER's blocked peers, in case a rare race loses libzmq's capacity notification.
 const RETRY_BLOCKED_AFTER: Duration = Duration::from_millis(5);
 
-/// When the owner has to service a socket again.
+/// When the owner must service a socket again.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct NextService {
-    /// It has more to do at once.
+    /// There is more work right now.
     pub(super) again: bool,
     /// No later than this.
     pub(super) by: Option<Instant>,
 }
 
-/// A socket and all that is on its way through it.
+/// A socket and its in-flight messages.
 pub(super) struct Driver {
     pub(super) id: u64,
     pub(super) shared: Arc<Shared>,
     pub(super) options: SocketOptions,
     pub(super) readiness: Readiness,
-    /// `None` once it was closed and only its end is awaited.
+    /// `None` after the close, while waiting for libzmq to dispose of it.
     pub(super) socket: Option<Socket>,
     pub(super) monitor: Monitor,
     pub(super) endpoint: String,
     pub(super) side: Side,
-    /// Whether libzmq is given messages: always on a ROUTER, on a DEALER while its connection is up.
+    /// Whether messages can be handed to libzmq: always on a ROUTER, and on a DEALER while it is connected.
     pub(super) is_up: bool,
     /// On a DEALER, the sender of all messages.
     pub(super) server: Arc<Peer>,
-    /// Per peer, what libzmq had no capacity for yet.
+    /// Messages that libzmq could not accept yet, per peer.
     pub(super) waiting: HashMap<PeerId, VecDeque<Outgoing>>,
     pub(super) closing: Option<Closing>,
     pub(super) rebinding: Option<Rebinding>,
-    /// What was received last.
+    /// Receive buffer, holding the latest frame.
     pub(super) frame: Message,
     pub(super) scratch: Scratch,
     pub(super) log_throttle: LogThrottle<LogKind>,
 }
 
-/// Which end of connections the socket is.
+/// Whether the socket listens or connects.
 pub(super) enum Side {
-    /// A ROUTER, with the check of its senders.
+    /// A ROUTER, with its sender authentication.
     Listens(SenderAuth),
-    /// A DEALER, with what reconnects it.
+    /// A DEALER, with its reconnect logic.
     Connects(Box<Reconnector>),
 }
 
@@ -76,7 +76,7 @@ pub(super) enum LogKind {
     Discarded(PeerId),
 }
 
-/// Buffers that keep their memory from pass to pass.
+/// Buffers reused across passes.
 #[derive(Default)]
 pub(super) struct Scratch {
     intake: Vec<Outgoing>,
@@ -91,7 +91,7 @@ enum Attempt {
     Taken,
     /// There is no capacity.
     Later,
-    /// The connection ended between two frames; the next one gets the message whole.
+    /// The connection closed mid-message; the whole message is resent on the next one.
     CutOff,
     Unreachable,
 }
@@ -106,14 +106,14 @@ fn attempt(socket: &mut Socket, to: Option<&PeerId>, message: &Multipart) -> Att
     }
     let last = message.len() - 1;
     for (index, frame) in message.iter().enumerate() {
-        // Copied: when libzmq has no capacity, the message is still ours.
+        // libzmq copies the frame, so we still have the message if it has no capacity.
         if ffi::send(socket, frame, index < last).is_ok() {
             continue;
         }
         if index == 0 {
             return Attempt::Later;
         }
-        // libzmq drops the rest of the message, but has to be given it, up to the last frame.
+        // libzmq discards the rest of the message, but must still be given every remaining frame.
         for (rest, frame) in message.iter().enumerate().skip(index + 1) {
             let _ = ffi::send(socket, frame, rest < last);
         }
@@ -123,7 +123,8 @@ fn attempt(socket: &mut Socket, to: Option<&PeerId>, message: &Multipart) -> Att
 }
 
 impl Driver {
-    /// Moves all messages and events that can be moved now. Also says whether libzmq is done with a closed socket.
+    /// Processes all messages and events that are ready. Also returns whether libzmq is done with a closed
+    /// socket.
     pub(super) fn service(&mut self, now: Instant) -> (NextService, bool) {
         self.shared.signal.lower();
         let report = self.monitor.poll();
@@ -132,11 +133,11 @@ impl Driver {
         }
         let mut next = NextService { again: report.more, by: None };
         if self.socket.is_some() {
-            // Deliver what came before a connection ended before its end is published.
+            // Deliver a connection's messages before publishing its disconnect.
             while self.receive() && report.connection.is_some() {}
             self.monitor.publish();
             self.send();
-            // The last look at the socket before a sleep: whatever libzmq signals after it ends the sleep.
+            // This must be the last socket call before sleeping: any later signal from libzmq wakes us.
             next.again |= self.can_go_on();
             next.by = match &mut self.side {
                 Side::Listens(_) => (!self.waiting.is_empty()).then_some(now + RETRY_BLOCKED_AFTER),
@@ -158,13 +159,13 @@ impl Driver {
             return false;
         };
         let reads = events.contains(zmq::POLLIN) && self.shared.inbox.capacity().messages > 0;
-        // A ROUTER says that it can write when any peer has capacity, which need not be the one that waits.
+        // A ROUTER is writable when any peer has capacity, not necessarily the blocked one.
         let writes =
             events.contains(zmq::POLLOUT) && !self.waiting.is_empty() && !self.routes() && self.is_up;
         reads || writes
     }
 
-    /// Takes messages in; whether there may be more.
+    /// Receives a batch of messages. Returns whether there may be more.
     fn receive(&mut self) -> bool {
         let capacity = self.shared.inbox.capacity();
         let most = capacity.messages.min(BATCH);
@@ -202,7 +203,7 @@ impl Driver {
         if let Side::Listens(senders) = &mut self.side {
             let id = PeerId::new(frame);
             more = frame.get_more();
-            // The rest of a message that has begun is always there.
+            // Messages arrive atomically, so the remaining frames are always ready.
             if more {
                 socket.recv(frame, zmq::DONTWAIT).ok()?;
             }
@@ -266,7 +267,7 @@ impl Driver {
         self.report_undelivered();
     }
 
-    /// Gives messages to libzmq; `false` when there is no capacity and some have to wait.
+    /// Hands messages to libzmq; `false` if it ran out of capacity and some must wait.
     fn send_item(&mut self, item: &mut Outgoing) -> bool {
         let routes = self.routes();
         let mut used = Limits::default();
@@ -327,7 +328,7 @@ impl Driver {
         }
     }
 
-    /// Drops what was not sent. Returns how many messages and bytes.
+    /// Drops unsent messages. Returns their number and total bytes.
     pub(super) fn give_up(&mut self) -> (usize, usize) {
         self.shared.outbox.fetch(&mut self.scratch.intake);
         let queued = self.waiting.drain().flat_map(|(_, queue)| queue);

@@ -34,7 +34,7 @@ use crate::options::{DealerOptions, RouterOptions, Security, ServerSecurity, Soc
 use crate::shared::Shared;
 use crate::zap::{Domain, Zap};
 
-/// A socket that was opened: its number, its shared part, its address.
+/// A newly opened socket: its ID, shared state and address.
 #[derive(Debug)]
 pub(crate) struct Opened {
     pub(crate) id: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Opened {
     pub(crate) endpoint: String,
 }
 
-/// Per socket, by name, how it ended.
+/// Each socket's name and close report.
 pub(crate) type Reports = Vec<(Arc<str>, CloseReport)>;
 
 /// A command from a handle to the owner.
@@ -77,7 +77,7 @@ impl CommandQueue {
         }
     }
 
-    /// `false` when the owner has ended; then the command and with it its way of answering are dropped.
+    /// Returns `false` if the owner has exited, dropping the command and its reply channel.
     pub(crate) fn push(&self, command: Command) -> bool {
         let mut commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(commands) = commands.as_mut() else { return false };
@@ -106,7 +106,7 @@ pub(crate) struct Owner {
     context: Context,
     zap: Zap,
     drivers: Vec<Driver>,
-    /// When to service each driver; `None`: when its signal or its descriptors say so.
+    /// When to service each driver; `None` means only when it is signalled.
     due: HashMap<u64, Option<Instant>>,
     next_id: u64,
     ending: bool,
@@ -131,7 +131,7 @@ impl Owner {
         }
     }
 
-    /// Runs until all is closed. Dropping what is left then waits for nothing.
+    /// Runs until all sockets are closed, so that the final drop has no messages to wait for.
     pub(crate) async fn run(mut self) {
         loop {
             for command in self.commands.fetch() {
@@ -153,9 +153,10 @@ impl Owner {
         for (name, mut report) in self.expected.drain(..) {
             self.reports.extend(report.try_recv().ok().map(|report| (name, report)));
         }
-        // The ZAP thread and the context go before the reports are sent: then no descriptor and no port is held.
+        // Drop the ZAP thread and the context before sending the reports, so that all descriptors and ports
+        // are free by then.
         let (reports, replies) = (std::mem::take(&mut self.reports), std::mem::take(&mut self.replies));
-        // They wait for threads of libzmq.
+        // Dropping them blocks on libzmq's threads.
         let _ = tokio::task::spawn_blocking(move || drop(self)).await;
         for reply in replies {
             // The caller may have stopped waiting.
@@ -287,7 +288,7 @@ impl Owner {
         )
     }
 
-    /// A number for one more socket. None is used twice: what failed to open goes in libzmq's own time.
+    /// Allocates a socket ID. IDs are never reused, because libzmq cleans up a failed open asynchronously.
     fn new_id(&mut self, options: &SocketOptions) -> Result<u64, LinkError> {
         if self.ending {
             return Err(LinkError::Closed);

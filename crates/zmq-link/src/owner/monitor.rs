@@ -14,7 +14,8 @@ use crate::log_throttle::LogThrottle;
 use crate::shared::Shared;
 use crate::zap::Domain;
 
-/// The events that [`ConnectionTracker`] needs. Not BIND_FAILED: writing that event spoils the error that bind returns.
+/// The events that [`ConnectionTracker`] needs. Excludes BIND_FAILED: emitting it clobbers the error that
+/// bind returns.
 const MONITORED_EVENTS: u32 = ffi::ZMQ_EVENT_ACCEPTED
     | ffi::ZMQ_EVENT_ACCEPT_FAILED
     | ffi::ZMQ_EVENT_CONNECTED
@@ -25,7 +26,7 @@ const MONITORED_EVENTS: u32 = ffi::ZMQ_EVENT_ACCEPTED
     | ffi::ZMQ_EVENT_HANDSHAKE_FAILED_PROTOCOL
     | ffi::ZMQ_EVENT_HANDSHAKE_SUCCEEDED
     | ffi::ZMQ_EVENT_MONITOR_STOPPED;
-/// Most events per poll, so that messages are served too.
+/// Maximum number of events per poll, so that messages are not starved.
 const PORTION: usize = 256;
 
 /// The monitor of one socket.
@@ -36,20 +37,20 @@ pub(super) struct Monitor {
     log_throttle: LogThrottle<(&'static str, String)>,
     /// Our own key, for the log; none without CURVE.
     own_key: Option<KeyId>,
-    /// On a listening CURVE socket.
+    /// Set on a listening CURVE socket.
     domain: Option<Arc<Domain>>,
-    /// On a connecting socket: where to.
+    /// The server's endpoint, on a connecting socket.
     server: Option<String>,
-    /// Events to publish once the messages that came before them were received.
+    /// Events held back until the messages that preceded them have been received.
     pending: Vec<(Option<String>, EventKind)>,
 }
 
 /// Result of polling the monitor.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct MonitorReport {
-    /// There is more.
+    /// More events may be waiting.
     pub(super) more: bool,
-    /// The socket is gone, with all that it had to send.
+    /// libzmq has disposed of the socket and its send queue.
     pub(super) stopped: bool,
     /// The connection's newest state, if it changed.
     pub(super) connection: Option<ConnectionState>,
@@ -60,9 +61,9 @@ pub(super) struct MonitorReport {
 pub(super) enum ConnectionState {
     /// The handshake is done.
     Up,
-    /// libzmq connects, or will try again by itself.
+    /// libzmq is connecting, or will retry automatically.
     Connecting,
-    /// It has ended.
+    /// The connection has closed.
     Down,
 }
 
@@ -76,7 +77,7 @@ impl Monitor {
         let endpoint = format!("inproc://monitor-{number}");
         watched.monitor(&endpoint, i32::try_from(MONITORED_EVENTS).unwrap_or(i32::MAX))?;
         let socket = context.socket(zmq::PAIR)?;
-        // libzmq's own thread writes events and would wait for capacity, and with it every connection.
+        // No high-water mark: libzmq's I/O thread would block on a full queue and stall every connection.
         socket.set_rcvhwm(0)?;
         socket.set_linger(0)?;
         socket.connect(&endpoint)?;
@@ -110,7 +111,7 @@ impl Monitor {
         &self.socket
     }
 
-    /// Reads the events that are there, up to a portion.
+    /// Reads up to one portion of pending events.
     pub(super) fn poll(&mut self) -> MonitorReport {
         let mut connection = None;
         for _ in 0..PORTION {
@@ -141,7 +142,7 @@ impl Monitor {
         MonitorReport { more: true, stopped: false, connection }
     }
 
-    /// Reports the connections that ended with their listener as disconnected.
+    /// Reports the connections that were closed with their listener as disconnected.
     pub(super) fn all_ended(&mut self) {
         for peer in self.tracker.all_ended() {
             self.record(peer, EventKind::Disconnected);
@@ -159,14 +160,14 @@ impl Monitor {
         self.pending.drain(..).for_each(|(peer, kind)| self.shared.publish(peer, kind));
     }
 
-    /// The next event: a frame of 2 + 4 bytes in the machine's order, and one with an address.
+    /// Reads the next event: a frame of 2 + 4 bytes in native byte order, then an address frame.
     fn next(&self) -> Option<MonitorEvent> {
         let frame = self.socket.recv_msg(zmq::DONTWAIT).ok()?;
         let (event, value) = frame.split_first_chunk::<2>()?;
         let event = u32::from(u16::from_ne_bytes(*event));
         let value = i32::from_ne_bytes(*value.first_chunk::<4>()?);
         if frame.get_more() {
-            // The address is that of the endpoint, which is known.
+            // Skip the address: it is the endpoint, which we already know.
             let _ = self.socket.recv_msg(zmq::DONTWAIT);
         }
         Some(MonitorEvent { event, value })
@@ -190,7 +191,7 @@ impl Monitor {
     fn log(&mut self, peer: Option<&str>, kind: &EventKind) {
         let listening = self.server.is_none();
         let (label, text) = describe(kind, listening);
-        // By host: a client that comes again does so from another port each time.
+        // Throttle by host: a reconnecting client uses a new port each time.
         let host = match peer {
             Some(peer) if listening => peer.rsplit_once(':').map_or(peer, |(host, _)| host),
             other => other.unwrap_or_default(),
@@ -214,7 +215,7 @@ impl Monitor {
     }
 }
 
-/// The kind of line, and its text.
+/// Returns the throttling key and the log message for an event.
 fn describe(kind: &EventKind, listening: bool) -> (&'static str, String) {
     use HandshakeFailure::{Auth, MechanismMismatch, NoDetail, Protocol, WrongServerKey};
     match kind {

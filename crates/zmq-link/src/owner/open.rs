@@ -1,4 +1,4 @@
-//! Sockets with all their settings.
+//! Creates, configures, binds and connects libzmq sockets.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -11,24 +11,23 @@ use crate::ffi;
 use crate::key::KeyPair;
 use crate::options::{DealerOptions, RouterOptions, Security, ServerSecurity, SocketOptions};
 
-/// TCP's own signs of life, for what heartbeats cannot see: a connection that never finished its handshake.
+/// TCP keepalive covers what heartbeats cannot: a connection that never finished its handshake.
 const KEEPALIVE_IDLE_S: i32 = 30;
 const KEEPALIVE_INTERVAL_S: i32 = 5;
 const KEEPALIVE_COUNT: i32 = 3;
 
-/// The other end counts it in milliseconds, in 16 bits: a longer one would be a short one there. 0 stands for none.
+/// The peer stores the heartbeat TTL as 16-bit milliseconds, so a longer one would wrap. 0 disables it.
 const LONGEST_TTL: i32 = 65_500;
-/// Less than half of that, so that one sign of life may be late.
+/// Less than half the longest TTL, so that one heartbeat may be late.
 const LONGEST_HEARTBEAT: i32 = 30_000;
 
-/// Signs of life as libzmq can keep them: their interval, the silence after which we end a connection, and that after
-/// which the other end does.
+/// Heartbeat settings within libzmq's limits: the interval, our timeout, and the peer's timeout (TTL).
 fn heartbeats(options: &SocketOptions) -> (i32, i32, i32) {
     let (interval, silence) = (millis(options.heartbeat), millis(options.heartbeat_timeout));
     (interval.min(LONGEST_HEARTBEAT), silence, if silence > LONGEST_TTL { 0 } else { silence })
 }
 
-/// Sets options and names the one that is refused.
+/// Sets socket options, naming the option in any error.
 struct Setting<'a>(&'a SocketOptions);
 
 impl Setting<'_> {
@@ -53,7 +52,7 @@ impl Setting<'_> {
         let (interval, silence, ttl) = heartbeats(options);
         done("HEARTBEAT_IVL", socket.set_heartbeat_ivl(interval))?;
         done("HEARTBEAT_TIMEOUT", socket.set_heartbeat_timeout(silence))?;
-        // What the other end is told to do when we fall silent.
+        // Tells the peer when to disconnect if we fall silent.
         done("HEARTBEAT_TTL", socket.set_heartbeat_ttl(ttl))?;
         done("TCP_KEEPALIVE", socket.set_tcp_keepalive(1))?;
         done("TCP_KEEPALIVE_IDLE", socket.set_tcp_keepalive_idle(KEEPALIVE_IDLE_S))?;
@@ -67,13 +66,13 @@ impl Setting<'_> {
     }
 }
 
-/// With IPv6 on, libzmq would call 127.0.0.1 `[::ffff:127.0.0.1]`, in its answers and in logs.
+/// With IPv6 on, libzmq would report 127.0.0.1 as `[::ffff:127.0.0.1]`, which would also show up in logs.
 fn is_ipv4(endpoint: &str) -> bool {
     let host = endpoint.strip_prefix("tcp://").and_then(|rest| rest.rsplit_once(':'));
     host.is_some_and(|(host, _)| host.parse::<Ipv4Addr>().is_ok())
 }
 
-/// libzmq takes a larger port for another one.
+/// Rejects ports above 65535, which libzmq would silently turn into another port.
 fn check_port(endpoint: &str) -> io::Result<()> {
     let port = endpoint.strip_prefix("tcp://").and_then(|rest| rest.rsplit_once(':')).map(|(_, port)| port);
     if port.is_some_and(|port| port != "*" && port.parse::<u16>().is_err()) {
@@ -86,14 +85,15 @@ fn millis(time: Duration) -> i32 {
     i32::try_from(time.as_millis()).unwrap_or(i32::MAX).max(1)
 }
 
-/// A ROUTER that is not bound yet. `domain` is what the ZAP thread knows it by.
+/// Creates an unbound ROUTER. `domain` identifies it to the ZAP thread.
 pub(super) fn router(context: &Context, options: &RouterOptions, domain: &str) -> Result<Socket, LinkError> {
     let setting = Setting(&options.socket);
     let mut socket = context.socket(zmq::ROUTER).map_err(|error| setting.refused("ROUTER", error.into()))?;
     setting.common(&socket, &options.endpoint)?;
     setting.done("ROUTER_MANDATORY", socket.set_router_mandatory(true))?;
-    // When two connections use one routing id: without CURVE the newer one gets it, so that a restarted client is not
-    // locked out. With CURVE the older one keeps it, so that no client receives another's messages.
+    // When two connections use one routing ID: without CURVE the newer one gets it, so that a restarted
+    // client is not locked out. With CURVE the older one keeps it, so that no client receives another's
+    // messages.
     let plain = matches!(options.security, Security::PlainText);
     setting.done("ROUTER_HANDOVER", socket.set_router_handover(plain))?;
     if let Security::Curve { key, .. } = &options.security {
@@ -118,12 +118,12 @@ pub(super) fn bind(socket: &mut Socket, name: &str, endpoint: &str) -> Result<St
     bound.map_err(|_| failed(io::ErrorKind::InvalidData.into()))
 }
 
-/// Gives a listening socket another pair, for the connections of its next bind.
+/// Sets a new key pair on a listening socket. It takes effect with the next bind.
 pub(super) fn change_key(socket: &Socket, options: &SocketOptions, key: &KeyPair) -> Result<(), LinkError> {
     Setting(options).pair(socket, key)
 }
 
-/// A DEALER that is not connected yet.
+/// Creates an unconnected DEALER.
 pub(super) fn dealer(context: &Context, options: &DealerOptions) -> Result<Socket, LinkError> {
     let setting = Setting(&options.socket);
     let socket = context.socket(zmq::DEALER).map_err(|error| setting.refused("DEALER", error.into()))?;

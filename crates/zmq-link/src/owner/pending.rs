@@ -1,4 +1,4 @@
-//! What a socket remembers of a close or a change of key while that is under way.
+//! State of a close or key change in progress.
 
 use std::time::Instant;
 
@@ -11,11 +11,12 @@ use crate::error::LinkError;
 pub struct CloseReport {
     /// Messages that never left the queue.
     pub unsent: usize,
-    /// Their bytes.
+    /// Their total size, in bytes.
     pub unsent_bytes: usize,
-    /// Messages that came in and had not been read.
+    /// Inbound messages that had not been read.
     pub unread: usize,
-    /// Whether all that libzmq had taken was written to its connections in time. Not whether it was received.
+    /// Whether libzmq wrote out everything it had accepted in time. This does not mean that the peer received
+    /// it.
     pub flushed: bool,
 }
 
@@ -27,7 +28,7 @@ pub(super) struct Closing {
     pub(super) done: bool,
 }
 
-/// A socket that changes its key.
+/// A key change in progress.
 pub(super) struct Rebinding {
     pub(super) deadline: Instant,
     pub(super) reply: oneshot::Sender<Result<(), LinkError>>,

@@ -1,4 +1,4 @@
-//! The descriptors by which libzmq signals that a socket or its monitor has events.
+//! Polls the descriptors on which libzmq signals events for a socket or its monitor.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -19,7 +19,8 @@ impl Readiness {
         Ok(Self([ffi::watch(socket)?, ffi::watch(monitor.socket())?]))
     }
 
-    /// Whether libzmq has signalled since the last call. It signals once; then it has to be read until nothing is left.
+    /// Whether libzmq has signalled since the last call. Signals are edge-triggered, so the caller must then
+    /// drain the socket.
     pub(super) fn poll(&self, context: &mut Context<'_>) -> bool {
         let is_ready = |fd: &AsyncFd<OwnedFd>| match fd.poll_read_ready(context) {
             Poll::Ready(Ok(mut ready)) => {
@@ -28,7 +29,7 @@ impl Readiness {
             }
             Poll::Ready(Err(_)) | Poll::Pending => false,
         };
-        // Both, so that both wake this task the next time.
+        // Poll both, so that both are registered to wake this task.
         self.0.iter().map(is_ready).fold(false, |one, other| one | other)
     }
 }

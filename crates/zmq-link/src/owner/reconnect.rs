@@ -1,7 +1,7 @@
 //! Reconnects a DEALER where libzmq gives up.
 //!
-//! libzmq connects again after a connection broke, but never after the other end refused the key or broke the
-//! protocol. A refused key can become an allowed one, so the DEALER is connected again, after growing pauses.
+//! libzmq reconnects after a broken connection, but never after a rejected key or a protocol error. A
+//! rejected key may be allowed later, so we reconnect with exponential back-off.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use crate::options::DealerOptions;
 use crate::owner::monitor::ConnectionState;
 use crate::owner::open;
 
-/// libzmq says within this time that it will try again by itself.
+/// Minimum delay: if libzmq is going to retry, it says so within this time.
 const SHORTEST: Duration = Duration::from_millis(100);
 
 /// Reconnects one DEALER.
@@ -31,7 +31,7 @@ impl Reconnector {
         Self { backoff: Backoff::new(first, longest), at: None, options }
     }
 
-    /// Takes in the connection's new state, if any, and reconnects when it is time. Returns when to poll again.
+    /// Records the connection's new state, if any, and reconnects when due. Returns when to poll again.
     pub(super) fn poll(
         &mut self,
         socket: &mut Socket,
@@ -41,7 +41,7 @@ impl Reconnector {
         self.on_state(state, now);
         if self.at.is_some_and(|at| at <= now) {
             self.at = None;
-            // Fails when libzmq has forgotten it already.
+            // Fails if libzmq has already dropped the endpoint.
             let _ = socket.disconnect(&self.options.endpoint);
             if let Err(error) = open::connect(socket, &self.options) {
                 tracing::warn!(socket = self.options.socket.name, %error, "cannot reconnect yet, retrying");

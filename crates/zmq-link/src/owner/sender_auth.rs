@@ -1,4 +1,5 @@
-//! Finds out who sent a message, and under CURVE whether that key may still connect. Cached for speed.
+//! Identifies the sender of a message and, under CURVE, checks that its key is still allowed. Results are
+//! cached.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,24 +10,24 @@ use crate::auth::Authenticator;
 use crate::message::{Peer, PeerId};
 use crate::zap::parse_user_id;
 
-/// Number of senders in the cache. When it is full, it is emptied.
+/// Maximum number of cached senders. A full cache is cleared.
 const CACHE_SIZE: usize = 4096;
 
 /// The senders of one socket.
 pub(super) struct SenderAuth {
     known: HashMap<PeerId, KnownSender>,
-    /// On a listening CURVE socket.
+    /// Set on a listening CURVE socket.
     allowed: Option<Authenticator>,
-    /// Without CURVE, addresses are looked up once in each batch.
+    /// The current batch number. Without CURVE, addresses are looked up once per batch.
     batch: u64,
-    /// Without CURVE, the sender of the message before, in the same batch.
+    /// Without CURVE, the sender of the previous message in this batch.
     last: Option<Arc<Peer>>,
 }
 
 struct KnownSender {
     peer: Arc<Peer>,
     user_id: String,
-    /// Under CURVE the authenticator's generation, else the batch.
+    /// When it was last checked: the authenticator's generation under CURVE, else the batch number.
     checked: u64,
     allowed: bool,
 }
@@ -41,10 +42,10 @@ impl SenderAuth {
         self.last = None;
     }
 
-    /// The sender of the message whose first frame this is; `Err` when its key may not connect any more.
+    /// The sender of the message that starts with `frame`; `Err` if its key is no longer allowed.
     ///
-    /// A routing id can pass from one connection to another at any time. So under CURVE the name comes from what
-    /// libzmq attached to this very message at its connection's handshake, never from the routing id.
+    /// A routing ID can move to another connection at any time. Under CURVE the name therefore comes from the
+    /// handshake metadata that libzmq attaches to each message, never from the routing ID.
     pub(super) fn sender(&mut self, id: PeerId, frame: &mut Message) -> Result<Arc<Peer>, PeerId> {
         let Some(allowed) = &self.allowed else {
             if let Some(last) = self.last.as_ref().filter(|last| last.id == id) {

@@ -1,4 +1,4 @@
-//! How sockets and links end.
+//! Closing sockets and links.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::harness::*;
 async fn what_is_queued_is_sent_before_the_end() {
     let (here, there) = (link(), link());
     let (mut listens, mut dials) = (plain_router(), plain_dealer(""));
-    // TCP answers a heartbeat to a closed socket with a reset, and drops what that socket has still to send.
+    // A heartbeat sent to a closed socket triggers a TCP reset, which discards that socket's unsent data.
     (listens.socket.heartbeat, dials.socket.heartbeat) = (LIMIT, LIMIT);
     let mut router = there.router(listens).await.unwrap();
     dials.endpoint = router.endpoint().to_owned();
@@ -34,7 +34,7 @@ async fn unsent_messages_are_reported_at_close() {
     for n in 0..7 {
         sender.send(numbered(n, 100)).await.unwrap();
     }
-    // In this order: the last message is queued before the end begins.
+    // Biased, so that the last message is queued before the close starts.
     let (outcome, report) = tokio::join!(
         biased;
         sender.deliver(numbered(7, 100)),

@@ -1,4 +1,4 @@
-//! Who comes in, what is said about those who do not, and who speaks in whose name.
+//! CURVE authentication: allowed keys, reporting of rejected ones, and impersonation.
 
 use std::sync::{Arc, Mutex};
 
@@ -42,7 +42,7 @@ async fn one_key_pair_for_all_nodes_works() {
     assert_eq!(next(&mut router).await.from.name.as_deref(), Some("all"));
 }
 
-/// What the test's thread and the owner threads log.
+/// Captures the log of the test thread and the owner threads.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -66,7 +66,7 @@ impl<'a> MakeWriter<'a> for Log {
 }
 
 impl Log {
-    /// For the whole process: each test has its own.
+    /// Installs a global subscriber; each test runs in its own process.
     fn start() -> Self {
         let log = Self::default();
         tracing_subscriber::fmt().with_writer(log.clone()).with_ansi(false).init();
@@ -99,7 +99,7 @@ async fn unknown_key_is_refused_and_reported_on_both_sides() {
     assert_eq!(failure.kind, EventKind::HandshakeFailed(HandshakeFailure::Auth { key: None }));
     assert_eq!(failure.peer.as_deref(), Some(router.endpoint()));
 
-    // It tries again and again: counted each time, logged once.
+    // The dealer keeps retrying: each attempt is counted, but only one is logged.
     eventually("more tries", LIMIT, async || (router.counters().zap_denied >= 5).then_some(())).await;
     eventually("their counts", LIMIT, async || (dealer.counters().handshake_failed_auth >= 5).then_some(()))
         .await;
@@ -129,7 +129,7 @@ async fn wrong_server_key_is_refused_and_reported_on_both_sides() {
     let mut here = dealer.events();
     dealer.sender().send(text("hello")).await.unwrap();
     let failed = |kind: &EventKind| matches!(kind, EventKind::HandshakeFailed(_));
-    // Over loopback the connection may be gone before its address can be read; not every time.
+    // Over loopback the connection sometimes closes before its address can be read, so retry.
     loop {
         let failure = event("the server's event with an address", &mut there, failed).await;
         assert_eq!(failure.kind, EventKind::HandshakeFailed(HandshakeFailure::WrongServerKey));
@@ -191,7 +191,7 @@ async fn keys_are_added_and_removed_while_connections_are_up() {
     with_old.sender().send(text("3")).await.unwrap();
     assert_eq!(next(&mut router).await.from.key, Some(old.public()));
 
-    // The old key goes: its connection stands, but nothing that it brings is taken in.
+    // Remove the old key: its connection stays open, but its messages are discarded.
     allowed.replace([(new.public(), "n2")]).unwrap();
     with_old.sender().deliver(text("4")).await.unwrap();
     let discarded =

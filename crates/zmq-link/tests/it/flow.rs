@@ -1,4 +1,4 @@
-//! Order, completeness, and who waits for whom.
+//! Ordering, completeness and back-pressure.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -98,7 +98,7 @@ async fn a_lost_answer_is_not_taken_for_the_next_one() {
     assert_eq!(&answer[0][..], b"second");
 }
 
-/// Small queues everywhere, so that a stop is felt at once.
+/// Small queues everywhere, so that back-pressure starts at once.
 fn small() -> Limits {
     Limits { messages: 100, bytes: 1 << 20 }
 }
@@ -129,12 +129,12 @@ async fn stopped_reader_causes_back_pressure_without_loss() {
     let (stuck, grown) = eventually("the sender to wait", LIMIT, async || {
         let (before, resident) = (sent.load(SeqCst), resident_bytes());
         tokio::time::sleep(Duration::from_millis(300)).await;
-        // A thread that has no processor for a while looks the same, but for the pause at the router.
+        // Also require a pause at the router: a sender starved of CPU would otherwise look blocked.
         let waits = sent.load(SeqCst) == before && router.counters().inbound_paused > 0;
         waits.then(|| (before, resident_bytes().saturating_sub(resident)))
     })
     .await;
-    // Our queues, libzmq's in both directions, and what the kernel holds for a TCP connection.
+    // Our queues, libzmq's on both ends, and the kernel's TCP buffers.
     assert!(stuck < 10_000, "{stuck} messages of 4 KiB were taken while nobody read");
     assert!(grown < 8 << 20, "memory grows while nobody reads");
     let full = dealer.sender().try_send(numbered(0, 8)).unwrap_err();
@@ -161,7 +161,7 @@ async fn a_peer_that_does_not_read_delays_no_other() {
     options.socket.max_message = 64 << 10;
     options.socket.high_water_mark = 10;
     let (router, stuck, to_stuck) = connected(&link, options).await;
-    // Another link: a client whose thread reads nothing, since its own queue is full.
+    // The first client stops reading once its own queue is full; add a second one.
     let mut router = router;
     let mut other = link.dealer(plain_dealer(router.endpoint())).await.unwrap();
     other.sender().send(text("hello")).await.unwrap();
@@ -198,7 +198,7 @@ async fn waiting_senders_are_served_in_order_and_a_cancelled_one_sends_nothing()
     for n in 2..6_u64 {
         let sender = dealer.sender();
         let mut wait = Box::pin(async move { sender.send(numbered(n, 8)).await });
-        // The first look puts it in the line.
+        // The first poll adds it to the wait queue.
         assert!(poll_fn(|context| Poll::Ready(wait.as_mut().poll(context).is_pending())).await);
         waits.push(tokio::spawn(wait));
     }
@@ -229,7 +229,7 @@ async fn frames_of_all_sizes_arrive_as_they_were_sent() {
         dealer.sender().send(frames.iter().cloned().collect()).await.unwrap();
         let there = next(&mut router).await.message;
         assert!(there.iter().eq(&frames));
-        // Back as the frames that came in.
+        // Send the received frames back.
         let back: Multipart = there.into_frames().collect();
         router.sender().send(&to, back).await.unwrap();
         let back = within("the echo", dealer.recv()).await.unwrap().message;

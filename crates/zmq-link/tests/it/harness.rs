@@ -1,4 +1,4 @@
-//! What the tests share: links, pairs of sockets, numbered messages, waiting for events.
+//! Shared test helpers: links, socket pairs, numbered messages and waiting for events.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use zmq_link::{
     Router, RouterOptions, Security, ServerSecurity, SocketOptions,
 };
 
-/// The bound on every wait for something that comes at once on an idle machine.
+/// Timeout for anything that is immediate on an idle machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 
 pub(crate) const ANY_PORT: &str = "tcp://127.0.0.1:*";
@@ -29,12 +29,12 @@ pub(crate) fn plain_dealer(endpoint: &str) -> DealerOptions {
     options
 }
 
-/// A socket that is not read gives no sign of life, and a busy machine takes its time.
+/// A socket that is not being read answers no heartbeats, and a busy machine is slow.
 fn long_heartbeat_timeout(socket: &mut SocketOptions) {
     socket.heartbeat_timeout = LIMIT * 2;
 }
 
-/// A listening socket that lets these keys in, and the key of the server.
+/// Options for a CURVE router that allows these keys, and its authenticator.
 pub(crate) fn curve_router(key: &KeyPair, allowed: &[(&KeyPair, &str)]) -> (RouterOptions, Authenticator) {
     let keys = allowed.iter().map(|(key, name)| (key.public(), *name));
     let allowed = Authenticator::new(keys).unwrap();
@@ -51,7 +51,7 @@ pub(crate) fn curve_dealer(endpoint: &str, key: &KeyPair, server: &KeyPair) -> D
     options
 }
 
-/// A server and a client that have spoken, and the client's address at the server.
+/// A connected server and client, and the client's routing ID.
 pub(crate) async fn connected(link: &Link, options: RouterOptions) -> (Router, Dealer, PeerId) {
     let mut router = link.router(options).await.unwrap();
     let dealer = link.dealer(plain_dealer(router.endpoint())).await.unwrap();
@@ -79,7 +79,7 @@ pub(crate) async fn next(router: &mut Router) -> Incoming {
     within("a message", router.recv()).await.unwrap()
 }
 
-/// Waits for a future with a bound.
+/// Awaits a future with a timeout.
 pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(testkit::scaled(LIMIT), future).await {
         Ok(value) => value,

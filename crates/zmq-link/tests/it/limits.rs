@@ -1,4 +1,4 @@
-//! Sizes and numbers beyond the bounds.
+//! Messages that exceed the size and frame limits.
 
 use zmq_link::{Discard, EventKind, Multipart, SendError};
 

@@ -1,4 +1,4 @@
-//! Peers that are not there, and addresses of all kinds.
+//! Absent peers, and all kinds of addresses.
 
 use zmq_link::{EventKind, Link, LinkError, PeerId, RouterOptions, Security, SendError};
 

@@ -1,4 +1,4 @@
-//! Peers of another make, as processes of their own: pyzmq.
+//! Interoperability with pyzmq peers in separate processes.
 
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
@@ -143,7 +143,7 @@ async fn no_peer_sends_or_receives_under_another_name() {
         (router.counters().connected == 2).then_some(())
     })
     .await;
-    // While n2 is there, its routing id is its own, and what is sent there goes to n2.
+    // While n2 is connected, it keeps its routing ID and receives the messages sent to it.
     let (mut is_received, mut count) = (false, 0);
     while !is_received || count < 50 {
         let incoming = next(&mut router).await;

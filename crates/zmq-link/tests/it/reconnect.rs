@@ -1,4 +1,4 @@
-//! Connections that end, hang and come back.
+//! Disconnects, hangs and reconnects.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -33,7 +33,7 @@ async fn dealer_reconnects_to_restarted_server() {
     }
     eventually("tries to connect", LIMIT, async || (dealer.counters().retried >= 3).then_some(())).await;
     assert_eq!((dealer.counters().connected, dealer.counters().disconnected), (3, 3));
-    // Without a connection the queue takes messages, and nothing is lost with a connection that is not there.
+    // While disconnected, messages wait in the queue and are not lost.
     dealer.sender().send(numbered(9, 8)).await.unwrap();
     assert_eq!(dealer.counters().sent, 3);
     let mut router = there.router(options).await.unwrap();
@@ -74,7 +74,7 @@ async fn silent_connection_is_closed_by_both_ends() {
     faulty.blackhole();
     event("the client's end", &mut events_here, |kind| *kind == EventKind::Disconnected).await;
     event("the server's end", &mut events_there, |kind| *kind == EventKind::Disconnected).await;
-    // libzmq tells the end before it forgets the peer.
+    // libzmq reports the disconnect before it forgets the peer.
     eventually("the peer to be unknown", LIMIT, async || {
         router.sender().deliver(&to, text("x")).await.is_err().then_some(())
     })
