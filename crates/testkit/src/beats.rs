@@ -1,4 +1,4 @@
-//! When which child ran: read from what the children themselves wrote. A child calls [`beat`], a test reads [`Beats`].
+//! Heartbeat files that show when each child process ran. A child calls [`beat`], and a test reads [`Beats`].
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -13,17 +13,17 @@ use crate::wait::eventually;
 
 /// Long enough for anything that is not stuck.
 const SOON: Duration = Duration::from_secs(30);
-/// The variable that names the folder to a child.
+/// Environment variable that gives a child the heartbeat directory.
 pub const FOLDER: &str = "BEATS";
 
-/// Nanoseconds of the clock that leases are counted by.
+/// Nanoseconds on the boot-time clock, which leases also use.
 pub fn now() -> u64 {
     let now = clock_gettime(ClockId::Boottime);
     now.tv_sec.unsigned_abs() * 1_000_000_000 + now.tv_nsec.unsigned_abs()
 }
 
-/// What a child does: one line with the time each 2 ms, in a file of its own in the folder of [`FOLDER`]; never longer than any test.
-/// `token` is that under which it runs.
+/// Runs in a child: every 2 ms, appends a timestamp to its own file in the directory named by [`FOLDER`].
+/// Stops after an hour. `token` is the child's fencing token.
 pub fn beat(token: &str) {
     let folder = std::env::var(FOLDER).unwrap_or_default();
     let path = format!("{folder}/{token}-{}", std::process::id());
@@ -36,36 +36,36 @@ pub fn beat(token: &str) {
     }
 }
 
-/// The time for which one child was seen alive, in nanoseconds of the host's clock.
+/// The period in which one child was seen alive, in nanoseconds on the host's clock.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Life {
-    /// Its first beat.
+    /// Time of its first beat.
     pub first: u64,
-    /// Its latest one.
+    /// Time of its latest beat.
     pub last: u64,
-    /// What it ran under.
+    /// Its fencing token.
     pub token: u64,
-    /// Its process.
+    /// Its process ID.
     pub pid: i32,
 }
 
-/// The folder that the children of one test beat into.
+/// The directory that holds the heartbeat files of one test.
 #[derive(Debug)]
 pub struct Beats(TempDir);
 
 impl Beats {
-    /// An empty one.
+    /// Creates an empty directory.
     #[expect(clippy::new_without_default, reason = "a default value that touches the disk would surprise")]
     pub fn new() -> Self {
         Self(TempDir::new())
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn folder(&self) -> &Path {
         &self.0
     }
 
-    /// Every child's life so far, in order of their beginnings.
+    /// The lifetimes of all children so far, by start time.
     pub fn lives(&self) -> Vec<Life> {
         let files = std::fs::read_dir(&*self.0).expect("the folder is there").filter_map(Result::ok);
         let mut lives: Vec<Life> = files.filter_map(|file| life(&file.path())).collect();
@@ -73,13 +73,13 @@ impl Beats {
         lives
     }
 
-    /// The child that beats after `time`.
+    /// Waits for a child that beats after `time`.
     pub async fn after(&self, time: u64, limit: Duration) -> Life {
         eventually("a child to beat", limit, async || self.lives().into_iter().find(|life| life.last > time))
             .await
     }
 
-    /// The first child that began after `time`.
+    /// Waits for the first child that starts after `time`.
     pub async fn next(&self, time: u64) -> Life {
         eventually("another child to beat", SOON, async || {
             self.lives().into_iter().find(|life| life.first > time)
@@ -87,7 +87,8 @@ impl Beats {
         .await
     }
 
-    /// No two children at a time, and each token is greater than all before; gives how many children there were.
+    /// Asserts that no two children overlapped and that tokens never decreased. Returns the number of
+    /// children.
     pub fn assert_one_at_a_time(&self) -> usize {
         let lives = self.lives();
         for pair in lives.windows(2) {
@@ -98,7 +99,7 @@ impl Beats {
     }
 }
 
-/// Its first and its last whole line; what is between can be long.
+/// Reads only the first and last complete lines, because the file can be long.
 fn life(path: &Path) -> Option<Life> {
     let (token, pid) = path.file_name()?.to_str()?.split_once('-')?;
     let file = File::open(path).ok()?;

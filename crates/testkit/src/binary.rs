@@ -1,14 +1,14 @@
-//! The programs of this workspace, as files to start.
+//! Locates the workspace's binaries, and builds them if needed.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
-/// The path of a program of this workspace, built in the profile of the running test.
+/// The path of a workspace binary, built with the running test's profile.
 ///
-/// A package's own tests have `env!("CARGO_BIN_EXE_name")`; this is for the others. It builds the program
-/// when it is missing or older than its package's sources (a change in a library below it is not noticed: run
-/// the workspace's tests, which build everything first).
+/// For tests in other packages, which cannot use `env!("CARGO_BIN_EXE_name")`. Builds the binary if it is
+/// missing or older than its package's sources. Changes in its dependencies are not detected: run the
+/// workspace's tests, which build everything first.
 pub fn binary(package: &str, name: &str) -> PathBuf {
     let folder = profile_folder();
     let path = folder.join(name);

@@ -1,4 +1,4 @@
-//! A real browser for one test: Chromium without a window, driven by WebDriver's JSON over HTTP.
+//! A real browser for one test: headless Chromium, driven over WebDriver.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,23 +15,23 @@ use crate::raw::Raw;
 use crate::temp::TempDir;
 use crate::wait::eventually;
 
-/// How long anything on a page may take to be there.
+/// Timeout for anything to appear on a page.
 const LIMIT: Duration = Duration::from_secs(60);
-/// How long it may take to start.
+/// Timeout for starting the browser.
 const START: Duration = Duration::from_secs(90);
 /// The key under which WebDriver refers to an element.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 
-/// One Chromium with one page and a profile of its own. It is killed on drop.
+/// A Chromium instance with one page and its own profile. Killed on drop.
 #[derive(Debug)]
 pub struct Browser {
     driver: Driver,
     session: String,
-    // In this order: the browser ends before its files go.
+    // Declared last, so that the browser exits before its profile is removed.
     _profile: TempDir,
 }
 
-/// The program that speaks WebDriver and starts the browser.
+/// The chromedriver process, which starts the browser.
 #[derive(Debug)]
 struct Driver {
     addr: SocketAddr,
@@ -39,24 +39,25 @@ struct Driver {
 }
 
 impl Browser {
-    /// Starts one whose page is 1280 by 900. Panics when the machine has none (Debian: chromium and chromium-driver).
+    /// Starts a browser with a 1280 by 900 window. Panics if Chromium is not installed (Debian: chromium and
+    /// chromium-driver).
     pub async fn start() -> Self {
         let profile = TempDir::new();
         let driver = Driver::start(&profile).await;
-        // As root Chromium runs only without its sandbox; a container's /dev/shm is too small for it.
+        // As root, Chromium runs only without its sandbox; a container's /dev/shm is too small for it.
         let arguments = [
             "--headless=new".to_owned(),
             "--no-sandbox".to_owned(),
             "--disable-dev-shm-usage".to_owned(),
             "--disable-crash-reporter".to_owned(),
-            // It would ask its makers' servers for updates and more: a test talks to nobody outside this host.
+            // Block update checks and the like: tests must not contact other hosts.
             "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1".to_owned(),
             "--window-size=1280,900".to_owned(),
             format!("--user-data-dir={}", profile.display()),
         ];
         let capabilities = json!({ "capabilities": { "alwaysMatch": {
             "browserName": "chrome",
-            // Those of tests are of authorities that nobody knows.
+            // Test certificates come from private CAs.
             "acceptInsecureCerts": true,
             "goog:chromeOptions": { "args": arguments },
             "goog:loggingPrefs": { "browser": "ALL", "performance": "ALL" },
@@ -66,12 +67,12 @@ impl Browser {
         Self { session: session.to_owned(), driver, _profile: profile }
     }
 
-    /// Opens an address and waits until it is loaded.
+    /// Opens a URL and waits for the page to load.
     pub async fn open(&self, url: &str) {
         self.must("POST", "/url", json!({ "url": url })).await;
     }
 
-    /// Makes the page so large, with the colours that the user is said to prefer: `light` or `dark`.
+    /// Sets the viewport size and the preferred colour scheme: `light` or `dark`.
     pub async fn look(&self, width: u32, height: u32, scheme: &str) {
         let size = json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600 });
         self.devtools("Emulation.setDeviceMetricsOverride", size).await;
@@ -79,12 +80,12 @@ impl Browser {
         self.devtools("Emulation.setEmulatedMedia", features).await;
     }
 
-    /// Runs a script in the page and gives what it returns.
+    /// Runs a script in the page and returns its result.
     pub async fn run(&self, script: &str) -> Value {
         self.must("POST", "/execute/sync", json!({ "script": script, "args": [] })).await
     }
 
-    /// Waits until there is an element for this selector and a user can click it, and does.
+    /// Waits until an element that matches `selector` is clickable, and clicks it.
     pub async fn click(&self, selector: &str) {
         let what = format!("{selector} to take a click");
         eventually(what, LIMIT, async || {
@@ -94,21 +95,21 @@ impl Browser {
         .await;
     }
 
-    /// The text of the first such element as a user sees it; `None` when there is none.
+    /// The visible text of the first matching element; `None` if nothing matches.
     pub async fn text(&self, selector: &str) -> Option<String> {
         let element = self.find(selector).await?;
         let text = self.command("GET", &format!("/element/{element}/text"), Value::Null).await.ok()?;
         text.as_str().map(str::to_owned)
     }
 
-    /// Waits until a user sees `expected` in such an element, and gives all its text.
+    /// Waits until the matching element shows `expected`, and returns its full text.
     pub async fn sees(&self, selector: &str, expected: &str) -> String {
         let what = format!("{selector} to show {expected:?}");
         eventually(what, LIMIT, async || self.text(selector).await.filter(|text| text.contains(expected)))
             .await
     }
 
-    /// Waits until there is no such element that a user can see.
+    /// Waits until no matching element is visible.
     pub async fn sees_no(&self, selector: &str) {
         let script = format!(
             "return [...document.querySelectorAll({})].some(it => it.checkVisibility())",
@@ -120,7 +121,7 @@ impl Browser {
         .await;
     }
 
-    /// Types into such a field, after what is in it.
+    /// Types into the matching field, appending to its content.
     pub async fn type_into(&self, selector: &str, text: &str) {
         let what = format!("{selector} to take {text:?}");
         eventually(what, LIMIT, async || {
@@ -131,7 +132,7 @@ impl Browser {
         .await;
     }
 
-    /// Presses and lets go keys, wherever the focus is: `Tab`, `Enter`, `Escape`, `Space`, or a character.
+    /// Presses and releases a key on the focused element: `Tab`, `Enter`, `Escape`, `Space`, or a character.
     pub async fn press(&self, key: &str) {
         let key = match key {
             "Tab" => "\u{e004}",
@@ -145,13 +146,13 @@ impl Browser {
         self.must("POST", "/actions", keyboard).await;
     }
 
-    /// What the console said since the last call, refusals by the page's policy included.
+    /// Console messages since the last call, including content security policy violations.
     pub async fn console(&self) -> Vec<String> {
         let entries = self.log("browser").await;
         entries.iter().map(|entry| entry["message"].as_str().unwrap_or_default().to_owned()).collect()
     }
 
-    /// The addresses of all requests over the network since the last call.
+    /// The URLs of all network requests since the last call.
     pub async fn requests(&self) -> Vec<String> {
         let entries = self.log("performance").await;
         let messages = entries.iter().filter_map(|entry| entry["message"].as_str());
@@ -159,11 +160,11 @@ impl Browser {
         let sent = parsed.filter(|event| event["message"]["method"] == "Network.requestWillBeSent");
         let urls =
             sent.filter_map(|event| event["message"]["params"]["request"]["url"].as_str().map(str::to_owned));
-        // A new browser shows pages of its own.
+        // Skip the internal pages that a new browser opens.
         urls.filter(|url| url.starts_with("http") || url.starts_with("ws")).collect()
     }
 
-    /// The page as a PNG, in Base64.
+    /// A screenshot as a Base64-encoded PNG.
     pub async fn picture(&self) -> String {
         let picture = self.must("GET", "/screenshot", Value::Null).await;
         picture.as_str().unwrap_or_default().to_owned()
@@ -199,7 +200,7 @@ impl Browser {
 }
 
 impl Driver {
-    /// What it and the browser would leave behind when killed goes to `temporary`.
+    /// Starts chromedriver. It and the browser keep their temporary files in `temporary`.
     async fn start(temporary: &Path) -> Self {
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let port = format!("--port={}", addr.port());
@@ -213,7 +214,7 @@ impl Driver {
         driver
     }
 
-    /// Starts the browser, which takes its time on a busy machine.
+    /// Starts the browser, which can be slow on a busy machine.
     async fn session(&self, capabilities: &str) -> Value {
         let mut raw = Raw::connect(self.addr).await;
         let head = format!(
@@ -232,15 +233,16 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        // Killed, it cannot end the browser, whose own processes would still write to the profile as it is removed.
+        // A killed chromedriver cannot stop the browser, which would keep writing to the profile during its
+        // removal.
         for process in descendants(self.process.pid().cast_signed()).into_iter().filter_map(Pid::from_raw) {
-            // Listed a moment ago: its id cannot have come round to another process.
+            // The PID was listed just now, so it cannot have been reused.
             let _ = kill_process(process, Signal::KILL);
         }
     }
 }
 
-/// All processes below this one, parents before their children.
+/// All descendants of `pid`, parents before their children.
 fn descendants(pid: i32) -> Vec<i32> {
     let mut found = vec![pid];
     let mut looked = 0;

@@ -10,24 +10,24 @@ use crate::process::{Process, Program};
 use crate::temp::TempDir;
 use crate::wait::eventually;
 
-/// One `consul` server agent on free ports, alone in its datacenter, with data of its own that a restart keeps.
+/// A single-node `consul` server on free ports. Its data survives a restart.
 #[derive(Debug)]
 pub struct ConsulServer {
     addr: SocketAddr,
     process: Process,
     folder: TempDir,
-    /// With access lists: requests without a token see nothing.
+    /// Whether ACLs are on, so that requests without a token see nothing.
     hidden: bool,
 }
 
 impl ConsulServer {
-    /// Starts it and waits until it has a leader. Panics when there is no `consul`: neither in PATH nor where
+    /// Starts the server and waits until it has a leader. Panics if `consul` is neither in PATH nor where
     /// `scripts/test` puts it.
     pub async fn start() -> Self {
         Self::with("").await
     }
 
-    /// The same with more configuration, in Consul's own language; it is merged with what is set here.
+    /// Like `start`, with extra HCL configuration merged into the defaults.
     pub async fn with(configuration: &str) -> Self {
         let folder = TempDir::new();
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
@@ -42,7 +42,7 @@ impl ConsulServer {
              datacenter = \"test\""
         );
         let files = [folder.write("own.hcl", own), folder.write("more.hcl", configuration)];
-        // It logs on stdout.
+        // Consul logs to stdout.
         let process = Program::new("/bin/sh")
             .name("consul")
             .args(["-c", "exec \"$0\" \"$@\" >&2"])
@@ -69,7 +69,7 @@ impl ConsulServer {
         server
     }
 
-    /// Where its HTTP API listens, also while it is down.
+    /// The HTTP API address; valid even while the server is down.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
@@ -79,18 +79,18 @@ impl ConsulServer {
         format!("consul://{}", self.addr)
     }
 
-    /// The process, to be killed, stopped and continued.
+    /// The process, for killing, suspending and resuming it.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process
     }
 
-    /// Starts it again on the same port with the same data, killed first if it runs.
+    /// Restarts the server with the same port and data, killing it first if needed.
     pub async fn restart(&mut self) {
         self.process.restart();
         self.answers().await;
     }
 
-    /// Starts it again on the same port without its data.
+    /// Restarts the server on the same port with its data wiped.
     pub async fn restart_empty(&mut self) {
         self.process.kill9();
         std::fs::remove_dir_all(self.folder.join("data")).expect("Consul's data can be removed");
@@ -98,7 +98,7 @@ impl ConsulServer {
     }
 
     async fn answers(&self) {
-        // Once the leader is known, its own node still has to appear: sessions are made on it.
+        // After the election, also wait for the node to be registered: sessions need it.
         eventually("Consul to have a leader and its node", Duration::from_secs(30), async || {
             let answer = http::ask("GET", "/v1/health/node/one").try_of(self.addr).await.ok()?;
             let led = answer.header("x-consul-knownleader") == Some("true");
@@ -108,11 +108,11 @@ impl ConsulServer {
     }
 }
 
-/// From PATH, or from `target/tools`.
+/// Finds `consul` in PATH or `target/tools`.
 fn program() -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let fetched = std::env::current_exe().ok().and_then(|own| {
-        // A test is target/PROFILE/deps/NAME.
+        // A test binary is target/PROFILE/deps/NAME.
         Some(own.ancestors().nth(3)?.join("tools"))
     });
     let found = std::env::split_paths(&path)

@@ -9,7 +9,7 @@ use crate::process::{Process, Program};
 use crate::temp::TempDir;
 use crate::wait::eventually;
 
-/// One `etcd` on free ports, alone in its cluster, with data of its own that a restart keeps.
+/// A single-node `etcd` on free ports. Its data survives a restart.
 #[derive(Debug)]
 pub struct EtcdServer {
     addr: SocketAddr,
@@ -18,7 +18,8 @@ pub struct EtcdServer {
 }
 
 impl EtcdServer {
-    /// Starts it and waits until it answers. Panics when the machine has no `etcd` (Debian: etcd-server).
+    /// Starts the server and waits until it responds. Panics if `etcd` is not installed (Debian:
+    /// etcd-server).
     pub async fn start() -> Self {
         let folder = TempDir::new();
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
@@ -34,7 +35,7 @@ impl EtcdServer {
         server
     }
 
-    /// Where clients connect, also while it is down.
+    /// The client address; valid even while the server is down.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
@@ -44,18 +45,18 @@ impl EtcdServer {
         format!("etcd://{}", self.addr)
     }
 
-    /// The process, to be killed, stopped and continued.
+    /// The process, for killing, suspending and resuming it.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process
     }
 
-    /// Starts it again on the same port with the same data, killed first if it runs.
+    /// Restarts the server with the same port and data, killing it first if needed.
     pub async fn restart(&mut self) {
         self.process.restart();
         self.answers().await;
     }
 
-    /// Starts it again on the same port without its data.
+    /// Restarts the server on the same port with its data wiped.
     pub async fn restart_empty(&mut self) {
         self.process.kill9();
         std::fs::remove_dir_all(self.folder.join("data")).expect("etcd's data can be removed");

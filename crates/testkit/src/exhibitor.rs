@@ -1,4 +1,4 @@
-//! A fake Exhibitor with scripted answers.
+//! A fake Exhibitor with scripted responses.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,7 +17,7 @@ struct Answers {
     requests: u64,
 }
 
-/// An HTTP server on a free port that answers every request with the same list of servers, until it is given another.
+/// An HTTP server on a free port that answers every request with a configurable list of servers.
 #[derive(Debug)]
 pub struct Exhibitor {
     addr: SocketAddr,
@@ -26,7 +26,7 @@ pub struct Exhibitor {
 }
 
 impl Exhibitor {
-    /// One that names these hosts.
+    /// Starts a server that lists these hosts.
     pub fn start(servers: &[&str], port: u16) -> Self {
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let listener = listen(addr).expect("a reserved port can be listened on");
@@ -41,7 +41,7 @@ impl Exhibitor {
         Self { addr, answers, _thread: thread }
     }
 
-    /// Where it listens.
+    /// The listen address.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
@@ -51,12 +51,12 @@ impl Exhibitor {
         format!("exhibitor://{}/exhibitor/v1/cluster/list", self.addr)
     }
 
-    /// Names these hosts from now on.
+    /// Lists these hosts from now on.
     pub fn name(&self, servers: &[&str], port: u16) {
         self.say(200, &list(servers, port));
     }
 
-    /// Answers this from now on.
+    /// Responds with this status and body from now on.
     pub fn say(&self, status: u16, body: &str) {
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         (answers.status, answers.body) = (status, body.to_owned());
@@ -87,6 +87,6 @@ async fn answer(mut stream: TcpStream, answers: Arc<Mutex<Answers>>) {
         let length = body.len();
         format!("HTTP/1.1 {status} Stub\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}")
     };
-    // The client may have gone.
+    // The client may have disconnected.
     let _ = stream.write_all(answer.as_bytes()).await;
 }

@@ -1,12 +1,12 @@
-//! Checks of fuzz targets, run by the ordinary tests.
+//! Runs the fuzz targets' checks as ordinary tests.
 
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 
 use crate::{Rng, seed};
 
-/// Runs `check` on each file of the folder `corpus`, then on 10,000 mutations, the same for the same SEED. `pieces` are
-/// what the check's input is made of. Panics with the input that fails.
+/// Runs `check` on each file in `corpus`, then on 10,000 mutations determined by SEED. `pieces` is a
+/// dictionary of tokens to insert. On failure, the panic shows the input.
 pub fn fuzz(corpus: &Path, pieces: &[&[u8]], check: fn(&[u8])) {
     let mut rng = Rng::new(seed());
     let mut files: Vec<PathBuf> =

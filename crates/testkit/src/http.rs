@@ -7,7 +7,7 @@ use std::time::Duration;
 pub use crate::raw::Response;
 use crate::raw::{LIMIT, Raw};
 
-/// A request to be sent on a connection of its own.
+/// A request that is sent on its own connection.
 #[derive(Clone, Debug)]
 pub struct Ask {
     pub(crate) method: String,
@@ -17,31 +17,32 @@ pub struct Ask {
     limit: Duration,
 }
 
-/// A request of this method for this target.
+/// Starts building a request.
 pub fn ask(method: &str, target: &str) -> Ask {
     let (method, target) = (method.to_owned(), target.to_owned());
     Ask { method, target, headers: Vec::new(), body: Vec::new(), limit: LIMIT }
 }
 
-/// GET of this target. Panics when there is no response.
+/// Sends a GET request. Panics if there is no response.
 pub async fn get(addr: SocketAddr, target: &str) -> Response {
     ask("GET", target).of(addr).await
 }
 
 impl Ask {
-    /// One more header. `Host` is sent unless it is given here.
+    /// Adds a header. `Host` gets a default unless it is set here.
     pub fn header(mut self, name: &str, value: impl ToString) -> Self {
         self.headers.push((name.to_owned(), value.to_string()));
         self
     }
 
-    /// The body, with its length.
+    /// Sets the body and `Content-Length`.
     pub fn body(self, body: impl Into<Vec<u8>>) -> Self {
         let body = body.into();
         self.header("Content-Length", body.len()).body_as_is(body)
     }
 
-    /// What follows the head, without a length: chunks, or less or more than a header of its own says.
+    /// Sets the raw body without adding `Content-Length`: for chunked encoding, or a deliberately wrong
+    /// length.
     pub fn body_as_is(mut self, body: impl Into<Vec<u8>>) -> Self {
         self.body = body.into();
         self
@@ -52,13 +53,13 @@ impl Ask {
         Self { limit, ..self }
     }
 
-    /// Sends it and gives the response. Panics when there is none.
+    /// Sends the request and returns the response. Panics if there is none.
     pub async fn of(self, addr: SocketAddr) -> Response {
         let what = format!("{} http://{addr}{}", self.method, self.target);
         self.try_of(addr).await.unwrap_or_else(|error| panic!("{what}: {error}"))
     }
 
-    /// Sends it and gives the response, or why there is none. Interim responses are left out.
+    /// Sends the request and returns the final response, skipping interim (1xx) ones.
     pub async fn try_of(self, addr: SocketAddr) -> io::Result<Response> {
         let mut raw = Raw::try_connect(addr).await?.within(self.limit);
         raw.send(self.to_bytes(addr)).await;

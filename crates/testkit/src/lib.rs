@@ -1,7 +1,7 @@
-//! What the tests are built on: daemons as processes, scripted nodes, broken links, load, seeds.
+//! Test support: daemon processes, scripted nodes, network faults, load generation and seeded randomness.
 //!
-//! Only ever a dev-dependency. Everything here binds to free ports, waits for conditions rather than for
-//! time to pass, and dies with the test that started it. `docs/reference/testing.md` shows it in use.
+//! A dev-dependency only. Everything here binds to free ports, waits for conditions instead of sleeping, and
+//! stops with the test that started it. See `docs/reference/testing.md` for examples.
 
 #![forbid(unsafe_code)]
 

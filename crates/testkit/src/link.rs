@@ -1,4 +1,4 @@
-//! A link between two programs that can be cut, stalled, slowed and healed.
+//! Network fault injection: a TCP link that can be cut, stalled, slowed and healed.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -13,18 +13,18 @@ use crate::port::free_port;
 use crate::recorder::listen;
 use crate::thread::OwnThread;
 
-/// What the link does with what passes.
+/// The faults currently injected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct State {
     cut: bool,
-    /// How many times it was cut: a cut that is healed at once ends what stood all the same.
+    /// Number of cuts so far, so that a cut resets open connections even if it is healed at once.
     cuts: u64,
     blackhole: bool,
     delay: Duration,
     bytes_per_second: Option<u64>,
 }
 
-/// A TCP forwarder on a port of its own, in front of a server.
+/// A TCP proxy on its own port, in front of a server.
 #[derive(Debug)]
 pub struct FaultLink {
     addr: SocketAddr,
@@ -33,7 +33,7 @@ pub struct FaultLink {
 }
 
 impl FaultLink {
-    /// A sound link to the server at `target`.
+    /// Starts a fault-free link to the server at `target`.
     pub fn to(target: SocketAddr) -> Self {
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let listener = listen(addr).expect("a reserved port can be listened on");
@@ -42,12 +42,12 @@ impl FaultLink {
         Self { addr, state, _thread: thread }
     }
 
-    /// Where to connect to instead of the server.
+    /// The address that clients use instead of the server's.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Resets every connection, and every new one, until healed.
+    /// Resets all open and new connections until healed.
     pub fn cut(&self) {
         self.state.send_modify(|state| (state.cut, state.cuts) = (true, state.cuts + 1));
     }
@@ -57,22 +57,22 @@ impl FaultLink {
         self.state.send_modify(|state| state.cuts += 1);
     }
 
-    /// Passes nothing on, in either direction, and closes nothing, until healed.
+    /// Stops forwarding in both directions, without closing connections, until healed.
     pub fn blackhole(&self) {
         self.state.send_modify(|state| state.blackhole = true);
     }
 
-    /// Delays each piece by this much.
+    /// Delays each forwarded chunk by `delay`.
     pub fn delay(&self, delay: Duration) {
         self.state.send_modify(|state| state.delay = delay);
     }
 
-    /// Passes at most this many bytes a second, in each direction of each connection.
+    /// Limits the bandwidth of each connection, in each direction.
     pub fn limit(&self, bytes_per_second: u64) {
         self.state.send_modify(|state| state.bytes_per_second = Some(bytes_per_second.max(1)));
     }
 
-    /// A sound link again. What was held back passes now.
+    /// Clears all faults and forwards any data that was held back.
     pub fn heal(&self) {
         self.state.send_modify(|state| *state = State { cuts: state.cuts, ..State::default() });
     }
@@ -116,7 +116,7 @@ async fn forward(mut client: TcpStream, target: SocketAddr, state: watch::Receiv
     reset(&server);
 }
 
-/// The next drop of this socket sends RST.
+/// Makes the socket send RST when it is dropped.
 fn reset(stream: &TcpStream) {
     let _ = SockRef::from(stream).set_linger(Some(Duration::ZERO));
 }
@@ -138,7 +138,7 @@ async fn pump(
     loop {
         passable(&mut state).await;
         let now = *state.borrow();
-        // A tenth of a second's worth at a time, so that a slow link flows rather than jumps.
+        // Forward 100 ms worth at a time, so that a slow link is smooth rather than bursty.
         let piece = now.bytes_per_second.map_or(buffer.len(), |rate| {
             usize::try_from(rate / 10).unwrap_or(usize::MAX).clamp(1, buffer.len())
         });

@@ -1,4 +1,4 @@
-//! Many writers at once, which remember what they sent and what came back.
+//! A load generator: concurrent writers that record each request and its outcome.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use crate::raw::{Raw, Response};
 use crate::seed::Rng;
 use crate::wait::eventually;
 
-/// How long a writer waits before it tries again with the same key.
+/// Delay before a writer retries with the same key.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Writers with keep-alive connections, each sending one write after another.
@@ -31,14 +31,14 @@ pub struct Load {
 /// The outcome of a write, as its writer knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// A response.
+    /// The writer received a response.
     Answered {
         /// Its status.
         status: u16,
         /// Its `Spawn-Sequence`.
         sequence: Option<u64>,
     },
-    /// Nothing: the connection failed, and whether the write was accepted is not known.
+    /// The connection failed, so the write may or may not have been accepted.
     Unknown(String),
 }
 
@@ -55,20 +55,20 @@ pub struct Sent {
     pub outcome: Outcome,
     /// How many times it was sent.
     pub attempts: u32,
-    /// When it was first sent, since the load began.
+    /// When it was first sent, relative to the start of the load.
     pub began: Duration,
     /// How long it took until the outcome was known.
     pub took: Duration,
 }
 
 impl Sent {
-    /// The proxy took it on: a response below 400, or any response that carries its sequence.
+    /// Whether the proxy accepted the write: the status is below 400, or the response has a sequence number.
     pub fn accepted(&self) -> bool {
         matches!(self.outcome, Outcome::Answered { status, sequence } if status < 400 || sequence.is_some())
     }
 }
 
-/// All that was sent.
+/// The results of a load run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// In the order in which outcomes became known.
@@ -78,19 +78,19 @@ pub struct Report {
 }
 
 impl Report {
-    /// The keys of what was accepted.
+    /// The keys of the accepted writes.
     pub fn accepted(&self) -> impl Iterator<Item = &str> {
         self.sent.iter().filter(|sent| sent.accepted()).map(|sent| sent.key.as_str())
     }
 
-    /// How many were answered with this status.
+    /// Number of writes answered with this status.
     pub fn answered(&self, expected: u16) -> usize {
         let is =
             |sent: &&Sent| matches!(sent.outcome, Outcome::Answered { status, .. } if status == expected);
         self.sent.iter().filter(is).count()
     }
 
-    /// The time that this share of writes (0.5, 0.99) took at most.
+    /// The write latency at this quantile, such as 0.5 or 0.99.
     pub fn percentile(&self, share: f64) -> Duration {
         let mut times: Vec<Duration> = self.sent.iter().map(|sent| sent.took).collect();
         times.sort_unstable();
@@ -100,13 +100,13 @@ impl Report {
         times.get(rank).copied().unwrap_or_default()
     }
 
-    /// Writes a second.
+    /// Writes per second.
     pub fn rate(&self) -> f64 {
         self.sent.len() as f64 / self.took.as_secs_f64().max(1e-9)
     }
 }
 
-/// A load under way.
+/// A load run in progress.
 #[derive(Debug)]
 pub struct Running {
     start: Instant,
@@ -162,8 +162,8 @@ impl Load {
         self
     }
 
-    /// Tries again with the same key until there is a response, through broken connections and what a proxy says without
-    /// having taken the write on: 502, 503, 504.
+    /// Retries with the same key after a broken connection, and after a 502, 503 or 504 for a write that the
+    /// proxy did not accept.
     pub fn retry(mut self) -> Self {
         self.retry = true;
         self
@@ -175,7 +175,7 @@ impl Load {
         self
     }
 
-    /// Starts the writers on the runtime of the caller.
+    /// Starts the writers on the caller's runtime.
     pub fn start(self) -> Running {
         let mut running = Running {
             start: Instant::now(),
@@ -202,7 +202,7 @@ impl Load {
         running
     }
 
-    /// Runs to the end of its requests.
+    /// Runs until all requests are done.
     pub async fn run(self) -> Report {
         self.start().finish().await
     }
@@ -214,7 +214,8 @@ impl Running {
         self.sent.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// Waits until this many writes have been accepted since the start, so that faults meet load on a slow machine too.
+    /// Waits until this many writes have been accepted since the start: faults then meet load on a slow
+    /// machine too.
     pub async fn accepted(&self, writes: u64) {
         eventually(format!("{writes} writes to be accepted"), Duration::from_secs(60), async || {
             let sent = self.sent.lock().unwrap_or_else(PoisonError::into_inner);
@@ -223,13 +224,13 @@ impl Running {
         .await;
     }
 
-    /// Lets each writer finish its write, and gives the report.
+    /// Lets each writer finish its current write, and returns the report.
     pub async fn stop(self) -> Report {
         self.stop.store(true, Ordering::Relaxed);
         self.finish().await
     }
 
-    /// Waits until all requests are done, and gives the report.
+    /// Waits until all requests are done, and returns the report.
     pub async fn finish(mut self) -> Report {
         while let Some(ended) = self.writers.join_next().await {
             ended.expect("a writer does not panic");

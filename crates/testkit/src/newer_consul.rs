@@ -1,4 +1,5 @@
-//! Emulates a newer Consul than is available, in front of a real one. Where they differ, it follows the newer source.
+//! A proxy that makes a real Consul behave like a newer version than is available, following that version's
+//! source.
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -17,15 +18,17 @@ use crate::port::free_port;
 use crate::recorder::listen;
 use crate::thread::OwnThread;
 
-/// Longer than any blocking query of a test.
+/// Longer than any blocking query in a test.
 const LONGEST: Duration = Duration::from_secs(120);
 
-/// Consul 1.21.5 as far as it matters to clients of 1.8, over HTTP in front of a real server:
+/// An HTTP proxy that emulates the changes from Consul 1.8 to 1.21.5 that affect clients:
 ///
-/// - `agent/health_endpoint.go`, `agent/rpcclient/health/health.go`: a waiting query of a service's health is answered from a stream to the agent,
-///   which knows no leader, unless it is for the order by distance (`near`);
-/// - `agent/kvs_endpoint.go`: a key has to match `^[a-zA-Z0-9,_./\-?&=]+$`; `agent/txn_endpoint.go` takes every key;
-/// - `agent/http.go`, `agent/consul/server.go` (`maskResultsFilteredByACLs`): a list that a token may not see whole says so.
+/// - `agent/health_endpoint.go`, `agent/rpcclient/health/health.go`: blocking queries for service health use
+///   the streaming backend, which reports no known leader, unless they sort by distance (`near`);
+/// - `agent/kvs_endpoint.go`: a key must match `^[a-zA-Z0-9,_./\-?&=]+$`; `agent/txn_endpoint.go` accepts any
+///   key;
+/// - `agent/http.go`, `agent/consul/server.go` (`maskResultsFilteredByACLs`): a header marks lists that ACLs
+///   have filtered.
 #[derive(Debug)]
 pub struct NewerConsul {
     addr: SocketAddr,
@@ -33,7 +36,7 @@ pub struct NewerConsul {
 }
 
 impl NewerConsul {
-    /// In front of the server at `target`.
+    /// Starts the proxy in front of the server at `target`.
     pub fn before(target: SocketAddr) -> Self {
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let listener = listen(addr).expect("a reserved port can be listened on");
@@ -44,7 +47,7 @@ impl NewerConsul {
                     let service = service_fn(move |request| async move {
                         Ok::<_, Infallible>(answer(request, target).await)
                     });
-                    // How a connection ends is the client's business.
+                    // Ignore connection errors.
                     let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
                 });
             }
@@ -52,7 +55,7 @@ impl NewerConsul {
         Self { addr, _thread: thread }
     }
 
-    /// Where it listens.
+    /// The listen address.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
@@ -98,12 +101,12 @@ async fn answer(request: Request<Incoming>, target: SocketAddr) -> Response<Full
     response.body(Full::from(answer.body)).expect("what a server answered can be answered")
 }
 
-/// Decoded, as the server sees it; an empty key names no key.
+/// Whether the server would accept this key. An empty one passes, since it names no key.
 fn is_key(path: &str) -> bool {
     path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b",_./-?&=".contains(&byte))
 }
 
-/// Whether somebody who may see everything (the tests' master token) sees more.
+/// Whether ACLs hid results: the tests' master token sees more.
 async fn hides(target: SocketAddr, path: &str) -> bool {
     let all = ask("GET", path).header("X-Consul-Token", "the-test-s-master").try_of(target).await;
     all.is_ok_and(|all| all.status == 200 && all.body.len() > 2)

@@ -1,4 +1,4 @@
-//! Certificates for tests of TLS, and requests that use them.
+//! Certificates for TLS tests, and a client that uses them.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,9 +21,9 @@ use tokio_rustls::client::TlsStream;
 use crate::TempDir;
 use crate::http::{Ask, Response};
 
-/// An authority, a server's certificate for `localhost` and 127.0.0.1 with its key, and a client's.
+/// A CA, a server certificate for `localhost` and 127.0.0.1, and a client certificate, with their keys.
 pub struct Pki {
-    /// The authority's certificate, PEM.
+    /// The CA certificate, PEM.
     pub authority: PathBuf,
     /// The server's certificate, PEM.
     pub certificate: PathBuf,
@@ -39,7 +39,7 @@ pub struct Pki {
 }
 
 impl Pki {
-    /// Makes all of them, with the files in `dir`.
+    /// Generates the certificates and keys, and writes them to `dir`.
     pub fn new(dir: &TempDir) -> Self {
         let mut params = CertificateParams::new(Vec::new()).expect("no names are good names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -64,20 +64,20 @@ impl Pki {
         pki
     }
 
-    /// Writes another certificate and key for the server.
+    /// Replaces the server's certificate and key.
     pub fn renew(&self) {
         let (certificate, key) = signed(&self.issuer, &["localhost", "127.0.0.1"]);
         std::fs::write(&self.certificate, certificate.pem()).expect("the certificate is written");
         std::fs::write(&self.key, key.serialize_pem()).expect("the key is written");
     }
 
-    /// What a server speaks TLS with whose certificate of this authority is for these names.
+    /// A server configuration with a certificate for `names`, signed by this CA.
     pub fn server(&self, names: &[&str]) -> Arc<ServerConfig> {
         let builder = server_builder().with_no_client_auth();
         self.with_certificate(builder, params(names))
     }
 
-    /// The same with a certificate that expired years ago.
+    /// Like `server`, with a certificate that expired years ago.
     pub fn expired_server(&self, names: &[&str]) -> Arc<ServerConfig> {
         let mut params = params(names);
         params.not_before = rcgen::date_time_ymd(2001, 1, 1);
@@ -85,14 +85,14 @@ impl Pki {
         self.with_certificate(server_builder().with_no_client_auth(), params)
     }
 
-    /// The same with a certificate that is an authority's itself (CA:TRUE).
+    /// Like `server`, with a certificate that is itself a CA (CA:TRUE).
     pub fn authority_server(&self, names: &[&str]) -> Arc<ServerConfig> {
         let mut params = params(names);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         self.with_certificate(server_builder().with_no_client_auth(), params)
     }
 
-    /// The same for clients with a certificate of this authority only.
+    /// Like `server`, but requires a client certificate from this CA.
     pub fn asking_server(&self, names: &[&str]) -> Arc<ServerConfig> {
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(self.roots()), provider());
         let verifier = verifier.build().expect("an authority to verify by");
@@ -116,11 +116,11 @@ impl Pki {
         roots
     }
 
-    /// Sends a request through TLS, with the client's certificate or without one; gives the response and the
-    /// certificate that the server showed.
+    /// Sends a request over TLS, optionally with the client certificate. Returns the response and the
+    /// server's certificate.
     ///
     /// # Errors
-    /// What the handshake or the exchange failed of.
+    /// The handshake or the request failed.
     pub async fn ask(
         &self,
         addr: SocketAddr,
@@ -131,19 +131,19 @@ impl Pki {
         Ok((connection.ask(ask).await?, connection.shown.clone()))
     }
 
-    /// Sends a request by HTTP/2 through TLS, on a connection of its own.
+    /// Sends an HTTP/2 request over a new TLS connection.
     ///
     /// # Errors
-    /// What the handshake or the exchange failed of.
+    /// The handshake or the request failed.
     pub async fn ask_http2(&self, addr: SocketAddr, ask: Ask) -> io::Result<Response> {
         self.open(addr, true, None).await?.ask(ask).await
     }
 
-    /// A connection through TLS for one request after the other, by HTTP/1.1 or HTTP/2, with the client's
-    /// certificate of this authority, of another one, or without one.
+    /// Opens a reusable HTTP/1.1 or HTTP/2 connection over TLS. Presents the client certificate of `client`,
+    /// if given, which may be another PKI.
     ///
     /// # Errors
-    /// What the handshake failed of.
+    /// The connection or the handshake failed.
     pub async fn open(&self, addr: SocketAddr, http2: bool, client: Option<&Self>) -> io::Result<Secure> {
         let stream = TcpStream::connect(addr).await?;
         let stream = self.connect_as(stream, http2.then_some("h2"), client).await?;
@@ -163,11 +163,11 @@ impl Pki {
         Ok(Secure { shown, sender, task })
     }
 
-    /// TLS on a connection, with a protocol that is to be chosen by ALPN, and with the client's certificate
-    /// or without one.
+    /// Performs a TLS handshake on `stream`, optionally offering an ALPN `protocol` and the client
+    /// certificate.
     ///
     /// # Errors
-    /// What the handshake failed of.
+    /// The handshake failed.
     pub async fn connect(
         &self,
         stream: TcpStream,
@@ -200,9 +200,9 @@ impl Pki {
     }
 }
 
-/// A connection through TLS; it ends when this goes.
+/// An HTTP connection over TLS. Closed on drop.
 pub struct Secure {
-    /// The certificate that the server showed.
+    /// The certificate that the server presented.
     pub shown: CertificateDer<'static>,
     sender: Sender,
     task: tokio::task::JoinHandle<()>,
@@ -214,10 +214,10 @@ enum Sender {
 }
 
 impl Secure {
-    /// Sends a request and gives the response with its body as it comes.
+    /// Sends a request and returns the response with a streaming body.
     ///
     /// # Errors
-    /// When there is none.
+    /// No response arrived.
     pub async fn send(&mut self, ask: Ask) -> io::Result<http::Response<Incoming>> {
         let response = match &mut self.sender {
             Sender::Http1(sender) => {
@@ -229,10 +229,10 @@ impl Secure {
         response.map_err(io::Error::other)
     }
 
-    /// Sends a request and gives the response, read whole.
+    /// Sends a request and reads the whole response.
     ///
     /// # Errors
-    /// When there is none.
+    /// No complete response arrived.
     pub async fn ask(&mut self, ask: Ask) -> io::Result<Response> {
         let response = self.send(ask).await?;
         read_whole(response).await

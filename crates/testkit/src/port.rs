@@ -1,20 +1,20 @@
-//! Ports that two tests never get at once.
+//! Allocates ports so that concurrent tests never share one.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-/// Below the range from which the kernel gives ports to `:0` and to outgoing connections, so that neither
-/// can take one of ours while its server is down.
+/// Below the kernel's ephemeral range, so that neither a bind to `:0` nor an outgoing connection can take a
+/// port while its server is down.
 const RANGE: std::ops::Range<u16> = 15_000..32_000;
 
-/// The locks on the ports that this process was given; each is held until the process ends.
+/// Locks on the ports allocated to this process, held until it exits.
 static HELD: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
-/// A port that nobody listens on and that no other caller gets, in any process, while this one lives.
+/// Reserves an unused port. No other caller, in any process, gets it until this process exits.
 ///
-/// For servers that come back on the same port. If you need a port only once, bind to port 0 instead.
+/// For servers that restart on the same port. If you need a port only once, bind to port 0 instead.
 pub fn free_port() -> u16 {
     let folder = lock_folder();
     let count = u32::from(RANGE.end - RANGE.start);
@@ -30,7 +30,7 @@ pub fn free_port() -> u16 {
 }
 
 fn lock_folder() -> PathBuf {
-    // One folder per user: nobody can lock the files of another.
+    // One directory per user, since a user cannot lock another's files.
     let user = rustix::process::getuid().as_raw();
     let folder = std::env::temp_dir().join(format!("muster-test-ports-{user}"));
     std::fs::create_dir_all(&folder).expect("the folder of port locks can be made");

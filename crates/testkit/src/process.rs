@@ -1,4 +1,4 @@
-//! Runs daemons as processes: starts them, reads their logs, kills and suspends them, and leaves none running.
+//! Runs daemons as processes: starts, suspends and kills them, reads their logs, and leaves none running.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
@@ -14,14 +14,14 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::wait::eventually;
 
-/// How long a daemon may take to listen, and to end after SIGTERM.
+/// Timeout for a daemon to start listening, and to exit after SIGTERM.
 const LIMIT: Duration = Duration::from_secs(60);
-/// How long the last lines of one that has ended are waited for: what it started may hold the pipe open.
+/// How long to wait for an exited process's last output: its children may hold the pipe open.
 const LAST_LINES: Duration = Duration::from_secs(2);
-/// How many lines of each stream are stored: the first to listen come early, the reasons come last.
+/// Maximum number of lines stored per stream. Beyond it, lines are dropped from the middle.
 const MAX_LINES: usize = 20_000;
 
-/// A program with its arguments, which can be started again and again.
+/// A program and its arguments; can be started repeatedly.
 #[derive(Clone, Debug)]
 pub struct Program {
     path: PathBuf,
@@ -39,37 +39,37 @@ impl Program {
         Self { path, name, args: Vec::new(), env: Vec::new(), folder: None }
     }
 
-    /// What its log is headed with.
+    /// Sets the name shown above its log.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// One more argument.
+    /// Adds an argument.
     pub fn arg(mut self, arg: impl AsRef<OsStr>) -> Self {
         self.args.push(arg.as_ref().to_owned());
         self
     }
 
-    /// More arguments.
+    /// Adds arguments.
     pub fn args(mut self, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Self {
         self.args.extend(args.into_iter().map(|arg| arg.as_ref().to_owned()));
         self
     }
 
-    /// One more environment variable.
+    /// Sets an environment variable.
     pub fn env(mut self, key: impl AsRef<OsStr>, value: impl AsRef<OsStr>) -> Self {
         self.env.push((key.as_ref().to_owned(), value.as_ref().to_owned()));
         self
     }
 
-    /// The folder in which it runs.
+    /// Sets the working directory.
     pub fn folder(mut self, folder: impl Into<PathBuf>) -> Self {
         self.folder = Some(folder.into());
         self
     }
 
-    /// Starts it. Panics when there is no such program.
+    /// Starts the program. Panics if it cannot be spawned.
     pub fn start(&self) -> Process {
         let mut command = Command::new(&self.path);
         command.args(&self.args).envs(self.env.iter().map(|(key, value)| (key, value)));
@@ -106,7 +106,8 @@ impl Process {
         self.child.id()
     }
 
-    /// Waits for the `listening` line of this role and gives its address, with a wildcard made loopback.
+    /// Waits for the `listening` log line of this role and returns its address, with a wildcard replaced by
+    /// loopback.
     pub async fn listening(&mut self, role: &str) -> SocketAddr {
         let what = format!("{} to log that it listens as {role}", self.program.name);
         let logged = self.logged.clone();
@@ -120,37 +121,37 @@ impl Process {
         .await
     }
 
-    /// Waits for a logged line that contains `text`, and gives it.
+    /// Waits for a log line that contains `text`, and returns it.
     pub async fn logs(&mut self, text: &str) -> String {
         let what = format!("{} to log {text:?}", self.program.name);
         eventually(what, LIMIT, async || self.logged.lock().iter().find(|line| line.contains(text)).cloned())
             .await
     }
 
-    /// What it wrote on stderr so far.
+    /// Its stderr lines so far.
     pub fn log(&self) -> Vec<String> {
         self.logged.lock().iter().cloned().collect()
     }
 
-    /// What it wrote on stdout so far.
+    /// Its stdout lines so far.
     pub fn stdout(&self) -> Vec<String> {
         self.printed.lock().iter().cloned().collect()
     }
 
-    /// SIGKILL, and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill9(&mut self) -> ExitStatus {
-        // Refused only when it has ended already, which the wait then tells.
+        // Fails only if the process has already exited, which the wait then reports.
         let _ = self.child.kill();
         self.child.wait().expect("an own child can be waited for")
     }
 
-    /// SIGTERM, and waits until it has ended.
+    /// Sends SIGTERM and waits for the process to exit.
     pub async fn stop(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         self.ended(LIMIT).await
     }
 
-    /// Waits until it has ended by itself and its last lines are read.
+    /// Waits until the process has exited and its last output has been read.
     pub async fn ended(&mut self, limit: Duration) -> ExitStatus {
         let what = format!("{} to end", self.program.name);
         let status = eventually(what, limit, async || self.exit_status()).await;
@@ -163,12 +164,12 @@ impl Process {
         status
     }
 
-    /// How it ended, if it has.
+    /// The exit status, or `None` while it is running.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("an own child can be asked for")
     }
 
-    /// Kills it if it still runs, and starts the same program with the same arguments and an empty log.
+    /// Kills the process if needed, and starts it again with the same arguments and an empty log.
     pub fn restart(&mut self) {
         self.kill9();
         let program = self.program.clone();
@@ -176,35 +177,36 @@ impl Process {
         self.earlier.extend(before.earlier.iter().cloned().chain(before.log()));
     }
 
-    /// Suspends it, which is done when this returns.
+    /// Sends SIGSTOP and waits until the process is suspended.
     pub fn sigstop(&self) {
         self.signal(Signal::STOP);
-        // Its threads go on until one of them has had the processor and found the signal.
+        // Its threads keep running until one of them is scheduled and handles the signal.
         let begin = Instant::now();
         while self.runs() && begin.elapsed() < LIMIT {
             std::thread::sleep(Duration::from_millis(1));
         }
     }
 
-    /// Whether it has neither been stopped nor ended.
+    /// Whether the process is neither suspended nor dead.
     fn runs(&self) -> bool {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid())).unwrap_or_default();
         stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with(['T', 't', 'Z', 'X']))
     }
 
-    /// Lets it go on.
+    /// Resumes the process with SIGCONT.
     pub fn sigcont(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Asks it to reload.
+    /// Sends SIGHUP to request a reload.
     pub fn hup(&self) {
         self.signal(Signal::HUP);
     }
 
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
-        // Not yet waited for, so the id cannot be another process's; that it has ended is no error here.
+        // The child has not been reaped, so its PID cannot have been reused. Ignore the error if it has
+        // exited.
         let _ = kill_process(Pid::from_child(&self.child), signal);
     }
 
@@ -240,7 +242,7 @@ impl Drop for Process {
     }
 }
 
-/// The lines of one stream, filled by a thread of its own, so that a full pipe never stalls a daemon.
+/// The lines of one stream, read by a dedicated thread so that a full pipe never stalls a daemon.
 #[derive(Clone, Debug, Default)]
 struct Lines(Arc<Mutex<VecDeque<String>>>);
 
@@ -255,7 +257,7 @@ impl Lines {
             for line in BufReader::new(stream).split(b'\n').map_while(Result::ok) {
                 let mut stored = lines.lock();
                 if stored.len() == MAX_LINES {
-                    // The middle goes: addresses stand at the start, reasons at the end.
+                    // Drop from the middle: listen addresses are at the start, failure reasons at the end.
                     stored.remove(MAX_LINES / 2);
                 }
                 stored.push_back(String::from_utf8_lossy(&line).into_owned());

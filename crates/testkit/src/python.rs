@@ -1,9 +1,9 @@
-//! Python for tests of what other programs speak.
+//! Finds a Python interpreter for interoperability tests.
 
 use std::process::{Command, Stdio};
 
-/// A Python that has pyzmq: the first in the PATH, or the system's, for which Debian has a package. Panics when
-/// there is none.
+/// A Python with pyzmq: the first in PATH, or else the system's, for which Debian packages it. Panics if
+/// neither has it.
 pub fn python_with_zmq() -> &'static str {
     let has_zmq = |python: &&str| {
         let status = Command::new(python).args(["-c", "import zmq"]).stderr(Stdio::null()).status();

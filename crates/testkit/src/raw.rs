@@ -1,4 +1,4 @@
-//! Bytes on a socket, for requests that no HTTP library would send.
+//! A raw TCP client, for requests that no HTTP library would send.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use crate::wait::scaled;
 /// The default timeout for a response.
 pub(crate) const LIMIT: Duration = Duration::from_secs(10);
 
-/// A response, read whole.
+/// A fully read response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Response {
     /// The status.
@@ -35,23 +35,23 @@ impl Response {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body as JSON. Panics, showing it, when it is none.
+    /// The body as JSON. Panics, showing the body, if it is not valid JSON.
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_slice(&self.body)
             .unwrap_or_else(|error| panic!("no JSON in this {}: {error}: {:?}", self.status, self.text()))
     }
 }
 
-/// A TCP connection on which exactly these bytes are sent.
+/// A TCP connection that sends bytes verbatim.
 #[derive(Debug)]
 pub struct Raw {
     stream: TcpStream,
-    /// Read, but not yet part of a response that was given out.
+    /// Bytes received but not yet consumed.
     rest: Vec<u8>,
     limit: Duration,
 }
 
-/// Sends these bytes on a fresh connection, ends the sending side, and reads all that comes.
+/// Sends `request` on a new connection, half-closes it, and reads to EOF.
 pub async fn exchange(addr: SocketAddr, request: impl AsRef<[u8]>) -> Vec<u8> {
     let mut raw = Raw::connect(addr).await;
     raw.send(request).await;
@@ -60,12 +60,12 @@ pub async fn exchange(addr: SocketAddr, request: impl AsRef<[u8]>) -> Vec<u8> {
 }
 
 impl Raw {
-    /// Connects. Panics when that is refused.
+    /// Connects. Panics on failure.
     pub async fn connect(addr: SocketAddr) -> Self {
         Self::try_connect(addr).await.unwrap_or_else(|error| panic!("connecting to {addr}: {error}"))
     }
 
-    /// Connects, or says why not.
+    /// Connects, or returns the error.
     pub async fn try_connect(addr: SocketAddr) -> io::Result<Self> {
         let connecting = tokio::time::timeout(scaled(LIMIT), TcpStream::connect(addr)).await;
         let stream = connecting.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
@@ -73,12 +73,13 @@ impl Raw {
         Ok(Self { stream, rest: Vec::new(), limit: LIMIT })
     }
 
-    /// Connects like a client behind a narrow line: the other side can send little that is not read.
+    /// Connects with small buffers, like a client on a slow link, so that the peer can send little unread
+    /// data.
     pub async fn connect_narrow(addr: SocketAddr) -> Self {
         let connect = async {
             let socket = TcpSocket::new_v4()?;
             socket.set_recv_buffer_size(4096)?;
-            // The kernel gives a connection buffers for some segments, which are large on loopback.
+            // The kernel sizes buffers by the segment size, which is large on loopback.
             socket2::SockRef::from(&socket).set_tcp_mss(1460)?;
             socket.connect(addr).await
         };
@@ -91,28 +92,28 @@ impl Raw {
         Self { limit, ..self }
     }
 
-    /// Sends these bytes as they are. That the other side has gone shows when reading.
+    /// Sends these bytes verbatim. A closed connection shows up on the next read.
     pub async fn send(&mut self, bytes: impl AsRef<[u8]>) {
         let _ = self.stream.write_all(bytes.as_ref()).await;
     }
 
-    /// Ends the sending side (FIN); answers can still be read.
+    /// Half-closes the connection (FIN); responses can still be read.
     pub async fn finish(&mut self) {
         let _ = self.stream.shutdown().await;
     }
 
-    /// Ends the connection at once (RST).
+    /// Aborts the connection (RST).
     pub fn reset(self) {
         let _ = socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
     }
 
-    /// Reads one response: its head, and the body that the head announces (up to the end when it says
-    /// nothing). An interim response (1xx) is a response of its own.
+    /// Reads one response. A body with no declared length runs to EOF. An interim response (1xx) is returned
+    /// like any other.
     pub async fn answer(&mut self) -> io::Result<Response> {
         self.answer_to("GET").await
     }
 
-    /// Reads one response to a request of this method: one to HEAD has no body.
+    /// Reads one response to a `method` request; a response to HEAD has no body.
     pub async fn answer_to(&mut self, method: &str) -> io::Result<Response> {
         let end = loop {
             if let Some(at) = find(&self.rest, b"\r\n\r\n") {
@@ -137,13 +138,13 @@ impl Raw {
         Ok(response)
     }
 
-    /// Reads whatever comes until the other side ends or breaks the connection.
+    /// Reads until the peer closes or resets the connection.
     pub async fn read_to_end(&mut self) -> Vec<u8> {
         while self.more().await.is_ok() {}
         std::mem::take(&mut self.rest)
     }
 
-    /// Reads until these bytes have come, and gives all up to their end.
+    /// Reads up to and including `end`.
     pub async fn read_until(&mut self, end: &[u8]) -> io::Result<Vec<u8>> {
         loop {
             if let Some(at) = find(&self.rest, end) {
@@ -153,8 +154,8 @@ impl Raw {
         }
     }
 
-    /// Waits until the other side has ended the connection; true for an orderly end, false for a reset.
-    /// Whatever comes before that is thrown away.
+    /// Discards input until the peer closes the connection. Returns true for a clean close, false for a
+    /// reset.
     pub async fn closed(&mut self) -> bool {
         loop {
             match self.more().await {

@@ -10,7 +10,7 @@ use crate::raw::Raw;
 use crate::temp::TempDir;
 use crate::wait::eventually;
 
-/// A `redis-server` on a free port that keeps what it acknowledged: append-only, synced always, no eviction.
+/// A durable `redis-server` on a free port: append-only, fsync on every write, no eviction.
 #[derive(Debug)]
 pub struct RedisServer {
     addr: SocketAddr,
@@ -19,12 +19,12 @@ pub struct RedisServer {
 }
 
 impl RedisServer {
-    /// Starts it and waits until it answers.
+    /// Starts the server and waits until it responds.
     pub async fn start() -> Self {
         Self::start_in(TempDir::new()).await
     }
 
-    /// The same, with the data that is in `folder`.
+    /// Like `start`, with the existing data in `folder`.
     pub async fn start_in(folder: TempDir) -> Self {
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let port = addr.port().to_string();
@@ -39,7 +39,7 @@ impl RedisServer {
         server
     }
 
-    /// Where it listens, also while it is down.
+    /// The listen address; valid even while the server is down.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
@@ -49,17 +49,17 @@ impl RedisServer {
         format!("redis://{}", self.addr)
     }
 
-    /// Where it keeps its data.
+    /// The data directory.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// The process, to be killed, stopped and continued.
+    /// The process, for killing, suspending and resuming it.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process
     }
 
-    /// Starts it again on the same port with the same data, killed first if it runs.
+    /// Restarts the server with the same port and data, killing it first if needed.
     pub async fn restart(&mut self) {
         self.process.restart();
         self.answers().await;
@@ -68,12 +68,12 @@ impl RedisServer {
     async fn answers(&mut self) {
         eventually("redis-server to answer PING", Duration::from_secs(20), async || {
             if let Some(status) = self.process.exit_status() {
-                // The port may have been taken while it was down; it says so on stdout.
+                // The port may have been taken while it was down; Redis reports that on stdout.
                 panic!("redis-server ended with {status}: {:#?}", self.process.stdout());
             }
             let mut raw = Raw::try_connect(self.addr).await.ok()?;
             raw.send("PING\r\n").await;
-            // While it reads its log back it answers -LOADING.
+            // Redis answers -LOADING while it replays its log.
             (raw.read_until(b"\r\n").await.ok()? == b"+PONG\r\n").then_some(())
         })
         .await;

@@ -1,10 +1,10 @@
-//! Whether a page of the reference says what the program says.
+//! Checks that a reference page matches a program's settings.
 
 use std::path::Path;
 use std::process::Command;
 
-/// Asserts that each row of the table of settings, as the program prints it, stands on the page. Panics
-/// with the rows that are missing.
+/// Asserts that the page contains every row of the settings table that the program prints. The panic lists
+/// the missing rows.
 pub fn assert_documents(page: impl AsRef<Path>, program: impl AsRef<Path>) {
     let (page, program) = (page.as_ref(), program.as_ref());
     let text = std::fs::read_to_string(page).unwrap_or_else(|error| panic!("{}: {error}", page.display()));

@@ -1,4 +1,4 @@
-//! Randomness that can be played again.
+//! Seeded, reproducible randomness.
 
 use std::ops::Range;
 
@@ -14,27 +14,27 @@ pub fn seed() -> u64 {
     seed
 }
 
-/// A seeded source of choices.
+/// A seeded random number generator.
 #[derive(Debug)]
 pub struct Rng(StdRng);
 
 impl Rng {
-    /// The source that this seed always gives.
+    /// A generator with this seed.
     pub fn new(seed: u64) -> Self {
         Self(StdRng::seed_from_u64(seed))
     }
 
-    /// The source of [`seed()`].
+    /// A generator seeded with [`seed()`].
     pub fn from_env() -> Self {
         Self::new(seed())
     }
 
-    /// Any number.
+    /// A random `u64`.
     pub fn number(&mut self) -> u64 {
         self.0.random()
     }
 
-    /// A number of the range.
+    /// A random number in `range`.
     pub fn within(&mut self, range: Range<u64>) -> u64 {
         self.0.random_range(range)
     }
@@ -44,12 +44,13 @@ impl Rng {
         self.within(0..100) < percent
     }
 
-    /// One of them. Panics on an empty slice.
+    /// A random element. Panics on an empty slice.
     pub fn pick<'a, T>(&mut self, among: &'a [T]) -> &'a T {
         &among[self.0.random_range(0..among.len())]
     }
 
-    /// A short text of what means something to a shell, systemd, nginx, HAProxy, TOML or a terminal; or none.
+    /// A short, possibly empty string of characters that are special to a shell, systemd, nginx, HAProxy,
+    /// TOML or a terminal.
     pub fn text(&mut self) -> String {
         const PIECES: &str = "a 0 x41 n é 日 \t \n \r \u{1b} \u{7f} \u{85} \u{9b} \u{2028} \u{202e} \u{2067} \u{feff} \" ' \\ $ ${HOME} \
                               $(id) ` %n %[src] * ? ~ ; # & | < ( ! - = , { } /";
@@ -57,14 +58,14 @@ impl Rng {
         (0..self.within(0..9)).map(|_| *self.pick(&pieces)).collect()
     }
 
-    /// That many bytes.
+    /// `length` random bytes.
     pub fn bytes(&mut self, length: usize) -> Vec<u8> {
         let mut bytes = vec![0; length];
         self.0.fill(&mut bytes[..]);
         bytes
     }
 
-    /// An independent source, for a task of its own.
+    /// Derives an independent generator, for another task.
     pub fn fork(&mut self) -> Self {
         Self::new(self.number())
     }

@@ -12,8 +12,8 @@ use crate::raw::Raw;
 use crate::temp::TempDir;
 use crate::wait::eventually;
 
-/// A `slapd` on a free port with entries of its own below `dc=example,dc=org`: nothing of the machine's is read but
-/// the schemas, and it listens nowhere else.
+/// A `slapd` with its own entries under `dc=example,dc=org`. It listens only on one free port, and reads
+/// nothing from the host except the schemas.
 #[derive(Debug)]
 pub struct SlapdServer {
     addr: SocketAddr,
@@ -22,11 +22,11 @@ pub struct SlapdServer {
 }
 
 impl SlapdServer {
-    /// The DN that everything is below.
+    /// The base DN of all entries.
     pub const SUFFIX: &str = "dc=example,dc=org";
 
-    /// Starts it with these entries (LDIF) and lines of configuration, and waits until it answers. With a PKI it can
-    /// go on with TLS, as 127.0.0.1. Panics when the machine has no `slapd`.
+    /// Starts the server with these LDIF entries and extra configuration lines, and waits until it accepts
+    /// connections. With a PKI it supports STARTTLS, as 127.0.0.1. Panics if `slapd` is not installed.
     pub async fn start(entries: &str, lines: &str, pki: Option<&Pki>) -> Self {
         let folder = TempDir::new();
         std::fs::create_dir(folder.join("data")).expect("a folder for the data");
@@ -37,7 +37,7 @@ impl SlapdServer {
         assert!(loaded.status.success(), "slapadd: {}", String::from_utf8_lossy(&loaded.stderr));
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let process = Program::new(sbin("slapd"))
-            // With a level, even 0, it stays in the foreground.
+            // Any debug level, even 0, keeps it in the foreground.
             .args(["-d", "0", "-h", &format!("ldap://{addr}"), "-f"])
             .arg(&config)
             .start();
@@ -51,12 +51,12 @@ impl SlapdServer {
         format!("ldap://{}", self.addr)
     }
 
-    /// The process, to be killed, stopped and continued.
+    /// The process, for killing, suspending and resuming it.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process
     }
 
-    /// Starts it again on the same port with the same data, killed first if it runs.
+    /// Restarts the server with the same port and data, killing it first if needed.
     pub async fn restart(&mut self) {
         self.process.restart();
         self.answers().await;
@@ -92,7 +92,7 @@ fn configuration(folder: &TempDir, lines: &str, pki: Option<&Pki>) -> String {
     )
 }
 
-/// Daemons lie in a folder that is not in every user's PATH.
+/// Uses the full path, because /usr/sbin is not in every user's PATH.
 fn sbin(name: &str) -> PathBuf {
     PathBuf::from("/usr/sbin").join(name)
 }

@@ -1,14 +1,14 @@
-//! Directories that go with the test.
+//! Temporary directories for tests.
 
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
-/// A fresh directory, removed on drop. `KEEP_TEMP=1` keeps it and says where it is.
+/// A fresh directory, removed on drop. `KEEP_TEMP=1` keeps it and prints its path.
 #[derive(Debug)]
 pub struct TempDir(tempfile::TempDir);
 
 impl TempDir {
-    /// A fresh directory under the system's temporary one.
+    /// Creates a directory under the system's temporary directory.
     #[expect(clippy::new_without_default, reason = "a default value that touches the disk would surprise")]
     pub fn new() -> Self {
         let mut builder = tempfile::Builder::new();
@@ -23,7 +23,7 @@ impl TempDir {
         self.0.path().join(name)
     }
 
-    /// Writes a file in it and gives its path.
+    /// Writes a file in it and returns the file's path.
     pub fn write(&self, name: impl AsRef<Path>, content: impl AsRef<[u8]>) -> PathBuf {
         let path = self.join(name);
         std::fs::write(&path, content).expect("a file in a fresh temporary directory can be written");

@@ -1,4 +1,4 @@
-//! A runtime on a thread of its own, which can be frozen or dropped with everything that runs on it.
+//! A runtime on a dedicated thread, which can be frozen or dropped with all its tasks.
 
 use std::future::Future;
 use std::sync::mpsc;
@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-/// The thread. On drop its tasks are dropped where they stand, and their sockets with them.
+/// The runtime's thread. Dropping it cancels its tasks and closes their sockets.
 #[derive(Debug)]
 pub(crate) struct OwnThread {
     handle: Handle,
@@ -17,7 +17,7 @@ pub(crate) struct OwnThread {
 }
 
 impl OwnThread {
-    /// Starts the thread with one task, made inside its runtime.
+    /// Starts the thread with one task, which `main` creates inside the runtime.
     pub(crate) fn start<F: Future<Output = ()> + 'static>(main: impl FnOnce() -> F + Send + 'static) -> Self {
         let (stop, stopped) = oneshot::channel();
         let (ready, handle) = mpsc::channel();
@@ -51,7 +51,7 @@ impl OwnThread {
         self.frozen = Some(thaw);
     }
 
-    /// Lets the tasks go on.
+    /// Resumes the tasks.
     pub(crate) fn thaw(&mut self) {
         self.frozen = None;
     }
@@ -59,7 +59,7 @@ impl OwnThread {
 
 impl Drop for OwnThread {
     fn drop(&mut self) {
-        // The stop first: what waited for the thaw is not to be served any more.
+        // Stop before thawing, so that requests queued during the freeze are not served.
         drop(self.stop.take());
         self.thaw();
         if let Some(thread) = self.thread.take() {

@@ -1,4 +1,4 @@
-//! Waiting for something to become true, with a bound and a sentence.
+//! Polls for a condition, with a timeout and a description for the failure message.
 
 use std::future::Future;
 use std::panic::Location;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// The longest pause between two checks of a condition.
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A bound as it holds on this machine: `limit` times the environment's `TEST_PATIENCE` (1 when unset).
+/// Scales a timeout by the environment variable `TEST_PATIENCE` (default 1).
 pub fn scaled(limit: Duration) -> Duration {
     let factor = std::env::var("TEST_PATIENCE").ok().and_then(|text| text.parse().ok()).unwrap_or(1.0_f64);
     limit.mul_f64(factor.max(0.0))

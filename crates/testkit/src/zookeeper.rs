@@ -13,43 +13,43 @@ use crate::process::{Process, Program};
 use crate::temp::TempDir;
 use crate::wait::eventually;
 
-/// Where Debian puts it; its manifest names all that it needs beside a logger.
+/// Debian's jar directory. ZooKeeper's manifest lists all its dependencies except a logger.
 const JARS: &str = "/usr/share/java";
-/// Names another folder, with another version.
+/// Environment variable that overrides the directory, to test another version.
 const JARS_VARIABLE: &str = "ZOOKEEPER_JARS";
 
-/// What a server that has loaded its data starts, and logs.
+/// The component that a server starts, and logs, once it has loaded its data.
 const READY: &str = "PrepRequestProcessor";
 
-/// How long a four-letter word may take.
+/// Timeout for a four-letter command.
 const ANSWER: Duration = Duration::from_secs(1);
 
-/// One ZooKeeper server on free ports, alone or of an ensemble, with data of its own that a restart keeps.
+/// One ZooKeeper server on free ports, standalone or in an ensemble. Its data survives a restart.
 #[derive(Debug)]
 pub struct ZooKeeperServer {
     addr: SocketAddr,
     process: Process,
     folder: TempDir,
     id: usize,
-    /// Whether it is none of an ensemble.
+    /// Whether it is standalone.
     alone: bool,
 }
 
 impl ZooKeeperServer {
-    /// Starts one with the tick that is usual, 2 s, so sessions last 4 s at least, and waits until it answers. Panics when the
-    /// machine has no `java` or no ZooKeeper (Debian: default-jre-headless, libzookeeper-java).
+    /// Starts a server with the usual 2 s tick, so sessions last at least 4 s, and waits until it responds.
+    /// Panics if `java` or ZooKeeper is not installed (Debian: default-jre-headless, libzookeeper-java).
     pub async fn start() -> Self {
         Self::with_tick(Duration::from_secs(2)).await
     }
 
-    /// One whose sessions last twice this at least, and end up to one of it late.
+    /// Starts a server with this tick. Sessions last at least two ticks, and expire up to one tick late.
     pub async fn with_tick(tick: Duration) -> Self {
         let server = Self::launch(1, free_port(), tick, "");
         server.answers().await;
         server
     }
 
-    /// Three that elect a leader among them.
+    /// Starts an ensemble of three servers.
     pub async fn ensemble(tick: Duration) -> Vec<Self> {
         let members: String = (1..=3)
             .map(|id| {
@@ -100,7 +100,7 @@ impl ZooKeeperServer {
         Self { addr, process, folder, id, alone: more.is_empty() }
     }
 
-    /// Where clients connect, also while it is down.
+    /// The client address; valid even while the server is down.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
@@ -110,18 +110,18 @@ impl ZooKeeperServer {
         format!("zk://{}", self.addr)
     }
 
-    /// The process, to be killed, stopped and continued.
+    /// The process, for killing, suspending and resuming it.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process
     }
 
-    /// Starts it again on the same port with the same data, killed first if it runs.
+    /// Restarts the server with the same port and data, killing it first if needed.
     pub async fn restart(&mut self) {
         self.process.restart();
         self.answers().await;
     }
 
-    /// Starts it again on the same port without its data.
+    /// Restarts the server on the same port with its data wiped.
     pub async fn restart_empty(&mut self) {
         self.process.kill9();
         std::fs::remove_dir_all(self.folder.join("data")).expect("ZooKeeper's data can be removed");
@@ -129,7 +129,7 @@ impl ZooKeeperServer {
         self.restart().await;
     }
 
-    /// The answer to a four-letter word such as `srvr` or `cons`; none when it does not answer.
+    /// Sends a four-letter command such as `srvr` or `cons`; `None` if there is no response.
     pub async fn four_letters(&self, word: &str) -> Option<String> {
         let exchange = async {
             let mut stream = TcpStream::connect(self.addr).await.ok()?;
@@ -138,11 +138,11 @@ impl ZooKeeperServer {
             stream.read_to_string(&mut answer).await.ok()?;
             Some(answer)
         };
-        // One that only just begins to listen may answer and never close.
+        // A server that has only just started listening may respond but never close the connection.
         timeout(ANSWER, exchange).await.ok()?
     }
 
-    /// How many requests it took from clients since it started.
+    /// Number of client requests received since the server started.
     pub async fn requests(&self) -> u64 {
         let answer = self.four_letters("srvr").await.expect("the server answers");
         let count = answer.lines().find_map(|line| line.strip_prefix("Received: "));

@@ -1,8 +1,8 @@
-//! Does what consul-template 0.41 does with the flags that our pages give it: it follows Consul, writes files, and runs
-//! and signals a command. Looks at Consul again and again instead of waiting for an answer.
+//! A stand-in for consul-template 0.41, for the flags that our docs use: it follows Consul, writes files, and
+//! runs and signals a command. It polls instead of using blocking queries.
 //!
-//! Like HashiCorp's it runs the command by `sh -c`, signals the whole process group, starts it only when every file is
-//! there, and ends with its exit code.
+//! Like the real one, it runs the command with `sh -c`, signals the whole process group, starts the command
+//! only once every file exists, and exits with the command's exit code.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,9 +16,9 @@ use signal_hook::iterator::Signals;
 use testkit::consul_template::{Child, Ended, Source, Template};
 use testkit::http::ask;
 
-/// Between two looks at Consul, the command and the signals.
+/// Polling interval for Consul, the command and signals.
 const LOOK: Duration = Duration::from_millis(50);
-/// Ended by SIGINT; called wrongly; failed.
+/// Exit codes: SIGINT, bad usage, failure.
 const INTERRUPTED: u8 = 12;
 const WRONG_FLAGS: u8 = 13;
 const FAILED: u8 = 14;
@@ -44,7 +44,7 @@ fn main() -> ExitCode {
 struct Options {
     consul: SocketAddr,
     templates: Vec<(PathBuf, PathBuf)>,
-    /// How long the data has to be quiet before a file is written, and how long that can be put off.
+    /// How long the data must be stable before a file is written, and the maximum delay.
     wait: (Duration, Duration),
     exec: String,
     reload: Signal,
@@ -90,7 +90,7 @@ impl Options {
                 _ => return Err(format!("flag provided but not defined: -{flag}")),
             }
         }
-        // HashiCorp's does without: it gives up after a while, and restarts the command at each change.
+        // Without these flags, the real one eventually gives up, and restarts the command on every change.
         match (retries_for_ever, reloads) {
             (true, true) => Ok(options),
             _ => Err("-consul-retry-attempts 0 and -exec-reload-signal are needed here".to_owned()),
@@ -120,11 +120,11 @@ fn signal(name: &str) -> Result<Signal, String> {
     }
 }
 
-/// A file to keep.
+/// A rendered file to keep up to date.
 struct File {
     template: Template,
     path: PathBuf,
-    /// What there was to write when last looked at, since when, and since when it has been another text than is written.
+    /// The pending text, when it last changed, and when it first differed from the file on disk.
     new: Option<(String, Instant, Instant)>,
 }
 
@@ -158,7 +158,7 @@ impl Runner {
                         child.take().map(|mut child| child.end(self.options.kill, self.options.kill_timeout));
                         return Ok(Ended(INTERRUPTED));
                     }
-                    // It restarts, and so does its command.
+                    // A reload also restarts the command.
                     (SIGHUP, child) => {
                         child.take().map(|mut child| child.end(self.options.kill, self.options.kill_timeout));
                     }
@@ -174,13 +174,13 @@ impl Runner {
             if let Some(ended) = self.child.as_mut().and_then(Child::ended) {
                 return Ok(ended);
             }
-            // While Consul does not answer, everything stays as it is.
+            // While Consul is unreachable, leave everything as it is.
             let _ = self.follow();
             std::thread::sleep(LOOK);
         }
     }
 
-    /// Writes what changed, and starts or tells the command.
+    /// Writes changed files, then starts or signals the command.
     fn follow(&mut self) -> Result<(), String> {
         let consul = Consul { address: self.options.consul, runtime: &self.runtime };
         let mut written = false;

@@ -1,4 +1,4 @@
-//! `recorder-node NAME ADDRESS FILE`: a node that appends every write that reaches it to a file.
+//! `recorder-node NAME ADDRESS FILE`: a node that appends every write it receives to a file.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! The command of `-exec`, as consul-template 0.27 and later run it.
+//! Runs the `-exec` command as consul-template 0.27 and later do.
 
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, ExitStatus};
@@ -10,16 +10,16 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 #[derive(Debug)]
 pub struct Child {
     process: std::process::Child,
-    /// It was given to a shell, and signals go to its whole process group.
+    /// Whether it runs under a shell, in which case signals go to its whole process group.
     grouped: bool,
 }
 
-/// The code that consul-template itself ends with when its command has ended.
+/// consul-template's own exit code after its command exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ended(pub u8);
 
 impl Child {
-    /// Runs a command of several words by `sh -c`, in a process group of its own; one word as a program.
+    /// Runs a multi-word command with `sh -c` in its own process group, and a single word directly.
     pub fn start(line: &str) -> std::io::Result<Self> {
         let grouped = line.split_whitespace().count() > 1;
         let mut command = Command::new(if grouped { "sh" } else { line.trim() });
@@ -32,16 +32,16 @@ impl Child {
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
         let pid = Pid::from_child(&self.process);
-        // It may have ended.
+        // It may have exited already.
         let _ = if self.grouped { kill_process_group(pid, signal) } else { kill_process(pid, signal) };
     }
 
-    /// How it ended, once it has.
+    /// The exit code, or `None` while it is running.
     pub fn ended(&mut self) -> Option<Ended> {
         self.process.try_wait().ok().flatten().map(code)
     }
 
-    /// Asks it to end, kills it when it takes longer than that, and gives how it ended.
+    /// Sends `signal`, then SIGKILL after `timeout`. Returns the exit code.
     pub fn end(&mut self, signal: Signal, timeout: Duration) -> Ended {
         self.signal(signal);
         let limit = Instant::now() + timeout;
@@ -56,7 +56,7 @@ impl Child {
     }
 }
 
-/// A command that a signal has ended counts as -1.
+/// A command killed by a signal has exit code -1.
 fn code(status: ExitStatus) -> Ended {
     let code = if status.signal().is_some() { -1 } else { status.code().unwrap_or(127) };
     Ended(code.to_le_bytes()[0])

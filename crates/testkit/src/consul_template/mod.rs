@@ -1,4 +1,4 @@
-//! A stand-in for consul-template, which no package brings: the program is `src/bin/consul-template.rs`.
+//! A stand-in for consul-template, which is not packaged. The binary is `src/bin/consul-template.rs`.
 
 mod child;
 mod template;

@@ -1,18 +1,19 @@
-//! As much of Go's templates, and of consul-template's functions, as the templates in `deploy/` use. Anything else is an
-//! error: then consul-template has to show what it makes of it, and this has to learn it.
+//! The subset of Go templates and consul-template functions that the templates in `deploy/` use. Anything
+//! else is an error: check what the real consul-template does with it, then add it here.
 
 use std::collections::HashMap;
 
 use regex::Regex;
 use serde_json::{Value, json};
 
-/// What templates ask Consul for.
+/// The Consul queries that templates can make.
 pub trait Source {
     /// Every service, by name: `Name`, `Tags`.
     fn services(&self) -> Result<Value, String>;
-    /// The instances of `[TAG.]NAME[|any]`: `ID`, `Node`, `Name`, `Address`, `Port`, `Tags`. Without `any` the healthy ones.
+    /// The instances of `[TAG.]NAME[|any]`: `ID`, `Node`, `Name`, `Address`, `Port`, `Tags`. Only healthy
+    /// ones, unless `any` is given.
     fn service(&self, query: &str) -> Result<Value, String>;
-    /// The value at a path; `None` when there is none.
+    /// The KV value at `path`; `None` if it does not exist.
     fn key(&self, path: &str) -> Result<Option<String>, String>;
 }
 
@@ -29,7 +30,7 @@ enum Piece {
     If(Pipe, Vec<Piece>, Vec<Piece>),
 }
 
-/// Calls in a row, each taking what came out of the one before as its last argument.
+/// A pipeline: each call gets the previous result as its last argument.
 type Pipe = Vec<Vec<Term>>;
 
 #[derive(Debug, Clone)]
@@ -44,7 +45,7 @@ enum Term {
 type Variables = HashMap<String, Value>;
 
 impl Template {
-    /// Reads a template.
+    /// Parses a template.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut tokens = tokens(text)?.into_iter();
         match block(&mut tokens)? {
@@ -53,7 +54,7 @@ impl Template {
         }
     }
 
-    /// What it makes of what `source` has.
+    /// Renders the template with data from `source`.
     pub fn render(&self, source: &dyn Source) -> Result<String, String> {
         let mut text = String::new();
         write(&self.0, &Value::Null, &mut Variables::new(), source, &mut text)?;
@@ -66,7 +67,7 @@ enum Token {
     Tag(String),
 }
 
-/// Texts and tags, with white space gone where a tag says so, and without comments.
+/// Splits a template into text and tags, applying trim markers and dropping comments.
 fn tokens(mut rest: &str) -> Result<Vec<Token>, String> {
     let mut tokens = Vec::new();
     while let Some((mut before, behind)) = rest.split_once("{{") {
@@ -88,7 +89,7 @@ fn tokens(mut rest: &str) -> Result<Vec<Token>, String> {
     Ok(tokens)
 }
 
-/// Everything up to the `end` or `else` of the block that began before, which is given too.
+/// Parses up to the current block's `end` or `else`, and returns that tag too.
 fn block(tokens: &mut std::vec::IntoIter<Token>) -> Result<(Vec<Piece>, Option<String>), String> {
     let mut pieces = Vec::new();
     while let Some(token) = tokens.next() {
@@ -129,7 +130,7 @@ fn pipe(text: &str) -> Result<Pipe, String> {
     if rest.is_empty() { Ok(pipe) } else { Err(format!("{text}: {rest:?} is too much")) }
 }
 
-/// Reads up to the end, or to the parenthesis that closes.
+/// Parses up to the end of the input or a closing parenthesis.
 fn inner_pipe(rest: &mut &str) -> Result<Pipe, String> {
     let mut calls = vec![Vec::new()];
     loop {
@@ -269,7 +270,7 @@ fn shown(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// As Go writes it: signs that mean something to browsers are escaped, too.
+/// Encodes JSON as Go does, which also escapes HTML-sensitive characters.
 fn to_json(value: &Value) -> String {
     let mut json = value.to_string();
     for sign in ['<', '>', '&', '\u{2028}', '\u{2029}'] {

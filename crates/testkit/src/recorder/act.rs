@@ -1,4 +1,4 @@
-//! How a node misbehaves: rules that pick requests, and what is done to them.
+//! Fault injection for recording nodes: rules that match requests, and the actions they trigger.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub struct IncomingRequest<'a> {
     pub count: u64,
 }
 
-/// What is done to a request. All but [`Act::CloseBefore`] read its body whole first.
+/// An action to take on a request. All except [`Act::CloseBefore`] read the whole body first.
 #[derive(Clone, Debug)]
 pub enum Act {
     /// Answers with this status.
@@ -28,27 +28,28 @@ pub enum Act {
     RetryAfter(u16, u64),
     /// Answers with a status, headers and a body.
     Answer(u16, Vec<(String, String)>, Bytes),
-    /// Takes it in and answers as usual, after this delay.
+    /// Waits this long, then applies the request and answers as usual.
     Delay(Duration),
-    /// Takes it in at once and answers after this delay.
+    /// Applies the request at once, and answers after this delay.
     Late(Duration),
-    /// Closes the connection on the head: nothing is taken in.
+    /// Closes the connection after the request head, applying nothing.
     CloseBefore,
-    /// Takes it in and closes the connection without an answer.
+    /// Applies the request and closes the connection without answering.
     CloseAfter,
-    /// Takes it in and never answers, until the client disconnects.
+    /// Applies the request and hangs until the client disconnects.
     Hang,
-    /// Takes it in, announces a longer body than it sends, and closes the connection.
+    /// Applies the request, sends a shorter body than it declares, and closes the connection.
     Truncate,
     /// Streams these chunks without a length, with a pause before each.
     Stream(Vec<Bytes>, Duration),
-    /// Switches protocols (101, `Upgrade: echo`) and sends back every byte.
+    /// Switches protocols (101, `Upgrade: echo`) and echoes every byte.
     Echo,
 }
 
 type When = Box<dyn FnMut(&IncomingRequest<'_>) -> bool + Send>;
 
-/// Which requests an [`Act`] is for. Without any restriction: all of them, reads and checks too.
+/// Selects the requests that an [`Act`] applies to. By default that is all of them, including reads and
+/// health checks.
 pub struct Rule {
     act: Act,
     methods: Vec<Method>,
@@ -60,12 +61,12 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// A rule that does this.
+    /// A rule that applies `act` to every request.
     pub fn new(act: Act) -> Self {
         Self { act, methods: Vec::new(), path: None, when: None, skip: 0, times: u64::MAX, count: 0 }
     }
 
-    /// Only for this method; further calls add further ones.
+    /// Only for this method; call again to add more.
     pub fn method(mut self, method: Method) -> Self {
         self.methods.push(method);
         self
@@ -81,13 +82,13 @@ impl Rule {
         self.method(Method::GET).method(Method::HEAD).method(Method::OPTIONS)
     }
 
-    /// Only for paths that start so.
+    /// Only for paths that start with `prefix`.
     pub fn path(mut self, prefix: impl Into<String>) -> Self {
         self.path = Some(prefix.into());
         self
     }
 
-    /// Only where this says so.
+    /// Only for requests that satisfy this predicate.
     pub fn when(mut self, when: impl FnMut(&IncomingRequest<'_>) -> bool + Send + 'static) -> Self {
         self.when = Some(Box::new(when));
         self
@@ -105,7 +106,7 @@ impl Rule {
         self
     }
 
-    /// What this rule does to the request, if it is for it.
+    /// The action for this request, if the rule matches.
     pub(super) fn apply(&mut self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Option<Act> {
         let by_method = self.methods.is_empty() || self.methods.contains(method);
         let by_path = self.path.as_ref().is_none_or(|prefix| uri.path().starts_with(prefix.as_str()));

@@ -1,4 +1,4 @@
-//! What must hold over the records of all nodes: nothing missing, nothing out of order, no odd duplicates.
+//! Consistency checks over the nodes' records: no missing writes, no reordering, no unexplained duplicates.
 
 use std::collections::{HashMap, HashSet};
 
@@ -7,34 +7,34 @@ use super::record::Entry;
 /// A write that reached a node after a conflicting one that comes later in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inversion {
-    /// The node, by its place in what was checked.
+    /// Index of the node in the checked list.
     pub node: usize,
-    /// The path of the late one.
+    /// The path of the late write.
     pub path: String,
-    /// What came too early: `Spawn-Sequence`, or the place in the first node's order.
+    /// The write that arrived early: its `Spawn-Sequence`, or its position in the first node's order.
     pub ahead: u64,
-    /// What came after it.
+    /// The write that arrived late, numbered the same way.
     pub late: u64,
 }
 
-/// A write that a node took in twice, though the second was not marked as a retry.
+/// A write that a node received twice without the second being marked as a retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Duplicate {
-    /// The node, by its place in what was checked.
+    /// Index of the node in the checked list.
     pub node: usize,
     /// The key, or empty.
     pub key: String,
     /// `Spawn-Sequence`.
     pub sequence: Option<u64>,
-    /// The attempts of the two, in order of arrival.
+    /// The two attempt numbers, in order of arrival.
     pub attempts: (Option<u64>, Option<u64>),
 }
 
-/// Every place where writes that conflict reached a node in another order than the log's.
+/// Finds conflicting writes that reached a node out of log order.
 ///
 /// Two writes conflict when their paths are equal or one is a segment prefix of the other. Each node's
-/// arrivals, failed attempts included, are held against `Spawn-Sequence`; and what the nodes took in is held
-/// against the first node's order by key, which also catches sequences that were given twice.
+/// arrivals, including failed attempts, are checked against `Spawn-Sequence`. Applied writes are also
+/// compared by key with the first node's order, which catches sequence numbers that were assigned twice.
 pub fn inversions_per_path(nodes: &[Vec<Entry>]) -> Vec<Inversion> {
     let mut found = Vec::new();
     for (node, entries) in nodes.iter().enumerate() {
@@ -54,7 +54,7 @@ pub fn inversions_per_path(nodes: &[Vec<Entry>]) -> Vec<Inversion> {
     found
 }
 
-/// The keys that a node neither took in nor refused for good (4xx but 429), in the order given.
+/// The keys that a node neither applied nor permanently rejected (4xx except 429), in the order given.
 pub fn missing<'a>(keys: impl IntoIterator<Item = &'a str>, node: &[Entry]) -> Vec<String> {
     let finished = |entry: &&Entry| {
         entry.applied || entry.status.is_some_and(|status| (400..500).contains(&status) && status != 429)
@@ -63,7 +63,8 @@ pub fn missing<'a>(keys: impl IntoIterator<Item = &'a str>, node: &[Entry]) -> V
     keys.into_iter().filter(|key| !known.contains(key)).map(str::to_owned).collect()
 }
 
-/// Every write that reached a node again without the same key and a higher `Spawn-Attempt`.
+/// Finds writes that reached a node twice, other than as a retry with the same key and a higher
+/// `Spawn-Attempt`.
 pub fn duplicates(nodes: &[Vec<Entry>]) -> Vec<Duplicate> {
     let mut found = Vec::new();
     for (node, entries) in nodes.iter().enumerate() {
@@ -85,7 +86,7 @@ pub fn duplicates(nodes: &[Vec<Entry>]) -> Vec<Duplicate> {
 
 type Name<'a> = (&'a str, &'a str, &'a str);
 
-/// What a write is known by on every node: the scope of a key is its method and target.
+/// Identifies a write across nodes: a key is scoped to its method and target.
 fn name_of(entry: &Entry) -> Name<'_> {
     (&entry.key, &entry.method, &entry.target)
 }
@@ -102,7 +103,7 @@ fn against_numbers<'a>(
     updates: impl Iterator<Item = (&'a str, u64)>,
     found: &mut Vec<Inversion>,
 ) {
-    // The highest number so far of exactly this path, and of this path and all below it.
+    // The highest number so far for each exact path, and for each path with its descendants.
     let mut at: HashMap<String, u64> = HashMap::new();
     let mut below: HashMap<String, u64> = HashMap::new();
     for (path, number) in updates {
@@ -121,7 +122,7 @@ fn against_numbers<'a>(
     }
 }
 
-/// The root, each folder on the way, and the path itself: decoded, without dot segments and final slash.
+/// The root, each ancestor and the path itself: decoded, without dot segments or a trailing slash.
 fn prefixes(path: &str) -> Vec<String> {
     let mut segments: Vec<String> = Vec::new();
     for segment in decode(path).split('/').filter(|segment| !segment.is_empty()) {

@@ -1,4 +1,4 @@
-//! Nodes that write down what reaches them, misbehave on demand, and the checks over what they wrote.
+//! Test nodes that record the requests they receive and misbehave on demand, and checks over their records.
 
 mod act;
 mod check;

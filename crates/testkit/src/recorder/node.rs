@@ -12,11 +12,11 @@ use super::serve::{Shared, serve};
 use crate::port::free_port;
 use crate::thread::OwnThread;
 
-/// A scriptable HTTP node that writes down every write that reaches it.
+/// A scriptable HTTP node that records every write it receives.
 ///
-/// Writes (POST, PUT, PATCH, DELETE) are answered 200 `ok`, the same on every node; reads say which node
-/// answered and how many writes it had applied. It runs on a thread of its own, so that it can be stopped
-/// like a killed process, frozen like a stopped one, and brought back on the same port with its record.
+/// Every node answers writes (POST, PUT, PATCH, DELETE) with 200 `ok`. A read returns the node's name and its
+/// count of applied writes. The node runs on its own thread, so it can be stopped as if killed, frozen as if
+/// suspended, and restarted on the same port with its record intact.
 #[derive(Debug)]
 pub struct RecorderNode {
     addr: SocketAddr,
@@ -43,27 +43,27 @@ impl RecorderNode {
         (1..=count).map(|number| Self::start(&format!("n{number}"))).collect()
     }
 
-    /// Speaks TLS so, or not at all, from the next connection on.
+    /// Sets or clears the TLS configuration for new connections.
     pub fn set_tls(&self, tls: Option<Arc<rustls::ServerConfig>>) {
         self.shared.lock().tls = tls;
     }
 
-    /// Its name: the `Recorder-Node` header of its answers.
+    /// Its name, which it sends in the `Recorder-Node` response header.
     pub fn name(&self) -> &str {
         &self.shared.name
     }
 
-    /// Where it listens, also while it is stopped.
+    /// The listen address; valid even while the node is stopped.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Stops at once, with every connection; connecting to it is refused. The record stays.
+    /// Stops at once, closing all connections and refusing new ones. The record is kept.
     pub fn stop(&mut self) {
         self.thread = None;
     }
 
-    /// Listens again on the same port. Nothing happens when it runs.
+    /// Listens again on the same port. Does nothing if the node is running.
     pub fn restart(&mut self) {
         if self.thread.is_none() {
             let listener = listen(self.addr).expect("a reserved port can be listened on");
@@ -72,21 +72,21 @@ impl RecorderNode {
         }
     }
 
-    /// Freezes: connections are taken by the kernel, and nothing is read or answered.
+    /// Freezes the node: the kernel still accepts connections, but nothing is read or answered.
     pub fn pause(&mut self) {
         if let Some(thread) = &mut self.thread {
             thread.freeze();
         }
     }
 
-    /// Goes on after [`RecorderNode::pause`].
+    /// Resumes after [`RecorderNode::pause`].
     pub fn resume(&mut self) {
         if let Some(thread) = &mut self.thread {
             thread.thaw();
         }
     }
 
-    /// Adds a rule. The first rule that matches a request decides.
+    /// Adds a rule. The first rule that matches a request wins.
     pub fn rule(&self, rule: Rule) {
         self.shared.lock().rules.push(rule);
     }
@@ -96,12 +96,12 @@ impl RecorderNode {
         self.rule(Rule::new(Act::Status(status)).updates());
     }
 
-    /// Forgets every rule: a well-behaved node again.
+    /// Removes all rules, so that the node behaves normally again.
     pub fn heal(&self) {
         self.shared.lock().rules.clear();
     }
 
-    /// Keeps the headers of what comes from now on, and reads as entries too.
+    /// From now on, records request headers, and records reads as entries too.
     pub fn keep_headers(&self) {
         self.shared.lock().keep_headers = true;
     }
@@ -111,17 +111,17 @@ impl RecorderNode {
         self.shared.lock().record.entries.clone()
     }
 
-    /// The number of writes so far, attempts counted.
+    /// The number of writes so far, counting each attempt.
     pub fn count(&self) -> usize {
         self.shared.lock().record.entries.len()
     }
 
-    /// The number of writes so far that it took in.
+    /// The number of writes applied so far.
     pub fn applied(&self) -> usize {
         self.shared.lock().record.applied
     }
 
-    /// The number of reads so far, health checks counted.
+    /// The number of reads so far, including health checks.
     pub fn reads(&self) -> u64 {
         self.shared.lock().record.reads
     }
@@ -131,12 +131,12 @@ impl RecorderNode {
         self.shared.lock().record.read_entries.clone()
     }
 
-    /// The number of connections that it ever took.
+    /// The number of connections accepted so far.
     pub fn connections(&self) -> u64 {
         self.shared.lock().connections
     }
 
-    /// Forgets what it wrote down.
+    /// Clears the record.
     pub fn forget(&self) {
         let mut state = self.shared.lock();
         state.record.entries.clear();
@@ -146,7 +146,7 @@ impl RecorderNode {
     }
 }
 
-/// Listens with a long backlog, also where connections of an earlier listener still linger.
+/// Listens with a long backlog, even if connections of an earlier listener still linger.
 pub(crate) fn listen(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;

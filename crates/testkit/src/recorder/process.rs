@@ -12,7 +12,7 @@ use crate::port::free_port;
 use crate::process::{Process, Program};
 use crate::temp::TempDir;
 
-/// The program `recorder-node` with its record in a file, which outlives it.
+/// A `recorder-node` process. Its record is in a file that survives restarts.
 #[derive(Debug)]
 pub struct RecorderProcess {
     name: String,
@@ -40,29 +40,29 @@ impl RecorderProcess {
         &self.name
     }
 
-    /// Where it listens, also while it is down.
+    /// The listen address; valid even while the node is down.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// The process, to be killed, stopped and continued.
+    /// The process, for killing, suspending and resuming it.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process
     }
 
-    /// Starts it again on the same port, killed first if it runs, and waits until it listens.
+    /// Restarts the node on the same port, killing it first if needed, and waits until it listens.
     pub async fn restart(&mut self) {
         self.process.restart();
         self.process.listening("http").await;
     }
 
-    /// Every write that was ever recorded, in order of arrival, whether it runs or not.
+    /// All recorded writes, in order of arrival. Works even while the node is down.
     pub fn entries(&self) -> Vec<Entry> {
         load(&self.file).expect("the record can be read")
     }
 }
 
-/// The main of `recorder-node`: serves for ever, recording to the file.
+/// The main function of `recorder-node`: serves forever, recording to `file`.
 #[expect(clippy::print_stderr, reason = "the line that says where it listens goes where daemons' logs go")]
 pub fn serve_forever(name: &str, addr: SocketAddr, file: &Path) -> io::Result<()> {
     let shared = Shared::new(name, Record::in_file(file)?);

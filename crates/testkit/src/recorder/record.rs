@@ -1,4 +1,4 @@
-//! One entry per write that reached a node whole, in order of arrival.
+//! A node's record: one entry per fully received write, in order of arrival.
 
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// A write as it reached a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its place in this node's order of arrival, from 0.
+    /// Its position in this node's order of arrival, from 0.
     pub order: u64,
     /// When its body was complete, since the Unix epoch.
     pub at: Duration,
@@ -31,15 +31,15 @@ pub struct Entry {
     pub term: Option<u64>,
     /// The length of the body.
     pub length: u64,
-    /// FNV-1a of the body: equal bodies, equal numbers, in every process.
+    /// FNV-1a hash of the body; stable across processes.
     pub hash: u64,
-    /// Another request on the same path was still being served when this one's head came.
+    /// Whether another write to the same path was still in flight when this one's head arrived.
     pub overlapped: bool,
-    /// The status of the answer; none when the connection was closed instead.
+    /// The response status; `None` if the connection was closed instead.
     pub status: Option<u16>,
-    /// The node took it in: answered with 2xx or 3xx, or closed the connection after taking it in.
+    /// Whether the node applied it: it answered 2xx or 3xx, or closed the connection after applying it.
     pub applied: bool,
-    /// The headers, where the node records them.
+    /// The headers, if the node records them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub headers: Vec<(String, String)>,
 }
@@ -96,14 +96,14 @@ pub(super) fn pairs(headers: &HeaderMap) -> Vec<(String, String)> {
     headers.iter().map(pair).collect()
 }
 
-/// What a node wrote down.
+/// Everything a node has recorded.
 #[derive(Debug, Default)]
 pub(super) struct Record {
     pub(super) entries: Vec<Entry>,
-    /// How many of the entries were taken in.
+    /// Number of applied entries.
     pub(super) applied: usize,
     pub(super) reads: u64,
-    /// The reads themselves, where the node records headers.
+    /// The reads themselves, if the node records headers.
     pub(super) read_entries: Vec<Entry>,
     /// Requests being served now, per path.
     running: HashMap<String, u32>,
@@ -111,11 +111,11 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// A record that goes on from what the file holds, and is appended to it.
+    /// Loads the record from `path`, and appends new entries to that file.
     pub(super) fn in_file(path: &Path) -> std::io::Result<Self> {
         let entries = load(path)?;
         let mut file = OpenOptions::new().create(true).append(true).open(path)?;
-        // After a torn last line a new one starts a line of its own.
+        // Start a new line in case the last one is torn.
         if file.metadata()?.len() > 0 {
             file.write_all(b"\n")?;
         }
@@ -123,7 +123,7 @@ impl Record {
         Ok(Self { entries, applied, file: Some(file), ..Self::default() })
     }
 
-    /// Notes that a request on this path began; true when another one still runs.
+    /// Marks a request on `path` as started; true if another is still in flight.
     pub(super) fn begin(&mut self, path: &str) -> bool {
         if let Some(count) = self.running.get_mut(path) {
             *count += 1;
@@ -133,7 +133,7 @@ impl Record {
         false
     }
 
-    /// Notes that a request on this path is over.
+    /// Marks a request on `path` as finished.
     pub(super) fn end(&mut self, path: &str) {
         if let Some(count) = self.running.get_mut(path) {
             *count -= 1;
@@ -143,7 +143,7 @@ impl Record {
         }
     }
 
-    /// Appends an entry, to the file in one write, before anyone is answered.
+    /// Appends an entry, with a single write to the file. Called before the response is sent.
     pub(super) fn push(&mut self, mut entry: Entry) -> std::io::Result<()> {
         entry.order = self.entries.len().try_into().unwrap_or(u64::MAX);
         if let Some(file) = &mut self.file {
@@ -157,7 +157,7 @@ impl Record {
     }
 }
 
-/// The entries of a record's file. A line torn by a kill is left out: nobody was answered for it.
+/// Loads the entries of a record file. Skips lines torn by a kill: those writes were never acknowledged.
 pub(super) fn load(path: &Path) -> std::io::Result<Vec<Entry>> {
     let text = match std::fs::read(path) {
         Ok(text) => text,

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use super::act::{Act, Rule};
 use super::record::{Entry, Record, pairs};
 
-/// What the server's connections and its owner share.
+/// State shared by the server's connections and its owner.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) name: String,
@@ -31,7 +31,7 @@ pub(super) struct State {
     pub(super) rules: Vec<Rule>,
     pub(super) keep_headers: bool,
     pub(super) connections: u64,
-    /// TLS from the next connection on.
+    /// TLS configuration for new connections.
     pub(super) tls: Option<Arc<rustls::ServerConfig>>,
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn serve(listener: std::net::TcpListener, shared: Arc<Shared>) 
     let listener = TcpListener::from_std(listener).expect("a non-blocking listener fits the runtime");
     loop {
         let Ok((stream, _)) = listener.accept().await else {
-            // Out of descriptors: the next one may fit.
+            // Out of file descriptors: retry shortly.
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
             continue;
         };
@@ -64,7 +64,7 @@ pub(super) async fn serve(listener: std::net::TcpListener, shared: Arc<Shared>) 
         let shared = Arc::clone(&shared);
         tokio::spawn(async move {
             let Some(tls) = tls else { return converse(stream, shared).await };
-            // A client that does not like the certificate disconnects: that is what is tested.
+            // Some tests expect the client to reject the certificate and disconnect.
             if let Ok(stream) = tokio_rustls::TlsAcceptor::from(tls).accept(stream).await {
                 converse(stream, shared).await;
             }
@@ -79,11 +79,11 @@ where
     let service = service_fn(move |request| answer(request, Arc::clone(&shared)));
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(None).max_headers(400);
-    // How a connection ends is the client's business: it is part of what is tested.
+    // Ignore connection errors: tests provoke them on purpose.
     let _ = server.serve_connection(TokioIo::new(stream), service).with_upgrades().await;
 }
 
-/// Counts a request on its path as running until it is dropped, however that comes about.
+/// A guard that counts a request as in flight on its path until dropped.
 struct Going {
     shared: Arc<Shared>,
     path: String,
@@ -129,7 +129,7 @@ fn is_update(method: &Method) -> bool {
     matches!(*method, Method::POST | Method::PUT | Method::PATCH | Method::DELETE)
 }
 
-/// Writes the request down: decided and recorded before anyone is answered.
+/// Records the request and its outcome, before the response is sent.
 fn note(
     shared: &Shared,
     head: &Parts,
@@ -158,7 +158,7 @@ fn note(
     Ok(())
 }
 
-/// The answer that this act gives; an error closes the connection.
+/// Builds the response for `act`; an error closes the connection.
 fn reply(name: &str, head: &Parts, act: Option<&Act>, shared: &Shared) -> io::Result<Response<NodeBody>> {
     let response = Response::builder().header("recorder-node", name);
     let made = match act {
@@ -227,7 +227,7 @@ fn streamed(chunks: Vec<Bytes>, pause: std::time::Duration) -> NodeBody {
     NodeBody::Flow(body)
 }
 
-/// The body of an answer: known at once, or as it comes.
+/// A response body, buffered or streamed.
 pub(super) enum NodeBody {
     Whole(Option<Bytes>),
     Flow(mpsc::Receiver<io::Result<Frame<Bytes>>>),

@@ -1,4 +1,4 @@
-//! Processes, links, waiting and the rest.
+//! Tests of processes, fault links, waiting and the other helpers.
 
 use std::collections::HashSet;
 use std::os::unix::process::ExitStatusExt;

@@ -1,4 +1,4 @@
-//! The kit keeps what it promises to tests.
+//! Integration tests of the test kit itself.
 
 mod kit;
 mod recorder;

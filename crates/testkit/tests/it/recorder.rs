@@ -81,7 +81,7 @@ async fn a_node_goes_and_comes_back_on_its_port_with_its_record() {
     node.pause();
     let addr = node.addr();
     let held = tokio::spawn(async move { ask("PUT", "/a").body("").of(addr).await.status });
-    // It is connected to and sent to, which the kernel takes; nothing can be recorded.
+    // The kernel accepts the connection and the data, but the paused node records nothing.
     Raw::connect(addr).await.send("PUT /a HTTP/1.1\r\n").await;
     assert_eq!(node.count(), 1);
     node.resume();
