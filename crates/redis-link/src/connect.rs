@@ -179,6 +179,6 @@ mod tests {
         let url = "rediss://h?cert=/dev/null&key=/dev/null";
         let url = RedisUrl::parse(url, &mut |_, _| Err(String::new())).unwrap();
         let error = check(&url).unwrap_err().to_string();
-        assert!(error.contains("the key file holds no PEM private key"), "{error}");
+        assert!(error.contains("the key file contains no PEM private key"), "{error}");
     }
 }

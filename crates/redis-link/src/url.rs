@@ -184,7 +184,7 @@ mod tests {
         let url = RedisUrl::parse("redis://:pw@h/2?stream=a%20b&sentinel=m", &mut own);
         assert_eq!(url.map(|url| (url.db, url.sentinel)), Ok((2, Some("m".into()))));
         let error = RedisUrl::parse("redis://:secret@h?frob=1", &mut own).unwrap_err().to_string();
-        assert!(error.contains("\"frob\" is none of stream=NAME, sentinel=NAME"), "{error}");
+        assert!(error.contains("\"frob\" is not one of stream=NAME, sentinel=NAME"), "{error}");
         assert!(!error.contains("secret"), "{error}");
         assert_eq!(received[0], ("stream".to_owned(), "a b".to_owned()));
     }

@@ -24,7 +24,7 @@ paths:
                 items:
                   type: string
         '503':
-          description: No services are in force yet
+          description: No services are loaded yet
           content:
             application/json:
               schema:
@@ -42,7 +42,7 @@ paths:
                 items:
                   type: string
         '503':
-          description: No services are in force yet
+          description: No services are loaded yet
           content:
             application/json:
               schema:
@@ -97,7 +97,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '503':
-          description: No services are in force yet
+          description: No services are loaded yet
           content:
             application/json:
               schema:
@@ -146,7 +146,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '503':
-          description: No services are in force yet
+          description: No services are loaded yet
           content:
             application/json:
               schema:
@@ -206,7 +206,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '503':
-          description: No services are in force yet
+          description: No services are loaded yet
           content:
             application/json:
               schema:
@@ -236,7 +236,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '503':
-          description: No services are in force yet
+          description: No services are loaded yet
           content:
             application/json:
               schema:
@@ -278,7 +278,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '409':
-          description: The file of services cannot be taken
+          description: The services file cannot be loaded
           content:
             application/json:
               schema:

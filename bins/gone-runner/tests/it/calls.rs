@@ -12,12 +12,12 @@ async fn wrong_calls_are_refused_in_a_sentence() {
         (&["send", "--id", "x"], "no message given"),
         (&["send", "--id", "x", "--each-line", "word"], "--each-line sends standard input"),
         (&["status"], "--id: is required"),
-        (&["run", "--id", "x", "--lock", "redis://u:secret@h", "--", "y"], "has a password in it"),
+        (&["run", "--id", "x", "--lock", "redis://u:secret@h", "--", "y"], "contains a password"),
         (&["run", "--id", "x", "--lock", "frob://h", "--", "y"], "unknown lock scheme"),
         (&["run", "--id", "x", "--check-url", "https://h/", "--", "y"], "not an http:// URL"),
         (&["run", "--id", "x", "--listen", "127.0.0.1:1", "--", "y"], "write tcp://HOST:PORT"),
-        (&["run", "--id", "x", "--stdin", "xml", "--", "y"], "none of lines, frames, json"),
-        (&[], "one of the subcommands run, once, send, status, keygen is needed"),
+        (&["run", "--id", "x", "--stdin", "xml", "--", "y"], "not one of lines, frames, json"),
+        (&[], "a subcommand is required: run, once, send, status, keygen"),
     ] {
         let said = fails(2, args, "").await;
         assert!(said.contains(part), "{args:?}: {said}");

@@ -239,7 +239,7 @@ async fn settings_are_read_again_whatever_the_services_are_like() {
     router.hup_and_loaded().await;
     assert_eq!(router.get("/service").await.status, 401);
     assert!(!router.condition("services-file").await.1);
-    router.process.logs("a file that they name was refused").await;
+    router.process.logs("a referenced file was rejected").await;
     // Nor does an invalid setting or a missing token stop a valid services file from loading.
     for (load, settings) in [(3.0, "max-batch = 0\n"), (4.0, "api.token-file = '/none/such'\n")] {
         router.write(&service("t", &[format!("a:{load}")]));

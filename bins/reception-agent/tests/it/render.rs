@@ -18,7 +18,7 @@ async fn a_check_without_a_subcommand_checks_what_serve_needs() {
     let text = "[[render]]\npath = 'HERE/web'\nservices = ['web']\nformat = 'keyrouter'\ndebounce = 'soon'\n";
     let file = config(&store, text);
     let said = fails(78, &store.url(), &["--check-config", "--config", &file]).await;
-    assert!(said.contains("agent.toml:5: debounce: 'soon' is not a time"), "{said}");
+    assert!(said.contains("agent.toml:5: debounce: 'soon' is not a duration"), "{said}");
 }
 
 #[tokio::test]
@@ -81,7 +81,7 @@ async fn an_installed_agent_may_write_its_files_and_others_may_read_them() {
         "/usr/bin/reception-agent",
     ];
     let said = done("etcd://127.0.0.1", &install).await;
-    assert!(said.contains("/etc/keyrouter, if that belongs to its user"), "{said}");
+    assert!(said.contains("/etc/keyrouter only as the owner"), "{said}");
     let unit = std::fs::read_to_string(root.join("etc/systemd/system/reception-agent.service")).unwrap();
     for line in ["ReadWritePaths=\"-/etc/keyrouter\"", "UMask=0022"] {
         assert!(unit.lines().any(|found| found == line), "{line} in {unit}");

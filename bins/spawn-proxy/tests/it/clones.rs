@@ -239,7 +239,7 @@ async fn the_command_copies_is_begun_anew_after_a_kill_and_its_failure_is_report
     assert_eq!(early.status, 409, "the data is not there: {}", early.text());
     std::fs::write(&go, "3\n").unwrap();
     // For a moment it shows what the command said last.
-    let why = "the clone-command ended with 3: the disk is full";
+    let why = "the clone-command exited with code 3: the disk is full";
     eventually("why it failed", SOON, async || (state(&proxy, new, "failed").await.1 == why).then_some(()))
         .await;
     assert_eq!(proxy.put("/k", "v").await.status, 200);

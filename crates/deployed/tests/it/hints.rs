@@ -60,7 +60,7 @@ fn a_flag_before_its_subcommand_is_put_behind_it() {
     let mut command = Command::new(binary("gone-runner", "gone-runner"));
     let output = command.args(["--expiry", "5s", "run"]).output().unwrap();
     let said = String::from_utf8(output.stderr).unwrap();
-    assert!(said.contains("'--expiry' found; write it behind 'run'"), "{said}");
+    assert!(said.contains("'--expiry' found; put it after 'run'"), "{said}");
 }
 
 fn hint(command: &mut Command) -> Option<String> {

@@ -198,7 +198,7 @@ async fn why_a_server_refuses_is_repeated() {
     assert!(error.contains("NOAUTH"), "{error}");
     let stranger = RecorderNode::start("stranger");
     let error = why(format!("redis://{}", stranger.addr())).await;
-    assert!(error.contains("no Redis: it says \"HTTP/1.1 400"), "{error}");
+    assert!(error.contains("not Redis: it sent \"HTTP/1.1 400"), "{error}");
 }
 
 /// Uses the access rights listed in docs/design/lease.md.

@@ -76,7 +76,7 @@ fn all_problems_are_reported_with_their_lines() {
         "HERE/agent.toml:2: requires on_leave",
         "HERE/agent.toml:4: the name \"a/b\" cannot be used",
         "HERE/agent.toml:5: 'ftp://h:1' is not a valid API address",
-        "HERE/agent.toml:6: HERE/short: a token has at least 16 characters",
+        "HERE/agent.toml:6: HERE/short: the token must have at least 16 characters",
         "HERE/agent.toml:9: 'http://u:p@h:1' is not a valid API address",
         "HERE/agent.toml:10: HERE/none: No such file",
         "HERE/agent.toml:11: requires 'key_file'",

@@ -189,9 +189,9 @@ async fn config_check_reports_invalid_tls_files() {
         (&["--tls-cert", "/no/such", "--tls-key", key], "/no/such: cannot be read"),
         (
             &["--tls-cert", certificate, "--tls-key", text(&other_curve)],
-            "secp256k1.pem: holds no key of a supported kind",
+            "secp256k1.pem: contains no key of a supported type",
         ),
-        (&["--nodes-tls-ca", key], "holds no PEM certificate"),
+        (&["--nodes-tls-ca", key], "contains no PEM certificate"),
     ];
     for (flags, said) in wrong {
         let checked = call(&[&["-t"], flags].concat());
