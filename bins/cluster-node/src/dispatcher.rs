@@ -51,7 +51,7 @@ impl EventDispatcher {
             }
             let at = SystemTime::now();
             taken.retain(|event| match event {
-                Event::Api(ApiCall { from, action, .. }) => !is_for_this_process(from, action, &self.drain),
+                Event::Api(ApiCall { from, action, .. }) => !run_process_action(from, action, &self.drain),
                 _ => true,
             });
             changed |= taken
@@ -74,7 +74,7 @@ impl EventDispatcher {
 }
 
 /// Executes `shutdown` or `reload`. Returns false for any other action.
-pub fn is_for_this_process(from: &str, action: &str, drain: &Drain) -> bool {
+pub fn run_process_action(from: &str, action: &str, drain: &Drain) -> bool {
     match action {
         "shutdown" => {
             tracing::info!(by = from, "shutdown requested");

@@ -11,7 +11,7 @@ use crate::services::quote::quoted;
 use crate::services::{self, Catalog, LoadOptions, Spec, select};
 
 /// Longer names get no "did you mean" suggestion: computing the edit distance would take too much memory.
-const LONGEST_SLIP: usize = 64;
+const MAX_TYPO_LENGTH: usize = 64;
 
 /// Writes the nodes for `key` in `service` to `out`, one per line, best first. `min` and `max` apply as in an
 /// HTTP lookup.
@@ -59,7 +59,7 @@ pub(crate) fn print(out: &mut dyn Write, text: &[u8]) -> anyhow::Result<()> {
 
 /// The service name closest to `name`, if one is close enough to suggest.
 fn nearest<'a>(spec: &'a Spec, name: &str) -> Option<&'a str> {
-    let short = |name: &&str| name.len() <= LONGEST_SLIP;
+    let short = |name: &&str| name.len() <= MAX_TYPO_LENGTH;
     let name = Some(name).filter(short)?;
     let names = spec.services.iter().map(|service| &*service.name).filter(short);
     let scored = names.map(|known| (strsim::damerau_levenshtein(known, name), known));

@@ -50,7 +50,7 @@ impl Command {
             .words
             .split_first()
             .map_or((OsString::new(), &[][..]), |(program, args)| (OsString::from(program), args));
-        let mut spec = shielded(Spec::new(program).args(args)).grace(self.grace);
+        let mut spec = without_agent_variables(Spec::new(program).args(args)).grace(self.grace);
         for (key, value) in &self.environment {
             spec = spec.env(key, value);
         }
@@ -75,7 +75,7 @@ pub fn environment(service: &Service) -> Vec<(&'static str, String)> {
 }
 
 /// Removes the agent's own variables: systemd's, and the store's URL if it contains a password.
-pub fn shielded(spec: Spec) -> Spec {
+pub fn without_agent_variables(spec: Spec) -> Spec {
     let own = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
     let spec = own.into_iter().fold(spec, Spec::env_remove);
     match std::env::var(BACKEND) {

@@ -213,7 +213,7 @@ fn client(values: &Values, problems: &mut Problems) -> Option<Client> {
     let url = values.opt_text(key!("backend")).unwrap_or_else(|| {
         let dir = default_directory();
         let found = std::fs::symlink_metadata(&dir).ok();
-        if found.is_some_and(|found| is_strange(&found, rustix::process::getuid())) {
+        if found.is_some_and(|found| is_untrusted(&found, rustix::process::getuid())) {
             let problem =
                 format!("{dir} is not a directory owned by this user: select a store with --backend");
             problems.report(values, key!("backend"), problem);
@@ -258,7 +258,7 @@ fn default_directory() -> String {
 
 /// Whether the path is not a directory or belongs to another user. Anyone can create it in the temporary
 /// directory and then control its content. Root's default is not there, so its owner is not checked.
-fn is_strange(found: &Metadata, user: Uid) -> bool {
+fn is_untrusted(found: &Metadata, user: Uid) -> bool {
     !found.is_dir() || !user.is_root() && found.uid() != user.as_raw()
 }
 
@@ -455,9 +455,11 @@ mod tests {
         let own = tempfile::tempdir().unwrap();
         let found = std::fs::metadata(own.path()).unwrap();
         let (owner, another) = (Uid::from_raw(found.uid()), Uid::from_raw(found.uid() + 1));
-        assert!(!is_strange(&found, owner) && is_strange(&found, another) && !is_strange(&found, Uid::ROOT));
+        assert!(
+            !is_untrusted(&found, owner) && is_untrusted(&found, another) && !is_untrusted(&found, Uid::ROOT)
+        );
         let link = own.path().join("link");
         std::os::unix::fs::symlink(own.path(), &link).unwrap();
-        assert!(is_strange(&std::fs::symlink_metadata(link).unwrap(), owner));
+        assert!(is_untrusted(&std::fs::symlink_metadata(link).unwrap(), owner));
     }
 }

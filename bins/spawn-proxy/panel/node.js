@@ -6,7 +6,7 @@ import { ask, explain, onPress, onSubmit, open, say } from "./dialogs.js";
 import { attribute, make, one, parts, show, text } from "./dom.js";
 import { age, count, many } from "./format.js";
 import { backlog, badge, copying, reason, remove, toggle } from "./nodes.js";
-import { isFilled, putNode, refetch, state } from "./state.js";
+import { isCloneTarget, putNode, refetch, state } from "./state.js";
 
 const dialog = one("#node");
 const { refs, curves } = parts(dialog);
@@ -47,7 +47,7 @@ export function renderNode() {
   if (!one) return dialog.close();
   text(dialog.querySelector("h2"), one.id);
   badge(refs.badge, one);
-  const why = isFilled(one) ? "" : reason(one);
+  const why = isCloneTarget(one) ? "" : reason(one);
   text(refs.error, why);
   show(refs.error, why !== "");
   attribute(refs.active, "aria-checked", one.active);
@@ -55,9 +55,9 @@ export function renderNode() {
   attribute(refs.tls, "aria-checked", one.tls);
   attribute(refs.drain, "aria-disabled", !one.active || one.maintenance || one.draining);
   attribute(refs.discard, "aria-disabled", !one.queue);
-  show(refs["clone-form"], !one.active && !isFilled(one));
-  show(refs.clone, isFilled(one));
-  text(refs["clone-how"], isFilled(one) ? copying(one.clone) : "");
+  show(refs["clone-form"], !one.active && !isCloneTarget(one));
+  show(refs.clone, isCloneTarget(one));
+  text(refs["clone-how"], isCloneTarget(one) ? copying(one.clone) : "");
   text(refs.pending, one.queue ? count(one.queue.pending) : "–");
   text(refs.backlog, backlog(one));
   for (const key of ["reads", "updates", "errors"]) text(refs[key], count(one.rates[key]));

@@ -46,11 +46,11 @@ export const readKey = (read) => `${read.method} ${read.path}`;
 export const letterKey = (letter) => `${letter.node} ${letter.sequence}`;
 
 /** Whether a node is being filled with another one's data. */
-export const isFilled = (node) => ["waiting", "copying"].includes(node.clone?.state);
+export const isCloneTarget = (node) => ["waiting", "copying"].includes(node.clone?.state);
 
 /** A node's status label, and its severity (`mood`): good, calm, set, busy or bad. */
 export function condition(node) {
-  if (isFilled(node)) return { word: "being filled", mood: "busy" };
+  if (isCloneTarget(node)) return { word: "being filled", mood: "busy" };
   if (node.clone) return { word: "clone failed", mood: "bad" };
   if (!node.active) return { word: "inactive", mood: "calm" };
   if (node.queue?.state === "parked") return { word: "parked", mood: "bad" };
@@ -96,7 +96,7 @@ const EVENTS = {
   },
   queue(queue) {
     const known = state.nodes.get(queue.node);
-    if (known && (known.active || isFilled(known))) known.queue = queue;
+    if (known && (known.active || isCloneTarget(known))) known.queue = queue;
   },
   rates(rates) {
     const known = state.nodes.get(rates.node);
@@ -132,7 +132,7 @@ export function putNode(record) {
   const { host, port, priority, active, maintenance } = record;
   const [draining, tls, clone] = [record.draining === true, record.tls === true, record.clone ?? null];
   Object.assign(known, { host, port, priority, active, maintenance, draining, tls, clone });
-  if (!active) Object.assign(known, { queue: isFilled(known) ? known.queue : null, up: null, upError: null });
+  if (!active) Object.assign(known, { queue: isCloneTarget(known) ? known.queue : null, up: null, upError: null });
   state.nodes.set(id, known);
 }
 

@@ -116,7 +116,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         let live = nodes.clone();
         lifecycle.run(move |config: Config, _| apply(&live, &auth, &guard, &tls, config)).await;
         finish(&nodes).await;
-        dismiss(&operators).await;
+        stop_api(&operators).await;
         anyhow::Ok(())
     })?;
     workers.join();
@@ -252,7 +252,7 @@ async fn finish(nodes: &Nodes) {
 }
 
 /// Shuts the API down. It outlives the proxy listener, so that operators can watch the shutdown.
-async fn dismiss(operators: &Drain) {
+async fn stop_api(operators: &Drain) {
     operators.begin();
     operators.wait_idle(API_DRAIN_TIMEOUT).await;
     operators.expire();

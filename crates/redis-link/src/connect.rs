@@ -67,8 +67,11 @@ pub async fn dial(
         Ok(connection) => return Ok(connection),
         Err(error) => error,
     };
-    let own_reason =
-        if !url.tls && reason::is_open(&error) { reason::probe(&host, port, timeout).await } else { None };
+    let own_reason = if !url.tls && reason::has_unknown_cause(&error) {
+        reason::probe(&host, port, timeout).await
+    } else {
+        None
+    };
     Err(failed(own_reason.unwrap_or_else(|| reason::server_message(&error))))
 }
 

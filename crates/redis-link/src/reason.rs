@@ -20,7 +20,7 @@ pub fn server_message(error: &RedisError) -> String {
 }
 
 /// Whether the error leaves the cause open: it shows neither what the peer is nor why it refused.
-pub(crate) fn is_open(error: &RedisError) -> bool {
+pub(crate) fn has_unknown_cause(error: &RedisError) -> bool {
     let spoke = !error.is_io_error() && error.kind() != ErrorKind::Parse;
     !spoke && !error.is_connection_refusal() && !error.is_timeout()
 }

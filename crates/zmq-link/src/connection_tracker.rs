@@ -120,7 +120,7 @@ impl ConnectionTracker {
             return Some((connection.peer, EventKind::Disconnected));
         }
         let host = connection.peer.as_deref().map(host);
-        if let Some(at) = self.refused.iter().position(|refused| Some(host_or(refused)) == host) {
+        if let Some(at) = self.refused.iter().position(|refused| Some(bare_host(refused)) == host) {
             self.refused.swap_remove(at);
             return None;
         }
@@ -134,10 +134,10 @@ impl ConnectionTracker {
 
 /// The host of `host:port`.
 fn host(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host_or(host))
+    address.rsplit_once(':').map_or(address, |(host, _)| bare_host(host))
 }
 
-fn host_or(host: &str) -> &str {
+fn bare_host(host: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']').trim_start_matches("::ffff:")
 }
 

@@ -162,7 +162,7 @@ impl Access {
         now: SystemTime,
     ) -> Result<(), Refusal> {
         self.has_certificate(caller)?;
-        let here = is_loopback(caller.peer.ip()) && !is_pointed_here(headers);
+        let here = is_loopback(caller.peer.ip()) && !is_dns_rebinding(headers);
         if here || self.insecure || self.certificates {
             return Ok(());
         }
@@ -180,13 +180,13 @@ impl Access {
         now: SystemTime,
     ) -> Result<String, Refusal> {
         self.has_certificate(caller)?;
-        self.is_open(caller)?;
+        self.check_configured(caller)?;
         let who = match (self.insecure, self.certificates) {
             (true, _) => "anybody".to_owned(),
             (_, true) => "a certificate".to_owned(),
             _ => self.who(headers, now)?,
         };
-        own_page(headers, caller)?;
+        check_origin(headers, caller)?;
         Ok(who)
     }
 
@@ -196,8 +196,8 @@ impl Access {
     /// 403.
     pub fn may_log_in(&self, headers: &HeaderMap, caller: Caller) -> Result<&Password, Refusal> {
         self.has_certificate(caller)?;
-        self.is_open(caller)?;
-        own_page(headers, caller)?;
+        self.check_configured(caller)?;
+        check_origin(headers, caller)?;
         let Some(password) = &self.password else {
             return Err(Refusal::forbidden("no login password is configured: set --api-secret-file"));
         };
@@ -218,7 +218,7 @@ impl Access {
     }
 
     /// On an address that other hosts can reach, access control must be configured.
-    fn is_open(&self, caller: Caller) -> Result<(), Refusal> {
+    fn check_configured(&self, caller: Caller) -> Result<(), Refusal> {
         let own_password = self.password.as_ref().is_some_and(|password| !password.is_secret || self.tls);
         let known = self.token.is_some() || own_password || self.certificates || self.insecure;
         if known || is_loopback(caller.local.ip()) {
@@ -269,7 +269,7 @@ fn is_loopback(ip: IpAddr) -> bool {
 
 /// Whether `Host` is a name that anyone could have pointed at this machine. A browser lets a page from that
 /// name read the response (DNS rebinding), and only a login distinguishes it from a local program.
-fn is_pointed_here(headers: &HeaderMap) -> bool {
+fn is_dns_rebinding(headers: &HeaderMap) -> bool {
     let Some(host) = headers.get(HOST) else { return false };
     let Ok(host) = host.to_str() else { return true };
     let host = match host.rsplit_once(':') {
@@ -281,7 +281,7 @@ fn is_pointed_here(headers: &HeaderMap) -> bool {
 }
 
 /// Rejects cross-origin requests: browsers attach the visitor's cookie to them.
-fn own_page(headers: &HeaderMap, caller: Caller) -> Result<(), Refusal> {
+fn check_origin(headers: &HeaderMap, caller: Caller) -> Result<(), Refusal> {
     let guard = Guard { insecure: true, ..Guard::default() };
     match guard.check(headers, caller.has_certificate, caller.local) {
         Err(Forbidden::ForeignOrigin(origin)) => Err(Refusal::forbidden(format!(

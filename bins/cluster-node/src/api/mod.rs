@@ -34,7 +34,7 @@ use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, mpsc, watch};
 
-use crate::dispatcher::is_for_this_process;
+use crate::dispatcher::run_process_action;
 use crate::event::{self, object};
 use crate::ring::Ring;
 use crate::runtime_config::RuntimeConfig;
@@ -319,7 +319,7 @@ impl Api {
                 )));
             }
             // Act at once: the event queue may be blocked by an application.
-            if is_for_this_process(node, action, &self.drain) {
+            if run_process_action(node, action, &self.drain) {
                 return Ok(answer::ok(&json!({ "node": node, "action": action })));
             }
             let call = ApiCall { from: node.into(), action: action.into(), data };

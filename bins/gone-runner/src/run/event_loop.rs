@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::child::{self, ChildCommand};
-use super::health::HealthMonitor;
+use super::health_check::HealthMonitor;
 use super::messages::MessageDelivery;
 use super::state_machine::{Action, Event, StateMachine};
 use super::status::RunnerStatus;

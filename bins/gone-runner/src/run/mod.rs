@@ -4,7 +4,7 @@ pub mod address;
 pub mod api;
 pub mod child;
 pub mod event_loop;
-pub mod health;
+pub mod health_check;
 pub mod messages;
 pub mod state_machine;
 pub mod status;

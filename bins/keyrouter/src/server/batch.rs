@@ -168,7 +168,7 @@ impl Pieces {
 
     /// Estimated size of a piece: a full one plus the result for one more key.
     fn expected(&self) -> u64 {
-        let all = self.service.names_length() / self.service.rings.len().max(1);
+        let all = self.service.addresses_length() / self.service.rings.len().max(1);
         (PIECE + self.count * all) as u64
     }
 

@@ -186,7 +186,7 @@ impl Service {
 
     /// Total length of all node addresses as JSON, with one comma each.
     #[must_use]
-    pub fn names_length(&self) -> usize {
+    pub fn addresses_length(&self) -> usize {
         self.fragments.len()
     }
 

@@ -145,7 +145,7 @@ pub fn read(path: &Path, max: u64) -> Result<Content, Error> {
     let flags = OFlags::NONBLOCK | OFlags::NOCTTY;
     let file = OpenOptions::new().read(true).custom_flags(flags.bits().cast_signed()).open(path)?;
     let metadata = regular(file.metadata()?)?;
-    take_in(&file, &metadata, max)
+    read_content(&file, &metadata, max)
 }
 
 /// Like `read`, but for subcommands, which may block: also reads pipes and devices, up to EOF or `max`.
@@ -158,10 +158,10 @@ pub fn read_to_end(path: &Path, max: u64) -> Result<Content, Error> {
     if metadata.is_dir() {
         return Err(Error::NotAFile("a directory"));
     }
-    take_in(&file, &metadata, max)
+    read_content(&file, &metadata, max)
 }
 
-fn take_in(file: &File, metadata: &Metadata, max: u64) -> Result<Content, Error> {
+fn read_content(file: &File, metadata: &Metadata, max: u64) -> Result<Content, Error> {
     let bytes = read_bounded(file, metadata.len(), max)?;
     let hash = XxHash3_128::oneshot(&bytes);
     Ok(Content { bytes, stamp: Stamp::from(metadata), hash, is_replaced: metadata.nlink() == 0 })

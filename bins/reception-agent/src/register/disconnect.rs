@@ -12,7 +12,8 @@ pub const LONGEST: Duration = Duration::from_secs(30);
 
 /// Runs the shell command for at most [`LONGEST`], and logs a failure.
 pub async fn hook(line: String, service: Service, why: String) {
-    let mut spec = child::shielded(Spec::new("/bin/sh").arg("-c").arg(&line)).grace(Duration::from_secs(1));
+    let mut spec = child::without_agent_variables(Spec::new("/bin/sh").arg("-c").arg(&line))
+        .grace(Duration::from_secs(1));
     for (key, value) in child::environment(&service) {
         spec = spec.env(key, value);
     }

@@ -111,7 +111,7 @@ pub enum Action {
 impl Action {
     /// Whether the intent must be saved before the request is sent to the proxy. Otherwise a crash in between
     /// could leave an untracked node, or make our change look like an operator's.
-    pub const fn is_announced(self) -> bool {
+    pub const fn is_saved_first(self) -> bool {
         matches!(self, Self::Add | Self::Activate | Self::Rest)
     }
 

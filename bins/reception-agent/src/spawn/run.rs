@@ -216,7 +216,7 @@ impl ProxyTask {
         self.next_change = next;
         self.log_foreign(&foreign);
         let known: BTreeSet<NodeId> = self.owned.keys().cloned().collect();
-        for (node, _) in actions.iter().filter(|(_, action)| action.is_announced()) {
+        for (node, _) in actions.iter().filter(|(_, action)| action.is_saved_first()) {
             let priority = self.owned.get(node).and_then(|own| own.priority);
             self.owned.insert(node.clone(), OwnedNode::changing(priority, self.now()));
             self.unsaved = true;

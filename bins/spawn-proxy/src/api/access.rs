@@ -128,7 +128,11 @@ pub(super) fn guard_of_logins(guard: &Guard) -> Guard {
 ///
 /// # Errors
 /// 403 unless the browser says that the request comes from our own page.
-pub(super) fn own_page(headers: &HeaderMap, peer: &Peer, local: std::net::SocketAddr) -> Result<(), Fault> {
+pub(super) fn check_origin(
+    headers: &HeaderMap,
+    peer: &Peer,
+    local: std::net::SocketAddr,
+) -> Result<(), Fault> {
     let site = headers.get(FETCH_SITE).map(|site| site.as_bytes());
     let says_own = site == Some(b"same-origin") || (site.is_none() && headers.contains_key(header::ORIGIN));
     // A guard without a CORS origin accepts only our own.
@@ -168,7 +172,7 @@ mod tests {
         let own = |pairs: &[(HeaderName, &str)]| {
             let mut headers = headers(pairs);
             headers.insert(header::HOST, "spawn.example:7118".parse().unwrap());
-            own_page(&headers, &peer, "10.0.0.1:7118".parse().unwrap()).is_ok()
+            check_origin(&headers, &peer, "10.0.0.1:7118".parse().unwrap()).is_ok()
         };
         let (origin, here) = (header::ORIGIN, "http://spawn.example:7118");
         assert!(own(&[(origin.clone(), here)]));

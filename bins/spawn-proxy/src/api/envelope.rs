@@ -146,7 +146,7 @@ pub(super) fn render(reply: Reply, style: Style, took: Duration) -> Response<Api
         Content::Indented(value) => (Some("application/json"), to_json(&value, true)),
         Content::Wrapped(data) => {
             let duration = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-            let envelope = Envelope { duration, took: went(duration), data: &data };
+            let envelope = Envelope { duration, took: format_nanos(duration), data: &data };
             (Some("application/json"), to_json(&envelope, style.pretty))
         }
         Content::Events(body) => {
@@ -203,7 +203,7 @@ pub(crate) fn gzip(body: &[u8]) -> std::io::Result<Vec<u8>> {
 }
 
 /// Formats a duration as clients of this API expect: `7.656µs`, `1.5s`, `2m0.25s`.
-fn went(nanos: u64) -> String {
+fn format_nanos(nanos: u64) -> String {
     match nanos {
         0 => "0s".to_owned(),
         1..1_000 => format!("{nanos}ns"),
@@ -333,7 +333,7 @@ mod tests {
             (3_600_000_000_001, "1h0m0.000000001s"),
         ];
         for (nanos, text) in known {
-            assert_eq!(went(nanos), text);
+            assert_eq!(format_nanos(nanos), text);
         }
     }
 

@@ -6,7 +6,7 @@ use daemon::http::{Forbidden, Guard, Peer};
 use http::StatusCode;
 use http::header::HeaderMap;
 
-use super::access::{Caller, guard_of_logins, own_page};
+use super::access::{Caller, check_origin, guard_of_logins};
 use super::call::Call;
 use super::fault::Fault;
 use crate::auth::Auth;
@@ -33,7 +33,7 @@ pub(super) fn check(
         call if !call.changes() => return Ok(()),
         _ if auth.is_on() => {
             if by_cookie {
-                own_page(headers, peer, local)?;
+                check_origin(headers, peer, local)?;
             }
             guard_of_logins(guard).check(headers, certificate, local)
         }

@@ -6,7 +6,7 @@
 pub mod clone;
 pub mod clone_command;
 pub mod drain;
-pub mod health;
+pub mod health_check;
 pub mod log_pressure;
 pub mod plan;
 mod shared_list;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use common::node::NodeId;
 use tokio::sync::{mpsc, watch};
 
-use super::health;
+use super::health_check;
 use crate::delivery::deliverer::{Deliverer, DeliveryMode, IdleJob};
 use crate::delivery::leased_deliverer::LeasedDeliverer;
 use crate::upstream::state::NodeState;
@@ -69,7 +69,7 @@ impl TaskSet {
         let (stop_checks, stopped) = watch::channel(false);
         let live = entry.live.clone();
         self.spawner.run_on(thread, move |worker| {
-            drop(tokio::task::spawn_local(health::watch(worker, live, stopped)))
+            drop(tokio::task::spawn_local(health_check::watch(worker, live, stopped)))
         });
         let (mode, mode_updates) = watch::channel(mode_for(entry));
         let (jobs, jobs_in) = mpsc::channel(MAX_QUEUED_JOBS);

@@ -9,8 +9,8 @@ use crate::harness::{Flags, Proxy};
 /// Three nodes: one at once, one a little later, one that holds its first write for so long.
 async fn staggered(ack: &str, longest: Duration, timeout: &str) -> (Vec<RecorderNode>, Proxy) {
     let nodes = RecorderNode::start_many(3);
-    nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(100))).updates());
-    nodes[2].rule(Rule::new(Act::Delay(longest)).updates());
+    nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(100))).writes());
+    nodes[2].rule(Rule::new(Act::Delay(longest)).writes());
     let proxy = Flags::new().nodes(&nodes).and(&["--ack", ack, "--timeout", timeout]).start().await;
     (nodes, proxy)
 }

@@ -17,7 +17,7 @@ async fn write_refused_by_all_reachable_nodes_is_rejected_everywhere() {
     proxy.healthy(nodes[2].addr(), false).await;
     for status in [500, 503, 408, 425, 429] {
         let path = format!("/refused/{status}");
-        nodes[..2].iter().for_each(|node| node.rule(Rule::new(Act::Status(status)).updates().path(&*path)));
+        nodes[..2].iter().for_each(|node| node.rule(Rule::new(Act::Status(status)).writes().path(&*path)));
         let begun = Instant::now();
         assert_eq!(proxy.put(&path, "x").await.status, status);
         assert_eq!(proxy.put("/fine", "x").await.status, 200);
@@ -36,7 +36,7 @@ async fn an_accepted_write_is_not_rejected_while_a_node_is_unreachable() {
     let proxy = Flags::new().nodes(&nodes).and(&["--ack", "queued"]).start().await;
     nodes[1].stop();
     proxy.healthy(nodes[1].addr(), false).await;
-    nodes[0].rule(Rule::new(Act::Status(503)).updates().times(2));
+    nodes[0].rule(Rule::new(Act::Status(503)).writes().times(2));
     assert_eq!(proxy.put("/kv/a", "x").await.status, 202);
     eventually("the write to be taken", SOON, async || (nodes[0].applied() == 1).then_some(())).await;
     nodes[1].restart();
@@ -49,7 +49,7 @@ async fn an_accepted_write_is_not_rejected_while_a_node_is_in_maintenance() {
     let nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).and(&["--ack", "queued"]).start().await;
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);
-    nodes[0].rule(Rule::new(Act::Status(500)).updates().times(2));
+    nodes[0].rule(Rule::new(Act::Status(500)).writes().times(2));
     assert_eq!(proxy.put("/kv/a", "x").await.status, 202);
     eventually("the write to be taken", SOON, async || (nodes[0].applied() == 1).then_some(())).await;
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":false}"#).await, 202);
@@ -61,7 +61,7 @@ async fn an_accepted_write_is_not_rejected_while_a_node_is_in_maintenance() {
 #[tokio::test]
 async fn accepted_writes_wait_for_the_only_node_to_be_ready() {
     let node = RecorderNode::start("n");
-    node.rule(Rule::new(Act::Status(503)).updates().times(3));
+    node.rule(Rule::new(Act::Status(503)).writes().times(3));
     let proxy = Flags::new().node(node.addr()).and(&["--ack", "queued"]).start().await;
     for target in ["/a", "/b"] {
         assert_eq!(proxy.put(target, "x").await.status, 202);
@@ -74,7 +74,7 @@ async fn accepted_writes_wait_for_the_only_node_to_be_ready() {
 #[tokio::test]
 async fn a_long_retry_after_does_not_stop_the_one_order() {
     let nodes = RecorderNode::start_many(2);
-    nodes[1].rule(Rule::new(Act::RetryAfter(429, 3600)).updates().times(1));
+    nodes[1].rule(Rule::new(Act::RetryAfter(429, 3600)).writes().times(1));
     let proxy = Flags::new().nodes(&nodes).and(&["--retry-max", "200ms"]).start().await;
     assert_eq!(proxy.put("/a", "x").await.status, 200);
     assert_eq!(proxy.put("/b", "x").await.status, 200);
@@ -141,7 +141,7 @@ async fn answers_to_writes_stream() {
     let nodes = RecorderNode::start_many(2);
     let parts = ["one ", "two ", "three"].map(bytes::Bytes::from).to_vec();
     for node in &nodes {
-        node.rule(Rule::new(Act::Stream(parts.clone(), Duration::from_millis(700))).updates().path("/chat"));
+        node.rule(Rule::new(Act::Stream(parts.clone(), Duration::from_millis(700))).writes().path("/chat"));
     }
     let proxy = Flags::new().nodes(&nodes).start().await;
     let mut client = Raw::connect(proxy.addr).await;
@@ -169,7 +169,7 @@ async fn answers_to_writes_stream() {
 async fn a_slow_client_holds_up_nothing() {
     let nodes = RecorderNode::start_many(1);
     let large = vec![bytes::Bytes::from(vec![b'x'; 1 << 20]); 40];
-    nodes[0].rule(Rule::new(Act::Stream(large, Duration::ZERO)).updates().path("/export"));
+    nodes[0].rule(Rule::new(Act::Stream(large, Duration::ZERO)).writes().path("/export"));
     let proxy = Flags::new().nodes(&nodes).start().await;
     let mut client = Raw::connect(proxy.addr).await;
     client.send("POST /export HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\nhi").await;

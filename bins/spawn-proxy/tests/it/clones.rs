@@ -107,7 +107,7 @@ async fn a_clone_goes_on_after_a_kill_in_each_of_its_phases() {
     let nodes = RecorderNode::start_many(3);
     let [a, b, new] = &nodes[..] else { unreachable!() };
     let mut proxy = Flags::new().nodes([a, b]).and(&["--retry-max", "50ms"]).start().await;
-    b.rule(Rule::new(Act::Status(503)).updates().path("/refused"));
+    b.rule(Rule::new(Act::Status(503)).writes().path("/refused"));
     for target in ["/k", "/refused"] {
         assert_eq!(proxy.put(target, "v").await.status, 200);
     }
@@ -141,7 +141,7 @@ async fn a_dead_letter_that_is_tried_again_does_not_hold_a_clone_up() {
     let [a, b, new] = &nodes[..] else { unreachable!() };
     let proxy = Flags::new().nodes([a, b]).and(&["--max-attempts", "1"]).start().await;
     // So that the clone begins between two attempts.
-    b.rule(Rule::new(Act::RetryAfter(503, 1)).updates());
+    b.rule(Rule::new(Act::RetryAfter(503, 1)).writes());
     assert_eq!(proxy.put("/refused", "v").await.status, 200);
     eventually("a dead letter", SOON, async || {
         (proxy.results("/dead-letters").await.len() == 1).then_some(())

@@ -51,7 +51,7 @@ async fn dead_letter_is_retried_unless_overtaken() {
     let nodes = RecorderNode::start_many(2);
     let mut proxy = Flags::new().nodes(&nodes).and(&GIVE_UP_SOON).start().await;
     let sick = &nodes[1];
-    sick.rule(Rule::new(Act::Status(503)).updates().path("/a"));
+    sick.rule(Rule::new(Act::Status(503)).writes().path("/a"));
     assert_eq!(proxy.put("/a/1", "1").await.status, 200);
     dies(&proxy, sick, &[1]).await;
     let letter = format!("/dead-letters/{}/1", sick.addr());
@@ -86,7 +86,7 @@ async fn dead_letter_is_retried_unless_overtaken() {
     })
     .await;
     // The next one is overtaken.
-    sick.rule(Rule::new(Act::Status(503)).updates().path("/a/1"));
+    sick.rule(Rule::new(Act::Status(503)).writes().path("/a/1"));
     assert_eq!(proxy.put("/a/1", "3").await.status, 200);
     eventually("it to be given up", SOON, async || (!letters(&proxy, sick).await.is_empty()).then_some(()))
         .await;
@@ -110,7 +110,7 @@ async fn dead_letter_is_marked_overtaken_before_the_later_write_is_sent() {
     let nodes = RecorderNode::start_many(2);
     let mut proxy = Flags::new().nodes(&nodes).and(&GIVE_UP_SOON).start().await;
     let sick = &nodes[1];
-    sick.rule(Rule::new(Act::Status(503)).updates());
+    sick.rule(Rule::new(Act::Status(503)).writes());
     assert_eq!(proxy.put("/a", "1").await.status, 200);
     dies(&proxy, sick, &[1]).await;
     sick.heal();
@@ -137,7 +137,7 @@ async fn dead_letter_is_overtaken_by_writes_that_waited_for_it() {
         let sequence = request.headers.get("spawn-sequence").and_then(|sequence| sequence.to_str().ok());
         sequence.and_then(|sequence| sequence.parse::<u64>().ok()).is_some_and(|sequence| sequence % 2 == 1)
     };
-    sick.rule(Rule::new(Act::Status(503)).updates().when(odd));
+    sick.rule(Rule::new(Act::Status(503)).writes().when(odd));
     for round in 1..=5 {
         let (given_up, by) = (round * 2 - 1, round * 2);
         for body in ["first", "second"] {
@@ -159,7 +159,7 @@ async fn all_are_tried_again_in_order_and_the_refused_are_listed() {
     let nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).and(&GIVE_UP_SOON).start().await;
     let sick = &nodes[1];
-    sick.rule(Rule::new(Act::Status(503)).updates().path("/a"));
+    sick.rule(Rule::new(Act::Status(503)).writes().path("/a"));
     for target in ["/a/1", "/a/1", "/a/2", "/b"] {
         assert_eq!(proxy.put(target, "x").await.status, 200);
     }
@@ -203,7 +203,7 @@ async fn all_are_tried_again_although_the_client_leaves() {
     for node in sick {
         dies(&proxy, node, &[1]).await;
         node.heal();
-        node.rule(Rule::new(Act::Late(Duration::from_secs(3))).updates());
+        node.rule(Rule::new(Act::Late(Duration::from_secs(3))).writes());
     }
     // A retry waits for the end of this.
     assert_eq!(proxy.put("/b", "2").await.status, 200);
@@ -224,7 +224,7 @@ async fn a_kill_in_the_middle_of_trying_all_again_loses_none() {
     let flags = ["--max-attempts", "1", "--retry-max", "20ms"];
     let mut proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
     let sick = &nodes[1];
-    sick.rule(Rule::new(Act::Status(503)).updates().path("/a"));
+    sick.rule(Rule::new(Act::Status(503)).writes().path("/a"));
     let all: Vec<u64> = (1..=40).collect();
     for number in &all {
         assert_eq!(proxy.put(&format!("/a/{}", number % 5), &number.to_string()).await.status, 200);
@@ -237,7 +237,7 @@ async fn a_kill_in_the_middle_of_trying_all_again_loses_none() {
     .await;
     sick.forget();
     sick.heal();
-    sick.rule(Rule::new(Act::Delay(Duration::from_millis(10))).updates());
+    sick.rule(Rule::new(Act::Delay(Duration::from_millis(10))).writes());
     for _ in 0..4 {
         let target = "/dead-letters/retry?reorder=true";
         let request = ask("POST", target).try_of(proxy.api);

@@ -32,7 +32,7 @@ pub(crate) fn had(answer: &Response) -> u64 {
 pub(crate) fn lags(node: &RecorderNode, seed: u64) {
     for (one_in, pause) in [(40, 60), (8, 12), (2, 3)] {
         let mut dice = Rng::new(seed + one_in);
-        let rule = Rule::new(Act::Delay(Duration::from_millis(pause))).updates();
+        let rule = Rule::new(Act::Delay(Duration::from_millis(pause))).writes();
         node.rule(rule.when(move |_| dice.within(0..one_in) == 0));
     }
 }
@@ -86,7 +86,7 @@ async fn a_read_waits_for_a_node_that_has_it_and_then_is_503() {
         assert_eq!(read(&proxy, bad).await.status, 400, "{bad}");
     }
     // The first node would serve, but only the second one has it.
-    nodes[0].rule(Rule::new(Act::Hang).updates());
+    nodes[0].rule(Rule::new(Act::Hang).writes());
     assert_eq!(proxy.put("/k", "2").await.status, 200);
     let answer = read(&proxy, "2").await;
     assert_eq!(answer.header("spawn-node"), Some(nodes[1].addr().to_string().as_str()));
@@ -105,7 +105,7 @@ async fn dead_lettered_write_does_not_count_as_applied() {
     let nodes = RecorderNode::start_many(2);
     let flags = ["--max-attempts", "1", "--retry-max", "20ms", "--timeout", "5s"];
     let mut proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
-    nodes[0].rule(Rule::new(Act::Status(503)).updates().path("/poison"));
+    nodes[0].rule(Rule::new(Act::Status(503)).writes().path("/poison"));
     assert_eq!(proxy.put("/poison", "1").await.status, 200);
     proxy.caught_up().await;
     for _ in 0..2 {

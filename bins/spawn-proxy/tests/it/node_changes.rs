@@ -72,8 +72,8 @@ async fn maintenance_accumulates_and_its_end_delivers() {
 #[tokio::test]
 async fn maintenance_in_the_middle_of_failures_leaves_nothing_behind() {
     let nodes = RecorderNode::start_many(2);
-    nodes[1].rule(Rule::new(Act::Status(503)).updates().times(40));
-    nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(50))).updates());
+    nodes[1].rule(Rule::new(Act::Status(503)).writes().times(40));
+    nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(50))).writes());
     let proxy =
         Flags::new().nodes(&nodes).and(&["--retry-max", "50ms", "--max-attempts", "1000"]).start().await;
     for number in 0..40 {
@@ -90,7 +90,7 @@ async fn maintenance_in_the_middle_of_failures_leaves_nothing_behind() {
 #[tokio::test]
 async fn a_node_that_catches_up_gets_no_reads_until_it_has_caught_up() {
     let nodes = RecorderNode::start_many(2);
-    nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(30))).updates());
+    nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(30))).writes());
     let proxy = Flags::new().nodes(&nodes).and(&["--round-robin", "--max-lag", "500ms"]).start().await;
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);
     for number in 0..150 {
@@ -114,7 +114,7 @@ async fn a_node_that_catches_up_gets_no_reads_until_it_has_caught_up() {
 #[tokio::test]
 async fn a_rename_in_the_middle_of_a_delivery_repeats_it_with_a_higher_attempt() {
     let old = RecorderNode::start("old");
-    old.rule(Rule::new(Act::Late(Duration::from_millis(700))).updates());
+    old.rule(Rule::new(Act::Late(Duration::from_millis(700))).writes());
     let proxy = Flags::new().node(old.addr()).and(&["--ack", "queued"]).start().await;
     assert_eq!(proxy.put("/k", "1").await.status, 202);
     reaches(&old, 1).await;

@@ -47,7 +47,7 @@ async fn a_node_added_later_catches_up_through_kills_while_writes_go_on() {
         assert_eq!(proxy.put(&format!("/k/{}", number % 7), &number.to_string()).await.status, 200);
     }
     let new = &nodes[2];
-    new.rule(Rule::new(Act::Delay(Duration::from_millis(15))).updates());
+    new.rule(Rule::new(Act::Delay(Duration::from_millis(15))).writes());
     assert_eq!(post(&proxy, new, "sync?from=start").await.status, 404);
     assert_eq!(proxy.change(new.addr(), "{}").await, 201);
     assert_eq!(post(&proxy, new, "sync?from=start").await.status, 409);

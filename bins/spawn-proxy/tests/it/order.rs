@@ -71,7 +71,7 @@ async fn causal_order_keeps_what_clients_build_on_answers() {
     let proxy = Flags::new().nodes(&nodes).and(&["--ordering", "causal"]).start().await;
     nodes[1].stop();
     proxy.healthy(nodes[1].addr(), false).await;
-    nodes[0].rule(Rule::new(Act::Delay(Duration::from_millis(300))).updates().path("/together"));
+    nodes[0].rule(Rule::new(Act::Delay(Duration::from_millis(300))).writes().path("/together"));
     for round in 0..5 {
         assert_eq!(proxy.put(&format!("/customers/{round}"), "x").await.status, 200);
         assert_eq!(proxy.put(&format!("/orders/{round}"), "x").await.status, 200);
@@ -80,7 +80,7 @@ async fn causal_order_keeps_what_clients_build_on_answers() {
         assert!(futures_util::future::join_all(puts).await.iter().all(|status| *status == 200));
     }
     // Slow enough to see what it gets side by side.
-    nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(100))).updates());
+    nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(100))).writes());
     nodes[1].restart();
     let begun = std::time::Instant::now();
     proxy.caught_up().await;
@@ -103,7 +103,7 @@ async fn a_path_with_an_order_of_its_own_holds_nothing_up() {
     let dir = testkit::TempDir::new();
     let file = dir.write("spawn.toml", "[[updates.order]]\npath = \"/logs\"\nordering = \"path\"\n");
     let proxy = Flags::new().nodes(&nodes).and(&["--config", file.to_str().unwrap()]).start().await;
-    nodes[0].rule(Rule::new(Act::Delay(Duration::from_secs(2))).updates().path("/logs"));
+    nodes[0].rule(Rule::new(Act::Delay(Duration::from_secs(2))).writes().path("/logs"));
     let slow = proxy.put("/logs/1", "x");
     let quick = async {
         testkit::eventually("the slow one to be sent", crate::harness::SOON, async || {

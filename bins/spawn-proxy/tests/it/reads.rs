@@ -216,7 +216,7 @@ async fn a_server_error_of_a_read_is_the_answer_and_takes_no_node_out() {
 #[tokio::test]
 async fn a_node_that_is_behind_gets_no_reads() {
     let nodes = RecorderNode::start_many(2);
-    nodes[0].rule(Rule::new(Act::Status(503)).updates());
+    nodes[0].rule(Rule::new(Act::Status(503)).writes());
     let proxy = Flags::new().nodes(&nodes).and(&["--max-lag", "100ms"]).start().await;
     assert_eq!(proxy.put("/k", "1").await.status, 200);
     let level = nodes[1].addr().to_string();

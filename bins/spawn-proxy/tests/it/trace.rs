@@ -101,7 +101,7 @@ async fn a_new_trace_is_made_only_where_configured() {
 async fn retries_and_late_deliveries_carry_the_same_trace() {
     let mut nodes = RecorderNode::start_many(2);
     nodes.iter().for_each(RecorderNode::keep_headers);
-    nodes[0].rule(Rule::new(Act::Status(503)).updates().times(2));
+    nodes[0].rule(Rule::new(Act::Status(503)).writes().times(2));
     nodes[1].stop();
     let mut proxy = proxy_with(Some("sampled"), Flags::new().nodes(&nodes).and(&["--ack", "queued"])).await;
     assert_eq!(proxy.put("/kv/a", "v").await.status, 202);

@@ -95,9 +95,9 @@ async fn a_dead_node_catches_up_in_order_with_spooled_bodies_too() {
 #[tokio::test]
 async fn the_first_answer_that_is_no_server_error_is_the_clients() {
     let nodes = RecorderNode::start_many(3);
-    nodes[0].rule(Rule::new(Act::Status(500)).updates().times(1));
-    nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(200))).updates());
-    nodes[2].rule(Rule::new(Act::Delay(Duration::from_secs(2))).updates());
+    nodes[0].rule(Rule::new(Act::Status(500)).writes().times(1));
+    nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(200))).writes());
+    nodes[2].rule(Rule::new(Act::Delay(Duration::from_secs(2))).writes());
     let proxy = Flags::new().nodes(&nodes).and(&["--retry-max", "10s"]).start().await;
     let answer = proxy.put("/k", "1").await;
     // D11: a fast 500 neither wins over slower successes nor is it forgotten.
@@ -110,7 +110,7 @@ async fn the_first_answer_that_is_no_server_error_is_the_clients() {
 #[tokio::test]
 async fn a_client_error_is_an_answer_and_is_not_repeated() {
     let nodes = RecorderNode::start_many(2);
-    nodes.iter().for_each(|node| node.rule(Rule::new(Act::Status(404)).updates()));
+    nodes.iter().for_each(|node| node.rule(Rule::new(Act::Status(404)).writes()));
     let proxy = Flags::new().nodes(&nodes).start().await;
     assert_eq!(proxy.put("/k", "1").await.status, 404);
     proxy.caught_up().await;
@@ -145,7 +145,7 @@ async fn a_repeated_key_gets_the_first_answer_also_after_a_restart() {
     for node in &nodes {
         node.rule(
             Rule::new(Act::Answer(201, vec![("Location".into(), "/things/1".into())], body.clone()))
-                .updates()
+                .writes()
                 .times(1),
         );
     }
@@ -176,7 +176,7 @@ async fn a_repeated_key_gets_the_first_answer_also_after_a_restart() {
 #[tokio::test]
 async fn repetitions_in_flight_wait_for_the_one_answer() {
     let node = RecorderNode::start("n");
-    node.rule(Rule::new(Act::Delay(Duration::from_millis(300))).updates());
+    node.rule(Rule::new(Act::Delay(Duration::from_millis(300))).writes());
     let proxy = Flags::new().node(node.addr()).start().await;
     let answers = futures_util::future::join_all((0..8).map(|_| keyed(&proxy, "same", "/k", "x"))).await;
     assert!(answers.iter().all(|answer| answer.status == 200 && sequence(answer) == 1), "{answers:?}");
@@ -223,7 +223,7 @@ async fn a_node_that_migrates_for_a_while_loses_nothing() {
     // It is well again when the first write comes: one that recovers between two of them may lose some to the dead letters.
     let (migrated, first) = (Arc::new(AtomicBool::new(false)), AtomicBool::new(false));
     let done = migrated.clone();
-    nodes[1].rule(Rule::new(Act::Status(503)).updates().when(move |request| {
+    nodes[1].rule(Rule::new(Act::Status(503)).writes().when(move |request| {
         let begins = done.load(SeqCst) && request.uri.path() == "/k/first";
         !(first.fetch_or(begins, SeqCst) || begins)
     }));
@@ -277,7 +277,7 @@ async fn what_one_node_always_refuses_becomes_its_dead_letter_and_the_rest_flows
 #[tokio::test]
 async fn retry_after_of_a_node_is_honoured() {
     let nodes = RecorderNode::start_many(2);
-    nodes[1].rule(Rule::new(Act::RetryAfter(429, 2)).updates().times(1));
+    nodes[1].rule(Rule::new(Act::RetryAfter(429, 2)).writes().times(1));
     let proxy = Flags::new().nodes(&nodes).and(&["--retry-max", "100ms", "--ordering", "path"]).start().await;
     assert_eq!(proxy.put("/k", "1").await.status, 200);
     proxy.caught_up().await;
@@ -289,7 +289,7 @@ async fn retry_after_of_a_node_is_honoured() {
 #[tokio::test]
 async fn a_broken_connection_is_repeated_with_a_higher_attempt() {
     let nodes = RecorderNode::start_many(2);
-    nodes[1].rule(Rule::new(Act::CloseAfter).updates().times(2));
+    nodes[1].rule(Rule::new(Act::CloseAfter).writes().times(2));
     let proxy = Flags::new().nodes(&nodes).start().await;
     assert_eq!(proxy.put("/k", "1").await.status, 200);
     proxy.caught_up().await;
@@ -302,7 +302,7 @@ async fn a_broken_connection_is_repeated_with_a_higher_attempt() {
 #[tokio::test]
 async fn an_attempt_that_takes_too_long_is_repeated_with_a_higher_number() {
     let nodes = RecorderNode::start_many(2);
-    nodes[1].rule(Rule::new(Act::Hang).updates().times(2));
+    nodes[1].rule(Rule::new(Act::Hang).writes().times(2));
     let dir = testkit::TempDir::new();
     let file = dir.write("spawn.toml", "[updates]\ntimeout = \"500ms\"\n");
     let flags = ["--config", file.to_str().unwrap()];
@@ -316,7 +316,7 @@ async fn an_attempt_that_takes_too_long_is_repeated_with_a_higher_number() {
 #[tokio::test]
 async fn a_node_that_limits_its_rate_makes_no_dead_letters() {
     let nodes = RecorderNode::start_many(2);
-    nodes[1].rule(Rule::new(Act::Status(429)).updates());
+    nodes[1].rule(Rule::new(Act::Status(429)).writes());
     let proxy = Flags::new()
         .nodes(&nodes)
         .and(&["--max-attempts", "2", "--retry-max", "100ms", "--check-url", "/health"])
@@ -382,7 +382,7 @@ async fn a_full_log_refuses_and_recovers() {
 #[tokio::test]
 async fn a_large_answer_reaches_the_client_whole() {
     let node = RecorderNode::start("n");
-    node.rule(Rule::new(Act::Answer(200, Vec::new(), Bytes::from(vec![b'y'; 1 << 20]))).updates());
+    node.rule(Rule::new(Act::Answer(200, Vec::new(), Bytes::from(vec![b'y'; 1 << 20]))).writes());
     let proxy = Flags::new().node(node.addr()).start().await;
     let answer = proxy.put("/k", "1").await;
     assert_eq!((answer.status, answer.body.len()), (200, 1 << 20));
@@ -393,7 +393,7 @@ async fn a_large_answer_reaches_the_client_whole() {
 #[tokio::test]
 async fn a_large_answer_that_another_client_has_is_replaced_by_its_location() {
     let node = RecorderNode::start("n");
-    node.rule(Rule::new(Act::Answer(200, Vec::new(), Bytes::from(vec![b'y'; 1 << 20]))).updates());
+    node.rule(Rule::new(Act::Answer(200, Vec::new(), Bytes::from(vec![b'y'; 1 << 20]))).writes());
     let proxy = Flags::new().node(node.addr()).start().await;
     let first = keyed(&proxy, "k1", "/k", "x").await;
     assert_eq!((first.status, first.body.len()), (200, 1 << 20));
@@ -406,8 +406,8 @@ async fn a_large_answer_that_another_client_has_is_replaced_by_its_location() {
 #[tokio::test]
 async fn write_is_not_rejected_while_an_attempt_at_a_node_in_maintenance_is_open() {
     let nodes = RecorderNode::start_many(2);
-    nodes[0].rule(Rule::new(Act::Late(Duration::from_millis(800))).updates().times(1));
-    nodes[1].rule(Rule::new(Act::Status(500)).updates().times(3));
+    nodes[0].rule(Rule::new(Act::Late(Duration::from_millis(800))).writes().times(1));
+    nodes[1].rule(Rule::new(Act::Status(500)).writes().times(3));
     let proxy = Flags::new().nodes(&nodes).start().await;
     let change = async {
         reaches(&nodes[0], 1).await;

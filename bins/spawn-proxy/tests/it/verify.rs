@@ -121,7 +121,7 @@ async fn writes_under_way_raise_no_alarm_and_a_lost_one_does() {
 async fn a_node_that_is_behind_is_not_compared() {
     let nodes = alike(2);
     nodes[1].keep_headers();
-    nodes[1].rule(Rule::new(Act::Status(503)).updates());
+    nodes[1].rule(Rule::new(Act::Status(503)).writes());
     let proxy = verifying(&nodes, "max-lag = \"1h\"").await;
     assert_eq!(proxy.put("/k", "1").await.status, 200);
     assert_eq!(proxy.get("/k").await.status, 200);
@@ -217,7 +217,7 @@ async fn a_path_is_read_from_all_nodes() {
     assert!(proxy.results("/divergences/reads").await.is_empty());
 
     // A write waits for the third.
-    nodes[2].rule(Rule::new(Act::Status(503)).updates());
+    nodes[2].rule(Rule::new(Act::Status(503)).writes());
     assert_eq!(proxy.put("/kv/a", "1").await.status, 200);
     let table = verify(&proxy, path).await.json();
     let behind: Vec<_> =

@@ -73,7 +73,7 @@ impl Rule {
     }
 
     /// Only for writes: POST, PUT, PATCH, DELETE.
-    pub fn updates(self) -> Self {
+    pub fn writes(self) -> Self {
         self.method(Method::POST).method(Method::PUT).method(Method::PATCH).method(Method::DELETE)
     }
 

@@ -93,7 +93,7 @@ impl RecorderNode {
 
     /// Answers every write with this status from now on.
     pub fn fail_with(&self, status: u16) {
-        self.rule(Rule::new(Act::Status(status)).updates());
+        self.rule(Rule::new(Act::Status(status)).writes());
     }
 
     /// Removes all rules, so that the node behaves normally again.

@@ -63,16 +63,16 @@ pub(super) async fn serve(listener: std::net::TcpListener, shared: Arc<Shared>) 
         };
         let shared = Arc::clone(&shared);
         tokio::spawn(async move {
-            let Some(tls) = tls else { return converse(stream, shared).await };
+            let Some(tls) = tls else { return serve_connection(stream, shared).await };
             // Some tests expect the client to reject the certificate and disconnect.
             if let Ok(stream) = tokio_rustls::TlsAcceptor::from(tls).accept(stream).await {
-                converse(stream, shared).await;
+                serve_connection(stream, shared).await;
             }
         });
     }
 }
 
-async fn converse<S>(stream: S, shared: Arc<Shared>)
+async fn serve_connection<S>(stream: S, shared: Arc<Shared>)
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
 {
@@ -84,19 +84,19 @@ where
 }
 
 /// A guard that counts a request as in flight on its path until dropped.
-struct Going {
+struct InFlight {
     shared: Arc<Shared>,
     path: String,
 }
 
-impl Drop for Going {
+impl Drop for InFlight {
     fn drop(&mut self) {
         self.shared.lock().record.end(&self.path);
     }
 }
 
 async fn answer(mut request: Request<Incoming>, shared: Arc<Shared>) -> io::Result<Response<NodeBody>> {
-    let update = is_update(request.method());
+    let update = is_write(request.method());
     let path = request.uri().path().to_owned();
     let (act, overlapped) = {
         let mut state = shared.lock();
@@ -104,7 +104,7 @@ async fn answer(mut request: Request<Incoming>, shared: Arc<Shared>) -> io::Resu
         let act = state.rules.iter_mut().find_map(|rule| rule.apply(method, uri, headers));
         (act, update && state.record.begin(&path))
     };
-    let _going = update.then(|| Going { shared: Arc::clone(&shared), path });
+    let _in_flight = update.then(|| InFlight { shared: Arc::clone(&shared), path });
     if let Some(Act::CloseBefore) = act {
         return Err(closed());
     }
@@ -125,7 +125,7 @@ async fn answer(mut request: Request<Incoming>, shared: Arc<Shared>) -> io::Resu
     reply
 }
 
-fn is_update(method: &Method) -> bool {
+fn is_write(method: &Method) -> bool {
     matches!(*method, Method::POST | Method::PUT | Method::PATCH | Method::DELETE)
 }
 
@@ -138,7 +138,7 @@ fn note(
     status: Option<StatusCode>,
 ) -> io::Result<()> {
     let mut state = shared.lock();
-    let update = is_update(&head.method);
+    let update = is_write(&head.method);
     if !update {
         state.record.reads += 1;
         if !state.keep_headers {
@@ -178,7 +178,7 @@ fn reply(name: &str, head: &Parts, act: Option<&Act>, shared: &Shared) -> io::Re
         Some(Act::Echo) => return Ok(switched()),
         Some(Act::Truncate) => response.header("content-length", 100).body(truncated()),
         Some(Act::Stream(chunks, pause)) => response.body(streamed(chunks.clone(), *pause)),
-        _ if is_update(&head.method) => response.body(NodeBody::of("ok\n")),
+        _ if is_write(&head.method) => response.body(NodeBody::of("ok\n")),
         _ => {
             let applied = shared.lock().record.applied;
             response.body(NodeBody::of(format!("{name} {} {applied}\n", head.uri.path())))

@@ -9,7 +9,7 @@ use common::queue::Sequence;
 use super::core::Core;
 use super::dead_letters;
 use super::record::{Record, Slot};
-use super::retry;
+use super::redelivery;
 use super::shared::{Shared, blocking, disk_error};
 use super::state::State;
 use super::writer::Writer;
@@ -177,7 +177,7 @@ impl Writer {
             own.map(|(key, _)| *key).collect()
         };
         if !earlier.is_empty() {
-            retry::drop_dead_letters(&self.shared, &earlier)?;
+            redelivery::drop_dead_letters(&self.shared, &earlier)?;
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use super::encode;
 use super::frame;
 use super::inbox::{Command, Reply};
 use super::record::{Record, Slot};
-use super::retry;
+use super::redelivery;
 use super::writer::Writer;
 use crate::{LogError, UnsubscribeError};
 
@@ -30,8 +30,8 @@ impl Writer {
                 let done = match (from, to) {
                     (Some(slot), None) => {
                         let record = Record::Rename { slot, name: new.to_string() };
-                        retry::prepare_rename(&self.shared, &old, slot)
-                            .and_then(|()| retry::overtake_earlier(&self.shared, &new, since))
+                        redelivery::prepare_rename(&self.shared, &old, slot)
+                            .and_then(|()| redelivery::overtake_earlier(&self.shared, &new, since))
                             .and_then(|()| self.drop_earlier_dead_letters(&new, slot, since))
                             .and_then(|()| self.record(&record))
                             .map(|()| self.apply(record))
@@ -87,7 +87,7 @@ impl Writer {
         if pending > 0 && !discard {
             return Err(UnsubscribeError::Pending(pending));
         }
-        retry::end_dead_letter_retries(&self.shared, node)?;
+        redelivery::end_dead_letter_retries(&self.shared, node)?;
         let record = Record::Unsubscribe { slot };
         self.record(&record)?;
         Ok(self.drop_pending(slot, record))
@@ -98,7 +98,7 @@ impl Writer {
             let core = self.shared.core();
             (core.state.slot(node).ok_or_else(|| LogError::Node(node.clone()))?, core.state.next())
         };
-        retry::end_dead_letter_retries(&self.shared, node)?;
+        redelivery::end_dead_letter_retries(&self.shared, node)?;
         let record = Record::Discard { slot, until };
         self.record(&record)?;
         Ok(self.drop_pending(slot, record))

@@ -19,7 +19,7 @@ mod query;
 mod read;
 pub(crate) mod record;
 mod recover;
-mod retry;
+mod redelivery;
 mod rewind;
 mod segment;
 pub(crate) mod shared;
@@ -152,7 +152,9 @@ impl UpdateLog for FileLog {
         let retried = self.shared.core().retried_slot(&node, sequence.0);
         Box::pin(async move {
             match retried {
-                Some(slot) => retry::failed(self.shared.clone(), node, (slot, sequence.0), failure).await,
+                Some(slot) => {
+                    redelivery::failed(self.shared.clone(), node, (slot, sequence.0), failure).await
+                }
                 None => self.ask(|reply| Command::Failed { node, sequence, failure, reply }).await?,
             }
         })
@@ -165,7 +167,7 @@ impl UpdateLog for FileLog {
         }
         let node = node.clone();
         Box::pin(async move {
-            retry::wait_for_dead_letters(&self.shared, &node).await;
+            redelivery::wait_for_dead_letters(&self.shared, &node).await;
             self.shared.core().begin_attempt(&node, sequence.0)
         })
     }
@@ -313,7 +315,7 @@ impl UpdateLog for FileLog {
         sequence: Sequence,
         reorder: bool,
     ) -> LogFuture<'_, Result<RetryResult, LogError>> {
-        Box::pin(retry::retry(self.shared.clone(), node.clone(), sequence.0, reorder))
+        Box::pin(redelivery::retry(self.shared.clone(), node.clone(), sequence.0, reorder))
     }
 
     fn overtake_dead_letters(
@@ -323,7 +325,7 @@ impl UpdateLog for FileLog {
         by: Sequence,
     ) -> LogFuture<'_, Result<(), LogError>> {
         let letters = letters.iter().map(|letter| letter.0).collect();
-        Box::pin(retry::overtake(self.shared.clone(), node.clone(), letters, by))
+        Box::pin(redelivery::overtake(self.shared.clone(), node.clone(), letters, by))
     }
 
     fn drop_dead_letter(&self, node: &NodeId, sequence: Sequence) -> LogFuture<'_, Result<bool, LogError>> {
@@ -331,7 +333,7 @@ impl UpdateLog for FileLog {
         Box::pin(async move {
             let Some(slot) = slot else { return Ok(false) };
             let shared = self.shared.clone();
-            blocking(move || retry::drop_dead_letters(&shared, &[(slot, sequence.0)])).await
+            blocking(move || redelivery::drop_dead_letters(&shared, &[(slot, sequence.0)])).await
         })
     }
 

@@ -4,7 +4,7 @@ use common::node::NodeId;
 use common::queue::{Cursor, Sequence};
 
 use super::record::{Record, Slot};
-use super::retry;
+use super::redelivery;
 use super::state::State;
 use super::writer::Writer;
 use crate::{DeliveryState, LogError, Progress, RewindError};
@@ -117,7 +117,7 @@ impl Writer {
         if held {
             return Err(LogError::Copied(node).into());
         }
-        retry::end_dead_letter_retries(&self.shared, &node)?;
+        redelivery::end_dead_letter_retries(&self.shared, &node)?;
         let from = from.unwrap_or(first);
         if from < first {
             return Err(RewindError::Gone(Sequence(first)));
@@ -148,7 +148,7 @@ impl Writer {
         if self.shared.core().state.node(slot).is_some_and(|node| node.suspended) {
             return Ok(0);
         }
-        retry::end_dead_letter_retries(&self.shared, node)?;
+        redelivery::end_dead_letter_retries(&self.shared, node)?;
         let record = Record::Suspend { slot };
         self.record(&record)?;
         Ok(self.drop_pending(slot, record))

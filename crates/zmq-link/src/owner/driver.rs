@@ -138,7 +138,7 @@ impl Driver {
             self.monitor.publish();
             self.send();
             // This must be the last socket call before sleeping: any later signal from libzmq wakes us.
-            next.again |= self.can_go_on();
+            next.again |= self.has_work();
             next.by = match &mut self.side {
                 Side::Listens(_) => (!self.waiting.is_empty()).then_some(now + RETRY_BLOCKED_AFTER),
                 Side::Connects(reconnector) => {
@@ -154,7 +154,7 @@ impl Driver {
         matches!(self.side, Side::Listens(_))
     }
 
-    fn can_go_on(&self) -> bool {
+    fn has_work(&self) -> bool {
         let Some(events) = self.socket.as_ref().and_then(|socket| socket.get_events().ok()) else {
             return false;
         };

@@ -14,7 +14,7 @@ pub(super) struct Field<'a> {
 }
 
 /// Longer keys cannot be typos of a known one, and comparing them would take memory.
-const LONGEST_SLIP: usize = 32;
+const MAX_TYPO_LENGTH: usize = 32;
 
 impl Reader<'_, '_> {
     /// Returns the values of the `known` keys, in that order. Reports unknown keys, and duplicates that
@@ -63,7 +63,7 @@ impl Reader<'_, '_> {
 
 fn unknown(name: &str, known: &[&str]) -> String {
     let mut message = format!("unknown key {}", quoted(name).replace('"', "'"));
-    if name.len() <= LONGEST_SLIP {
+    if name.len() <= MAX_TYPO_LENGTH {
         let distance = |known: &str| {
             strsim::damerau_levenshtein(&known.to_ascii_lowercase(), &name.to_ascii_lowercase())
         };

@@ -126,7 +126,7 @@ fn proxy_converges_and_foreign_nodes_stay() {
                 here = (1..9).filter(|_| rng.percent(50)).map(|port| (id(port), None)).collect();
             }
             let actions = plan(&here, &memory, &proxy, on_leave, now).actions;
-            for (node, _) in actions.iter().filter(|(_, action)| action.is_announced()) {
+            for (node, _) in actions.iter().filter(|(_, action)| action.is_saved_first()) {
                 memory.insert(node.clone(), OwnedNode::new(NodeStatus::Changing, None));
             }
             disk.clone_from(&memory);

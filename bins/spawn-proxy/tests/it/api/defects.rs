@@ -96,7 +96,7 @@ async fn a4_no_change_of_a_node_holds_up_traffic_or_the_api() {
     let nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).start().await;
     // A delivery that never ends keeps this node busy.
-    nodes[1].rule(Rule::new(Act::Hang).updates());
+    nodes[1].rule(Rule::new(Act::Hang).writes());
     assert_eq!(proxy.put("/k", "x").await.status, 200);
     eventually("the node to be busy", SOON, async || (nodes[1].count() > 0).then_some(())).await;
     let route = node(nodes[1].addr());
@@ -114,7 +114,7 @@ async fn a4_no_change_of_a_node_holds_up_traffic_or_the_api() {
 async fn a5_repeating_a_change_of_a_busy_node_starts_no_second_delivery() {
     let nodes = RecorderNode::start_many(1);
     let proxy = Flags::new().nodes(&nodes).and(&["--ack", "queued"]).start().await;
-    nodes[0].rule(Rule::new(Act::Delay(Duration::from_millis(20))).updates());
+    nodes[0].rule(Rule::new(Act::Delay(Duration::from_millis(20))).writes());
     for number in 0..20 {
         assert_eq!(proxy.put("/k", &"x".repeat(number)).await.status, 202);
         assert_eq!(proxy.change(nodes[0].addr(), r#"{"active":true,"priority":1}"#).await, 202);

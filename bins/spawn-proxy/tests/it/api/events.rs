@@ -64,8 +64,8 @@ async fn changes_are_sent_as_events() {
     assert_eq!(before.matches("event: node").count(), 2, "{}", stream.text);
     // What was there before is in the lists.
     assert!(!stream.text.contains("event: update"), "{}", stream.text);
-    nodes[1].rule(Rule::new(Act::Status(503)).updates().path("/poison"));
-    nodes[1].rule(Rule::new(Act::Status(404)).updates().path("/other"));
+    nodes[1].rule(Rule::new(Act::Status(503)).writes().path("/poison"));
+    nodes[1].rule(Rule::new(Act::Status(404)).writes().path("/other"));
     assert_eq!(proxy.put("/poison", "x").await.status, 200);
     // Either node may be first.
     assert!([200, 404].contains(&proxy.put("/other", "x").await.status));
@@ -113,7 +113,7 @@ async fn changes_are_sent_as_events() {
 async fn different_answers_are_listed_also_when_a_node_catches_up_and_after_restarts() {
     let mut nodes = RecorderNode::start_many(3);
     let mut proxy = Flags::new().nodes(&nodes).start().await;
-    nodes[2].rule(Rule::new(Act::Status(404)).updates().path("/odd"));
+    nodes[2].rule(Rule::new(Act::Status(404)).writes().path("/odd"));
     nodes[2].stop();
     assert_eq!(proxy.put("/same", "x").await.status, 200);
     assert_eq!(proxy.put("/odd", "x").await.status, 200);
@@ -135,8 +135,8 @@ async fn different_answers_are_listed_also_when_a_node_catches_up_and_after_rest
 #[tokio::test]
 async fn a_client_error_to_a_repeated_attempt_is_marked() {
     let nodes = RecorderNode::start_many(2);
-    nodes[1].rule(Rule::new(Act::CloseAfter).updates().times(1));
-    nodes[1].rule(Rule::new(Act::Status(409)).updates());
+    nodes[1].rule(Rule::new(Act::CloseAfter).writes().times(1));
+    nodes[1].rule(Rule::new(Act::Status(409)).writes());
     let proxy = Flags::new().nodes(&nodes).and(&["--retry-max", "50ms"]).start().await;
     // Either node may be first.
     assert!([200, 409].contains(&ask("POST", "/things").body("x").of(proxy.addr).await.status));

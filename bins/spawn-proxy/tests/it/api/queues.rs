@@ -116,7 +116,7 @@ async fn a_given_up_write_is_listed_as_a_dead_letter() {
     let nodes = RecorderNode::start_many(2);
     let flags = ["--max-attempts", "2", "--retry-max", "20ms"];
     let proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
-    nodes[1].rule(Rule::new(Act::Status(503)).updates().path("/poison"));
+    nodes[1].rule(Rule::new(Act::Status(503)).writes().path("/poison"));
     assert_eq!(ask("POST", "/poison").body("x").of(proxy.addr).await.status, 200);
     let letters = eventually("the dead letter", SOON, async || {
         Some(proxy.results("/dead-letters").await).filter(|letters| !letters.is_empty())

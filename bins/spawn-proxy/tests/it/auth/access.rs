@@ -65,7 +65,7 @@ async fn state(proxy: &Proxy, token: &str) -> Vec<String> {
 /// That one's sequence.
 async fn put_at_stake(proxy: &Proxy, nodes: &[RecorderNode], token: &str) -> u64 {
     let sick = &nodes[1];
-    sick.rule(Rule::new(Act::Status(503)).updates().path("/poison"));
+    sick.rule(Rule::new(Act::Status(503)).writes().path("/poison"));
     assert_eq!(proxy.put("/poison", "x").await.status, 200);
     let letter = eventually("a dead letter", SOON, async || {
         // What else it takes says that it is well: only then failures count.

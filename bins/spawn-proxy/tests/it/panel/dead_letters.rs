@@ -12,7 +12,7 @@ async fn a_dead_letter_is_tried_again_by_a_click() {
     let flags = ["--max-attempts", "3", "--retry-max", "20ms", "--ordering", "path"];
     let proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
     let sick = &nodes[1];
-    sick.rule(Rule::new(Act::Status(500)).updates().path("/poison"));
+    sick.rule(Rule::new(Act::Status(500)).writes().path("/poison"));
     let panel = Panel::of(&proxy).await;
     panel.view("dead-letters").await;
     panel.browser.sees("#no-letters", "No dead letters").await;
@@ -52,8 +52,8 @@ async fn an_overtaken_dead_letter_is_sent_only_after_a_second_confirmation_and_d
     let flags = ["--max-attempts", "1", "--retry-max", "20ms", "--ordering", "path"];
     let proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
     let sick = &nodes[1];
-    sick.rule(Rule::new(Act::Status(503)).updates().path("/a/"));
-    sick.rule(Rule::new(Act::Status(404)).updates().path("/odd"));
+    sick.rule(Rule::new(Act::Status(503)).writes().path("/a/"));
+    sick.rule(Rule::new(Act::Status(404)).writes().path("/odd"));
     for target in ["/a/1", "/a/2", "/a/3"] {
         assert_eq!(proxy.put(target, "old").await.status, 200);
     }
@@ -63,7 +63,7 @@ async fn an_overtaken_dead_letter_is_sent_only_after_a_second_confirmation_and_d
     })
     .await;
     sick.heal();
-    sick.rule(Rule::new(Act::Status(404)).updates().path("/odd"));
+    sick.rule(Rule::new(Act::Status(404)).writes().path("/odd"));
     for target in ["/a/1", "/a/2", "/odd"] {
         proxy.put(target, "new").await;
     }

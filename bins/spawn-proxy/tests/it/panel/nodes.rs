@@ -46,7 +46,7 @@ async fn a_node_is_drained_given_a_priority_and_synced() {
     let nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).and(&["--max-attempts", "1000"]).start().await;
     let node = nodes[1].addr();
-    let waits = Rule::new(Act::RetryAfter(503, 1)).updates().path("/waits");
+    let waits = Rule::new(Act::RetryAfter(503, 1)).writes().path("/waits");
     nodes[1].rule(waits);
     let panel = Panel::of(&proxy).await;
     panel.open_node(node).await;
@@ -69,7 +69,7 @@ async fn a_node_is_drained_given_a_priority_and_synced() {
 
     nodes[1].forget();
     // Otherwise it has it before the panel is answered.
-    nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(500))).updates());
+    nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(500))).writes());
     panel.browser.click("#node [data-ref=sync-form] button").await;
     panel.browser.sees("#node .said", "1 write will be sent").await;
     eventually("the write to come again", SOON, async || (nodes[1].applied() == 1).then_some(())).await;

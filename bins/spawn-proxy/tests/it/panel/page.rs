@@ -80,7 +80,7 @@ async fn the_keyboard_is_enough() {
 #[tokio::test]
 async fn a_phone_shows_it_without_scrolling_sideways_and_the_dark_is_dark() {
     let nodes = RecorderNode::start_many(2);
-    nodes[1].rule(Rule::new(Act::Status(404)).updates().path("/odd"));
+    nodes[1].rule(Rule::new(Act::Status(404)).writes().path("/odd"));
     let long =
         format!("--node={}.example:8080", "a-rather-long-name-of-a-node-".repeat(2).trim_end_matches('-'));
     let proxy = Flags::new().nodes(&nodes).and(&[&long, "--max-attempts=1"]).start().await;
@@ -114,7 +114,7 @@ async fn markup_in_data_is_shown_as_text() {
     const HARM: &str = "<img src=x onerror=document.title='harm'>";
     let nodes = RecorderNode::start_many(2);
     let sick = &nodes[1];
-    sick.rule(Rule::new(Act::Status(500)).updates().path("/poison"));
+    sick.rule(Rule::new(Act::Status(500)).writes().path("/poison"));
     let flags = ["--max-attempts=1", "--retry-max=20ms"];
     let proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
     // What clients send stands in lists: the key, and the path as far as it may hold such text.

@@ -26,8 +26,8 @@ async fn with_unreachable_node(count: usize, more: &[&str]) -> (RedisServer, Vec
 async fn write_accepted_by_another_proxy_is_not_rejected_while_a_node_is_unreachable() {
     let (_server, mut nodes, [delivers, other]) = with_unreachable_node(2, &["--timeout", "300ms"]).await;
     // The second write is sent, and refused once, when its client has its 202.
-    nodes[0].rule(Rule::new(Act::Late(Duration::from_secs(2))).updates().path("/slow"));
-    nodes[0].rule(Rule::new(Act::Status(503)).updates().path("/k").times(1));
+    nodes[0].rule(Rule::new(Act::Late(Duration::from_secs(2))).writes().path("/slow"));
+    nodes[0].rule(Rule::new(Act::Status(503)).writes().path("/k").times(1));
     assert_eq!(delivers.put("/slow", "v").await.status, 202);
     assert_eq!(other.put("/k", "v").await.status, 202);
     eventually("both to be taken", SOON, async || (nodes[0].applied() == 2).then_some(())).await;
@@ -40,7 +40,7 @@ async fn write_accepted_by_another_proxy_is_not_rejected_while_a_node_is_unreach
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refusal_reaches_clients_of_both_proxies_while_a_node_is_unreachable() {
     let (_server, nodes, proxies) = with_unreachable_node(2, &[]).await;
-    nodes[0].rule(Rule::new(Act::Status(500)).updates().path("/refused"));
+    nodes[0].rule(Rule::new(Act::Status(500)).writes().path("/refused"));
     for proxy in &proxies {
         assert_eq!(proxy.put("/refused", "v").await.status, 500);
         assert_eq!(proxy.put("/fine", "v").await.status, 200);
@@ -52,7 +52,7 @@ async fn an_answer_in_parts_reaches_the_other_proxys_client_while_a_node_is_unre
     let (_server, nodes, [_delivers, other]) = with_unreachable_node(3, &["--timeout", "5s"]).await;
     for node in &nodes {
         let parts = ["one ", "two"].map(bytes::Bytes::from).to_vec();
-        node.rule(Rule::new(Act::Stream(parts, Duration::from_millis(200))).updates());
+        node.rule(Rule::new(Act::Stream(parts, Duration::from_millis(200))).writes());
     }
     let answer = other.put("/k", "v").await;
     assert_eq!((answer.status, answer.text()), (200, "one two".to_owned()));

@@ -18,7 +18,7 @@ async fn any_proxy_can_retry_a_dead_letter() {
     let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
     let proxies = two(&server, &nodes, &["--max-attempts", "1", "--retry-max", "20ms"]).await;
     let sick = &nodes[1];
-    sick.rule(Rule::new(Act::Status(503)).updates().path("/a"));
+    sick.rule(Rule::new(Act::Status(503)).writes().path("/a"));
     for target in ["/a", "/b", "/a"] {
         assert_eq!(proxies[0].put(target, "v").await.status, 200);
     }

@@ -140,7 +140,7 @@ async fn proxy_without_the_lease_learns_of_retried_dead_letters() {
     // On a busy machine, a shorter lease is lost again and again.
     let [first, second] = cuttable(&link, &server, &addresses, 8, &more).await;
     let sick = &nodes[1];
-    sick.rule(Rule::new(Act::Status(503)).updates());
+    sick.rule(Rule::new(Act::Status(503)).writes());
     assert!([200, 202].contains(&first.put("/a", "v").await.status));
     eventually("a dead letter", SOON, async || {
         (first.results("/dead-letters").await.len() == 1).then_some(())

@@ -8,8 +8,8 @@ mod formats;
 mod keys;
 mod mem;
 mod model;
+mod redelivery;
 mod retain;
-mod retry;
 mod rewind;
 mod script;
 
