@@ -247,20 +247,16 @@ static SETTINGS: &[Setting] = &[
     .group(LIMITS)
     .default("256")
     .at_start(),
-    Setting::new("body-timeout", Kind::WAIT, "How long a request's body may pause")
+    Setting::new("body-timeout", Kind::WAIT, "How long a request body may stall")
         .flag("body-timeout")
         .group(LIMITS)
         .default("10s")
         .at_start(),
-    Setting::new(
-        "max-buffer",
-        Kind::Size { min: 1 << 20, max: 1 << 40 },
-        "Memory for the bodies of all requests",
-    )
-    .flag("max-buffer")
-    .group(LIMITS)
-    .default("256MiB")
-    .at_start(),
+    Setting::new("max-buffer", Kind::Size { min: 1 << 20, max: 1 << 40 }, "Total memory for request bodies")
+        .flag("max-buffer")
+        .group(LIMITS)
+        .default("256MiB")
+        .at_start(),
 ];
 
 const PEER: &[Setting] = &[

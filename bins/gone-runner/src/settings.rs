@@ -60,7 +60,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "compat",
         Kind::Choice(&["go-one"]),
-        "Share lock and messages with go-one nodes; weakens guarantees, see the guide",
+        "Share lock and messages with go-one nodes; weakens guarantees",
     )
     .flag("compat")
     .group(LEASE)
@@ -95,7 +95,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new("api.token-file", Kind::Path, "File with the bearer token that /status requires")
         .flag("api-token-file")
         .group(API),
-    Setting::new("tls.cert", Kind::Path, "Certificate chain of the API, PEM; a reload reads it again")
+    Setting::new("tls.cert", Kind::Path, "Certificate chain of the API, PEM; reread on reload")
         .flag("tls-cert")
         .group(API),
     Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM").flag("tls-key").group(API),

@@ -74,7 +74,7 @@ static SETTINGS: &[Setting] = &[
         .flag("cors-origin")
         .group(LISTENING)
         .value_name("ORIGIN"),
-    Setting::new("tls.cert", Kind::Path, "Certificate chain of the listener, PEM; re-read on reload")
+    Setting::new("tls.cert", Kind::Path, "Certificate chain of the listener, PEM; reread on reload")
         .flag("tls-cert")
         .group(LISTENING),
     Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM")

@@ -26,7 +26,7 @@ pub async fn unless_signalled<T>(ending: JoinHandle<T>) -> anyhow::Result<Result
     tokio::select! {
         ended = ending => Ok(ended),
         () = another(signals) => {
-            tracing::warn!("second signal received; exiting immediately");
+            tracing::warn!("second signal: exiting immediately");
             daemon::log::flush();
             std::process::exit(daemon::error::exit::FAILED.into())
         }

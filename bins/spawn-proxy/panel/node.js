@@ -77,7 +77,7 @@ async function drain() {
   const { id } = node();
   await call("POST", nodePath(node(), "/drain"));
   await refetch();
-  say(`${id} is being drained: no more reads, and maintenance when its queue is empty.`);
+  say(`${id} is being drained: no more reads, and maintenance once its pending writes are delivered.`);
 }
 
 async function discard() {

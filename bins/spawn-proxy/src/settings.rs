@@ -111,7 +111,7 @@ static SETTINGS: &[Setting] = &[
         .default_note("file:DATA-DIR/log")
         .at_start(),
     // TLS.
-    Setting::new("tls.cert", Kind::Path, "Certificate chain of both listeners, PEM; a reload reads it again")
+    Setting::new("tls.cert", Kind::Path, "Certificate chain of both listeners, PEM; reread on reload")
         .flag("tls-cert")
         .group(TLS),
     Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM").flag("tls-key").group(TLS),

@@ -31,7 +31,7 @@ def service(name, count, mark="node"):
 
 
 def start(bench, name, text, *flags):
-    """A keyrouter with this file of services."""
+    """A keyrouter with this services file."""
     (port,) = free_ports(1)
     path = bench.file(f"{name}.toml", text)
     command = ["keyrouter", "--services", path, "--address", f"127.0.0.1:{port}", "--log-format", "json", *flags]

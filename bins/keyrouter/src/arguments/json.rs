@@ -49,7 +49,7 @@ pub(super) trait Fields {
 /// Parses exactly one object, with no trailing data. `null` is treated as an empty object.
 pub(super) fn read(body: &[u8], fields: &mut impl Fields) -> Result<(), ArgumentError> {
     if body.iter().all(u8::is_ascii_whitespace) {
-        return Err(ArgumentError::new("the body is empty: send a JSON object with key, min and max"));
+        return Err(ArgumentError::new("the body is empty: send a JSON object"));
     }
     let body = replace_invalid(body);
     let mut reader = serde_json::Deserializer::from_slice(&body);

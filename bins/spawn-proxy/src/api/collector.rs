@@ -92,8 +92,7 @@ fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
         known.then(|| row.entry.live.lag()).filter(|lag| *lag != Duration::MAX).map(|lag| lag.as_secs_f64())
     };
     per_node(encoder, ("node_lag_seconds", "Lag of the node, as used for routing reads"), rows, lag)?;
-    let help =
-        "Answers (success) and failed requests by node and kind: get is reads, set is POST, PUT and PATCH";
+    let help = "Answers (success) and failed requests by node and kind: get is reads, set is writes other than DELETE";
     let mut metric = encoder.encode_descriptor("node_requests", help, None, MetricType::Counter)?;
     for row in rows {
         let live = &row.entry.live;
@@ -159,7 +158,11 @@ fn log(encoder: &mut DescriptorEncoder<'_>, usage: &LogUsage) -> fmt::Result {
             "First answers that differed from another node's to the same write",
             usage.divergences,
         ),
-        ("log_refused", "Appends refused because the log was full or the disk failed", usage.refused),
+        (
+            "log_refused",
+            "Writes refused: log full, disk failed, too many keys, or no active node",
+            usage.refused,
+        ),
         ("log_lost", "Writes that Redis acknowledged and lost, as far as is known", usage.lost),
     ];
     for (name, help, count) in counters {

@@ -25,7 +25,7 @@ use crate::upstream::table::NodeEntry;
 /// Executes a call.
 ///
 /// # Errors
-/// If the call failed, in which case nothing has changed.
+/// If the call failed. A call that changes several things may have changed some of them.
 pub(super) async fn handle(
     api: &Api,
     call: Call,

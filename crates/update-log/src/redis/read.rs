@@ -327,12 +327,11 @@ async fn read_run(
         if requested.binary_search(&sequence).is_err() {
             continue;
         }
-        let mut fields = fields.chunks_exact(2);
+        let fields = fields.chunks_exact(2);
         let field = |name: &[u8]| fields.clone().find(|pair| pair[0] == name).map(|pair| pair[1].clone());
         let bytes = field(b"r").unwrap_or_default();
         let own = field(b"o").is_some_and(|origin| origin == inner.instance.as_bytes());
         let together = field(b"u").and_then(|count| String::from_utf8(count).ok()?.parse::<u64>().ok());
-        let _ = fields.next();
         let len = bytes.len() as u64;
         let mut update = decode(inner, sequence, bytes, Some(&nodes)).await?;
         if let Some(count) = together {
