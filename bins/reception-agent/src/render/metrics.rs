@@ -151,5 +151,20 @@ impl FileMetrics {
             self.counters.held.remove(&Reason { path: self.file.path.clone(), why: why.word() });
         }
         self.counters.behind.remove(&self.file);
+        self.counters.last_success.remove(&self.file);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removed_file_leaves_no_time_of_last_success() {
+        let metrics = Counters::default().of(Path::new("/f"));
+        metrics.up_to_date();
+        assert!(metrics.counters.last_success.get(&metrics.file).is_some());
+        metrics.remove();
+        assert!(metrics.counters.last_success.get(&metrics.file).is_none());
     }
 }

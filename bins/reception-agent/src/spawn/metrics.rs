@@ -107,8 +107,24 @@ impl ProxyMetrics {
 
     /// Removes the gauges of a proxy that is no longer managed.
     pub fn remove(&self) {
-        for gauge in [&self.counters.nodes, &self.counters.foreign, &self.counters.held] {
+        let Counters { nodes, foreign, held, last_success, .. } = &self.counters;
+        for gauge in [nodes, foreign, held, last_success] {
             gauge.remove(&self.proxy);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removed_proxy_leaves_no_time_of_last_success() {
+        let proxy = Proxy { service: "web".to_owned(), api: "http://h:1".to_owned() };
+        let metrics = ProxyMetrics { counters: Counters::default(), proxy };
+        metrics.up_to_date(1, 0);
+        assert!(metrics.counters.last_success.get(&metrics.proxy).is_some());
+        metrics.remove();
+        assert!(metrics.counters.last_success.get(&metrics.proxy).is_none());
     }
 }
