@@ -253,11 +253,7 @@ fn key(values: &Values, problems: &mut Problems) -> Option<Option<KeyPair>> {
 fn tunables(values: &Values, problems: &mut Problems) -> Option<Tunables> {
     let tunables = Tunables::of(values)?;
     for problem in tunables.problems() {
-        let key = [key!("read-timeout"), key!("window")]
-            .into_iter()
-            .find(|key| problem.contains(key.name()))
-            .unwrap_or(key!("buffer"));
-        problems.report_combination(values, key, problem);
+        problems.report_combination(values, Tunables::key_in(&problem).unwrap_or(key!("buffer")), problem);
     }
     Some(tunables)
 }

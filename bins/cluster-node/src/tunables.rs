@@ -70,6 +70,13 @@ impl Tunables {
         problems
     }
 
+    /// The first setting that one of the [`problems`](Self::problems) names.
+    pub fn key_in(problem: &str) -> Option<Key> {
+        let numbers = SIZES.iter().chain(COUNTS).map(|(key, _)| *key);
+        let keys = DURATIONS.iter().map(|(key, _)| *key).chain(numbers).chain([EXPECT]);
+        problem.split(' ').find_map(|word| keys.clone().find(|key| key.name() == word))
+    }
+
     /// As JSON, with flags' names as keys.
     pub fn to_json(&self) -> Value {
         let mut all = self.clone();
@@ -161,6 +168,20 @@ fn number(value: &Value) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_problem_is_reported_at_the_setting_that_it_names() {
+        let named = |cluster: Settings| {
+            let problems = Tunables { cluster, token_duration: SHORTEST_LOGIN }.problems();
+            Tunables::key_in(&problems[0]).map(Key::name)
+        };
+        assert_eq!(named(Settings { join_delay: Duration::MAX, ..Settings::default() }), Some("join-delay"));
+        assert_eq!(
+            named(Settings { read_timeout: Duration::ZERO, ..Settings::default() }),
+            Some("read-timeout")
+        );
+        assert_eq!(named(Settings { window_bytes: 1, ..Settings::default() }), Some("window"));
+    }
 
     fn usual() -> Tunables {
         Tunables { cluster: Settings::default(), token_duration: Duration::from_secs(3600) }
