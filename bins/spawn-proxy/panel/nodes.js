@@ -42,7 +42,7 @@ function byProblem(a, b) {
 
 function renderTiles() {
   const nodes = [...state.nodes.values()];
-  const serving = nodes.filter((node) => node.active && !node.maintenance && !node.draining && node.up !== false);
+  const serving = nodes.filter((node) => node.active && !node.maintenance && !node.draining && node.up !== false && node.queue?.state !== "parked");
   const { rates, samples } = state.total;
   text(tiles.serving, `${serving.length} of ${nodes.length}`);
   const out = nodes.filter((node) => ["bad", "busy"].includes(condition(node).mood));
