@@ -123,7 +123,7 @@ impl fmt::Display for NodeIdError {
             ),
             Self::Length(host) => write!(
                 f,
-                "'{host}' is not a host: it has 253 characters at most, and 1 to 63 between two dots"
+                "'{host}' is not a host: the limit is 253 characters in total, and 1 to 63 per label"
             ),
             Self::Port(port) => write!(f, "'{port}' is not a port: use a number from 1 to 65535"),
         }

@@ -55,19 +55,19 @@ impl fmt::Display for RosterError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TooManyNodes { count, limit } => {
-                write!(f, "{count} nodes are more than the {limit} that this algorithm can hold")
+                write!(f, "{count} nodes exceed this algorithm's limit of {limit}")
             }
             Self::DuplicateName { name, first, second } => {
-                write!(f, "node {name:?} stands twice: as number {} and as number {}", first + 1, second + 1)
+                write!(f, "node {name:?} is listed twice, at positions {} and {}", first + 1, second + 1)
             }
             Self::Weight { name, weight, .. } => write!(
                 f,
-                "node {name:?} has weight {weight}: a weight is a number from {MIN_WEIGHT} to {MAX_WEIGHT}"
+                "node {name:?} has weight {weight}: it must be a number from {MIN_WEIGHT} to {MAX_WEIGHT}"
             ),
             Self::WeightUnsupported { name, weight, .. } => write!(
                 f,
-                "node {name:?} has weight {weight}, and keyrouter-0.2 knows no weights: leave it out, or \
-                 choose ring or rendezvous"
+                "node {name:?} has weight {weight}, but keyrouter-0.2 does not support weights: remove the \
+                 weight, or choose ring or rendezvous"
             ),
         }
     }
@@ -154,10 +154,10 @@ mod tests {
         let error = |nodes: &[(&str, f64)]| Roster::new(nodes, 4).expect_err("refused").to_string();
         assert_eq!(
             error(&[("b", 1.0), ("a", 1.0), ("b", 1.0)]),
-            r#"node "b" stands twice: as number 1 and as number 3"#
+            r#"node "b" is listed twice, at positions 1 and 3"#
         );
         for weight in [0.0, -1.0, f64::NAN, f64::INFINITY, 65_535.5, 0.0005] {
-            assert!(error(&[("a", weight)]).contains("a weight is a number from 0.001 to 65535"));
+            assert!(error(&[("a", weight)]).contains("it must be a number from 0.001 to 65535"));
         }
         assert!(error(&[("a", 1.0), ("b", 1.0), ("c", 1.0), ("d", 1.0), ("e", 1.0)]).starts_with("5 nodes"));
     }
