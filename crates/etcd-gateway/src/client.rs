@@ -88,7 +88,7 @@ impl Etcd {
     pub fn new(config: Config) -> Result<Self, EtcdError> {
         let Config { endpoints, tls, login, timeout, limits } = config;
         if endpoints.is_empty() {
-            return Err(EtcdError::Config("no endpoint is given".into()));
+            return Err(EtcdError::Config("no endpoints configured".into()));
         }
         let scheme = if tls.is_some() { "https" } else { "http" };
         let endpoints: Arc<[String]> = endpoints.iter().map(|at| format!("{scheme}://{at}")).collect();
@@ -297,7 +297,7 @@ impl<'a> EndpointRotation<'a> {
             Some((what, _)) => self.failed(what),
             // 3.4 turns it off by itself where a configuration file is used.
             None if status == StatusCode::NOT_FOUND => self.failed(
-                "404: it is not etcd, or its HTTP gateway is off; check the address, \
+                "404: the server is not etcd, or its HTTP gateway is disabled; check the address, \
                  or set enable-grpc-gateway: true in etcd's configuration file"
                     .to_owned(),
             ),

@@ -22,7 +22,7 @@ pub enum EtcdError {
         code: u32,
     },
     /// A response that etcd does not give.
-    #[error("etcd: {doing}: an answer that is not understood: {what}")]
+    #[error("etcd: {doing}: unexpected response: {what}")]
     Answer {
         /// What was being done.
         doing: &'static str,

@@ -47,7 +47,7 @@ impl Etcd {
     pub async fn keep_alive(&self, lease: LeaseId) -> Result<bool, EtcdError> {
         let body = json!({ "ID": lease.0.to_string() });
         let (kept, _) =
-            self.call::<KeepAliveResponse>("keeping a lease", "/v3/lease/keepalive", &body).await?;
+            self.call::<KeepAliveResponse>("renewing a lease", "/v3/lease/keepalive", &body).await?;
         // One that has ended is answered without a time, not with an error.
         Ok(kept.result.ttl > 0)
     }
@@ -58,7 +58,7 @@ impl Etcd {
     /// [`EtcdError`].
     pub async fn revoke(&self, lease: LeaseId) -> Result<(), EtcdError> {
         let body = json!({ "ID": lease.0.to_string() });
-        match self.call::<serde_json::Value>("ending a lease", "/v3/lease/revoke", &body).await {
+        match self.call::<serde_json::Value>("revoking a lease", "/v3/lease/revoke", &body).await {
             Ok(_) | Err(EtcdError::Refused { code: NOT_FOUND, .. }) => Ok(()),
             Err(error) => Err(error),
         }

@@ -194,7 +194,7 @@ impl Etcd {
         let get = |key| json!({ "request_range": { "key": encoded(key) } });
         let failure: Vec<Value> = txn.get_else.iter().map(get).collect();
         let body = json!({ "compare": when, "success": success, "failure": failure });
-        let (response, _) = self.call::<TxnResponse>("changing keys", "/v3/kv/txn", &body).await?;
+        let (response, _) = self.call::<TxnResponse>("writing keys", "/v3/kv/txn", &body).await?;
         let found = response.responses.into_iter().filter_map(|op| op.response_range);
         Ok(Committed {
             succeeded: response.succeeded,

@@ -50,7 +50,7 @@ impl EtcdUrl {
                     password = Some(file);
                 }
                 "user" | "password-file" => {
-                    return Err(UrlError::new(url, format!("it has the {name} twice, or an empty one")));
+                    return Err(UrlError::new(url, format!("{name} is given twice or is empty")));
                 }
                 _ if tls.take(url, name, &value)? => {}
                 _ => {
@@ -62,7 +62,7 @@ impl EtcdUrl {
         let login = match (user, password) {
             (Some(user), Some(password)) => Some(Login { user, password }),
             (None, None) => None,
-            _ => return Err(UrlError::new(url, "a user and a password go together: etcd logs in by both")),
+            _ => return Err(UrlError::new(url, "a user and a password go together: etcd requires both")),
         };
         Ok(Self { hosts: parts.hosts(PORT)?, prefix: parts.prefix(prefix)?, tls: tls.done(url)?, login })
     }

@@ -110,7 +110,7 @@ impl Watch {
         if response.canceled {
             // The server gives no reason for it.
             let compacted =
-                format!("what changed before revision {} is compacted", response.compact_revision);
+                format!("the history before revision {} was compacted", response.compact_revision);
             let why = if response.compact_revision > 0 { compacted } else { response.cancel_reason };
             return Err(EtcdError::WatchEnded(why));
         }
