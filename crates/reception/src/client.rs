@@ -39,7 +39,7 @@ pub fn dial(url: &str, options: Options) -> Result<Client, Error> {
         "zk" | "exhibitor" => zookeeper::dial(url, &options)?,
         "file" => file::dial(url, &options)?,
         _ => {
-            let what = format!("it is none of {KINDS}");
+            let what = format!("unknown kind of store: use {KINDS}");
             // It may hold a password.
             let url = url.split_once('@').map_or(url, |(_, host)| host).to_owned();
             return Err(Error::Url { url, what });

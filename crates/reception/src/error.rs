@@ -6,7 +6,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The store's answer is none that it gives by its own rules.
-    #[error("{backend}: an answer that is not understood: {what}")]
+    #[error("{backend}: unexpected response: {what}")]
     BadResponse {
         /// The store's address, without secrets.
         backend: String,
@@ -14,7 +14,7 @@ pub enum Error {
         what: String,
     },
     /// Exhibitor lives, but knows no ZooKeeper server.
-    #[error("{backend}: it is alive but returned no servers")]
+    #[error("{backend}: Exhibitor is up but returned no servers")]
     NoServers {
         /// The address of Exhibitor.
         backend: String,
@@ -27,14 +27,14 @@ pub enum Error {
     },
     /// No address by which others could reach the health server.
     #[error(
-        "the host {host:?} cannot be advertised: give the address by which Consul's agent reaches this host"
+        "the host {host:?} cannot be advertised: give an address at which Consul's agent can reach this host"
     )]
     IllegalHost {
         /// The host in the options.
         host: String,
     },
     /// Consul's agent never queried the health server.
-    #[error("{backend}: no health check was seen for {within:?}: does its agent reach {url}?")]
+    #[error("{backend}: no health check received for {within:?}: can Consul's agent reach {url}?")]
     NoHealthCheck {
         /// The store's address.
         backend: String,

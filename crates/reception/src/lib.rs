@@ -54,7 +54,7 @@ pub use error::Error;
 pub use options::{ConsulCheck, ConsulOptions, Options};
 pub use outage::Outage;
 pub use registration::{Presence, Registration};
-#[deprecated(note = "the module is called `registration_state`")]
+#[deprecated(note = "renamed to `registration_state`")]
 pub use registration_state as course;
 pub use service::{Attributes, Instance, Name, Scope, Service, Snapshot};
 pub use watcher::{View, Watcher};

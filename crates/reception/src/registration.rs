@@ -46,7 +46,7 @@ impl Registration {
     pub async fn update(&mut self, service: Service) -> Result<(), Error> {
         if (&service.name, &service.id) != (&self.service.name, &self.service.id) {
             let what = format!(
-                "{} of {} cannot become {} of {}: register that, and leave this",
+                "cannot change instance {} of {} to {} of {}: register the new one and remove the old one",
                 self.service.id, self.service.name, service.id, service.name
             );
             return Err(Error::Illegal(what));

@@ -152,7 +152,7 @@ pub struct RegistrationMachine {
 }
 
 /// The old name of [`RegistrationMachine`].
-#[deprecated(note = "it is called `RegistrationMachine`")]
+#[deprecated(note = "renamed to `RegistrationMachine`")]
 pub type Course = RegistrationMachine;
 
 impl RegistrationMachine {

@@ -56,7 +56,8 @@ fn checked(what: &str, text: &str) -> Result<String, Error> {
     if text.is_empty() || text.len() > LONGEST || dots || text.chars().any(|c| c == '/' || c.is_control()) {
         let shown: String = text.chars().take(40).collect();
         return Err(Error::Illegal(format!(
-            "the {what} {shown:?} cannot be used: it needs 1 to {LONGEST} bytes without slashes and control characters, and may not be `.` or `..`"
+            "the {what} {shown:?} cannot be used: it must be 1 to {LONGEST} bytes long, without slashes or \
+             control characters, and must not be `.` or `..`"
         )));
     }
     Ok(text.to_owned())
@@ -72,7 +73,7 @@ pub(crate) fn checked_address(text: &str) -> Result<String, Error> {
     }
     let shown: String = text.chars().take(40).collect();
     Err(Error::Illegal(format!(
-        "the address {shown:?} cannot be used: it needs a host name or an IP address, and nothing else"
+        "the address {shown:?} cannot be used: it must be a bare host name or IP address"
     )))
 }
 
@@ -136,7 +137,7 @@ impl Service {
         let size = serde_json::to_vec(&attributes).map_or(usize::MAX, |json| json.len());
         if size > LARGEST_ATTRIBUTES {
             return Err(Error::Illegal(format!(
-                "the attributes of {} take {size} bytes, {LARGEST_ATTRIBUTES} are the most",
+                "the attributes of {} take {size} bytes; the limit is {LARGEST_ATTRIBUTES}",
                 self.id
             )));
         }

@@ -167,7 +167,7 @@ pub struct StoredRecord {
 }
 
 /// The old name of [`StoredRecord`].
-#[deprecated(note = "it is called `StoredRecord`")]
+#[deprecated(note = "renamed to `StoredRecord`")]
 pub type Tenure = StoredRecord;
 
 /// Result of a renewal.

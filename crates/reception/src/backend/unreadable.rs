@@ -28,7 +28,7 @@ impl UnreadableRecords {
         }
         let named: Vec<_> = ids.iter().take(NAMED).map(|id| id.escape_debug().to_string()).collect();
         let what = format!(
-            "{} records of {name} are left out, they cannot be read as instances with an address and a port: {}{}",
+            "{} records of {name} are left out because they have no readable address and port: {}{}",
             ids.len(),
             named.join(", "),
             if ids.len() > NAMED { ", .." } else { "" }

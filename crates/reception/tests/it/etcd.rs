@@ -284,7 +284,7 @@ async fn a_leader_that_is_cut_off_has_ended_before_the_next_begins_and_comes_bac
 fn invalid_options_are_refused_at_once() {
     let error = |url: &str, options| reception::dial(url, options).unwrap_err().to_string();
     let short = Options { ttl: Duration::from_millis(1999), ..Options::default() };
-    assert!(error("etcd://h", short).contains("2s at least"));
+    assert!(error("etcd://h", short).contains("at least 2s"));
     let broken = Options { ttl: Duration::from_millis(2500), ..Options::default() };
     assert!(error("etcd://h", broken).contains("whole seconds"));
     let secret = error("etcd://u:topsecret@h:x/p", Options::default());

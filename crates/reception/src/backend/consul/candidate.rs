@@ -40,7 +40,7 @@ impl Store {
             Some(service) if !id.is_empty() => Ok(Some(Leader { service, token: entry.modify_index })),
             _ => Err(Error::BadResponse {
                 backend: self.address(),
-                what: format!("{} is locked, and its value is not a candidate", entry.key),
+                what: format!("{} is locked, but its value is not a valid candidate record", entry.key),
             }),
         }
     }
@@ -139,7 +139,7 @@ impl Presence for Candidate {
             let found = store.fresh(store.ask(look).await?)?.value;
             let gone = || Error::Disconnected {
                 backend: store.address(),
-                what: format!("the session {made} is gone right after it was made"),
+                what: format!("the session {made} disappeared right after it was created"),
             };
             let created = found.ok_or_else(gone)?.create_index;
             Ok(StoredRecord { created, until: sent + store.options.ttl })
@@ -149,7 +149,7 @@ impl Presence for Candidate {
     fn renew(&mut self) -> BackendFuture<'_, Result<Renewal, Error>> {
         Box::pin(async move {
             let Some(session) = self.session.clone() else {
-                return Ok(Renewal::Lost("it has no session".to_owned()));
+                return Ok(Renewal::Lost("the candidate has no session".to_owned()));
             };
             let sent = Boottime::now();
             let store = self.store.clone();

@@ -81,7 +81,7 @@ async fn accept(listener: TcpListener, probed: Arc<AtomicU64>) {
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "the health server cannot accept");
+                tracing::warn!(%error, "the health server cannot accept a connection");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }

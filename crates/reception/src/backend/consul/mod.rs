@@ -115,14 +115,14 @@ impl Backend for ConsulBackend {
         let Options { ttl, consul, .. } = &self.0.options;
         let mut problems = Vec::new();
         if *ttl < SHORTEST_TTL {
-            problems.push(format!("a ttl of {ttl:?} is too short: Consul's sessions last 10s at least"));
+            problems.push(format!("a ttl of {ttl:?} is too short: Consul requires at least 10s"));
         }
         if *ttl > LONGEST_TTL {
-            problems.push(format!("a ttl of {ttl:?} is too long: Consul's sessions last 24h at most"));
+            problems.push(format!("a ttl of {ttl:?} is too long: Consul allows at most 24h"));
         }
         if consul.lock_delay > LONGEST_LOCK_DELAY {
             problems.push(format!(
-                "a lock delay of {:?} is too long: Consul's is 60s at most",
+                "a lock delay of {:?} is too long: Consul allows at most 60s",
                 consul.lock_delay
             ));
         }
@@ -149,7 +149,7 @@ impl Backend for ConsulBackend {
         let Options { ttl, consul, .. } = &self.0.options;
         let delay = consul.lock_delay;
         let (check, reason) = match consul.check {
-            ConsulCheck::Ttl => (*ttl, format!("its check is critical {ttl:?} after its last report")),
+            ConsulCheck::Ttl => (*ttl, format!("its check turns critical {ttl:?} after its last report")),
             ConsulCheck::Http(_) | ConsulCheck::Own { .. } => {
                 let (interval, timeout) = (consul.check_interval, consul.check_timeout);
                 (
@@ -163,8 +163,8 @@ impl Backend for ConsulBackend {
             leader: 2 * *ttl + delay,
             term: Some(*ttl),
             because: format!(
-                "an instance: {reason}, and lists show it within {SPREAD:?}; a leader: its session ends after the ttl of {ttl:?} \
-                 at the earliest and twice that at the latest, then the lock delay of {delay:?} begins"
+                "an instance: {reason}, and lists show it within {SPREAD:?}; a leader: its session \
+                 expires after one to two times the ttl of {ttl:?}, then the lock delay of {delay:?} begins"
             ),
         }
     }
@@ -263,7 +263,7 @@ impl Store {
         if !reply.is_stale() {
             return Ok(reply);
         }
-        let what = "the answering server is out of touch with the leader of its datacenter".to_owned();
+        let what = "stale response: the server has lost contact with its datacenter's leader".to_owned();
         Err(Error::Disconnected { backend: self.address(), what })
     }
 
@@ -298,7 +298,7 @@ impl Store {
 fn read_only(url: &ConsulUrl) -> Option<String> {
     let name = url.datacenter.as_ref()?;
     Some(format!(
-        "Consul's agent registers in its own datacenter only: leave dc={name} out, and name an agent of that one"
+        "a Consul agent registers in its own datacenter only: remove dc={name} and use an agent there"
     ))
 }
 

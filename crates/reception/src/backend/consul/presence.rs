@@ -43,7 +43,7 @@ impl ConsulRecord {
         let started = self.store.health.get_or_try_init(|| HealthServer::start(*listen, host)).await;
         let failed = |error| Error::Disconnected {
             backend: self.store.address(),
-            what: format!("its health server cannot listen on {listen}: {error}"),
+            what: format!("the health server cannot listen on {listen}: {error}"),
         };
         started.map(Some).map_err(failed)
     }
@@ -83,9 +83,8 @@ impl ConsulRecord {
         let (id, name) = (self.service.id.as_str(), self.service.name.as_str());
         let Some(other) = self.found().await?.filter(|found| found.name != name) else { return Ok(()) };
         let other = other.name;
-        let what = format!(
-            "the agent has an instance {id} of {other} already, so there cannot be one of {name}: take another id"
-        );
+        let what =
+            format!("the agent already has an instance {id} of {other}, so {name} needs a different id");
         Err(Error::Refused { backend: self.store.address(), what })
     }
 
@@ -172,7 +171,7 @@ impl ConsulRecord {
         let within = store.options.timeout / 2;
         tokio::time::timeout(within, looks).await.map_err(|_| Error::Disconnected {
             backend: store.address(),
-            what: format!("the agent knows {}, but its servers do not after {within:?}", self.service.id),
+            what: format!("the agent did not sync {} to its servers within {within:?}", self.service.id),
         })?
     }
 }

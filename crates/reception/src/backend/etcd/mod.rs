@@ -91,10 +91,10 @@ impl Backend for EtcdBackend {
     fn problems(&self) -> Vec<String> {
         let ttl = self.0.options.ttl;
         if ttl < SHORTEST_TTL {
-            return vec![format!("a ttl of {ttl:?} is too short: etcd's leases last 2s at least")];
+            return vec![format!("a ttl of {ttl:?} is too short: etcd requires at least 2s")];
         }
         if ttl.subsec_nanos() != 0 {
-            return vec![format!("a ttl of {ttl:?} cannot be: etcd counts in whole seconds")];
+            return vec![format!("a ttl of {ttl:?} is invalid: etcd requires whole seconds")];
         }
         Vec::new()
     }
@@ -111,7 +111,7 @@ impl Backend for EtcdBackend {
         let ttl = self.0.options.ttl;
         let dead = ttl + SWEEP;
         let because = format!(
-            "a lease ends the ttl of {ttl:?} after its last renewal, and etcd looks for it every {SWEEP:?}"
+            "a lease expires {ttl:?} (the ttl) after its last renewal, and etcd checks every {SWEEP:?}"
         );
         Bounds { instance: dead, leader: dead, term: Some(ttl), because }
     }

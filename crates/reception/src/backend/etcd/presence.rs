@@ -78,7 +78,7 @@ impl EtcdRecord {
             }
             found = made.found;
         }
-        Err(self.failed("others register it at the same time; give each instance an id of its own"))
+        Err(self.failed("other processes are registering the same key; give each instance a unique id"))
     }
 
     fn record(&self, lease: LeaseId) -> Put {
@@ -110,7 +110,7 @@ impl Presence for EtcdRecord {
 
     fn renew(&mut self) -> BackendFuture<'_, Result<Renewal, Error>> {
         Box::pin(async move {
-            let Some(lease) = self.lease else { return Ok(self.lost("it has no lease".to_owned())) };
+            let Some(lease) = self.lease else { return Ok(self.lost("no lease is held".to_owned())) };
             let (sent, store) = (Boottime::now(), self.store.clone());
             let key = self.key.as_slice();
             let (kept, entry) = tokio::join!(
@@ -166,7 +166,8 @@ impl Listed for EtcdRecord {
             for _ in 0..MAX_CONFLICT_RETRIES {
                 let found = self.store.ask(async |etcd: Etcd| etcd.get(key).await).await?;
                 let ours = found.filter(|entry| Some(LeaseId(entry.lease)) == self.lease);
-                let ours = ours.ok_or_else(|| self.failed("it is not there, or another's"))?;
+                let ours =
+                    ours.ok_or_else(|| self.failed("the key is missing or belongs to another process"))?;
                 if ours.value == self.value {
                     return Ok(());
                 }
@@ -177,7 +178,7 @@ impl Listed for EtcdRecord {
                     return Ok(());
                 }
             }
-            Err(self.failed("others write to it at the same time"))
+            Err(self.failed("too many conflicts with concurrent writes"))
         })
     }
 }

@@ -54,7 +54,7 @@ impl Tree {
         let created = last.checked_add(1).ok_or_else(|| Error::Refused {
             backend: self.address(),
             what: format!(
-                "there is no number after {last}: remove the file in {} that has it",
+                "sequence number overflow after {last}: remove the file with that number from {}",
                 folder.display()
             ),
         })?;
@@ -84,8 +84,8 @@ impl Tree {
     fn make(&self, folder: &Path) -> Result<(), Error> {
         let mut root = DirBuilder::new();
         root.recursive(true).mode(0o700);
-        root.create(&self.root).map_err(|error| self.error("making", &self.root, &error))?;
-        fs::create_dir_all(folder).map_err(|error| self.error("making", folder, &error))
+        root.create(&self.root).map_err(|error| self.error("creating", &self.root, &error))?;
+        fs::create_dir_all(folder).map_err(|error| self.error("creating", folder, &error))
     }
 
     fn lock_sequence(&self) -> Result<File, Error> {
@@ -106,7 +106,7 @@ impl Tree {
             }
         }
         let what = format!(
-            "the lock of {} was not free for {longest:?}: is a process that holds it stopped?",
+            "cannot lock {} within {longest:?}: is the process that holds the lock stopped?",
             path.display(),
         );
         Err(Error::Disconnected { backend: self.address(), what })
@@ -122,7 +122,7 @@ impl Tree {
             number => number.parse().map_err(|_| Error::Refused {
                 backend: self.address(),
                 what: format!(
-                    "{} is not a number but {number:?}: write one there that is larger than all tokens so far",
+                    "{} contains {number:?}, not a number: replace it with a number above all tokens so far",
                     path.display()
                 ),
             }),
@@ -155,7 +155,7 @@ impl LockedRecord {
         };
         match found {
             Some(found) if is_at(&self.file, &self.path)? => {
-                Ok((!is_held(&found)?).then(|| format!("the lock of the record {path} was freed")))
+                Ok((!is_held(&found)?).then(|| format!("the lock on the record {path} was released")))
             }
             _ => Ok(Some(format!("the record {path} was moved"))),
         }

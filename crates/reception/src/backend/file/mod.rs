@@ -31,18 +31,18 @@ const RESCAN_INTERVAL: Duration = Duration::from_millis(500);
 /// [`Error::Url`] when it names none, [`Error::Illegal`] for a prefix that cannot be used.
 pub fn dial(url: &str, options: &Options) -> Result<Arc<dyn Backend>, Error> {
     let wrong = |what: &str| Error::Url { url: url.to_owned(), what: what.to_owned() };
-    let rest = url.strip_prefix("file:").ok_or_else(|| wrong("it is not a directory; write file:DIR"))?;
+    let rest = url.strip_prefix("file:").ok_or_else(|| wrong("not a directory URL; write file:DIR"))?;
     let folder = match rest.strip_prefix("//") {
         Some(absolute) if absolute.starts_with('/') => absolute,
-        Some(_) => return Err(wrong("a directory has no host; write file:DIR or file:///DIR")),
+        Some(_) => return Err(wrong("a file URL cannot have a host; write file:DIR or file:///DIR")),
         None => rest,
     };
     if folder.is_empty() {
-        return Err(wrong("it names no directory; write file:DIR"));
+        return Err(wrong("the directory is missing; write file:DIR"));
     }
     // The process may change its directory, and its records must not move by that.
     let root = std::path::absolute(Path::new(folder))
-        .map_err(|error| wrong(&format!("the directory cannot be made out: {error}")))?;
+        .map_err(|error| wrong(&format!("cannot resolve the directory: {error}")))?;
     let base = below(&root, options.prefix.as_deref().unwrap_or_default())?;
     Ok(Arc::new(FileStore { tree: Arc::new(Tree::new(root, base, options.timeout)) }))
 }
@@ -73,7 +73,8 @@ impl Backend for FileStore {
             leader: RESCAN_INTERVAL,
             term: None,
             because: format!(
-                "the kernel reports the end of a process at once; should that report be lost, a scan every {RESCAN_INTERVAL:?} finds it"
+                "the kernel reports a process exit immediately; a scan every {RESCAN_INTERVAL:?} catches \
+                 missed events"
             ),
         }
     }

@@ -36,7 +36,7 @@ impl FilePresence {
         let Some(held) = self.held.clone() else { return Ok(()) };
         let write = move |tree: &Tree| {
             held.update(values, &service)
-                .map_err(|error| tree.error("changing a record of", &tree.root, &error))
+                .map_err(|error| tree.error("updating a record in", &tree.root, &error))
         };
         self.tree.run(write).await?;
         self.written = values;
@@ -45,9 +45,9 @@ impl FilePresence {
 
     /// Why there is no record any more, or yet; none while it exists.
     async fn lost(&self) -> Result<Option<String>, Error> {
-        let Some(held) = self.held.clone() else { return Ok(Some("there is no record".to_owned())) };
+        let Some(held) = self.held.clone() else { return Ok(Some("not registered yet".to_owned())) };
         let look = move |tree: &Tree| {
-            held.lost().map_err(|error| tree.error("looking after a record in", &tree.root, &error))
+            held.lost().map_err(|error| tree.error("checking a record in", &tree.root, &error))
         };
         self.tree.run(look).await
     }
@@ -90,7 +90,7 @@ impl Presence for FilePresence {
         Box::pin(async move {
             let Some(held) = self.held.clone() else { return Ok(()) };
             let end = move |tree: &Tree| {
-                held.end().map_err(|error| tree.error("removing a record of", &tree.root, &error))
+                held.end().map_err(|error| tree.error("removing a record in", &tree.root, &error))
             };
             self.tree.run(end).await?;
             self.held = None;

@@ -73,7 +73,8 @@ impl Tree {
         let shared = system.and_then(|system| shared_system(u64::try_from(system.f_type).ok()?));
         let problem = shared.map(|kind| {
             format!(
-                "{} is on a network file system ({kind}): this works on one host only; use a directory on a local disk",
+                "{} is on a network file system ({kind}): a file: store works on one host only; use a \
+                 directory on a local disk",
                 self.root.display()
             )
         });
@@ -158,7 +159,7 @@ impl Tree {
         };
         let value = read_values(&file, path).map_err(|error| self.error("reading", path, &error))?;
         let Some(service) = record::decode(name, id, &value) else { return Ok(FoundRecord::Foreign) };
-        if is_held(&file).map_err(|error| self.error("reading the lock of", path, &error))? {
+        if is_held(&file).map_err(|error| self.error("checking the lock on", path, &error))? {
             return Ok(FoundRecord::Lives(service));
         }
         // Without write access it is left to others. It is not listed either way.
@@ -207,7 +208,7 @@ impl Tree {
 
     fn vanished(&self, how: &str) -> Error {
         let what =
-            format!("{} {how}, and held records before: is it moved or not mounted?", self.root.display());
+            format!("{} {how}, but held records before: was it moved or unmounted?", self.root.display());
         Error::Disconnected { backend: self.address(), what }
     }
 
@@ -216,11 +217,11 @@ impl Tree {
         match error.kind() {
             ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => Error::Refused {
                 backend,
-                what: format!("{what}; let this user read and write there, or name another directory"),
+                what: format!("{what}; give this user read and write access, or use another directory"),
             },
             // A file is where the directory should be.
             ErrorKind::NotADirectory | ErrorKind::AlreadyExists | ErrorKind::InvalidFilename => {
-                Error::Refused { backend, what: format!("{what}; name another directory") }
+                Error::Refused { backend, what: format!("{what}; use another directory") }
             }
             _ => Error::Disconnected { backend, what },
         }

@@ -133,7 +133,8 @@ impl<T: Clone + PartialEq + Send + 'static> Watch<T> {
             tracing::warn!(
                 directory = %self.tree.root.display(),
                 %error,
-                "inotify does not work here: changes are seen within {RESCAN_INTERVAL:?}; raise fs.inotify.max_user_instances and max_user_watches",
+                "inotify failed, polling every {RESCAN_INTERVAL:?} instead; raise \
+                 fs.inotify.max_user_instances and max_user_watches",
             );
         }
         Ok(read)

@@ -80,7 +80,7 @@ fn parsed(url: &str, prefix: Option<&str>) -> Result<Address, UrlError> {
     let is_exhibitor = match url.split_once(':') {
         Some(("zk", _)) => false,
         Some(("exhibitor", _)) => true,
-        _ => return Err(UrlError::new(url, "it begins with zk:// or exhibitor://")),
+        _ => return Err(UrlError::new(url, "the URL must begin with zk:// or exhibitor://")),
     };
     let (mut user, mut password) = (None, None);
     if let Some((info, _)) = parts.authority.rsplit_once('@') {
@@ -105,7 +105,7 @@ fn parsed(url: &str, prefix: Option<&str>) -> Result<Address, UrlError> {
     let login = match (user, password) {
         (Some(user), Some(password)) => Some(Login { user, password }),
         (None, None) => None,
-        _ => return Err(UrlError::new(url, "a user and a password go together")),
+        _ => return Err(UrlError::new(url, "logging in requires both a user and a password")),
     };
     if let Some(login) = &login {
         login.digest().map_err(|what| UrlError::new(url, what))?;
@@ -113,7 +113,7 @@ fn parsed(url: &str, prefix: Option<&str>) -> Result<Address, UrlError> {
     let source = if is_exhibitor { exhibitor(&parts)? } else { servers(&parts)? };
     let prefix = prefix.map_or(own, str::to_owned);
     if !prefix.is_empty() && prefix.split('/').any(|part| matches!(part, "" | "." | "..")) {
-        return Err(UrlError::new(url, format!("the prefix {prefix:?} has an empty part, or one of dots")));
+        return Err(UrlError::new(url, format!("the prefix {prefix:?} has an empty, `.` or `..` segment")));
     }
     let root = if prefix.is_empty() { prefix } else { format!("/{prefix}") };
     Ok(Address { shown: shown(url), source, root, login })
@@ -126,11 +126,11 @@ fn servers(parts: &Parts<'_>) -> Result<ServerSource, UrlError> {
 
 fn exhibitor(parts: &Parts<'_>) -> Result<ServerSource, UrlError> {
     if parts.path.is_empty() {
-        let what = "after the host comes the path of its list, usually /exhibitor/v1/cluster/list";
+        let what = "the path of the server list is missing, usually /exhibitor/v1/cluster/list";
         return Err(UrlError::new(parts.url, what));
     }
     let [host] = &parts.hosts(EXHIBITOR_PORT)?[..] else {
-        return Err(UrlError::new(parts.url, "name one Exhibitor: it knows the servers"));
+        return Err(UrlError::new(parts.url, "give exactly one Exhibitor host; it lists the servers"));
     };
     Ok(ServerSource::Exhibitor(format!("http://{}/{}", shown_host(host), parts.path)))
 }

@@ -87,19 +87,19 @@ impl Exhibitor {
             .map_err(|error| Error::Url { url: self.shown.clone(), what: error.to_string() })?;
         let answer = self.fetch.send(request, self.timeout).await.map_err(|error| Error::Disconnected {
             backend: self.shown.clone(),
-            what: format!("asking for the servers: {error}"),
+            what: format!("requesting the server list: {error}"),
         })?;
         if answer.status != 200 {
             return Err(bad(format!("{}: {}", answer.status, answer.excerpt())));
         }
         let list: List = serde_json::from_slice(&answer.body)
-            .map_err(|error| bad(format!("no list of servers ({error}): {}", answer.excerpt())))?;
+            .map_err(|error| bad(format!("invalid server list ({error}): {}", answer.excerpt())))?;
         if list.servers.is_empty() {
             return Err(Error::NoServers { backend: self.shown.clone() });
         }
         let sound = |host: &String| !host.is_empty() && !host.contains([',', '/', ' ']);
         if list.port == 0 || !list.servers.iter().all(sound) {
-            return Err(bad(format!("no list of hosts and a port: {}", answer.excerpt())));
+            return Err(bad(format!("invalid host or port in the server list: {}", answer.excerpt())));
         }
         // In one order, so that the same servers are the same list.
         let mut hosts: Vec<_> = list.servers.into_iter().map(|host| shown_host(&(host, list.port))).collect();

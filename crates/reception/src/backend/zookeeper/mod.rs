@@ -86,7 +86,7 @@ impl Backend for ZooKeeper {
 
     fn problems(&self) -> Vec<String> {
         let (requested, _) = self.sessions.times();
-        let none = "the ttl is 0: give the time that sessions shall last, for example 10s";
+        let none = "the ttl is 0: set it to the session timeout, for example 10s";
         requested.is_zero().then(|| none.to_owned()).into_iter().collect()
     }
 
@@ -100,14 +100,15 @@ impl Backend for ZooKeeper {
 
     fn bounds(&self) -> Bounds {
         let (requested, given) = self.sessions.times();
-        let (session, whose) = given.map_or((requested, "as requested"), |given| (given, "as agreed"));
+        let (session, whose) = given.map_or((requested, "as requested"), |given| (given, "as negotiated"));
         let all = session + USUAL_TICK + REACTION;
         Bounds {
             instance: all,
             leader: all,
             term: Some(promised(session)),
             because: format!(
-                "session {session:?}, {whose}, + tickTime {USUAL_TICK:?}, unless the servers have another, + {REACTION:?}"
+                "session {session:?}, {whose}, + tickTime {USUAL_TICK:?}, unless the servers use another, \
+                 + {REACTION:?}"
             ),
         }
     }

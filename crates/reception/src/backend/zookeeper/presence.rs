@@ -92,7 +92,10 @@ impl Record {
         let watching = attached.client.check_and_watch_stat(&path);
         let answer = self.own.sessions.ask(watching).await?;
         let Some((Some(_), gone)) = answer else {
-            return Err(self.own.sessions.disconnected(format!("{path} was deleted at once")));
+            return Err(self
+                .own
+                .sessions
+                .disconnected(format!("{path} was deleted right after it was created")));
         };
         let (created, owner) = (stat.czxid.unsigned_abs(), attached.client.session_id());
         let until = attached.until(sent);
@@ -107,7 +110,7 @@ impl Record {
         });
         // Nodes of our earlier sessions are deleted only now: in the other order, the instance would be missing in between.
         if let Err(error) = self.own.delete(&attached.client, &before).await {
-            tracing::debug!(%error, "a record of an earlier session stays until that is over");
+            tracing::debug!(%error, "cannot delete an earlier session's record, leaving it to expire");
         }
         Ok(StoredRecord { created, until })
     }
@@ -125,8 +128,8 @@ impl Record {
                 sessions.ask(client.create(&stem, &value, &record)).await?
             }
         };
-        let (stat, sequence) = made
-            .ok_or_else(|| sessions.disconnected(format!("{} is deleted time and again", self.own.parent)))?;
+        let (stat, sequence) =
+            made.ok_or_else(|| sessions.disconnected(format!("{} keeps being deleted", self.own.parent)))?;
         Ok((format!("{stem}{sequence}"), stat))
     }
 
@@ -145,12 +148,12 @@ impl Record {
 
     async fn check(&mut self) -> Result<Renewal, Error> {
         let Some(held) = &mut self.held else {
-            return Ok(Renewal::Lost("it was never entered".to_owned()));
+            return Ok(Renewal::Lost("not registered yet".to_owned()));
         };
         let sessions = &self.own.sessions;
         let attached = sessions.attached().await?;
         if attached.client.session_id() != held.owner {
-            return Ok(Renewal::Lost(format!("the session {} is over", held.owner)));
+            return Ok(Renewal::Lost(format!("the session {} ended", held.owner)));
         }
         // Before the check: a change of the connection from now on raises an alarm.
         held.link = attached.client.state_watcher();
@@ -283,7 +286,7 @@ impl Listed for Record {
     fn update(&mut self) -> BackendFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let sessions = &self.own.sessions;
-            let held = self.held.as_ref().ok_or_else(|| sessions.disconnected("it was never entered"))?;
+            let held = self.held.as_ref().ok_or_else(|| sessions.disconnected("not registered yet"))?;
             // No other process can have this path: it has our guid, and a number that is given once.
             self.write(&sessions.attached().await?.client, &held.path).await
         })

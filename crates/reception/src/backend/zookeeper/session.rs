@@ -154,10 +154,10 @@ impl Sessions {
         };
         match timeout(RECONNECT.min(self.timeout), connected).await {
             Ok(SessionState::SyncConnected) => Ok(attached),
-            Ok(_) => Err(self.disconnected("the session is over")),
+            Ok(_) => Err(self.disconnected("the session ended")),
             Err(_) => match timeout(self.timeout, self.move_session(&attached)).await {
                 Ok(Some(moved)) => Ok(moved),
-                Ok(None) => Err(self.disconnected(format!("none of {} answers", attached.servers))),
+                Ok(None) => Err(self.disconnected(format!("none of {} responded", attached.servers))),
                 Err(_) => Err(self.silent()),
             },
         }
@@ -194,9 +194,10 @@ impl Sessions {
             Zk::NoAuth | Zk::AuthFailed | Zk::InvalidAcl | Zk::BadArguments(_) | Zk::QuotaExceeded => {
                 Error::Refused { backend, what: error.to_string() }
             }
-            Zk::Unimplemented => {
-                Error::Refused { backend, what: "it is older than 3.6, which this needs".to_owned() }
-            }
+            Zk::Unimplemented => Error::Refused {
+                backend,
+                what: "the server is too old: ZooKeeper 3.6 or later is required".to_owned(),
+            },
             Zk::UnmarshalError { .. }
             | Zk::UnexpectedError(_)
             | Zk::UnexpectedErrorCode(_)
@@ -254,7 +255,7 @@ impl Sessions {
             Ok(client) => Ok(self.new_session(client, servers)),
             Err(error) => Err(exhibitor_error.unwrap_or_else(|| match error {
                 zk::Error::NoHosts | zk::Error::Timeout | zk::Error::ConnectionLoss => {
-                    self.disconnected(format!("none of {servers} gave a session"))
+                    self.disconnected(format!("none of {servers} granted a session"))
                 }
                 error => self.to_error(&error),
             })),
@@ -295,10 +296,15 @@ impl Sessions {
         let given = client.session_timeout();
         self.negotiated.store(u64::try_from(given.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
         let nth = self.dials.fetch_add(1, Ordering::Relaxed) + 1;
-        tracing::debug!(backend = %self.shown, session = %client.session_id(), ?given, "session");
+        tracing::debug!(backend = %self.shown, session = %client.session_id(), ?given, "session established");
         if nth == 1 && given != self.requested {
             let requested = self.requested;
-            tracing::info!(backend = %self.shown, ?given, ?requested, "the servers' minSessionTimeout or maxSessionTimeout decides how long sessions last");
+            tracing::info!(
+                backend = %self.shown,
+                ?given,
+                ?requested,
+                "the servers' minSessionTimeout or maxSessionTimeout overrides the requested session timeout"
+            );
         }
         ConnectedSession { client, nth, servers }
     }

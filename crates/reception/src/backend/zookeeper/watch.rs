@@ -121,7 +121,7 @@ impl Watch {
     /// The client to read the changes with.
     fn client(&self) -> Result<&Client, Error> {
         let subscription = self.subscription.as_ref();
-        subscription.map(|(_, client)| client).ok_or_else(|| self.sessions.disconnected("the watch is over"))
+        subscription.map(|(_, client)| client).ok_or_else(|| self.sessions.disconnected("the watch ended"))
     }
 }
 

@@ -76,7 +76,7 @@ async fn records_have_the_legacy_format_and_those_of_other_tools_are_listed() {
     let mut twin = backend.register(&Service::new("other", "h", 1).unwrap().with_id("b").unwrap());
     let error = twin.enter().await.unwrap_err();
     assert!(
-        matches!(&error, Error::Refused { what, .. } if what.contains("an instance b of web already")),
+        matches!(&error, Error::Refused { what, .. } if what.contains("already has an instance b of web")),
         "{error}"
     );
     record.leave().await.unwrap();
@@ -136,9 +136,9 @@ async fn a_dead_link_is_noticed_by_a_watch_within_the_ttl() {
 #[test]
 fn invalid_options_are_refused_at_once() {
     let error = |url: &str, options| reception::dial(url, options).unwrap_err().to_string();
-    assert!(error("consul://h", ttl(9)).contains("10s at least"));
+    assert!(error("consul://h", ttl(9)).contains("at least 10s"));
     let consul = ConsulOptions { lock_delay: Duration::from_secs(61), ..ConsulOptions::default() };
-    assert!(error("consul://h", Options { consul, ..ttl(10) }).contains("60s at most"));
+    assert!(error("consul://h", Options { consul, ..ttl(10) }).contains("at most 60s"));
     let secret = error("consul://u:topsecret@h/p", Options::default());
     assert!(secret.starts_with("backend consul://h/p: ") && !secret.contains("topsecret"), "{secret}");
     let bounds = reception::dial("consul://h", Options::default()).unwrap().bounds();
