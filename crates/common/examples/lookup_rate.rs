@@ -1,6 +1,7 @@
-//! Lookups per second on one core, one JSON line per ring: `scripts/bench` makes a table of them.
+//! Measures lookups per second on one core. Prints one JSON line per ring, which `scripts/bench` turns into a
+//! table.
 //!
-//! `cargo run --release -p common --example lookup_rate [MILLISECONDS]`, 500 for each ring unless told otherwise.
+//! `cargo run --release -p common --example lookup_rate [MILLISECONDS]`; the default is 500 per ring.
 
 #![expect(clippy::print_stdout, reason = "the lines are this program's data")]
 
@@ -10,9 +11,9 @@ use std::time::{Duration, Instant};
 use common::ring::{Algorithm, Ranking, Rings, Router};
 
 const SIZES: [usize; 4] = [3, 100, 1000, 10_000];
-/// As many nodes as a lookup asks for.
+/// Nodes requested per lookup.
 const MAX: usize = 3;
-/// Between two looks at the clock.
+/// Lookups between two clock reads.
 const STRIDE: u64 = 256;
 
 fn main() {
@@ -35,7 +36,7 @@ fn main() {
 
 fn rate(rings: &Rings, limit: Duration) -> f64 {
     let mut ranking = Ranking::new();
-    // A few first: the first lookups fill the caches.
+    // Warm up the caches.
     (0..STRIDE).for_each(|number| look_up(rings, number, &mut ranking));
     let (start, before) = (Instant::now(), on_processor());
     let mut done = 0;
@@ -43,7 +44,7 @@ fn rate(rings: &Rings, limit: Duration) -> f64 {
         (done..done + STRIDE).for_each(|number| look_up(rings, number, &mut ranking));
         done += STRIDE;
     }
-    // Others' work on the machine does not count, where the system tells it apart.
+    // Use this thread's CPU time if available, to exclude other load on the machine.
     let took = match (before, on_processor()) {
         (Some(before), Some(after)) => after.saturating_sub(before),
         _ => start.elapsed(),
@@ -57,7 +58,7 @@ fn look_up(rings: &Rings, number: u64, ranking: &mut Ranking) {
     black_box(ranking.nodes());
 }
 
-/// How long this thread was on a processor.
+/// This thread's CPU time.
 fn on_processor() -> Option<Duration> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     text.split(' ').next()?.parse().ok().map(Duration::from_nanos)

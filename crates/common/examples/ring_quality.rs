@@ -1,8 +1,9 @@
-//! Measures the rings and prints the tables of `docs/design/rings.md`; exits with 1 when a promised bound
-//! is broken.
+//! Measures the rings and prints the tables of `docs/design/rings.md`. Exits with 1 if a documented bound is
+//! violated.
 //!
-//! `cargo run --release -p common --example ring_quality [SETS] [KEYS_PER_NODE]`, 100 and 1,000 unless told
-//! otherwise, with 0 the costs alone; `SEED=N` in the environment chooses other sets. Takes some minutes.
+//! `cargo run --release -p common --example ring_quality [SETS] [KEYS_PER_NODE]`; the defaults are 100 and
+//! 1,000. With 0 sets it measures only the costs. `SEED=N` in the environment selects other sets. Takes a few
+//! minutes.
 
 #![expect(clippy::print_stdout, reason = "the tables are this program's data")]
 
@@ -110,7 +111,7 @@ fn weights(sets: usize, random: &mut Random, broken: &mut Vec<String>) {
         (Algorithm::Ring, mixed, 10, 20_000, 0.25),
         (Algorithm::Ring, mixed, 100, 10_000, 0.25),
         (Algorithm::Ring, mixed, 1000, 4_000, 0.25),
-        // The lightest have a few keys only, and as much noise: reported, with no bound.
+        // The lightest nodes get few keys and are noisy, so report them without a bound.
         (Algorithm::Ring, far, 100, 100_000, f64::INFINITY),
         (Algorithm::Rendezvous, mixed, 3, 100_000, 0.05),
         (Algorithm::Rendezvous, mixed, 10, 100_000, 0.05),
@@ -154,7 +155,7 @@ fn costs(random: &mut Random) {
 }
 
 fn cost(algorithm: Algorithm, what: &str, nodes: &[(String, f64)]) {
-    // Many at once: the system may count in ticks of milliseconds.
+    // Time many builds together: the clock may tick in milliseconds.
     let builds = 1 + 100_000 / nodes.len() as u32;
     let build = time(|| (0..builds).for_each(|_| drop(quality::build(algorithm, nodes)))) / builds;
     let rings = quality::build(algorithm, nodes);
@@ -183,8 +184,7 @@ fn look_up(rings: &Rings, max: usize, count: usize) {
     }
 }
 
-/// How long this thread was on a processor for `run`, so that others' work on the machine does not count;
-/// the time by the clock where the system does not tell.
+/// The thread CPU time of `run`, which excludes other load on the machine. Falls back to wall-clock time.
 fn time(run: impl FnOnce()) -> Duration {
     let on_cpu = || -> Option<u64> {
         std::fs::read_to_string("/proc/thread-self/schedstat").ok()?.split(' ').next()?.parse().ok()

@@ -11,22 +11,22 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Steps from `first` on, never longer than `longest`.
+    /// Doubles from `first` up to `longest`.
     pub const fn new(first: Duration, longest: Duration) -> Self {
         Self { first, longest, failures: 0 }
     }
 
-    /// Steps from 1 s to `longest`.
+    /// Doubles from 1 s up to `longest`.
     pub const fn up_to(longest: Duration) -> Self {
         Self::new(Duration::from_secs(1), longest)
     }
 
-    /// After a child that ended: 1 s to 20 s.
+    /// For restarting a child process: 1 s to 20 s, including jitter.
     pub const fn for_children() -> Self {
         Self::new(Duration::from_secs(2), Duration::from_secs(20))
     }
 
-    /// The first step.
+    /// The first pause, before jitter.
     pub const fn first(&self) -> Duration {
         self.first
     }
@@ -36,7 +36,8 @@ impl Backoff {
         self.longest
     }
 
-    /// The pause after `failures` earlier ones in a row: between half of the step and all of it, by `chance` from 0 to 1.
+    /// The pause after `failures` earlier consecutive failures. Jitter (`chance`, 0 to 1) picks between half
+    /// the step and all of it.
     pub fn pause(&self, failures: u32, chance: f64) -> Duration {
         // Bound the exponent first, because an overflow would make the pause zero.
         let step = self.first.saturating_mul(1 << failures.min(31)).min(self.longest);
@@ -50,7 +51,8 @@ impl Backoff {
         pause
     }
 
-    /// The next pause after something that ran for `lived`. If that was as long as the longest pause, it is the first one.
+    /// The next pause after a run that lasted `lived`. A run at least as long as the longest pause resets the
+    /// back-off.
     pub fn after(&mut self, lived: Duration, chance: f64) -> Duration {
         if lived >= self.longest {
             self.reset();

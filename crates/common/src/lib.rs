@@ -1,4 +1,4 @@
-//! The vocabulary that every daemon speaks: nodes, rings, queues and back-off.
+//! Types shared by the daemons: nodes, hash rings, write queues and back-off.
 //!
 //! Pure: no I/O, no clock, no async. Time and randomness come in as arguments.
 

@@ -16,7 +16,7 @@ impl NodeId {
     /// without brackets.
     ///
     /// # Errors
-    /// When the host is empty or holds a character that no host has, or the port is 0.
+    /// If the host is empty or contains an invalid character, or the port is 0.
     pub fn new(host: &str, port: u16) -> Result<Self, NodeIdError> {
         let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
         if bare.is_empty() {
@@ -38,10 +38,11 @@ impl NodeId {
         Ok(Self(format!("{bare}:{port}").into()))
     }
 
-    /// Refuses hosts that no resolver would look up: for nodes that come in. What was stored once stays a node.
+    /// Rejects hosts that break DNS length limits. Use it for new input only: a node that is already stored
+    /// stays valid.
     ///
     /// # Errors
-    /// When the host has more than 253 characters, or not 1 to 63 between two dots.
+    /// If the host is longer than 253 characters, or a label is not 1 to 63 characters long.
     pub fn checked(self) -> Result<Self, NodeIdError> {
         let host = self.host();
         let labels = host.strip_suffix('.').unwrap_or(host).split('.');
@@ -51,12 +52,12 @@ impl NodeId {
         Err(NodeIdError::Length(host.chars().take(63).collect()))
     }
 
-    /// `host:port`, an IPv6 host in brackets: fit for a Host header and a URL.
+    /// `host:port`, with an IPv6 host in brackets: suitable for a Host header or a URL.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The host, an IPv6 address without brackets.
+    /// The host, without the brackets of an IPv6 address.
     pub fn host(&self) -> &str {
         let host = &self.0[..self.colon()];
         host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host)
@@ -97,16 +98,16 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// Why a text names no node.
+/// Why a string is not a valid node address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NodeIdError {
     /// No colon between host and port.
     NoPort(String),
     /// The host is empty.
     EmptyHost,
-    /// The host holds something that no host name or address has.
+    /// The host is not a valid host name or IP address.
     Host(String),
-    /// The host is too long, as a whole or between two dots, or has nothing there. Shortened.
+    /// The host is too long, or has an empty or overlong label. Holds the truncated host.
     Length(String),
     /// The port is not a number from 1 to 65535.
     Port(String),
@@ -139,7 +140,7 @@ pub struct Node {
     pub id: NodeId,
     /// Rank among the nodes; see [`Priority`].
     pub priority: Priority,
-    /// Whether the node takes part at all: an inactive node gets neither reads nor writes.
+    /// Whether the node is in use: an inactive node gets neither reads nor writes.
     pub active: bool,
     /// Whether the node is in maintenance: it gets no reads, and its writes wait.
     pub maintenance: bool,

@@ -1,17 +1,17 @@
-//! Queues of writes: their sequence numbers, how far a node has come, and what its queue is doing.
+//! Write queues: sequence numbers, a node's delivery cursor, and the state of its queue.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// The place of a write in the log: 1 is the first, and the log leaves none out.
+/// The position of a write in the log. Numbers start at 1 and have no gaps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Sequence(pub u64);
 
 impl Sequence {
-    /// The first that a log gives.
+    /// The sequence number of a log's first write.
     pub const FIRST: Self = Self(1);
 
-    /// The one after this.
+    /// The next sequence number.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)
@@ -24,10 +24,10 @@ impl fmt::Display for Sequence {
     }
 }
 
-/// How far one node has come through the log.
+/// One node's progress through the log.
 ///
-/// Everything before [`low`](Self::low) is finished (delivered, given up or rejected). Writes that
-/// do not conflict finish out of order: those are remembered above `low` until the gap closes.
+/// Everything before [`low`](Self::low) is finished (delivered, dropped or rejected). Writes that do not
+/// conflict can finish out of order; they are tracked above `low` until the gap closes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor {
     low: Sequence,
@@ -35,7 +35,7 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// A cursor for a node to which nothing before `low` matters.
+    /// A cursor that treats everything before `low` as finished.
     pub fn new(low: Sequence) -> Self {
         Self { low, above: BTreeSet::new() }
     }
@@ -50,7 +50,7 @@ impl Cursor {
         self.above.iter().copied()
     }
 
-    /// Marks `sequence` as finished. False when it was already.
+    /// Marks `sequence` as finished. Returns false if it already was.
     pub fn finish(&mut self, sequence: Sequence) -> bool {
         if sequence < self.low {
             return false;
@@ -80,15 +80,16 @@ impl Cursor {
 /// The state of a node's queue of writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QueueState {
-    /// Writes are delivered as they come.
+    /// Writes are delivered as they arrive.
     Flowing,
     /// The node is unreachable or unhealthy: writes wait until it is back.
     Waiting,
-    /// An operator put the node into maintenance: writes wait for its end.
+    /// An operator put the node into maintenance: writes wait until it ends.
     Maintenance,
-    /// The queue filled the log. It keeps no more writes until an operator syncs the node or discards the queue.
+    /// Suspended because the queue filled the log. It keeps no more writes until an operator syncs the node
+    /// or discards the queue.
     Parked,
-    /// The node is the source or the target of a clone: writes wait for its end.
+    /// The node is the source or target of a clone: writes wait until it ends.
     Cloning,
 }
 
@@ -112,7 +113,7 @@ mod tests {
     use std::collections::HashSet;
 
     proptest! {
-        /// The cursor against the plain set that it stands for.
+        /// Compares the cursor with a plain set as a model.
         #[test]
         fn a_cursor_is_the_set_of_what_was_finished(start in 1u64..5, finished in proptest::collection::vec(0u64..40, 0..80)) {
             let mut cursor = Cursor::new(Sequence(start));

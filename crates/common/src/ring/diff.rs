@@ -1,55 +1,55 @@
-//! What an edit of a set of nodes moves.
+//! Measures which keys move when the set of nodes changes.
 
 use std::collections::HashMap;
 
 use super::ranking::Ranking;
 use super::rings::{Rings, Router};
 
-/// What changed for the first-returned node of a set of keys. Counts are keys.
+/// How the first-ranked node changed for a set of keys. All counts are numbers of keys.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Diff {
     /// How many keys were looked up.
     pub keys: u64,
-    /// How many have another first node now, had none before, or have none now.
+    /// Keys whose first node changed, including to or from no node.
     pub moved: u64,
-    /// The part of all keys, 0 to 1, that had to move for every node to have its share by weight.
+    /// The fraction of keys that must move for every node to get its share by weight.
     pub needed: f64,
-    /// The nodes of the old set in their order, then those that are new in theirs.
+    /// The nodes of the old set, then the added ones, each in their given order.
     pub nodes: Vec<NodeDiff>,
 }
 
-/// What changed for one node. Counts are keys.
+/// How one node's keys changed. All counts are numbers of keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeDiff {
-    /// Its name.
+    /// The node's name.
     pub name: Box<str>,
-    /// Keys that it came first for, before.
+    /// Keys that ranked it first in the old ring.
     pub before: u64,
-    /// Keys that it comes first for, now.
+    /// Keys that rank it first in the new ring.
     pub after: u64,
-    /// Keys that went from it to others.
+    /// Keys that moved from it to other nodes.
     pub lost: u64,
-    /// Keys that came to it from others.
+    /// Keys that moved to it from other nodes.
     pub gained: u64,
 }
 
 impl Diff {
-    /// `count` as a part of all keys, 0 to 1.
+    /// `count` as a fraction of all keys.
     #[must_use]
     pub fn share(&self, count: u64) -> f64 {
         if self.keys == 0 { 0.0 } else { count as f64 / self.keys as f64 }
     }
 
-    /// The part of all keys, 0 to 1, that moved.
+    /// The fraction of keys that moved.
     #[must_use]
     pub fn moved_share(&self) -> f64 {
         self.share(self.moved)
     }
 }
 
-/// Looks up each of `keys` in both rings. Nodes are the same when their names are.
+/// Looks up each of `keys` in both rings. Nodes are matched by name.
 ///
-/// The rings may be of different algorithms. The error of a share p is about sqrt(p / number of keys).
+/// The rings may use different algorithms. The sampling error of a share p is about sqrt(p / number of keys).
 pub fn diff<K: AsRef<[u8]>>(old: &Rings, new: &Rings, keys: impl IntoIterator<Item = K>) -> Diff {
     let mut diff = Diff::default();
     let mut places = HashMap::new();
@@ -78,7 +78,7 @@ pub fn diff<K: AsRef<[u8]>>(old: &Rings, new: &Rings, keys: impl IntoIterator<It
     diff
 }
 
-/// For each node of `rings`, its place in `nodes`, where it is added unless its name is there.
+/// Maps each node of `rings` to its index in `nodes`, adding names that are missing.
 fn enroll<'a>(
     rings: &'a Rings,
     places: &mut HashMap<&'a str, usize>,
@@ -94,8 +94,8 @@ fn enroll<'a>(
     names.map(place).collect()
 }
 
-/// The greater of what nodes have too much before and of what they have too little: with nodes on both
-/// sides these are equal.
+/// The larger of the nodes' total excess and total deficit in the old ring. The two are equal unless a ring
+/// is empty.
 fn needed(sides: &[(&Rings, &[usize]); 2], nodes: usize) -> f64 {
     let [before, after] = sides.map(|(rings, places)| {
         let weights = || (0u32..).map_while(|index| rings.weight(index));

@@ -1,9 +1,9 @@
-//! The mapping of INFURA's keyrouter 0.2, node for node.
+//! The `keyrouter-0.2` algorithm: reproduces the mapping of INFURA's keyrouter 0.2 exactly.
 //!
-//! It is the bounded-load ring of buraksezer/consistent as that program configured it: 15,739 partitions,
-//! 51 replicas of each node, load 1.25, XXH64 with seed 0. The facts are those that can be observed from
-//! outside; what makes it a poor ring (the owner comes last, and each owner has a single list of
-//! successors) is part of the mapping and stays.
+//! It is the bounded-load ring of buraksezer/consistent as that program configured it: 15,739 partitions, 51
+//! replicas per node, load 1.25, XXH64 with seed 0. This is based on externally observable behaviour. Its
+//! flaws (the owner comes last, and each owner has a single list of successors) are part of the mapping and
+//! are kept.
 
 use twox_hash::XxHash64;
 
@@ -16,13 +16,13 @@ const PARTITIONS: usize = 15_739;
 /// Maximum number of nodes under `keyrouter-0.2`, which never divides a partition between nodes.
 pub const MAX_NODES_KEYROUTER_02: usize = PARTITIONS;
 
-/// Points of each node on the ring on which partitions are dealt out.
+/// Points per node on the ring that assigns partitions.
 const REPLICAS: u32 = 51;
 
-/// The owner of each partition, and the one circle in which nodes follow each other.
+/// The owner of each partition, and the single circular order of the nodes.
 #[derive(Debug)]
 pub(super) struct Keyrouter02 {
-    /// For each partition, the place of its owner in the circle. Empty without nodes.
+    /// For each partition, its owner's index in `circle`. Empty if there are no nodes.
     owners: Box<[u16]>,
     /// Ranks, in the order of the names' hashes.
     circle: Box<[u32]>,
@@ -44,7 +44,8 @@ impl Keyrouter02 {
         Ok(Self { owners, circle: circle.into() })
     }
 
-    /// Leaves the ranks of `max` nodes in `ranking`; `max` is at most the number of nodes, at least 1.
+    /// Writes the ranks of the first `max` nodes to `ranking`. `max` must be between 1 and the number of
+    /// nodes.
     pub(super) fn rank(&self, key: &[u8], max: usize, ranking: &mut Ranking) {
         let partition = (hash(key) % PARTITIONS as u64) as usize;
         // The node AFTER the owner comes first, as in keyrouter 0.2.
@@ -62,14 +63,14 @@ fn hash(bytes: &[u8]) -> u64 {
     XxHash64::oneshot(0, bytes)
 }
 
-/// Deals the partitions out, in their order: each goes to the first replica at or after its hash whose
-/// node still has capacity.
+/// Assigns the partitions in order: each goes to the first replica at or after its hash whose node still has
+/// capacity.
 fn deal(names: &[&str], circle: &[u32]) -> Box<[u16]> {
     let replicas = replicas(names, circle);
     let capacity = capacity(names.len());
     let mut free = vec![capacity; names.len()];
-    // From each replica, the next whose node has capacity: itself, until the node is full. Paths are halved
-    // as they are walked, so that even a nearly full ring is dealt out in milliseconds.
+    // For each replica, the next one whose node has capacity: itself, until its node is full. Path halving
+    // lets even a nearly full ring be assigned in milliseconds.
     let mut next: Vec<u32> = (0u32..).take(replicas.len()).collect();
     let mut owners = Vec::with_capacity(PARTITIONS);
     for partition in 0..PARTITIONS as u64 {
@@ -93,18 +94,18 @@ fn deal(names: &[&str], circle: &[u32]) -> Box<[u16]> {
     owners.into()
 }
 
-/// How many partitions a node takes at most. All nodes together always have capacity for all partitions:
-/// checked for each possible `nodes`, 1 to [`PARTITIONS`], by a test.
+/// Maximum number of partitions per node. The total capacity always covers all partitions; a test checks
+/// every `nodes` from 1 to [`PARTITIONS`].
 fn capacity(nodes: usize) -> u32 {
     ((PARTITIONS / nodes) as f64 * 1.25).ceil() as u32
 }
 
-/// The replicas of all nodes, as hash and place in the circle, sorted by hash.
+/// The replicas of all nodes, as hash and index in the circle, sorted by hash.
 ///
-/// A replica is the hash of the name followed by a decimal number, without a separator, so that `node-1`
-/// with 10 is `node-11` with 0. keyrouter 0.2 gives such a replica to the node that was added last; here it goes
-/// to the name that sorts last, so that no history changes a ranking. A digit is a single one from 1 to 5,
-/// so that at least the ten replicas 0 to 9 are a name's own.
+/// A replica is the hash of the name followed by a decimal number, without a separator, so `node-1` with 10
+/// collides with `node-11` with 0. keyrouter 0.2 gives such a replica to the node added last. We give it to
+/// the name that sorts last, so rankings do not depend on history. Only an appended digit from 1 to 5 causes
+/// collisions, so every name keeps at least its replicas 0 to 9.
 fn replicas(names: &[&str], circle: &[u32]) -> Vec<(u64, u16)> {
     let mut replicas = Vec::with_capacity(names.len() * REPLICAS as usize);
     let mut text = Vec::new();

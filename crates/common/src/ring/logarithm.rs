@@ -1,41 +1,41 @@
-//! The natural logarithm in integers.
+//! A fixed-point natural logarithm.
 //!
-//! The `ln` of a machine's library may differ in its last bit from another's, and then a key would have
-//! two owners. Here it is a table and a straight line between its entries: the same bits everywhere, and
-//! monotone without exception, so that what compares hashes and what compares logarithms agree.
+//! The last bit of `ln` can differ between platforms, which would give a key two owners. This version
+//! interpolates linearly in a table. It gives the same bits everywhere and is always monotone, so comparing
+//! hashes and comparing their logarithms agree.
 
-/// Binary digits after the point of a result.
+/// Number of fractional bits in a result.
 pub(super) const FRACTION_BITS: u32 = 58;
 
-/// Each octave is cut into this many lines.
+/// Number of linear segments per octave.
 const LINES: usize = 64;
 const LINE_BITS: u32 = LINES.ilog2();
 
-/// Below 2^-OCTAVES, -ln(1 - x) is x to within 2^-(OCTAVES + 1) of itself.
+/// Below 2^-OCTAVES, -ln(1 - x) equals x with a relative error of 2^-(OCTAVES + 1).
 const OCTAVES: usize = 20;
 
-/// -ln(1 - x) for x = 1/2 * (1 + line / LINES) * 2^-octave; line runs to LINES, which is the end of the last.
+/// -ln(1 - x) for x = 1/2 * (1 + line / LINES) * 2^-octave. Entry LINES is the end of the last segment.
 static OCTAVE: [[u64; LINES + 1]; OCTAVES] = octaves();
 
 /// -ln(1 - x) for x = 1/2 * line / LINES.
 static HALF: [u64; LINES + 1] = half();
 
-/// -ln(U) with [`FRACTION_BITS`] binary digits, where U = (`u` + 1) / 2^64 is above 0 and at most 1.
+/// -ln(U) with [`FRACTION_BITS`] fractional bits, where U = (`u` + 1) / 2^64 is above 0 and at most 1.
 ///
-/// Never grows with `u`. Off by less than 1 part in 10,000; by far less where it is small, which is
-/// where the least of many logarithms is decided.
+/// Never increases with `u`. The error is below 1 part in 10,000, and far smaller for small results, which
+/// decide the minimum of many logarithms.
 pub(super) fn minus_ln(u: u64) -> u64 {
     let x = !u;
     if x >> 63 == 0 {
         return minus_ln_1p(x);
     }
-    // U lies in (1/2, 1] * 2^-halvings: halvings * ln 2, and the rest in a straight line.
+    // U lies in (1/2, 1] * 2^-halvings: take halvings * ln 2, and interpolate the rest.
     let halvings = u.leading_zeros();
     let rest = (u + 1).checked_shl(halvings).unwrap_or(0).wrapping_neg();
     u64::from(halvings) * HALF[LINES] + line(&HALF, rest << 1)
 }
 
-/// A number that [`minus_ln`] is not below: 1 - U, less what rounding may take.
+/// A cheap lower bound on [`minus_ln`]: 1 - U, minus a rounding margin.
 pub(super) fn at_least(u: u64) -> u64 {
     (!u >> (u64::BITS - FRACTION_BITS)).saturating_sub(4)
 }
@@ -44,7 +44,7 @@ pub(super) fn at_least(u: u64) -> u64 {
 fn minus_ln_1p(x: u64) -> u64 {
     let octave = x.leading_zeros() as usize;
     match OCTAVE.get(octave.wrapping_sub(1)) {
-        // The leading one goes, and what follows it comes to the top.
+        // Drop the leading one, and shift the remaining bits to the top.
         Some(table) => line(table, x << octave << 1),
         None => x >> (u64::BITS - FRACTION_BITS),
     }
@@ -58,7 +58,7 @@ fn line(table: &[u64; LINES + 1], position: u64) -> u64 {
     low + ((u128::from(high - low) * u128::from(into)) >> u64::BITS) as u64
 }
 
-/// -ln(1 - x / 2^64) by its power series, for x up to 2^63. Runs in the compiler only.
+/// -ln(1 - x / 2^64) by its power series, for x up to 2^63. Evaluated at compile time only.
 const fn series(x: u64) -> u64 {
     let mut power = x as u128;
     let mut sum = 0u128;
@@ -102,7 +102,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn exact(u: u64) -> f64 {
-        // Each form is exact where the other has lost its digits.
+        // Each form is accurate where the other loses precision.
         let range = 2f64.powi(64);
         if u >> 63 == 1 { -(-(!u as f64) / range).ln_1p() } else { -((u as f64 + 1.0) / range).ln() }
     }

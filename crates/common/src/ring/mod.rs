@@ -1,9 +1,9 @@
-//! Rings: choose a node, by rotation or by key.
+//! Node selection: round robin and consistent hashing.
 //!
-//! [`RoundRobin`] rotates. [`Rings`] ranks the nodes for a key, by one of three
-//! [algorithms](Algorithm), all of them pure functions of the nodes' names and weights: no order of
-//! nodes and no history of edits changes a ranking, and every machine gives the same one.
-//! The mathematics and what was measured are in `docs/design/rings.md`.
+//! [`RoundRobin`] rotates through nodes. [`Rings`] ranks the nodes for a key with one of three
+//! [algorithms](Algorithm). Each is a pure function of the nodes' names and weights: a ranking does not
+//! depend on node order, edit history or the machine. See `docs/design/rings.md` for the mathematics and
+//! measurements.
 
 mod bounded;
 mod diff;

@@ -1,18 +1,18 @@
-//! The result of a lookup, and the memory that it works in.
+//! The result of a lookup, and its reusable scratch memory.
 
 use std::cmp::Ordering;
 
-/// The nodes for one key, the owner first, as indices into the set that the ring was built of.
+/// The nodes for one key, owner first, as indices into the set that the ring was built from.
 ///
-/// Keep one per thread and pass it to every lookup: after the first few, none allocates. It holds no
-/// reference to a ring, so that it outlives any of them and serves all.
+/// Keep one per thread and pass it to every lookup; after the first few, lookups do not allocate. It does not
+/// borrow a ring, so it can be reused with any of them.
 #[derive(Debug, Default, Clone)]
 pub struct Ranking {
     /// The nodes found.
     pub(super) nodes: Vec<u32>,
     /// The best so far, best first.
     pub(super) list: Shortlist,
-    /// By rank, how near a node is known to be. Infinite for all between lookups.
+    /// The best score found for each node, by rank. All infinite between lookups.
     pub(super) nearest: Vec<f64>,
 }
 
@@ -35,7 +35,7 @@ impl Ranking {
         self.nodes.first().copied()
     }
 
-    /// Makes the shortlist the ranking.
+    /// Copies the shortlist into the result.
     pub(super) fn finish(&mut self) {
         self.nodes.extend(self.list.entries.iter().map(|entry| entry.rank));
     }
@@ -47,7 +47,7 @@ impl AsRef<[u32]> for Ranking {
     }
 }
 
-/// A node in the running. The least score wins, then the least `tie`, then the first name.
+/// A scored node. The lowest score wins, then the lowest `tie`, then the name that sorts first.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Candidate {
     pub(super) score: f64,
@@ -64,7 +64,7 @@ impl Candidate {
     }
 
     pub(super) fn beats(&self, other: &Self) -> bool {
-        // Scores are never NaN nor -0, so that this is `order` with less work.
+        // Scores are never NaN or -0, so this is a cheaper equivalent of `order`.
         self.score < other.score
             || (self.score == other.score && (self.tie, self.rank) < (other.tie, other.rank))
     }
@@ -89,7 +89,7 @@ impl Shortlist {
         if self.entries.len() < self.limit { f64::INFINITY } else { self.entries[self.limit - 1].score }
     }
 
-    /// Takes `entry` in if it belongs to the best.
+    /// Inserts `entry` if it is among the best.
     pub(super) fn offer(&mut self, entry: Candidate) {
         if self.entries.len() == self.limit {
             if !entry.beats(&self.entries[self.limit - 1]) {
@@ -101,7 +101,7 @@ impl Shortlist {
         self.entries.insert(place, entry);
     }
 
-    /// Takes `entry` in if it belongs to the best, in place of a worse one of the same node.
+    /// Inserts `entry` if it is among the best, replacing a worse entry for the same node.
     pub(super) fn offer_distinct(&mut self, entry: Candidate) {
         if let Some(index) = self.entries.iter().position(|other| other.rank == entry.rank) {
             if !entry.beats(&self.entries[index]) {

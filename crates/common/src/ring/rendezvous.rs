@@ -1,19 +1,19 @@
-//! `rendezvous`: highest random weight.
+//! The `rendezvous` algorithm: highest random weight hashing.
 //!
-//! Each node draws a number U from the key's hash and its own; the score is -ln(U) / weight and the
-//! least wins. Such scores are exponential with the weight as their rate, so that a node wins exactly its
-//! share, and no node's score knows of another. Sources: Thaler and Ravishankar, "A name-based mapping
-//! scheme for rendezvous" (1996); the logarithm for weights, Schindelhauer and Schomaker (SPAA 2005).
+//! Each node draws a number U from the key's hash and its own; its score is -ln(U) / weight, and the lowest
+//! wins. These scores are exponentially distributed with the weight as rate, so each node wins exactly its
+//! share, and scores are independent. Sources: Thaler and Ravishankar, "A name-based mapping scheme for
+//! rendezvous" (1996); the logarithm for weights, Schindelhauer and Schomaker (SPAA 2005).
 
 use super::hash::{self, NameDigest};
 use super::logarithm::{at_least, minus_ln};
 use super::ranking::{Candidate, Ranking, Shortlist};
 use super::roster::Roster;
 
-/// From this many requested nodes on, all scores are sorted instead of the best being kept.
+/// Lookups of at least this many nodes select from all scores instead of keeping a shortlist.
 const SORT: usize = 64;
 
-/// All nodes, each of which is scored by each lookup: the cost is linear in their number.
+/// Every lookup scores every node, so its cost is linear in the number of nodes.
 #[derive(Debug)]
 pub(super) struct Rendezvous {
     /// By rank, both halves of the name's digest.
@@ -32,12 +32,12 @@ impl Rendezvous {
         }
     }
 
-    /// Leaves the ranks of `max` nodes in `ranking`; `max` is at most the number of nodes, at least 1.
+    /// Writes the ranks of the best `max` nodes to `ranking`. `max` must be between 1 and the number of
+    /// nodes.
     pub(super) fn rank(&self, key: &[u8], max: usize, ranking: &mut Ranking) {
         let key = hash::key(key);
         if self.inverse.is_empty() {
-            // With equal weights the greatest draw wins: the logarithm is monotone, and equal
-            // logarithms are told apart by the draw.
+            // With equal weights the highest draw wins: the logarithm is monotone, and the draw breaks ties.
             let entry = |(rank, u): (u32, u64)| Candidate { score: 0.0, tie: !u, rank };
             if max == 1 {
                 ranking
@@ -60,7 +60,7 @@ impl Rendezvous {
         }
         list.begin(max);
         for ((rank, u), &inverse) in draws {
-            // Most nodes are out of the running by a bound on the logarithm that costs nothing.
+            // A cheap lower bound on the logarithm rules out most nodes.
             if at_least(u) as f64 * inverse <= list.bound() {
                 list.offer(entry(rank, u, inverse));
             }
@@ -77,12 +77,12 @@ impl Rendezvous {
     }
 }
 
-/// The number that a node draws for a key. All 128 bits of the node's digest count.
+/// The number that a node draws for a key. Uses all 128 bits of the node's digest.
 fn draw(key: u64, seed: [u64; 2]) -> u64 {
     hash::mix(hash::mix(key ^ seed[0]).wrapping_add(seed[1]))
 }
 
-/// Leaves the best `max` of `entries` in `list`.
+/// Writes the best `max` of `entries` to `list`.
 fn pick(entries: impl Iterator<Item = Candidate>, max: usize, list: &mut Shortlist) {
     list.begin(max);
     if max < SORT {

@@ -1,4 +1,4 @@
-//! One ring of any algorithm.
+//! The public ring type, which dispatches to the chosen algorithm.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,32 +9,33 @@ use super::ranking::Ranking;
 use super::rendezvous::Rendezvous;
 use super::roster::{MAX_NODES, Roster, RosterError};
 
-/// Which nodes own a key.
+/// Maps keys to nodes.
 pub trait Router {
-    /// How many nodes there are.
+    /// The number of nodes.
     fn len(&self) -> usize;
 
-    /// Whether there is no node.
+    /// Whether there are no nodes.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Leaves in `ranking` the first `max` nodes for `key`, best first, all distinct; all of them, when
-    /// there are fewer. What was in `ranking` is gone.
+    /// Overwrites `ranking` with the first `max` distinct nodes for `key`, best first, or with all nodes if
+    /// there are fewer.
     ///
-    /// `max` beyond the number of nodes costs nothing more.
+    /// A `max` above the number of nodes costs nothing extra.
     fn route(&self, key: &[u8], max: usize, ranking: &mut Ranking);
 }
 
-/// How keys find their nodes. See `docs/design/rings.md`.
+/// The algorithm that maps keys to nodes. See `docs/design/rings.md`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Algorithm {
-    /// A ring whose nodes own at most 1.25 times their share of all keys. Any number of nodes costs the same.
+    /// A ring whose nodes own at most 1.25 times their share of all keys. Lookup cost does not depend on the
+    /// number of nodes.
     #[default]
     Ring,
-    /// The rankings of INFURA's keyrouter 0.2, which name the owner last. Without weights.
+    /// The rankings of INFURA's keyrouter 0.2, which list the owner last. Does not support weights.
     Keyrouter02,
-    /// Highest random weight. A lookup asks every node.
+    /// Highest random weight. A lookup scores every node.
     Rendezvous,
 }
 
@@ -59,7 +60,7 @@ impl fmt::Display for Algorithm {
     }
 }
 
-/// A text names no [`Algorithm`].
+/// The string is not the name of an [`Algorithm`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownAlgorithm(Box<str>);
 
@@ -82,7 +83,7 @@ impl FromStr for Algorithm {
     }
 }
 
-/// The nodes of one service, ready for lookups. Never changes: an edit builds another.
+/// The nodes of one service, ready for lookups. Immutable: a change builds a new value.
 #[derive(Debug)]
 pub struct Rings {
     roster: Roster,
@@ -99,20 +100,20 @@ enum Table {
 impl Rings {
     /// A ring of `nodes`, each a name and a weight (1 is usual; only ratios matter).
     ///
-    /// The order of `nodes` gives the indices in rankings and has no other effect. No node at all is fine:
-    /// then all rankings are empty.
+    /// The order of `nodes` determines the indices in rankings and nothing else. An empty set is allowed, and
+    /// gives empty rankings.
     ///
     /// # Errors
-    /// Two nodes of one name, a weight out of limits, or more nodes than the algorithm holds.
+    /// A duplicate name, a weight out of range, or more nodes than the algorithm supports.
     pub fn build<N: AsRef<str>>(algorithm: Algorithm, nodes: &[(N, f64)]) -> Result<Self, RosterError> {
         Self::build_with(algorithm, nodes, BoundedRing::new)
     }
 
-    /// What [`Self::build`] makes of `nodes` under the same algorithm. A `ring` that has most of them already
-    /// takes less time so.
+    /// Same result as [`Self::build`] with this ring's algorithm, but faster for a `ring` that already has
+    /// most of the nodes.
     ///
     /// # Errors
-    /// The same.
+    /// The same as for `build`.
     pub fn rebuild<N: AsRef<str>>(&self, nodes: &[(N, f64)]) -> Result<Self, RosterError> {
         match &self.table {
             Table::Ring(ring) => {
@@ -159,14 +160,14 @@ impl Rings {
         self.roster.weight(index as usize)
     }
 
-    /// How many nodes of a `ring` are held back because their weight alone would have given them more
-    /// than 1.25 times their share. 0 under other algorithms, and nearly always.
+    /// Number of nodes in a `ring` whose weight was lowered to keep them within 1.25 times their share.
+    /// Nearly always 0, and always 0 for other algorithms.
     #[must_use]
     pub fn held_back(&self) -> usize {
         if let Table::Ring(ring) = &self.table { ring.held_back() } else { 0 }
     }
 
-    /// How many bytes of memory the tables take, names included.
+    /// Memory used by the tables and names, in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
         let names: usize =

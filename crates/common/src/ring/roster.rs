@@ -1,50 +1,50 @@
-//! The nodes of a ring, checked and put into an order that depends on nothing but their names.
+//! The validated nodes of a ring, in an order that depends only on their names.
 
 use std::fmt;
 
-/// The most nodes of one set: a node is a 16-bit number inside the tables.
+/// Maximum number of nodes in a set: the tables store a node as a 16-bit number.
 pub const MAX_NODES: usize = 65_535;
 
-/// The least weight of a node. Only ratios of weights matter.
+/// Minimum weight of a node. Only the ratios of weights matter.
 pub const MIN_WEIGHT: f64 = 0.001;
 
-/// The greatest weight of a node, which is Consul's. Only ratios of weights matter.
+/// Maximum weight of a node, the same as in Consul. Only the ratios of weights matter.
 pub const MAX_WEIGHT: f64 = 65_535.0;
 
-/// Why a set of nodes makes no ring. Indices count from 0, in the order given.
+/// Why a set of nodes is invalid. Indices are zero-based, in the order given.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum RosterError {
     /// More nodes than the algorithm can hold.
     TooManyNodes {
-        /// How many there are.
+        /// The number of nodes given.
         count: usize,
-        /// How many there may be.
+        /// The algorithm's limit.
         limit: usize,
     },
     /// Two nodes have the same name.
     DuplicateName {
         /// The name that they share.
         name: Box<str>,
-        /// Where it stands first.
+        /// Index of its first occurrence.
         first: usize,
-        /// Where it stands again.
+        /// Index of its second occurrence.
         second: usize,
     },
     /// A weight is not a number, or lies outside [`MIN_WEIGHT`]..=[`MAX_WEIGHT`].
     Weight {
-        /// The node that has it.
+        /// The node's name.
         name: Box<str>,
-        /// Where the node stands.
+        /// The node's index.
         index: usize,
         /// The weight.
         weight: f64,
     },
-    /// A weight other than 1 under `keyrouter-0.2`, which knows no weights.
+    /// A weight other than 1 with `keyrouter-0.2`, which does not support weights.
     WeightUnsupported {
-        /// The node that has it.
+        /// The node's name.
         name: Box<str>,
-        /// Where the node stands.
+        /// The node's index.
         index: usize,
         /// The weight.
         weight: f64,
@@ -75,14 +75,14 @@ impl fmt::Display for RosterError {
 
 impl std::error::Error for RosterError {}
 
-/// A checked set of nodes, by rank: the place of a node among all names in byte order.
+/// A validated set of nodes. A node's rank is its position when the names are sorted bytewise.
 #[derive(Debug)]
 pub(super) struct Roster {
     /// In the order given.
     names: Box<[Box<str>]>,
     /// In the order given.
     weights: Box<[f64]>,
-    /// From rank to the order given.
+    /// Maps a rank to the index in the order given.
     ranks: Box<[u32]>,
 }
 
@@ -93,7 +93,7 @@ impl Roster {
             return Err(RosterError::TooManyNodes { count: nodes.len(), limit: limit.min(MAX_NODES) });
         }
         for (index, (name, weight)) in nodes.iter().enumerate() {
-            // A range holds no NaN.
+            // This also rejects NaN.
             if !(MIN_WEIGHT..=MAX_WEIGHT).contains(weight) {
                 return Err(RosterError::Weight { name: name.as_ref().into(), index, weight: *weight });
             }

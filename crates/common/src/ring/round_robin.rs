@@ -1,18 +1,18 @@
-//! A ring of equals that take turns.
+//! Round-robin selection.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Whose turn it is among `n` equals: strict rotation, shared by any number of threads.
+/// A strict rotation over `n` members, shared by any number of threads.
 ///
-/// The ring does not hold its members: it only counts turns, so that members may come and go
-/// without a turn being lost or a stale member being served.
+/// It stores only a counter, not the members, so members can come and go without a turn being lost or a stale
+/// member being chosen.
 #[derive(Debug, Default)]
 pub struct RoundRobin(AtomicUsize);
 
 impl RoundRobin {
-    /// The indexes `0..n`, each once, beginning with the one whose turn it is.
+    /// Yields each index in `0..n` once, starting with the next in the rotation.
     ///
-    /// Each call takes one turn. With `n` = 0 there is nothing to yield.
+    /// Each call advances the rotation by one. Yields nothing if `n` is 0.
     pub fn turn(&self, n: usize) -> impl Iterator<Item = usize> + use<> {
         let start = if n == 0 { 0 } else { self.0.fetch_add(1, Ordering::Relaxed) % n };
         (start..n).chain(0..start)

@@ -1,4 +1,4 @@
-//! The rankings of INFURA's keyrouter 0.2, as recorded from it, against the ring of that name.
+//! Compares the `keyrouter-0.2` algorithm with rankings recorded from INFURA's keyrouter 0.2.
 
 use std::collections::HashSet;
 
@@ -27,7 +27,7 @@ fn unhex(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex")).collect()
 }
 
-/// Lookups that agree, and all.
+/// Returns the number of matching lookups, and the total.
 fn replay(scenario: &Value) -> (usize, usize) {
     let nodes = nodes(scenario);
     let mut names = HashSet::new();
@@ -48,7 +48,7 @@ fn replay(scenario: &Value) -> (usize, usize) {
                 let place = |place: &Value| nodes[place.as_u64().expect("a place") as usize];
                 found == expected.iter().map(place).collect::<Vec<_>>()
             }
-            // The error of keyrouter 0.2; here the caller sees that the ranking is too short.
+            // keyrouter 0.2 returned an error; we return a ranking that is shorter than requested.
             None => count > rings.len() && found.len() == rings.len(),
         };
         same += usize::from(agrees);

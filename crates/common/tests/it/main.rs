@@ -1,4 +1,4 @@
-//! Rings: the recorded rankings, what holds for every set of nodes, and the bounds of the docs.
+//! Ring tests: recorded rankings, general properties, and the documented bounds.
 
 mod keyrouter02;
 mod ring_properties;

@@ -1,4 +1,4 @@
-//! What holds for every set of nodes and every key.
+//! Properties that hold for every set of nodes and every key.
 
 use std::collections::HashSet;
 
@@ -95,7 +95,7 @@ fn nodes_are_distinct_and_a_longer_ranking_begins_with_the_shorter() {
     });
 }
 
-/// Owner first: without it, the rest is the ranking. For `ring`, while no node is held back.
+/// Removing a node leaves the order of the others unchanged. For `ring`, only while no node is held back.
 #[test]
 fn a_ranking_without_a_node_is_the_ranking_of_the_set_without_it() {
     each("removal", |algorithm, random, ranking| {
@@ -169,7 +169,7 @@ fn no_node_is_an_empty_ranking_and_one_node_is_every_ranking() {
     }
 }
 
-/// These rankings are a promise to those who run several routers of several versions: they never change.
+/// These rankings must never change: users run routers of different versions side by side.
 #[test]
 fn rankings_of_this_version_stay_as_they_are() {
     let nodes: Vec<(String, f64)> = (0..7).map(|i| (format!("10.0.0.{i}:8080"), 1.0)).collect();

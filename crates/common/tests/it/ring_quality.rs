@@ -6,7 +6,7 @@ use common::ring::Algorithm;
 use crate::support::quality::{self, *};
 use crate::support::random::{Random, seed};
 
-/// Sizes and how many sets of each: together as many lookups as a minute of an unoptimized build allows.
+/// Set sizes and the number of sets of each, chosen to take about a minute in an unoptimized build.
 const SIZES: [(usize, usize); 6] = [(3, 100), (5, 60), (10, 40), (40, 10), (66, 8), (300, 1)];
 
 #[test]
@@ -15,7 +15,7 @@ fn ring_keeps_its_bounds() {
     for (n, sets) in SIZES {
         let spread = quality::sets(Algorithm::Ring, n, sets, 1000, &mut random);
         println!("{n}: {spread:?}");
-        // Few sets of few keys: 1.10 is the bound for the mean of 100 sets, and noise comes on top.
+        // 1.10 bounds the mean of 100 sets; with fewer sets and keys, allow for noise.
         let noise = 3.0 / ((sets * 1000) as f64).sqrt() + 0.3 / (sets as f64).sqrt();
         assert!(spread.mean[ADDED] <= 1.10 + noise && spread.mean[REMOVED] <= 1.10 + noise, "{n} nodes");
         assert_eq!(spread.most[STRAY], 0.0, "{n} nodes: keys moved between nodes that stayed");
@@ -49,7 +49,7 @@ fn weights_are_kept() {
         }
     }
     for n in [3, 8] {
-        // 5 % of a share is several times the noise of so many keys.
+        // With this many keys, 5 % of a share is several times the noise.
         let (low, high, _) =
             quality::weighted(Algorithm::Rendezvous, n, &[1.0, 2.0, 3.0], 40_000, &mut random);
         assert!(low >= 0.95 && high <= 1.05, "rendezvous, {n} nodes: {low} to {high}");

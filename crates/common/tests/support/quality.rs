@@ -4,25 +4,25 @@ use common::ring::{Algorithm, Ranking, Rings, Router};
 
 use super::random::Random;
 
-/// What one random set of nodes showed.
+/// Measurements of one random set of nodes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Sample {
-    /// Keys of another first node after a node came, by what had to move.
+    /// Keys that moved when a node was added, relative to the ideal.
     pub(crate) added: f64,
-    /// Keys of another first node after a node went, by what had to move.
+    /// Keys that moved when a node was removed, relative to the ideal.
     pub(crate) removed: f64,
-    /// Keys that moved between two nodes of which neither came nor went, as a part of all keys.
+    /// Fraction of all keys that moved between two unchanged nodes.
     pub(crate) stray: f64,
-    /// The greatest load by the mean.
+    /// Highest load, relative to the mean.
     pub(crate) peak: f64,
-    /// The least load by the mean.
+    /// Lowest load, relative to the mean.
     pub(crate) trough: f64,
-    /// Of a dead node's keys, the most that one heir gets, by the mean of the n - 1 others. Heirs by the
-    /// second of each ranking.
+    /// The most keys that one node inherits from a dead node, relative to the mean of the n - 1 others. The
+    /// heir is the second node in each ranking.
     pub(crate) heir_peak: f64,
     /// How many others get any of a dead node's keys.
     pub(crate) heirs: f64,
-    /// The same two by the first of each ranking of a ring without the node.
+    /// `heir_peak` and `heirs` again, but the heir is the owner in a ring rebuilt without the node.
     pub(crate) rebuilt_peak: f64,
     pub(crate) rebuilt_heirs: f64,
 }
@@ -60,7 +60,7 @@ pub(crate) fn sets(
     }
 }
 
-/// Over many sets, number by number in the order of [`Sample::all`].
+/// Statistics over many sets, indexed like [`Sample::all`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Spread {
     pub(crate) mean: [f64; 9],
@@ -82,13 +82,13 @@ pub(crate) fn build(algorithm: Algorithm, nodes: &[(String, f64)]) -> Rings {
     Rings::build(algorithm, nodes).expect("a good set")
 }
 
-/// One random set: a node is added to it, and another one taken away.
+/// Measures one random set, with one node added and another removed.
 pub(crate) fn set(algorithm: Algorithm, n: usize, keys_per_node: usize, random: &mut Random) -> Sample {
     let mut nodes = random.nodes(n + 1);
     let more = build(algorithm, &nodes);
     nodes.pop();
     let rings = build(algorithm, &nodes);
-    // The dead one stands last in neither order of names nor of building, in general.
+    // Pick the dead node at random, so it is not always last by name or by index.
     let dead = random.below(n);
     nodes.remove(dead);
     let fewer = build(algorithm, &nodes);
@@ -144,8 +144,8 @@ pub(crate) fn least(values: &[f64]) -> f64 {
     values.iter().copied().fold(f64::INFINITY, f64::min)
 }
 
-/// For random weights from `choices`, the least and the greatest of load by share, and how many were held
-/// back. `keys` is for the mean node.
+/// With random weights from `choices`, returns the lowest and highest ratio of load to share, and the number
+/// of nodes held back. `keys` is the mean number of keys per node.
 pub(crate) fn weighted(
     algorithm: Algorithm,
     n: usize,

@@ -1,6 +1,6 @@
-//! Random numbers that a seed gives back.
+//! Seeded, reproducible random numbers.
 
-/// A generator of splitmix64.
+/// A splitmix64 generator.
 #[derive(Debug, Clone)]
 pub(crate) struct Random(u64);
 
@@ -22,7 +22,7 @@ impl Random {
         (self.next() % limit as u64) as usize
     }
 
-    /// `n` nodes of weight 1 with distinct names of some shape that addresses have.
+    /// `n` nodes of weight 1, with distinct names that look like real addresses.
     pub(crate) fn nodes(&mut self, n: usize) -> Vec<(String, f64)> {
         let (kind, base) = (self.below(4), self.below(1 << 24));
         let name = |i: usize| match kind {
@@ -35,8 +35,8 @@ impl Random {
     }
 }
 
-/// The seed of this run: that of the environment's `SEED`, or always the same. It is printed, so that
-/// a failure tells how to see it again.
+/// This run's seed: `SEED` from the environment, or a fixed default. It is printed so that a failure can be
+/// reproduced.
 #[expect(clippy::print_stdout, reason = "a failed test shows its output, and the seed belongs there")]
 pub(crate) fn seed(name: &str) -> u64 {
     let seed = std::env::var("SEED").ok().map(|seed| seed.parse().expect("SEED is a number"));

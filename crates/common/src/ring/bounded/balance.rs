@@ -1,4 +1,4 @@
-//! The bound on loads: how much of all keys each node owns, and what is done about too much.
+//! Load bounding: computes each node's share of the keys, and lowers the weight of overloaded nodes.
 
 use super::band::rank;
 use super::envelope::{Piece, pieces};
@@ -7,30 +7,31 @@ use super::{CIRCLE, PROBES, RANK_BITS};
 /// No node owns more than this many times its share of all keys.
 const BOUND: f64 = 1.25;
 
-/// A node that is held back is brought to this many times its share, so that it stays below the bound
-/// when others are held back after it.
+/// An overloaded node is reduced to this multiple of its share, so it stays below the bound when other nodes
+/// are reduced later.
 const TARGET: f64 = 1.2;
 
-/// Most rounds of computing loads and holding weights back.
+/// Maximum number of rounds of computing loads and lowering weights.
 ///
-/// Of the sets of nodes with 64 points each that were measured, none had anything to hold back. The limit is
-/// for the sets with which this is tested, of one to three points a node and weights up to a million times
-/// another's: of 300,000 of those, all ended below the bound.
+/// No measured set with 64 points per node needed any correction. The limit is for the test sets, which have
+/// one to three points per node and weight ratios up to a million. All 300,000 of those ended below the
+/// bound.
 const ROUNDS: u32 = 1000;
 
-/// Cells of the table of scores: `FINENESS` to each score within which a place meets one node on average.
+/// Size of the score table. It has `FINENESS` cells per score range in which a position meets one node on
+/// average.
 const CELLS: usize = 4096;
 const FINENESS: f64 = 512.0;
 
-/// From this many points on, it pays to look first [whether all is plainly even](is_plainly_even).
+/// With at least this many points, it pays to run the [quick balance check](is_plainly_even) first.
 const LARGE: usize = 1 << 14;
 
-/// The weights that count: those configured, save that a node that would own more than [`BOUND`] times
-/// its share gets less, just enough.
+/// The effective weights: the configured ones, except that a node that would own more than [`BOUND`] times
+/// its share is lowered just enough.
 ///
-/// What a node owns falls continuously with its weight, and only the others gain. So lowering the weights
-/// of all that own too much, again and again, ends where none does, and the keys that this moves are
-/// those above the bound. It depends on nothing but names and weights.
+/// A node's load falls continuously with its weight, and only other nodes gain. So repeatedly lowering the
+/// weights of all overloaded nodes ends with none overloaded, and moves only the keys above the bound. The
+/// result depends only on names and weights.
 pub(super) fn hold_back(points: &[u64], configured: &[f64]) -> Vec<f64> {
     let total: f64 = configured.iter().sum();
     let mut weights = configured.to_vec();
@@ -41,8 +42,8 @@ pub(super) fn hold_back(points: &[u64], configured: &[f64]) -> Vec<f64> {
     for round in 0..ROUNDS {
         let loads = loads(points, &weights);
         let mut within = true;
-        // Nearly full steps first; then ever smaller ones (of infinite sum), so that nodes whose loads
-        // hang on each other's weights do not swing about the bound.
+        // Take nearly full steps first, then ever smaller ones (with an infinite sum), so nodes whose loads
+        // depend on each other's weights do not oscillate around the bound.
         let step = 16.0 / f64::from(16 + round);
         for ((weight, load), configured) in weights.iter_mut().zip(loads).zip(configured) {
             let share = configured / total;
@@ -58,13 +59,13 @@ pub(super) fn hold_back(points: &[u64], configured: &[f64]) -> Vec<f64> {
     weights
 }
 
-/// By rank, a number that the node's part of all keys does not exceed; too high by about 1 % at most.
+/// An upper bound on each node's fraction of all keys, by rank; at most about 1 % too high.
 ///
-/// A key is owned by the least of [`PROBES`] independent scores. Let S(h) be the part of the circle on
-/// which the score is above h. Then the key's score is above h with probability S(h)^PROBES, and a piece of
-/// the circle that belongs to a node of weight w from score a to b contributes w * (Q(b) - Q(a)) of a
-/// circle, where Q(h) is the integral of PROBES * S(x)^(PROBES - 1) from 0 to h. S never grows, so that
-/// taking it at the lower edge of each cell gives an upper bound.
+/// The lowest of [`PROBES`] independent scores decides a key's owner. Let S(h) be the fraction of the circle
+/// where the score is above h. Then the key's score is above h with probability S(h)^PROBES, and a piece of
+/// the circle that belongs to a node of weight w from score a to b contributes w * (Q(b) - Q(a)) of a circle,
+/// where Q(h) is the integral of PROBES * S(x)^(PROBES - 1) from 0 to h. S never increases, so sampling it at
+/// the lower edge of each cell gives an upper bound.
 pub(super) fn loads(points: &[u64], weights: &[f64]) -> Vec<f64> {
     let per_node = points.len() as f64 / weights.len() as f64;
     if weights.is_empty() {
@@ -81,22 +82,23 @@ pub(super) fn loads(points: &[u64], weights: &[f64]) -> Vec<f64> {
     loads
 }
 
-/// Whether no node comes near the [`BOUND`], where all weights are equal. Takes a small part of the time of [`loads`].
+/// Whether all nodes are well below the [`BOUND`], given equal weights. Much faster than [`loads`].
 fn is_plainly_even(points: &[u64], nodes: usize) -> bool {
-    // `loads` may be 1 % too high, so that it would find nobody above the bound either.
+    // Leave a margin, so that `loads`, which may be 1 % too high, would find no overloaded node either.
     const PLAINLY: f64 = BOUND * 0.97;
     let loads = equal_loads(points, nodes);
     loads.iter().all(|load| load * nodes as f64 <= PLAINLY)
 }
 
-/// What [`loads`] gives for equal weights, too high by a few percent: larger cells, of a power of two places.
+/// Approximates [`loads`] for equal weights, a few percent too high. Uses larger cells whose size is a power
+/// of two.
 pub(super) fn equal_loads(points: &[u64], nodes: usize) -> Vec<f64> {
-    // Each point has the way from the one before it.
+    // Each point owns the gap from the previous point.
     let before = points.last().into_iter().chain(points);
     let places = CIRCLE as u64;
     let way = move |(from, to): (&u64, &u64)| (to >> RANK_BITS).wrapping_sub(from >> RANK_BITS) % places;
     let ways = || before.clone().zip(points).map(way);
-    // 128 cells, or up to twice as many, to the mean way: the longest are some 15 times as long.
+    // The mean gap spans 128 to 256 cells; the longest gaps are about 15 times the mean.
     let shift = (places / points.len() as u64 / 128).max(1).ilog2();
     let cell = |way: u64| ((way >> shift) as usize).min(CELLS - 1);
     let mut inside = vec![(0u64, 0u64); CELLS];
@@ -104,7 +106,8 @@ pub(super) fn equal_loads(points: &[u64], nodes: usize) -> Vec<f64> {
         let (count, sum) = &mut inside[cell(way)];
         (*count, *sum) = (*count + 1, *sum + way);
     }
-    // From the last cell to the first: how many places are further than its lower edge from their next point.
+    // For each cell, last to first: how many positions are further from their next point than the cell's
+    // lower edge.
     let (mut count, mut sum) = (0, 0);
     let mut edges = vec![(0.0, 0.0); CELLS];
     for (at, inside) in inside.iter().enumerate().rev() {
@@ -157,28 +160,29 @@ impl Scores {
 
 /// The cell of a score, and how far into the cell it is.
 fn locate(score: f64, cell: f64) -> (usize, f64) {
-    // Most pieces begin at a point, and a division takes a while.
+    // Most pieces begin at a point, and division is slow.
     if score == 0.0 {
         return (0, 0.0);
     }
-    // A cast saturates: whatever is beyond the table is in its last cell.
+    // The cast saturates, so scores beyond the table fall into its last cell.
     let index = ((score / cell) as usize).min(CELLS - 1);
     (index, (score - index as f64 * cell).max(0.0))
 }
 
-/// For the lower edge of each cell, how many places of the circle have a higher score.
+/// For the lower edge of each cell, how many positions on the circle have a higher score.
 fn above(pieces: &[Piece], weights: &[f64], cell: f64) -> Vec<f64> {
-    // What lies in a cell: of pieces that end in it, and of pieces that go through it (as differences).
+    // Positions per cell, from pieces that end in it and from pieces that pass through it (stored as
+    // differences).
     let mut ends = vec![0.0; CELLS];
     let mut through = vec![0.0; CELLS + 1];
     for piece in pieces {
         let weight = weights[piece.rank as usize];
         let ((first, from), (last, to)) = (locate(piece.low, cell), locate(piece.high, cell));
-        // As if the piece began at the edge of its first cell and went through all but its last ...
+        // Count the piece as if it began at the edge of its first cell and covered all but its last ...
         through[first] += weight * cell;
         through[last] -= weight * cell;
         ends[last] += weight * to;
-        // ... less what was not there.
+        // ... then subtract the part before its real start.
         ends[first] -= weight * from;
     }
     let mut crossing = 0.0;

@@ -1,29 +1,30 @@
-//! The points of nodes of like weight.
+//! Bands: the ring's points, grouped by nodes of similar weight.
 
 use super::{PLACE_BITS, Probes, RANK_BITS};
 
 /// The points of all nodes whose weights lie within one power of two.
 ///
-/// Were there only one band, a key would have to walk past the points of all light nodes until it is sure
-/// that no heavy one is nearer by weight. Within a band the next few points always settle it.
+/// With a single band, a lookup would have to walk past the points of all light nodes to rule out a heavy
+/// node with a better score. Within a band, the next few points always decide.
 #[derive(Debug)]
 pub(super) struct Band {
-    /// Place and rank of each point, sorted; then [`COMPARED_POINTS`] words that no probe reaches.
+    /// Position and rank of each point, sorted, followed by [`COMPARED_POINTS`] sentinels that no probe
+    /// reaches.
     points: Box<[u64]>,
-    /// For each stretch of the circle (a power of two of them, two to four points each on average), the
-    /// first point in it or after it.
+    /// For each bucket of the circle, the first point in or after it. The number of buckets is a power of
+    /// two, with two to four points each on average.
     starts: Box<[u32]>,
-    /// Takes a place to its stretch.
+    /// The shift that maps a position to its bucket.
     shift: u32,
-    /// The least 1 / weight in the band.
+    /// The smallest 1 / weight in the band.
     least_inverse: f64,
     /// Whether all weights in the band are equal, so that the next point is always the best.
     uniform: bool,
 }
 
 impl Band {
-    /// Splits sorted `points` by the `configured` weights of their nodes, heaviest first. `weights` are
-    /// those that count.
+    /// Splits sorted `points` by the `configured` weights of their nodes, heaviest first. `weights` are the
+    /// effective weights.
     pub(super) fn split(points: Vec<u64>, configured: &[f64], weights: &[f64]) -> Box<[Self]> {
         let mut classes: Vec<u64> = configured.iter().map(|&weight| class(weight)).collect();
         classes.sort_unstable();
@@ -51,7 +52,7 @@ impl Band {
         for (index, point) in points.iter().enumerate().rev() {
             starts[(point >> shift) as usize] = index as u32;
         }
-        // A stretch without a point has the start of the next one.
+        // An empty bucket starts where the next one does.
         let mut next = len as u32;
         for start in starts.iter_mut().rev() {
             next = next.min(*start);
@@ -94,8 +95,8 @@ impl Band {
     }
 
     fn first_from(&self, mut from: usize, probe: u64) -> usize {
-        // Counting instead of searching: the processor cannot guess where a search ends, and nearly all
-        // of them end within the few points that are counted.
+        // Count instead of searching: the branch predictor cannot guess where a search ends, and nearly all
+        // searches end within the few points counted.
         loop {
             let passed =
                 self.points[from..from + COMPARED_POINTS].iter().filter(|&&point| point < probe).count();
@@ -106,10 +107,10 @@ impl Band {
         }
     }
 
-    /// The least way from any of `probes` to a point: in the high bits how far it is, below it the node's
-    /// rank.
+    /// The shortest distance from any of `probes` to a point: the distance in the high bits, the node's rank
+    /// in the low bits.
     pub(super) fn nearest(&self, probes: &Probes) -> u64 {
-        // All stretches first, so that the processor fetches them at once, and then all their points.
+        // Look up all buckets first and then their points, so the CPU can overlap the memory loads.
         let starts = probes.map(|probe| self.start(probe));
         let nearest = |(&probe, from)| {
             let first = self.first_from(from, probe);
@@ -118,7 +119,7 @@ impl Band {
         probes.iter().zip(starts).map(nearest).min().unwrap_or(u64::MAX)
     }
 
-    /// All points of the band from `probe` on, once round: the distance in places, and the node's rank.
+    /// Walks once around the band from `probe`, yielding each point's distance and its node's rank.
     pub(super) fn walk(&self, probe: u64) -> impl Iterator<Item = (f64, u32)> {
         let (before, after) = self.points().split_at(self.first(probe));
         after.iter().chain(before).map(move |&point| {
@@ -132,17 +133,17 @@ impl Band {
     }
 }
 
-/// Number of points that are compared with a probe at once. The points end with as many words that no probe reaches, so
-/// that a comparison never runs past the end.
+/// Number of points compared with a probe at once. The array ends with this many sentinels, so a comparison
+/// never runs past its end.
 pub(super) const COMPARED_POINTS: usize = 6;
 
-/// The power of two that a weight has reached.
+/// The binary exponent of a weight, which selects its band.
 fn class(weight: f64) -> u64 {
     // Weights are finite and positive: the bits above the mantissa are the exponent.
     weight.to_bits() >> (f64::MANTISSA_DIGITS - 1)
 }
 
-/// The node whose point this is.
+/// The rank of the node that owns this point.
 pub(super) fn rank(point: u64) -> usize {
     (point & ((1 << RANK_BITS) - 1)) as usize
 }

@@ -1,20 +1,20 @@
-//! Which node is nearest by weight at each place of the circle, and how near.
+//! The lower envelope of scores: which node scores best at each position on the circle, and its score.
 
 use super::CIRCLE;
 use super::band::rank;
 use super::{PLACE_BITS, RANK_BITS};
 
-/// A stretch of the circle on which one node is nearest by weight.
+/// An arc of the circle on which one node has the best score.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Piece {
     pub(super) rank: u32,
-    /// The least score on it.
+    /// The lowest score on the arc.
     pub(super) low: f64,
-    /// The greatest score on it. The stretch is (high - low) * weight places long.
+    /// The highest score on the arc. The arc is (high - low) * weight positions long.
     pub(super) high: f64,
 }
 
-/// A point that is walked away from, backwards: its score grows by 1 / weight with each place.
+/// A point's score as the walk moves backwards from it: it grows by 1 / weight per position.
 #[derive(Debug, Clone, Copy)]
 struct Line {
     /// How far behind the start of the walk the point is.
@@ -23,19 +23,19 @@ struct Line {
     rank: u32,
 }
 
-/// Cuts the circle into pieces. `points` are sorted, `weights` go by rank.
+/// Cuts the circle into pieces. `points` are sorted, and `weights` are indexed by rank.
 ///
-/// The walk goes backwards, since a point is nearer the shorter the way FORWARD to it. At each point its
-/// own line starts at 0, below all others, and replaces those that are no heavier: they can never be
-/// below it again. The rest is a stack of ever heavier, ever flatter lines, each of which may come out
-/// below the lighter ones as the walk goes on.
+/// The walk goes backwards, because distance is measured forwards to a point. At each point its line starts
+/// at 0, below all others, and replaces those that are no heavier, which can never drop below it again. What
+/// remains is a stack of increasingly heavy, flat lines, each of which may drop below the lighter ones later
+/// in the walk.
 pub(super) fn pieces(points: &[u64], weights: &[f64]) -> Vec<Piece> {
     let mut pieces = Vec::with_capacity(points.len() + points.len() / 4);
     let mut stack: Vec<Line> = Vec::new();
     let behind = |point: u64, lap: f64| (lap + 1.0) * CIRCLE - (point >> RANK_BITS) as f64;
-    // The first lap only fills the stack with what reaches over the seam of the circle. So the pieces are
-    // those from the last point of the first lap to the last of the second: one circle.
-    // None reaches beyond a point of the greatest weight.
+    // The first lap only fills the stack with the lines that wrap around the circle. The pieces run from the
+    // last point of the first lap to the last point of the second: one full circle. No line extends past a
+    // point of the greatest weight.
     let heaviest = weights.iter().copied().fold(0.0, f64::max);
     let last = points.iter().position(|&point| weights[rank(point)] == heaviest).map_or(0, |at| at + 1);
     let first_lap = points[..last].iter().rev().map(|&point| (point, 0.0));
@@ -53,7 +53,7 @@ pub(super) fn pieces(points: &[u64], weights: &[f64]) -> Vec<Piece> {
     pieces
 }
 
-/// Adds the pieces from place `from` to place `to`, between which no line starts.
+/// Adds the pieces between positions `from` and `to`, where no line starts.
 fn cover(stack: &mut Vec<Line>, mut from: f64, to: f64, pieces: &mut Vec<Piece>) {
     while let Some((&top, below)) = stack.split_last() {
         let mut until = to;
@@ -75,5 +75,5 @@ fn cover(stack: &mut Vec<Line>, mut from: f64, to: f64, pieces: &mut Vec<Piece>)
     }
 }
 
-/// A place has to be exact as a floating-point number, also in the second lap.
+/// Positions must be exact as floating-point numbers, even in the second lap.
 const _: () = assert!(PLACE_BITS + 1 < f64::MANTISSA_DIGITS);

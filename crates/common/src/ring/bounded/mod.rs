@@ -1,15 +1,15 @@
-//! `ring`: a ring with bounded loads, on which each key stands at several places at once.
+//! The `ring` algorithm: multi-probe consistent hashing with bounded loads.
 //!
-//! Every node has [`POINTS`] points on a circle of 2^48 places. A key stands at [`PROBES`] places of the
-//! circle and walks forward from all of them. The score of a node is the least distance from any of those
-//! places to any point of the node, divided by the node's weight; the node of least score owns the key, and
-//! the others follow by score: they are the next distinct nodes that the key meets.
+//! Every node has [`POINTS`] points on a circle of 2^48 positions. A key hashes to [`PROBES`] positions and
+//! walks forward from each. A node's score is the shortest distance from any probe to any of its points,
+//! divided by its weight. The node with the lowest score owns the key. The others follow by score: they are
+//! the next distinct nodes that the key meets.
 //!
 //! Sources: the ring of Karger et al. (STOC 1997); several probes per key, Appleton and O'Reilly,
 //! "Multi-probe consistent hashing" (arXiv:1505.00062, 2015); distance divided by weight, the Linear Method
-//! of Schindelhauer and Schomaker, "Weighted distributed hash tables" (SPAA 2005); the bound on loads as a
-//! promise, Mirrokni, Thorup and Zadimoghaddam, "Consistent hashing with bounded loads" (2016), kept here by
-//! [holding back](balance) the weight of a node that would own too much.
+//! of Schindelhauer and Schomaker, "Weighted distributed hash tables" (SPAA 2005); a guaranteed bound on
+//! loads, Mirrokni, Thorup and Zadimoghaddam, "Consistent hashing with bounded loads" (2016), enforced here
+//! by [lowering](balance) the weight of an overloaded node.
 
 mod balance;
 mod band;
@@ -22,31 +22,31 @@ use super::roster::Roster;
 
 /// Points of each node on the circle.
 ///
-/// With [`PROBES`] it makes the balance: the deviation of a node's load is about
-/// 1 / sqrt(`POINTS` * (2 * `PROBES` - 1)), 3.2 % of its share.
+/// Together with [`PROBES`] it determines the balance: the standard deviation of a node's load is about 1 /
+/// sqrt(`POINTS` * (2 * `PROBES` - 1)), or 3.2 % of its share.
 const POINTS: u32 = 64;
 
-/// Places of each key on the circle. Also decides how evenly a dead node's keys spread: all but
-/// one in `PROBES` of them go to a node that is drawn afresh for each key.
+/// Positions of each key on the circle. Also determines how evenly a dead node's keys spread: all but one in
+/// `PROBES` go to a node chosen independently for each key.
 const PROBES: usize = 8;
 
-/// Places on the circle: points and probes have this many bits.
+/// Bits in a position on the circle, for both points and probes.
 const PLACE_BITS: u32 = 48;
 
-/// Below a place, a word holds the rank of the node whose point it is.
+/// The low bits of a point hold its node's rank.
 const RANK_BITS: u32 = u64::BITS - PLACE_BITS;
 
-/// Up to this many requested nodes, the best are kept in a list; beyond it, in a table of all nodes.
+/// Lookups of up to this many nodes keep the best in a list; larger ones use a table of all nodes.
 const SHORT: usize = 32;
 
 type Probes = [u64; PROBES];
 
-/// The ring. All numbers are results of integer and basic IEEE 754 operations: the same on every machine.
+/// The ring. It uses only integer and basic IEEE 754 operations, so results are the same on every machine.
 #[derive(Debug)]
 pub(super) struct BoundedRing {
-    /// Nodes of like weight together, the heaviest first.
+    /// Nodes grouped by similar weight, heaviest first.
     bands: Box<[Band]>,
-    /// By rank, 1 / the weight that counts.
+    /// 1 / effective weight, by rank.
     inverse: Box<[f64]>,
     /// The score within which a key meets one node on average.
     stride: f64,
@@ -67,11 +67,11 @@ impl BoundedRing {
         Self::of(roster, points)
     }
 
-    /// What [`Self::new`] makes of `roster`, sooner: points that this ring, which is that of `own`, has already are
-    /// neither computed nor sorted again.
+    /// Same result as [`Self::new`], but faster: reuses this ring's points instead of hashing and sorting
+    /// them again. `own` is the roster that this ring was built from.
     pub(super) fn rebuild(&self, own: &Roster, roster: &Roster) -> Self {
         let mut points = Vec::new();
-        // From a rank here to the rank there. Both follow the names, so that sorted points stay sorted.
+        // Maps old ranks to new ones. Both follow name order, so sorted points stay sorted.
         let mut ranks = Vec::with_capacity(own.len());
         let mut own_names = own.ranked_names().peekable();
         for (rank, name) in (0..).zip(roster.ranked_names()) {
@@ -92,12 +92,12 @@ impl BoundedRing {
             points.extend(band.points().iter().map(|&point| at(point) | ranks[band::rank(point)]));
         }
         points.retain(|&point| point != GONE);
-        // This way of sorting finds what is sorted and merges it.
+        // The stable sort detects sorted runs and merges them.
         points.sort();
         Self::of(roster, points)
     }
 
-    /// The ring of all `points`, which are sorted.
+    /// Builds the ring from sorted `points`.
     fn of(roster: &Roster, points: Vec<u64>) -> Self {
         let configured: Vec<f64> = roster.ranked_weights().collect();
         let weights = balance::hold_back(&points, &configured);
@@ -120,7 +120,8 @@ impl BoundedRing {
         size_of_val(&*self.inverse) + self.bands.iter().map(Band::memory).sum::<usize>()
     }
 
-    /// Leaves the ranks of `max` nodes in `ranking`; `max` is at most the number of nodes, at least 1.
+    /// Writes the ranks of the best `max` nodes to `ranking`. `max` must be between 1 and the number of
+    /// nodes.
     pub(super) fn rank(&self, key: &[u8], max: usize, ranking: &mut Ranking) {
         let key = hash::key(key);
         let probes: Probes = std::array::from_fn(|index| at(hash::derive(key, index as u64)));
@@ -180,7 +181,7 @@ impl BoundedRing {
                 });
                 true
             };
-            // One step from each place first, so that few of the steps after it are needed.
+            // Take one step from each probe first, which tightens the bound and saves later steps.
             let going = walks.each_mut().map(&mut step);
             for (walk, going) in walks.iter_mut().zip(going) {
                 while going && step(walk) {}
@@ -188,12 +189,12 @@ impl BoundedRing {
         }
     }
 
-    /// Looks at all points within a score, and at twice that score if that was not enough.
+    /// Scans all points up to a score limit, and doubles the limit until it finds enough nodes.
     fn many(&self, probes: &Probes, max: usize, ranking: &mut Ranking) {
         ranking.nearest.resize(ranking.nearest.len().max(self.inverse.len()), f64::INFINITY);
         ranking.list.begin(max);
-        // Where as many nodes are met on average, and some more: it only saves work, so that the library's
-        // logarithm may be used.
+        // Start a little above the score that yields `max` nodes on average. This only affects speed, so the
+        // platform's logarithm is fine here.
         let nodes = self.inverse.len() as f64;
         let mut within = self.stride * nodes * (nodes / (nodes - max as f64 + 0.3)).ln() * 1.1;
         loop {
@@ -236,10 +237,10 @@ impl BoundedRing {
     }
 }
 
-/// The whole circle.
+/// Number of positions on the circle.
 const CIRCLE: f64 = (1u64 << PLACE_BITS) as f64;
 
-/// Covers a point of a node that is not there any more: no rank is as high.
+/// Marks a point of a removed node; no real rank is this high.
 const GONE: u64 = u64::MAX;
 
 /// The points of one node.
@@ -248,7 +249,7 @@ fn points_of(name: &str, rank: u64, per_node: u32) -> impl Iterator<Item = u64> 
     (0..per_node).map(move |number| at(digest.numbered(number)) | rank)
 }
 
-/// The place that a hash stands for, in the high bits; the low ones are free for a rank.
+/// The position of a hash, in the high bits; the low bits are free for a rank.
 const fn at(hash: u64) -> u64 {
     hash >> RANK_BITS << RANK_BITS
 }

@@ -17,7 +17,7 @@ fn points(roster: &Roster, per_node: u32) -> Vec<u64> {
     points
 }
 
-/// How much each node owns, by looking `keys` of them up.
+/// Each node's fraction of the keys, measured with `keys` lookups.
 fn counted(ring: &BoundedRing, nodes: usize, keys: u64) -> Vec<f64> {
     let mut counts = vec![0.0; nodes];
     let mut ranking = Ranking::new();
@@ -29,7 +29,7 @@ fn counted(ring: &BoundedRing, nodes: usize, keys: u64) -> Vec<f64> {
     counts
 }
 
-/// Each node's score for a key, by asking every point.
+/// Each node's score for a key, by brute force over all points.
 fn scores(roster: &Roster, ring: &BoundedRing, key: &[u8]) -> Vec<Candidate> {
     let key = hash::key(key);
     let mut best = vec![f64::INFINITY; roster.len()];
@@ -95,7 +95,7 @@ fn quick_loads_of_equal_weights_are_hardly_above_the_others() {
         for (quick, exact) in
             balance::equal_loads(&points, nodes).iter().zip(balance::loads(&points, &weights))
         {
-            // Both are too high, and this one by more.
+            // Both overestimate, the quick one by more.
             assert!((0.99..1.06).contains(&(quick / exact)), "{nodes} nodes: {quick} instead of {exact}");
         }
     }
