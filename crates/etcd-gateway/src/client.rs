@@ -1,4 +1,4 @@
-//! The client: sends each request to the endpoints one after the other, within one time-out.
+//! The etcd client: tries the endpoints in turn for each request, within one overall timeout.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use serde_json::json;
 use crate::error::EtcdError;
 use crate::login::{Login, Session, Token};
 
-/// gRPC's codes for errors that another endpoint may not have: unavailable, deadline exceeded, cancelled.
+/// gRPC status codes after which another endpoint may succeed: unavailable, deadline exceeded, cancelled.
 const TRY_ANOTHER: [u32; 3] = [14, 4, 1];
-/// gRPC's code for a login where authentication is not enabled.
+/// gRPC status code of a login when authentication is disabled.
 const NO_USERS: u32 = 9;
 const LOGGING_IN: &str = "logging in";
-/// The server hashes passwords slowly on purpose.
+/// Minimum login timeout: the server's password hashing is deliberately slow.
 const LEAST_LOGIN_TIME: Duration = Duration::from_secs(5);
 
 /// How to reach etcd.
@@ -28,17 +28,18 @@ const LEAST_LOGIN_TIME: Duration = Duration::from_secs(5);
 pub struct Config {
     /// `HOST:PORT` of the members' client addresses, IPv6 in brackets. At least one.
     pub endpoints: Vec<String>,
-    /// With TLS.
+    /// TLS settings; `None` for plain HTTP.
     pub tls: Option<Tls>,
-    /// The login, if etcd has users. Its gateway takes no names from certificates.
+    /// Credentials, if authentication is enabled. The gateway does not take user names from client
+    /// certificates.
     pub login: Option<Login>,
-    /// The time of one request, over all endpoints.
+    /// Timeout of one request, across all endpoints.
     pub timeout: Duration,
-    /// The sizes of responses.
+    /// Limits on response sizes and connection time.
     pub limits: Limits,
 }
 
-/// A client of an etcd cluster. Clones share connections, and which endpoint is tried first.
+/// A client of an etcd cluster. Clones share connections and the preferred endpoint.
 #[derive(Clone)]
 pub struct Etcd {
     fetch: Fetch,
@@ -55,7 +56,8 @@ impl fmt::Debug for Etcd {
     }
 }
 
-/// Old gateways have the text as `error`, those up to 3.5 as both, and from 3.6 on it is `message` alone.
+/// An error response. Old gateways put the text in `error`, those up to 3.5 in both fields, and 3.6 and later
+/// only in `message`.
 #[derive(Deserialize)]
 struct Refusal {
     #[serde(default)]
@@ -67,7 +69,7 @@ struct Refusal {
 }
 
 impl Refusal {
-    /// None for a response that is not etcd's own, but perhaps a proxy's.
+    /// `None` if the response is not from etcd, but perhaps from a proxy.
     fn of(body: &[u8]) -> Option<(String, u32)> {
         let Self { error, message, code } = serde_json::from_slice(body).ok()?;
         let text = if message.is_empty() { error } else { message };
@@ -81,7 +83,7 @@ struct Authenticated {
 }
 
 impl Etcd {
-    /// Checks the configuration; nothing is connected yet.
+    /// Validates the configuration. Does not connect yet.
     ///
     /// # Errors
     /// [`EtcdError::Config`].
@@ -109,16 +111,17 @@ impl Etcd {
         })
     }
 
-    /// The same client, with this time-out for requests.
+    /// A clone with a different request timeout.
     pub fn timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
     }
 
-    /// A client with connections of its own, which go with its last clone. It shares which endpoint is tried first.
+    /// A client with a fresh connection pool, which closes with its last clone. It shares the preferred
+    /// endpoint.
     ///
     /// # Errors
-    /// [`EtcdError::Config`]: it was made from this configuration before, but the system's certificates may be
-    /// gone.
+    /// [`EtcdError::Config`]: the configuration was valid before, but the system's certificates may have
+    /// disappeared.
     pub fn reconnected(&self) -> Result<Self, EtcdError> {
         let (tls, limits) = &*self.config;
         let fetch =
@@ -126,7 +129,7 @@ impl Etcd {
         Ok(Self { fetch, ..self.clone() })
     }
 
-    /// Sends a request to one endpoint after the other until one answers. The answering server's clock with it.
+    /// Tries the endpoints in turn until one responds. Also returns that server's clock time.
     pub(crate) async fn call<T: DeserializeOwned>(
         &self,
         doing: &'static str,
@@ -143,7 +146,7 @@ impl Etcd {
         }
     }
 
-    /// The same for requests whose response does not end.
+    /// Like `call`, for streaming responses.
     pub(crate) async fn stream(
         &self,
         doing: &'static str,
@@ -160,7 +163,8 @@ impl Etcd {
         }
     }
 
-    /// The token. Logs in if there is none yet; the login continues when the request that needed it times out.
+    /// The auth token. Logs in if there is none yet; the login continues even if the request that needed it
+    /// times out.
     async fn token(&self) -> Result<Token, EtcdError> {
         let Some(session) = &self.session else { return Ok(Token::None) };
         let known = session.token().clone();
@@ -248,12 +252,12 @@ impl Etcd {
     }
 }
 
-/// One request, which is sent to the endpoints one after the other, each with its share of the time-out.
+/// Endpoint failover for one request. Each endpoint gets an equal share of the timeout.
 struct EndpointRotation<'a> {
     etcd: &'a Etcd,
     doing: &'static str,
     at: usize,
-    /// While the endpoint has not answered yet.
+    /// True while waiting for the endpoint's response.
     asking: bool,
     failures: Vec<String>,
 }
@@ -263,7 +267,7 @@ impl<'a> EndpointRotation<'a> {
         Self { etcd, doing, at: 0, asking: false, failures: Vec::new() }
     }
 
-    /// The endpoint to try, and for how long; none when all have been tried.
+    /// The next endpoint and its timeout; `None` once all have been tried.
     fn next(&mut self) -> Option<(String, Duration)> {
         let endpoints = &self.etcd.endpoints;
         if self.failures.len() == endpoints.len() {
@@ -275,7 +279,7 @@ impl<'a> EndpointRotation<'a> {
         Some((endpoints[self.at].clone(), share))
     }
 
-    /// The next endpoint is tried first from now on, unless another request has moved on already.
+    /// Prefers the next endpoint from now on, unless another request has already moved on.
     fn move_on(&self) {
         let next = (self.at + 1) % self.etcd.endpoints.len();
         let _ = self.etcd.first.compare_exchange(self.at, next, Ordering::Relaxed, Ordering::Relaxed);
@@ -295,7 +299,7 @@ impl<'a> EndpointRotation<'a> {
                 return Err(EtcdError::Refused { doing: self.doing, what, code });
             }
             Some((what, _)) => self.failed(what),
-            // 3.4 turns it off by itself where a configuration file is used.
+            // etcd 3.4 disables the gateway by default when it uses a configuration file.
             None if status == StatusCode::NOT_FOUND => self.failed(
                 "404: the server is not etcd, or its HTTP gateway is disabled; check the address, \
                  or set enable-grpc-gateway: true in etcd's configuration file"
@@ -313,14 +317,14 @@ impl<'a> EndpointRotation<'a> {
 
 impl Drop for EndpointRotation<'_> {
     fn drop(&mut self) {
-        // The caller's time-out was shorter than that of the endpoint: the next request goes to another one.
+        // The caller timed out before the endpoint did: send the next request to another one.
         if self.asking {
             self.move_on();
         }
     }
 }
 
-/// To be tried again.
+/// A retryable login failure.
 fn login_failed(what: String) -> EtcdError {
     EtcdError::NoAnswer { doing: LOGGING_IN, what }
 }
@@ -349,7 +353,8 @@ fn read_json<T: DeserializeOwned>(doing: &'static str, response: &Response) -> R
 mod tests {
     use super::Refusal;
 
-    /// As etcd 3.4 and 3.6 answer a lease that has ended (grpc-gateway's `DefaultHTTPErrorHandler`, versions 1 and 2).
+    /// The responses of etcd 3.4 and 3.6 for an expired lease (grpc-gateway's `DefaultHTTPErrorHandler`,
+    /// versions 1 and 2).
     #[test]
     fn a_refusal_is_read_in_every_generation_of_the_gateway() {
         let what = "etcdserver: requested lease not found";

@@ -3,36 +3,36 @@
 /// Why a request to etcd did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EtcdError {
-    /// No endpoint gave a response. Whether the request had its effect is not known.
+    /// No endpoint responded. The request may still have taken effect.
     #[error("etcd: {doing}: {what}")]
     NoAnswer {
-        /// What was being done.
+        /// The operation, such as "reading keys".
         doing: &'static str,
         /// Each endpoint that was tried, with its failure.
         what: String,
     },
-    /// The server refuses: the request is wrong, or not allowed.
+    /// The server rejected the request as invalid or not permitted.
     #[error("etcd: {doing}: {what}")]
     Refused {
-        /// What was being done.
+        /// The operation, such as "reading keys".
         doing: &'static str,
-        /// etcd's words.
+        /// etcd's error message.
         what: String,
-        /// The number of the kind, as gRPC has them: 5 is "not found".
+        /// The gRPC status code; for example, 5 is "not found".
         code: u32,
     },
-    /// A response that etcd does not give.
+    /// The response is not one that etcd would send.
     #[error("etcd: {doing}: unexpected response: {what}")]
     Answer {
-        /// What was being done.
+        /// The operation, such as "reading keys".
         doing: &'static str,
         /// What is wrong with it.
         what: String,
     },
-    /// The watch cannot go on: its beginning is compacted, or the server ended it.
+    /// The watch ended: its start revision was compacted, or the server closed it.
     #[error("etcd: the watch ended: {0}")]
     WatchEnded(String),
-    /// The client cannot be made from this configuration.
+    /// The configuration is invalid.
     #[error("etcd: {0}")]
     Config(String),
 }

@@ -12,7 +12,7 @@ use crate::wire::number;
 /// gRPC's code for "not found".
 const NOT_FOUND: u32 = 5;
 
-/// The name of a lease.
+/// A lease id, assigned by the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseId(pub i64);
 
@@ -30,7 +30,7 @@ struct KeepAliveResponse {
 }
 
 impl Etcd {
-    /// A lease for this time, in whole seconds; the time that the server gave, which may be longer.
+    /// Grants a lease for `ttl`, in whole seconds. Also returns the granted ttl, which may be longer.
     ///
     /// # Errors
     /// [`EtcdError`].
@@ -40,7 +40,7 @@ impl Etcd {
         Ok((LeaseId(lease.id), Duration::from_secs(lease.ttl.max(0).unsigned_abs())))
     }
 
-    /// Renews a lease for its ttl. False when it has ended.
+    /// Renews a lease for its ttl. Returns false if it has expired or was revoked.
     ///
     /// # Errors
     /// [`EtcdError`].
@@ -48,11 +48,11 @@ impl Etcd {
         let body = json!({ "ID": lease.0.to_string() });
         let (kept, _) =
             self.call::<KeepAliveResponse>("renewing a lease", "/v3/lease/keepalive", &body).await?;
-        // One that has ended is answered without a time, not with an error.
+        // For an expired lease the server omits the ttl instead of returning an error.
         Ok(kept.result.ttl > 0)
     }
 
-    /// Ends a lease, and with it its keys; one that has ended already is no error.
+    /// Revokes a lease, which deletes its keys. Succeeds if the lease is already gone.
     ///
     /// # Errors
     /// [`EtcdError`].

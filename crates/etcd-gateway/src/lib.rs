@@ -6,10 +6,10 @@
 //! | [`Etcd::commit`] | `/v3/kv/txn` |
 //! | [`Etcd::grant`], [`Etcd::keep_alive`], [`Etcd::revoke`] | `/v3/lease/{grant,keepalive,revoke}` |
 //! | [`Etcd::watch`] | `/v3/watch`, a stream of lines |
-//! | [`Config::login`] | `/v3/auth/authenticate`, where etcd has users |
+//! | [`Config::login`] | `/v3/auth/authenticate`, if authentication is enabled |
 //!
-//! Several endpoints are tried one after the other, each for its share of the time; the one that answered is tried
-//! first next time.
+//! Endpoints are tried in turn, each with its share of the timeout. The one that responded is tried first
+//! next time.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
-//! Login, if etcd has users: a name and a password give a token, which expires when it is unused for a while or when
-//! users change.
+//! Authentication: exchanges a user name and password for a token, which expires when it is unused for a
+//! while or when users change.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -12,10 +12,10 @@ use crate::error::EtcdError;
 /// gRPC's code for an invalid token.
 const UNAUTHENTICATED: u32 = 16;
 
-/// A user of etcd.
+/// Credentials of an etcd user.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Login {
-    /// The name.
+    /// The user name.
     pub user: String,
     /// The password.
     pub password: Password,
@@ -24,9 +24,9 @@ pub struct Login {
 /// Where a password comes from.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Password {
-    /// This text.
+    /// The password itself.
     Text(String),
-    /// This file, without the end of its line. Read at each login.
+    /// A file with the password, read at each login. The trailing newline is ignored.
     File(PathBuf),
 }
 
@@ -54,15 +54,15 @@ impl Password {
 pub(crate) struct Session {
     pub(crate) login: Login,
     token: Mutex<Token>,
-    /// One login at a time.
+    /// Serializes logins.
     pub(crate) login_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Token {
-    /// There is none yet, or it has expired.
+    /// Not logged in yet, or the token has expired.
     Unknown,
-    /// The server has no users, or does not ask for them.
+    /// Authentication is disabled, or no login is configured.
     None,
     Known(HeaderValue),
 }
@@ -88,11 +88,11 @@ impl Session {
         let EtcdError::Refused { code, what, .. } = error else { return false };
         let ended = *code == UNAUTHENTICATED
             || what.contains("revision of auth store is old")
-            // Users were turned on since.
+            // Authentication was enabled in the meantime.
             || what.contains("user name is empty");
         if ended {
             let mut known = self.token();
-            // Another request may have got a newer one already.
+            // Another request may already have a newer token.
             if *known == *token {
                 *known = Token::Unknown;
             }

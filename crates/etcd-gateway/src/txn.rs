@@ -19,40 +19,40 @@ pub struct Entry {
     /// The value.
     #[serde(default, deserialize_with = "bytes")]
     pub value: Vec<u8>,
-    /// The store's revision at which it was made.
+    /// The revision at which the key was created.
     #[serde(default, deserialize_with = "number")]
     pub create_revision: i64,
-    /// The store's revision at which it was last written.
+    /// The revision at which the key was last written.
     #[serde(default, deserialize_with = "number")]
     pub mod_revision: i64,
-    /// The lease that the key is attached to; zero: none.
+    /// The lease that the key is attached to; 0 if none.
     #[serde(default, deserialize_with = "number")]
     pub lease: i64,
 }
 
-/// What a read found.
+/// Result of a range read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// The number of the cluster.
+    /// The cluster id.
     pub cluster: u64,
     /// The store's revision.
     pub revision: i64,
-    /// In the order of their keys.
+    /// Sorted by key.
     pub entries: Vec<Entry>,
     /// The answering server's clock, to the second.
     pub date: Option<SystemTime>,
 }
 
-/// How keys changed since a revision.
+/// Summary of how the keys under a prefix changed since a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Since {
-    /// The number of the cluster.
+    /// The cluster id.
     pub cluster: u64,
     /// The store's revision.
     pub revision: i64,
-    /// How many of them there are now.
+    /// The current number of keys.
     pub count: usize,
-    /// Whether one of these was written later.
+    /// Whether any of them was written after that revision.
     pub written: bool,
 }
 
@@ -72,27 +72,27 @@ pub struct Put {
     pub key: Vec<u8>,
     /// The value.
     pub value: Vec<u8>,
-    /// The lease that the key is attached to; it is detached from an earlier one.
+    /// The lease to attach the key to, replacing any earlier one.
     pub lease: Option<LeaseId>,
 }
 
-/// Changes that are made all at once, if every condition holds. No key may be in it twice.
+/// A transaction: changes that are applied atomically if every condition holds. No key may appear twice.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Txn {
-    /// All have to hold.
+    /// Conditions that must all hold.
     pub when: Vec<Compare>,
-    /// What is written.
+    /// Keys to write.
     pub put: Vec<Put>,
-    /// What is deleted.
+    /// Keys to delete.
     pub delete: Vec<Vec<u8>>,
-    /// A key that is read where a condition does not hold.
+    /// A key to read if a condition fails.
     pub get_else: Option<Vec<u8>>,
 }
 
 /// Result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// The conditions held, and all was done.
+    /// The conditions held and all changes were applied.
     pub succeeded: bool,
     /// The store's revision after it.
     pub revision: i64,
@@ -102,7 +102,7 @@ pub struct Committed {
 
 #[derive(Deserialize)]
 struct RangeResponse {
-    /// Always there: `{}` is another server's response, and does not mean that there are no keys.
+    /// Required: `{}` comes from some other server, and must not be read as "no keys".
     header: Header,
     #[serde(default)]
     kvs: Vec<Entry>,
@@ -125,7 +125,7 @@ struct ResponseOp {
 }
 
 impl Etcd {
-    /// All keys that begin with `prefix`, as a majority has them.
+    /// Reads all keys that begin with `prefix` (linearizable).
     ///
     /// # Errors
     /// [`EtcdError`].
@@ -133,7 +133,7 @@ impl Etcd {
         self.read(json!({ "key": encoded(prefix), "range_end": encoded(after_prefix(prefix)) })).await
     }
 
-    /// The same without the values.
+    /// Like `range`, but without the values.
     ///
     /// # Errors
     /// [`EtcdError`].
@@ -146,7 +146,7 @@ impl Etcd {
         .await
     }
 
-    /// This very key, as a majority has it; none when there is none.
+    /// Reads a single key (linearizable); `None` if it does not exist.
     ///
     /// # Errors
     /// [`EtcdError`].
@@ -155,8 +155,8 @@ impl Etcd {
         Ok(found.entries.into_iter().next())
     }
 
-    /// How the keys changed that begin with `prefix` since this revision, as a majority has them: a small response, however many
-    /// there are. It is [`Since::count`] that tells of those that went.
+    /// Checks how the keys under `prefix` changed since this revision (linearizable). The response is small
+    /// however many keys there are. Only [`Since::count`] reveals deletions.
     ///
     /// # Errors
     /// [`EtcdError`].
@@ -179,10 +179,10 @@ impl Etcd {
         Ok(Found { cluster, revision, entries: response.kvs, date })
     }
 
-    /// Makes the changes if the conditions hold.
+    /// Applies the changes if the conditions hold.
     ///
     /// # Errors
-    /// [`EtcdError`]; with code 5 when a lease has ended.
+    /// [`EtcdError`]; with code 5 if a lease has expired.
     pub async fn commit(&self, txn: &Txn) -> Result<Committed, EtcdError> {
         let when: Vec<Value> = txn.when.iter().map(Compare::to_json).collect();
         let puts = txn.put.iter().map(|put| {

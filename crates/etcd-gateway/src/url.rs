@@ -1,4 +1,4 @@
-//! `etcd://HOST1[:2379],HOST2/PREFIX?OPTIONS`.
+//! Parses `etcd://HOST1[:2379],HOST2/PREFIX?OPTIONS`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -12,22 +12,23 @@ use crate::login::{Login, Password};
 
 const PORT: u16 = 2379;
 
-/// The members of an etcd cluster, and where the caller's keys lie.
+/// The members of an etcd cluster, and the caller's key prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdUrl {
     /// Their client addresses, in the order in which they are tried.
     pub hosts: Vec<(String, u16)>,
-    /// Of the keys, without a slash at either end; empty: none.
+    /// The key prefix, without a leading or trailing slash; may be empty.
     pub prefix: String,
-    /// TLS, with the trusted authorities.
+    /// TLS settings, including the trusted CAs; `None` for plain HTTP.
     pub tls: Option<Tls>,
-    /// The login, if etcd has users.
+    /// Credentials, if authentication is enabled.
     pub login: Option<Login>,
 }
 
 impl EtcdUrl {
-    /// Reads an address, `[USER:PASSWORD@]HOSTS[/PREFIX]`; `prefix` where it has no path. Files that are named are read. Options: `user=NAME` and
-    /// `password-file=PATH`, `tls=1`, and with it `ca`, `cert` and `key`.
+    /// Parses `[USER:PASSWORD@]HOSTS[/PREFIX]` and reads any files that it names. `prefix` is the default if
+    /// the URL has no path. Options: `user=NAME` and `password-file=PATH`; `tls=1`, and with it `ca`, `cert`
+    /// and `key`.
     ///
     /// # Errors
     /// [`UrlError`], which never shows a password.
@@ -67,12 +68,12 @@ impl EtcdUrl {
         Ok(Self { hosts: parts.hosts(PORT)?, prefix: parts.prefix(prefix)?, tls: tls.done(url)?, login })
     }
 
-    /// `HOST:PORT` of each, IPv6 in brackets.
+    /// `HOST:PORT` of each member, IPv6 in brackets.
     pub fn addresses(&self) -> Vec<String> {
         self.hosts.iter().map(shown_host).collect()
     }
 
-    /// The client's configuration: each request within `timeout`.
+    /// The client configuration, with `timeout` for each request.
     pub fn config(&self, timeout: Duration, limits: Limits) -> Config {
         Config {
             endpoints: self.addresses(),

@@ -1,4 +1,4 @@
-//! Watches changes of keys.
+//! Watches keys for changes.
 
 use http_fetch::Lines;
 use serde::Deserialize;
@@ -9,16 +9,16 @@ use crate::error::EtcdError;
 use crate::txn::Entry;
 use crate::wire::{Header, after_prefix, encoded, number};
 
-/// A stream of changes. Dropped, it ends.
+/// A stream of changes. Dropping it ends the watch.
 #[derive(Debug)]
 pub struct Watch(Lines);
 
 /// The changes of one or more complete revisions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Events {
-    /// The number of the cluster.
+    /// The cluster id.
     pub cluster: u64,
-    /// In the order in which it happened.
+    /// The changes, oldest first.
     pub changes: Vec<Change>,
 }
 
@@ -37,7 +37,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// The store's revision that it made.
+    /// The revision of this change.
     pub fn revision(&self) -> i64 {
         match self {
             Self::Put(entry) => entry.mod_revision,
@@ -75,7 +75,7 @@ struct Event {
 }
 
 impl Etcd {
-    /// Watches all keys that begin with `prefix`, from this revision on: none of the changes since is missed.
+    /// Watches all keys that begin with `prefix`, starting at this revision. No later change is missed.
     ///
     /// # Errors
     /// [`EtcdError`].
@@ -90,8 +90,7 @@ impl Etcd {
 }
 
 impl Watch {
-    /// The next changes; without any, the server confirms that it watches. A future that is dropped loses
-    /// nothing.
+    /// The next changes. An empty batch is the server's confirmation of the watch. Cancel safe.
     ///
     /// # Errors
     /// [`EtcdError::WatchEnded`]: read all keys, then start a new watch.
@@ -108,7 +107,7 @@ impl Watch {
             }
         };
         if response.canceled {
-            // The server gives no reason for it.
+            // The server leaves the reason empty after a compaction.
             let compacted =
                 format!("the history before revision {} was compacted", response.compact_revision);
             let why = if response.compact_revision > 0 { compacted } else { response.cancel_reason };
@@ -116,7 +115,7 @@ impl Watch {
         }
         let change = |Event { kind, kv }| match kind.as_str() {
             "DELETE" => Change::Deleted { key: kv.key, revision: kv.mod_revision },
-            // Written as the zero of its kind, which is left out.
+            // `PUT` is the enum's zero value, which the gateway omits.
             _ => Change::Put(kv),
         };
         Ok(Events {

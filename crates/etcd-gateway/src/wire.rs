@@ -1,4 +1,4 @@
-//! How the gateway writes things: numbers as text, bytes as base64, zeros left out.
+//! The gateway's JSON encoding: numbers as strings, bytes as base64, zero values omitted.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -50,7 +50,7 @@ pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     vec![0]
 }
 
-/// The head of every response.
+/// The header of every response.
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct Header {
     #[serde(rename = "cluster_id", default, deserialize_with = "number")]

@@ -19,7 +19,7 @@ fn put(key: &str, value: &[u8]) -> Put {
     Put { key: key.into(), value: value.to_vec(), lease: None }
 }
 
-/// The only change, if it is one of a key that was written.
+/// The written entry, if the events hold exactly one put.
 fn written(events: &Events) -> Option<&Entry> {
     match &events.changes[..] {
         [Change::Put(entry)] => Some(entry),
@@ -89,7 +89,7 @@ async fn ended_lease_deletes_its_keys_and_the_watch_reports_it() {
     assert!(etcd.commit(&leased).await.unwrap().succeeded);
     assert_eq!(etcd.range(b"a/").await.unwrap().entries[0].lease, lease.0);
     assert!(etcd.keep_alive(lease).await.unwrap());
-    // From the past on: what happened before the watch began is reported as well.
+    // A watch from an earlier revision also reports changes from before it began.
     let mut watch = etcd.watch(b"a/", before + 1).await.unwrap();
     let mut next = async || loop {
         let events = tokio::time::timeout(LIMIT, watch.next()).await.unwrap().unwrap();
@@ -108,13 +108,13 @@ async fn ended_lease_deletes_its_keys_and_the_watch_reports_it() {
     etcd.revoke(lease).await.unwrap();
     let error = etcd.commit(&leased).await.unwrap_err();
     assert!(matches!(error, EtcdError::Refused { code: 5, .. }), "{error:?}");
-    // And one that nobody keeps.
+    // A lease that is not renewed expires.
     let (short, _) = etcd.grant(Duration::from_secs(2)).await.unwrap();
     let leased = Txn { put: vec![Put { lease: Some(short), ..put("a/y", b"2") }], ..Txn::default() };
     assert!(etcd.commit(&leased).await.unwrap().succeeded);
     assert_eq!(written(&next().await).unwrap().key, b"a/y");
     assert!(matches!(&next().await.changes[..], [Change::Deleted { key, .. }] if key == b"a/y"));
-    // In the order in which it happened, whatever it was.
+    // Puts and deletes are reported in the order in which they happened.
     let all = [put("a/z", b"1"), put("a/z", b"2")].map(|put| Txn { put: vec![put], ..Txn::default() });
     let delete = Txn { delete: vec![b"a/z".to_vec()], ..Txn::default() };
     let first = etcd.range(b"a/").await.unwrap().revision + 1;
@@ -159,11 +159,11 @@ async fn endpoints_are_tried_in_order_and_a_bad_one_only_once() {
     let endpoints = vec!["127.0.0.1:1".into(), hung.addr().to_string(), server.addr().to_string()];
     let etcd = client(endpoints.clone());
     eventually("the good one to answer", LIMIT, async || etcd.range(b"a").await.ok()).await;
-    // Each has 20 s of it.
+    // Each endpoint gets 20 s of the timeout.
     let (patient, again) = (etcd.timeout(Duration::from_secs(60)), std::time::Instant::now());
     assert!(patient.range(b"a").await.unwrap().entries.is_empty());
     assert!(again.elapsed() < Duration::from_secs(10), "the good one is tried first from then on");
-    // One that is given up before its share of the time is over.
+    // The caller gives up before the endpoint's share of the timeout has passed.
     let impatient = client(vec![hung.addr().to_string(), server.addr().to_string()]);
     assert!(tokio::time::timeout(Duration::from_millis(100), impatient.range(b"a")).await.is_err());
     assert!(impatient.timeout(Duration::from_secs(60)).range(b"a").await.unwrap().entries.is_empty());
@@ -187,7 +187,7 @@ async fn endpoints_are_tried_in_order_and_a_bad_one_only_once() {
     ));
 }
 
-/// Asks for a password from now on: `me` may read and write under `a/`.
+/// Enables authentication; user `me` may read and write under `a/`.
 async fn enable_users(server: &EtcdServer) {
     // "a/" to "a0".
     let folder = r#"{"name":"own","perm":{"permType":"READWRITE","key":"YS8=","range_end":"YTA="}}"#;
@@ -221,7 +221,7 @@ async fn a_user_logs_in_and_again_when_the_token_ends() {
     assert_eq!(etcd.range(b"a/").await.unwrap().entries.len(), 1);
     let mut watch = etcd.watch(b"a/", 0).await.unwrap();
     let (lease, _) = etcd.grant(Duration::from_secs(60)).await.unwrap();
-    // Its tokens go with the server's memory.
+    // A restart invalidates the server's tokens.
     server.restart().await;
     assert!(etcd.keep_alive(lease).await.unwrap());
     assert!(matches!(etcd.range(b"b/").await, Err(EtcdError::Refused { code: 7, .. })));
