@@ -1,10 +1,11 @@
-//! How long it takes from a request to register until a watcher elsewhere shows the instance, with this crate and with a bare client
-//! of the same server, in one sitting:
+//! Measures the time from a registration until a separate watcher lists the instance, with this crate and
+//! with a bare client of the same server, in one run:
 //! `cargo run --release -p reception --example register_seen -- URL [INSTANCES]`
 //!
-//! The list grows by one instance at a time and is never emptied. Both register over one client and watch over another; the bare client does
-//! the least that a server allows: the write, and the server's own way to tell of it. Rounds take turns, so that the lists are of the same length.
-//! Prints a line per client: its name, then the milliseconds of each round.
+//! The list grows by one instance at a time and is never emptied. Both variants register through one client
+//! and watch through another. The bare client does the minimum: the write, and the server's native change
+//! notification. The variants alternate, so their lists have the same length. Prints one line per variant:
+//! its name, then the milliseconds of each round.
 
 #![expect(clippy::print_stdout, clippy::unwrap_used, reason = "a measuring program")]
 
@@ -17,7 +18,7 @@ use tokio::sync::watch;
 
 type Done<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-/// A way to register, and the ids that a watcher shows.
+/// A variant under test: how it registers, and the ids that its watcher lists.
 struct Way {
     name: &'static str,
     register: Box<dyn Fn(String) -> Done<'static>>,

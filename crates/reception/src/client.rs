@@ -19,18 +19,18 @@ use crate::watcher::Watcher;
 const KINDS: &str =
     "consul://HOST:8500, etcd://HOST:2379, zk://HOST:2181, exhibitor://HOST:8080/PATH or file:DIR";
 
-/// Opens a store by its address. Nothing is connected yet.
+/// Creates a client for the store at this URL. Does not connect yet.
 ///
 /// | address | store |
 /// | --- | --- |
-/// | `consul://HOST[:8500]` | Consul's agent, best the host's own |
+/// | `consul://HOST[:8500]` | Consul's agent, preferably the local one |
 /// | `etcd://HOST[:2379],HOST2/PREFIX` | members of one etcd cluster |
 /// | `zk://HOST[:2181],HOST2/PREFIX` | servers of one ZooKeeper ensemble |
 /// | `exhibitor://HOST:8080/exhibitor/v1/cluster/list` | the ZooKeeper servers that Exhibitor lists |
-/// | `file:DIR` | a directory of this host |
+/// | `file:DIR` | a local directory |
 ///
 /// # Errors
-/// [`Error::Url`] for an address that cannot be used, and [`Error::Refused`] with every problem of the options at once.
+/// [`Error::Url`] for an invalid URL, or [`Error::Refused`] listing all problems with the options.
 pub fn dial(url: &str, options: Options) -> Result<Client, Error> {
     let kind = url.split(':').next().unwrap_or_default();
     let backend = match kind {
@@ -40,7 +40,7 @@ pub fn dial(url: &str, options: Options) -> Result<Client, Error> {
         "file" => file::dial(url, &options)?,
         _ => {
             let what = format!("unknown kind of store: use {KINDS}");
-            // It may hold a password.
+            // The URL may contain a password.
             let url = url.split_once('@').map_or(url, |(_, host)| host).to_owned();
             return Err(Error::Url { url, what });
         }
@@ -52,7 +52,7 @@ pub fn dial(url: &str, options: Options) -> Result<Client, Error> {
     Ok(Client { backend, options: Arc::new(options), outages: Outages::new(), throttle: Throttle::new() })
 }
 
-/// A store that was dialled. Clones share its connections.
+/// A client of one store. Clones share its connections.
 #[derive(Clone, Debug)]
 pub struct Client {
     backend: Arc<dyn Backend>,
@@ -67,44 +67,46 @@ impl Client {
         self.backend.address()
     }
 
-    /// Why nothing can be registered or elected here, where it can only be read.
+    /// Why the store is read-only; `None` if it supports registration and elections.
     pub fn read_only(&self) -> Option<String> {
         self.backend.read_only()
     }
 
-    /// Which instances of a name the last list left out, and why.
+    /// A message that says which instances the last list of this name omitted, and why.
     pub fn left_out(&self, name: &Name) -> Option<String> {
         self.backend.left_out(name)
     }
 
-    /// How many records the last lists of all names left out, because they cannot be read as instances.
+    /// Number of unreadable records omitted from the latest lists of all names.
     pub fn unreadable(&self) -> usize {
         self.backend.unreadable()
     }
 
-    /// Whether the last list of names was empty because this client may see none: there may be some.
+    /// Whether the last list of names was empty only because this client lacks permission to see any.
     pub fn hides_names(&self) -> bool {
         self.backend.hides_names()
     }
 
-    /// How long a dead instance or leader can remain visible, at most.
+    /// Upper bounds on how long a dead instance or leader stays visible.
     pub fn bounds(&self) -> Bounds {
         self.backend.bounds()
     }
 
-    /// Whether the store answers.
+    /// Watches whether the store is reachable.
     pub fn outages(&self) -> watch::Receiver<Outage> {
         self.outages.watch()
     }
 
-    /// Registers an instance, and keeps it registered until the registration is left or dropped. Needs a tokio runtime.
+    /// Registers an instance, and keeps it registered until the registration is ended or dropped. Needs a
+    /// tokio runtime.
     pub fn register(&self, service: Service) -> Registration {
         let lease = Lease::Record(self.backend.register(&service));
         Registration::new(service, self.start_holder(lease))
     }
 
-    /// Stands for the leadership of the service's name. On ZooKeeper, use a name of its own: there candidates are listed among its instances, as
-    /// in the legacy library, and the one that was registered first leads. Needs a tokio runtime.
+    /// Joins the leader election for the service's name. On ZooKeeper, use a dedicated name: as in the legacy
+    /// library, candidates are listed among the name's instances, and the oldest of them all leads. Needs a
+    /// tokio runtime.
     pub fn elector(&self, service: Service) -> Elector {
         let lease = Lease::Candidate(self.backend.candidate(&service));
         Elector::new(self.backend.clone(), service, self.start_holder(lease))
@@ -115,10 +117,10 @@ impl Client {
         LeaseHolder::start(lease, self.backend.address(), self.options.timeout, outages, throttle)
     }
 
-    /// Reads a list once. A name that nobody registered is empty.
+    /// Reads a list once. An unknown name has an empty list.
     ///
     /// # Errors
-    /// When it cannot be read within the time-out.
+    /// If the read fails or times out.
     pub async fn list_services(&self, name: &Name, scope: Scope) -> Result<Snapshot, Error> {
         self.within(self.backend.list(name, scope)).await
     }
@@ -126,7 +128,7 @@ impl Client {
     /// Reads the names that have instances.
     ///
     /// # Errors
-    /// When they cannot be read within the time-out.
+    /// If the read fails or times out.
     pub async fn names(&self) -> Result<Names, Error> {
         self.within(self.backend.names()).await
     }
@@ -134,7 +136,7 @@ impl Client {
     /// The leader of a name, if it has one.
     ///
     /// # Errors
-    /// When it cannot be read within the time-out.
+    /// If the read fails or times out.
     pub async fn leader(&self, name: &Name) -> Result<Option<Leader>, Error> {
         self.within(self.backend.leader(name)).await
     }

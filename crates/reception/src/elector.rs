@@ -1,4 +1,4 @@
-//! A candidate that stands for election until it is cancelled.
+//! Leader election: a candidate that keeps competing until it is cancelled.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::service::Service;
 /// State of a candidate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Candidate {
-    /// Not in the queue, or not known to be; with the last failure, if there was one.
+    /// Not in the queue, or not known to be. Holds the last error, if any.
     Away(Option<Error>),
     /// In the queue.
     Waiting,
@@ -24,14 +24,15 @@ pub enum Candidate {
     Leading {
         /// The fencing token, larger than that of every earlier term.
         token: u64,
-        /// The end of the term, unless it is renewed. All work of the leader has to end before.
+        /// When the term ends unless it is renewed. The leader must stop all work before then.
         until: Boottime,
     },
     /// It left the queue for good.
     Cancelled,
 }
 
-/// Stands for election as the leader of a service's name, again after each term. Dropping this removes the candidate in the background.
+/// Competes to lead a service's name, and rejoins the queue after each term. Dropping this removes the
+/// candidate in the background.
 #[derive(Debug)]
 pub struct Elector {
     backend: Arc<dyn Backend>,
@@ -52,7 +53,7 @@ impl Elector {
     /// Waits until this candidate leads.
     ///
     /// # Errors
-    /// [`Error::Cancelled`] when it left the queue.
+    /// [`Error::Cancelled`] if the candidate has left the queue for good.
     pub async fn elect(&self) -> Result<Term, Error> {
         let mut status = self.holder.watch();
         let cancelled = || Error::Cancelled { name: self.service.name.to_string() };
@@ -74,13 +75,13 @@ impl Elector {
         Changes { status: self.holder.watch(), last: None }
     }
 
-    /// The candidate's state now.
+    /// The candidate's current state.
     pub fn now(&self) -> Candidate {
         candidate_of(&self.holder.now())
     }
 
-    /// How long terms last. ZooKeeper's servers may grant other times than were requested; until there is a session, these are
-    /// the requested ones.
+    /// How long terms last. ZooKeeper may grant a different session timeout; until there is a session, the
+    /// bounds use the requested one.
     pub fn bounds(&self) -> Bounds {
         self.backend.bounds()
     }
@@ -88,17 +89,18 @@ impl Elector {
     /// The leader, as read from the store.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// If the read fails.
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
         self.backend.leader(&self.service.name).await
     }
 
-    /// Ends the term, and enters the queue again after `pause`. Call it when all work of the leader has ended.
+    /// Ends the term, and rejoins the queue after `pause`. Call it only after the leader has stopped all
+    /// work.
     pub async fn resign(&self, pause: Duration) {
         self.holder.command(LeaseCommand::Resign(pause)).await;
     }
 
-    /// Leaves the queue for good. Call it when all work of the leader has ended.
+    /// Leaves the queue for good. Call it only after the leader has stopped all work.
     pub async fn cancel(&self) {
         self.holder.withdraw().await;
     }
@@ -108,14 +110,14 @@ fn candidate_of(status: &LeaseStatus) -> Candidate {
     match &status.state {
         State::Away(why) => Candidate::Away(why.clone()),
         State::Present { .. } => Candidate::Waiting,
-        // The term has ended, but the task that keeps it has not reported that yet.
+        // The term has ended, but the lease-holder task has not reported that yet.
         State::Leading { until, .. } if *until <= Boottime::now() => Candidate::Away(None),
         State::Leading { token, until } => Candidate::Leading { token: *token, until: *until },
         State::Left => Candidate::Cancelled,
     }
 }
 
-/// The changes of a candidate.
+/// A stream of a candidate's state changes.
 #[derive(Debug)]
 pub struct Changes {
     status: watch::Receiver<LeaseStatus>,
@@ -123,7 +125,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Returns the present state at once, then each change; `None` after the end. Cancel safe.
+    /// Returns the current state immediately, then each change; `None` after the last. Cancel safe.
     pub async fn next(&mut self) -> Option<Candidate> {
         loop {
             let now = candidate_of(&self.status.borrow_and_update());
@@ -139,9 +141,11 @@ impl Changes {
 /// A term of leadership.
 #[derive(Clone, Debug)]
 pub struct Term {
-    /// Fencing token, larger than that of every term before: resources that are written to under the term should compare it.
+    /// The fencing token, larger than that of every earlier term. Resources that the leader writes to should
+    /// check it.
     pub token: u64,
-    /// The locked file of the record, where the kernel detects the end of its owner (`file:`): for a child's guard, so that leadership lasts as long as the child.
+    /// The record's locked file (`file:` only). Pass it to a child's guard, so that leadership lasts as long
+    /// as the child.
     pub kept: Option<Arc<OwnedFd>>,
     status: watch::Receiver<LeaseStatus>,
 }

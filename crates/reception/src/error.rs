@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-/// Why a request to a store failed. None of them tells whether the request had its effect, unless it says so.
+/// Why a request to a store failed. Unless a variant says otherwise, the request may still have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The store's answer is none that it gives by its own rules.
+    /// The response violates the store's protocol.
     #[error("{backend}: unexpected response: {what}")]
     BadResponse {
         /// The store's address, without secrets.
         backend: String,
-        /// The answer, shortened.
+        /// An excerpt of the response.
         what: String,
     },
-    /// Exhibitor lives, but knows no ZooKeeper server.
+    /// Exhibitor is up, but lists no ZooKeeper servers.
     #[error("{backend}: Exhibitor is up but returned no servers")]
     NoServers {
         /// The address of Exhibitor.
@@ -25,7 +25,7 @@ pub enum Error {
         /// The name whose leader was to be elected.
         name: String,
     },
-    /// No address by which others could reach the health server.
+    /// The advertised host of the health server is invalid.
     #[error(
         "the host {host:?} cannot be advertised: give an address at which Consul's agent can reach this host"
     )]
@@ -33,17 +33,17 @@ pub enum Error {
         /// The host in the options.
         host: String,
     },
-    /// Consul's agent never queried the health server.
+    /// Consul's agent has not queried the health server for too long.
     #[error("{backend}: no health check received for {within:?}: can Consul's agent reach {url}?")]
     NoHealthCheck {
         /// The store's address.
         backend: String,
-        /// For how long.
+        /// How long no check has arrived.
         within: Duration,
         /// The URL that the agent should request.
         url: String,
     },
-    /// No connection, or it broke, or the session behind it ended.
+    /// The connection failed or broke, or its session ended.
     #[error("{backend}: {what}")]
     Disconnected {
         /// The store's address.
@@ -51,12 +51,12 @@ pub enum Error {
         /// The operation and its error.
         what: String,
     },
-    /// No answer in time.
+    /// The request timed out.
     #[error("{backend}: no answer within {within:?}")]
     Silent {
         /// The store's address.
         backend: String,
-        /// The time-out.
+        /// The timeout that expired.
         within: Duration,
     },
     /// The store refused the request, or this library did before sending it. A retry would be refused too.
@@ -67,21 +67,21 @@ pub enum Error {
         /// The reason, and what to do.
         what: String,
     },
-    /// The text is not the address of a store.
+    /// The store's URL is invalid.
     #[error("backend {url}: {what}")]
     Url {
-        /// The text without its password.
+        /// The URL without its password.
         url: String,
         /// What is wrong with it, and what to write.
         what: String,
     },
-    /// A name, id, address or attribute that cannot be used.
+    /// An invalid name, id, address or attribute.
     #[error("{0}")]
     Illegal(String),
 }
 
 impl Error {
-    /// Whether retries will fail until somebody changes something, such as a setting or an access right.
+    /// Whether retries will fail until an operator changes something, such as a setting or a permission.
     pub fn is_permanent(&self) -> bool {
         matches!(
             self,

@@ -1,4 +1,5 @@
-//! The task that keeps a record or a candidate in the store, driven by [`crate::registration_state`], with real clocks.
+//! The lease-holder task: keeps a record or candidate in the store by running [`crate::registration_state`]
+//! against real clocks.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -14,9 +15,9 @@ use crate::registration_state::{Answer, Ask, RegistrationMachine, State, Step};
 use crate::service::Service;
 use crate::throttle::Throttle;
 
-/// The shortest time that a request gets, however short the ttl.
+/// Minimum request timeout, however short the ttl.
 const SHORTEST_TIMEOUT: Duration = Duration::from_millis(100);
-/// Capacity of the command channel; each sender sends one or two commands in all.
+/// Capacity of the command channel. Commands are rare, and a sender waits when it is full.
 const COMMANDS: usize = 8;
 
 /// What the task keeps alive.
@@ -29,11 +30,13 @@ pub(crate) enum Lease {
 #[derive(Clone, Debug)]
 pub(crate) struct LeaseStatus {
     pub(crate) state: State,
-    /// The locked file of the record (`file:` only). A child's guard gets a copy, so that the record lasts as long as the child.
+    /// The locked file of the record (`file:` only). A child's guard gets a copy, so that the record lasts as
+    /// long as the child.
     pub(crate) kept: Option<Arc<OwnedFd>>,
-    /// The number of the last [`LeaseCommand::Update`] whose values are in the store, or were before the record was lost.
+    /// The number of the last [`LeaseCommand::Update`] that reached the store, even if the record was lost
+    /// since.
     pub(crate) values: u64,
-    /// The last failure, while the record exists. A change of it alone wakes no receiver.
+    /// The last error while the record exists. Changing only this does not wake receivers.
     pub(crate) last_error: Option<Error>,
 }
 
@@ -53,7 +56,7 @@ pub(crate) struct LeaseHolder {
 }
 
 impl LeaseHolder {
-    /// Starts the task on the current runtime. `timeout` is that of each request.
+    /// Starts the task on the current runtime. `timeout` applies to each request.
     pub(crate) fn start(
         lease: Lease,
         backend: String,
@@ -87,11 +90,11 @@ impl LeaseHolder {
     }
 
     pub(crate) async fn command(&self, command: LeaseCommand) {
-        // An error means that it has left already.
+        // Fails only if the task has already ended.
         let _ = self.commands.send(command).await;
     }
 
-    /// Removes the record, and waits until it is gone or the attempts are used up.
+    /// Removes the record, and waits until it is gone or the retries are exhausted.
     pub(crate) async fn withdraw(&self) {
         self.command(LeaseCommand::Withdraw).await;
         let mut status = self.status.clone();
@@ -160,14 +163,14 @@ impl HolderTask {
             if let Some(answer) = answer {
                 self.apply(answer);
             }
-            // Commands are taken even if one request follows another without a pause.
+            // Handle commands even when requests run back to back.
             while has_commands && let Ok(command) = commands.try_recv() {
                 has_commands = self.execute(Some(command));
             }
         }
     }
 
-    /// Whether more commands can come.
+    /// Executes a command. Returns false once the channel is closed.
     fn execute(&mut self, command: Option<LeaseCommand>) -> bool {
         let now = Boottime::now();
         match command {
@@ -205,7 +208,7 @@ impl HolderTask {
             }
             None => self.outages.answered(),
         }
-        // A server may give another session time than requested, which is known once the record is entered.
+        // The server may grant a different session timeout, which is known only after registration.
         self.state_machine.renew_every(self.lease.presence_ref().renew_every());
         self.state_machine.answer(Boottime::now(), rand::random(), answer);
     }
@@ -230,7 +233,7 @@ impl HolderTask {
     async fn send(&mut self, ask: Ask) -> Answer {
         let timeout = match ask {
             Ask::Enter | Ask::Leave => self.timeout,
-            // Short enough to be repeated within the ttl, and not to delay a renewal.
+            // Short enough to retry within the ttl, and not to delay a renewal.
             Ask::Renew | Ask::Standing | Ask::Update => {
                 self.timeout.min((self.lease.presence_ref().renew_every() / 2).max(SHORTEST_TIMEOUT))
             }

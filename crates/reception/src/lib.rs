@@ -1,12 +1,12 @@
-//! Service discovery: registration, lists, watches and leader elections over Consul, etcd,
-//! ZooKeeper, Exhibitor, or a directory of one host.
+//! Service discovery: registration, lists, watches and leader election on Consul, etcd, ZooKeeper, Exhibitor
+//! or a local directory.
 //!
 //! | module | what it does |
 //! | --- | --- |
 //! | [`service`] | names, ids, services, snapshots of a list |
-//! | [`backend`] | what a store has to do: the traits, and one module per store |
+//! | [`backend`] | the driver traits, and one module per store |
 //! | [`registration_state`] | the state machine of a registration or candidate; pure |
-//! | [`client`], [`registration`], [`watcher`], [`elector`] | the API: tasks that drive a store by these decisions |
+//! | [`client`], [`registration`], [`watcher`], [`elector`] | the API: runs the state machine on a store |
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), reception::Error> {

@@ -3,16 +3,16 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How to register, watch and stand for election.
+/// Options for registrations, watches and elections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Time without a renewal after which a record or a leader's term expires; some stores take longer. Default 10 s. Consul needs at
-    /// least 10 s. ZooKeeper's servers may grant another time.
+    /// Time without a renewal after which a record or a leader's term expires; some stores take longer.
+    /// Default 10 s. Consul needs at least 10 s. ZooKeeper may grant a different timeout.
     pub ttl: Duration,
-    /// Time-out of a request, and of a connection attempt. Default 5 s.
+    /// Timeout of a request, and of a connection attempt. Default 5 s.
     pub timeout: Duration,
-    /// Prefix of every name in the store (in Consul: only of election keys), without a slash at either end. `None` for the path of the
-    /// store's address.
+    /// Prefix of every name in the store (in Consul, only of election keys), without a leading or trailing
+    /// slash. `None` uses the path of the store's URL.
     pub prefix: Option<String>,
     /// Options for Consul only.
     pub consul: ConsulOptions,
@@ -36,11 +36,12 @@ pub struct ConsulOptions {
     pub check: ConsulCheck,
     /// Interval between two HTTP checks. Default 5 s.
     pub check_interval: Duration,
-    /// Time-out of an HTTP check. Default 10 s.
+    /// Timeout of an HTTP check. Default 10 s.
     pub check_timeout: Duration,
-    /// How long an instance may be critical before Consul forgets it (its own floor is a minute). Default 30 s.
+    /// How long an instance may be critical before Consul deregisters it (Consul's minimum is a minute).
+    /// Default 30 s.
     pub deregister_after: Duration,
-    /// How long nobody may lead after a leader's session ended by itself. Default 1 s.
+    /// How long the lock stays unavailable after a leader's session expires. Default 1 s.
     pub lock_delay: Duration,
 }
 
@@ -59,15 +60,16 @@ impl Default for ConsulOptions {
 /// The health check of an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConsulCheck {
-    /// This process reports the instance as healthy, within every `ttl`.
+    /// This process reports the instance as healthy at least once per `ttl`.
     Ttl,
     /// Consul's agent requests this URL.
     Http(String),
-    /// Consul's agent requests the URL of a health server that this process runs (`{"alive": true}` at `/health`), as the legacy library did.
+    /// Consul's agent requests the URL of a health server that this process runs (`{"alive": true}` at
+    /// `/health`), as the legacy library did.
     Own {
-        /// The address on which the health server listens; port 0 takes a free one.
+        /// The address that the health server listens on; port 0 picks a free port.
         listen: SocketAddr,
-        /// The host by which Consul's agent reaches the health server.
+        /// The host name or address at which Consul's agent reaches the health server.
         host: String,
     },
 }

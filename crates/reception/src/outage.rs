@@ -1,4 +1,4 @@
-//! Whether the store answers: state of outages, shared by the registrations and watches of a client.
+//! Tracks and logs outages of the store, for all registrations and watches of a client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,12 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub(crate) struct Outages(Arc<watch::Sender<Outage>>);
 
-/// Whether the store answered last.
+/// The store's availability, as of the last request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outage {
-    /// Why the store does not answer; `None` while it does.
+    /// Why the store is unreachable; `None` while it is reachable.
     pub why: Option<String>,
-    /// Number of outages.
+    /// Number of outages so far.
     pub count: u64,
     /// When this was last logged.
     logged_at: Option<Boottime>,
@@ -35,7 +35,7 @@ impl Outages {
         self.0.subscribe()
     }
 
-    /// A request failed. If the store refused it, that is no outage.
+    /// Records a failed request. A refusal is not an outage.
     pub(crate) fn failed(&self, error: &Error) {
         if !matches!(error, Error::Silent { .. } | Error::Disconnected { .. } | Error::NoServers { .. }) {
             return;

@@ -1,4 +1,4 @@
-//! The value of a record in etcd, ZooKeeper and directories: the legacy JSON, or formats of other tools.
+//! Encodes and decodes record values in etcd, ZooKeeper and files: the legacy JSON, and other tools' formats.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -9,7 +9,7 @@ use crate::service::{Attributes, Name, Service, checked_address};
 struct Value {
     address: String,
     port: u16,
-    /// The legacy library writes `null` for none.
+    /// The legacy library writes `null` if there are no attributes.
     #[serde(default)]
     attributes: Option<Attributes>,
 }
@@ -24,7 +24,7 @@ pub(crate) fn encode(service: &Service) -> Vec<u8> {
     serde_json::to_vec(&value).expect("strings and a number are always JSON")
 }
 
-/// None for a value in another format.
+/// Decodes the legacy JSON; `None` for any other format.
 pub(crate) fn decode(name: &Name, id: &str, value: &[u8]) -> Option<Service> {
     let value: Value = serde_json::from_slice(value).ok()?;
     Some(Service {
@@ -36,8 +36,9 @@ pub(crate) fn decode(name: &Name, id: &str, value: &[u8]) -> Option<Service> {
     })
 }
 
-/// As [`decode`], and also what other tools register: `HOST:PORT` as text (registrator), or JSON with an `address` and a
-/// `port` or `sslPort` (Curator), whose other fields are attributes. None for a value that is not an instance.
+/// Like [`decode`], but also accepts other tools' formats: `HOST:PORT` as text (registrator), or JSON with an
+/// `address` and a `port` or `sslPort` (Curator), whose other fields become attributes. `None` if the value
+/// is not an instance.
 pub(crate) fn decode_any(name: &Name, id: &str, value: &[u8]) -> Option<Service> {
     let text = std::str::from_utf8(value).ok()?.trim();
     let Ok(Json::Object(mut fields)) = serde_json::from_str(text) else {
@@ -50,7 +51,7 @@ pub(crate) fn decode_any(name: &Name, id: &str, value: &[u8]) -> Option<Service>
     let mut attributes = Attributes::new();
     for (key, value) in fields.into_iter().filter(|(key, _)| key != "name" && key != "id") {
         match value {
-            // What Curator keeps for its users, and others for theirs.
+            // User data: Curator calls it `payload`, other tools `attributes`.
             Json::Object(inner) if key == "payload" || key == "attributes" => {
                 attributes
                     .extend(inner.iter().filter_map(|(key, value)| Some((key.clone(), text_of(value)?))));
@@ -69,7 +70,8 @@ fn text_of(value: &Json) -> Option<String> {
     }
 }
 
-/// An instance out of a store, where others may have written anything: none if its address cannot be used or its id has line breaks.
+/// Validates an instance read from a store, where other tools may write anything. `None` if its address is
+/// invalid or its id has control characters.
 pub(crate) fn foreign(
     name: &Name,
     id: &str,

@@ -1,4 +1,4 @@
-//! An instance that stays registered until it is removed.
+//! Service registration: keeps an instance registered until it is removed.
 
 use tokio::sync::watch;
 
@@ -10,20 +10,21 @@ use crate::service::Service;
 /// State of a registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Presence {
-    /// It is being registered: for the first time, after a loss, or with new values. With the last failure, if there was one.
+    /// Registration is in progress: for the first time, after a loss, or with new values. Holds the last
+    /// error, if any.
     Away(Option<Error>),
     /// It is in the store, with its latest values.
     Registered,
-    /// Ended: the instance was removed from the store, or expires there.
+    /// Ended: the instance was removed from the store, or is left to expire.
     Left,
 }
 
-/// Keeps an instance registered: renews it, and registers it again after its session was lost. Dropping this removes the instance in
-/// the background.
+/// Keeps an instance registered: renews it, and registers it again after its session was lost. Dropping this
+/// removes the instance in the background.
 #[derive(Debug)]
 pub struct Registration {
     service: Service,
-    /// How many times the values changed.
+    /// Number of updates so far.
     values: u64,
     holder: LeaseHolder,
 }
@@ -33,13 +34,13 @@ impl Registration {
         Self { service, values: 0, holder }
     }
 
-    /// What is registered: the latest values, whether or not the store has them yet.
+    /// The latest values, whether or not the store has them yet.
     pub fn service(&self) -> &Service {
         &self.service
     }
 
-    /// Changes the instance's values. It stays registered meanwhile, and keeps its place in lists. [`Registration::registered`] waits
-    /// until the store has the new values.
+    /// Changes the instance's values. It stays registered meanwhile, and keeps its place in lists.
+    /// [`Registration::registered`] waits until the store has the new values.
     ///
     /// # Errors
     /// [`Error::Illegal`] if the name or id differs.
@@ -63,29 +64,29 @@ impl Registration {
         let _ = status.wait_for(|status| presence_of(status, self.values) == Presence::Registered).await;
     }
 
-    /// The present state.
+    /// The current state.
     pub fn now(&self) -> Presence {
         presence_of(&self.holder.now(), self.values)
     }
 
-    /// The present state and its changes. New values do not change the state.
+    /// The current state and its changes. Updating the values does not change this state.
     pub fn changes(&self) -> Changes {
         Changes { status: self.holder.watch(), last: None }
     }
 
-    /// The locked file of the record, where the kernel detects the end of its owner (`file:`): for a child's guard, so that
-    /// the record lasts as long as the child.
+    /// The record's locked file (`file:` only). Pass it to a child's guard, so that the record lasts as long
+    /// as the child.
     pub fn kept(&self) -> Option<std::sync::Arc<std::os::fd::OwnedFd>> {
         self.holder.now().kept
     }
 
-    /// Removes the instance, and waits until it is gone or the attempts are used up.
+    /// Removes the instance, and waits until it is gone or the retries are exhausted.
     pub async fn leave(self) {
         self.holder.withdraw().await;
     }
 }
 
-/// The state. Only these values or later ones count as registered.
+/// The public state. It is `Registered` only once the store has update number `values` or a later one.
 fn presence_of(status: &LeaseStatus, values: u64) -> Presence {
     match &status.state {
         State::Away(why) => Presence::Away(why.clone()),
@@ -95,7 +96,7 @@ fn presence_of(status: &LeaseStatus, values: u64) -> Presence {
     }
 }
 
-/// The changes of a registration.
+/// A stream of a registration's state changes.
 #[derive(Debug)]
 pub struct Changes {
     status: watch::Receiver<LeaseStatus>,
@@ -103,7 +104,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Returns the present state at once, then each change; `None` after the end. Cancel safe.
+    /// Returns the current state immediately, then each change; `None` after the last. Cancel safe.
     pub async fn next(&mut self) -> Option<Presence> {
         loop {
             let now = presence_of(&self.status.borrow_and_update(), 0);

@@ -1,16 +1,20 @@
-//! State machine of a registration or candidate: decides which request comes next. Pure: time, randomness and answers are arguments.
+//! State machine of a registration or candidate: decides which request comes next. Pure: time, randomness and
+//! answers are arguments.
 //!
-//! The rules, which a seeded simulation attacks (`tests/it/registration_state.rs`):
+//! Invariants, tested by a seeded simulation (`tests/it/registration_state.rs`):
 //!
-//! 1. **A term ends before another can begin.** It lasts until the instant of the last renewal that succeeded, counted from its sending. Nothing
-//!    but a renewal moves that instant.
-//! 2. **An ended term does not come back.** A leader that could not renew in time leaves the queue before it enters again: its next token is a
-//!    larger one.
-//! 3. **A record that may be gone is checked, not written blindly.** It is created again only after the server has reported its loss.
+//! 1. **A term ends before another can begin.** Its deadline is measured from when the last successful
+//!    renewal was sent. Only a renewal extends it.
+//! 2. **An ended term never resumes.** A leader that fails to renew in time leaves the queue before it
+//!    rejoins, so its next token is larger.
+//! 3. **A record that may be gone is checked, not written blindly.** It is created again only after the
+//!    server has reported its loss.
 //! 4. **At most [`LONGEST_PAUSE`] passes between two attempts.** Every failure is retried, without a limit.
-//! 5. **Changed values of a record are written until that succeeds** or a new record has them; after a failure, the record itself is checked.
-//! 6. **Repeated losses of a record lengthen the pause**, up to [`LONGEST_LOSS_PAUSE`]: two processes with one id, which take it
-//!    from each other, do not keep the store busy. One that was renewed once is entered again at once.
+//! 5. **An update is retried until it succeeds** or a new record has its values. After a failure, the record
+//!    itself is checked.
+//! 6. **Repeated losses of a record increase the back-off**, up to [`LONGEST_LOSS_PAUSE`], so two processes
+//!    that fight over one id do not overload the store. A record that was renewed at least once is recreated
+//!    immediately.
 
 use std::time::Duration;
 
@@ -24,7 +28,8 @@ use crate::error::Error;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
 /// The longest pause after a failure.
 pub const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// The longest pause before a record is created again after several were lost before their first renewal; it doubles too.
+/// The longest pause before recreating a record that keeps getting lost before its first renewal. This pause
+/// doubles too.
 pub const LONGEST_LOSS_PAUSE: Duration = Duration::from_secs(10);
 /// Pauses after failures.
 const RETRIES: Backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
@@ -51,17 +56,17 @@ pub enum Ask {
 /// Result of a request.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// Of [`Ask::Enter`].
+    /// Result of [`Ask::Enter`].
     Entered(Result<StoredRecord, Error>),
-    /// Of [`Ask::Renew`].
+    /// Result of [`Ask::Renew`].
     Renewed(Result<Renewal, Error>),
-    /// Of [`Ask::Standing`].
+    /// Result of [`Ask::Standing`].
     Stood(Result<Standing, Error>),
-    /// Of [`Ask::Update`].
+    /// Result of [`Ask::Update`].
     Updated(Result<(), Error>),
-    /// Of [`Ask::Leave`].
+    /// Result of [`Ask::Leave`].
     Left(Result<(), Error>),
-    /// Of the wait for a change of the queue, or for an alarm.
+    /// Result of waiting for a change in the queue, or for an alarm.
     Turned(Result<Turn, Error>),
 }
 
@@ -70,9 +75,10 @@ pub enum Answer {
 pub enum Step {
     /// Send this request to the store.
     Ask(Ask),
-    /// Wait until then; if [`RegistrationMachine::is_entered`], also for an alarm, and if `turns`, also for a change of the queue.
+    /// Wait until `until`. Also wake on an alarm if [`RegistrationMachine::is_entered`], and on a change in
+    /// the queue if `turns`.
     Wait {
-        /// [`RegistrationMachine::tick`] is due.
+        /// When to call [`RegistrationMachine::tick`] next.
         until: Boottime,
         /// Whether to wait for a change of the queue too.
         turns: bool,
@@ -81,14 +87,14 @@ pub enum Step {
     Done,
 }
 
-/// The state as others see it.
+/// The externally visible state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
-    /// The record is not in the store, or not known to be. With the last failure, if there was one.
+    /// The record is not in the store, or not known to be. Holds the last error, if any.
     Away(Option<Error>),
     /// In the store; a candidate is waiting to lead.
     Present {
-        /// As in [`crate::Instance::created`].
+        /// The record's creation number; see [`crate::Instance::created`].
         created: u64,
     },
     /// The candidate leads.
@@ -98,7 +104,7 @@ pub enum State {
         /// The end of the term, unless it is renewed.
         until: Boottime,
     },
-    /// Ended for good: the record was removed, or expires.
+    /// Ended for good: the record was removed, or is left to expire.
     Left,
 }
 
@@ -116,18 +122,18 @@ struct HeldRecord {
     renew_at: Boottime,
     /// After a failure: do not watch the queue before this.
     watch_queue_at: Boottime,
-    /// Whether the position in the queue has to be read.
+    /// Whether the position in the queue must be read again.
     unsure: bool,
-    /// While the store does not have its latest values.
+    /// Set while the store lacks the latest values.
     update: Option<Update>,
-    /// Whether the server confirmed it since the entry.
+    /// Whether the record has been renewed since it was created.
     renewed: bool,
     leads: Option<u64>,
-    /// The last failure, while no request has succeeded since.
+    /// The last error; cleared by a successful renewal.
     last_error: Option<Error>,
 }
 
-/// When the latest values are written, and how often that failed.
+/// A pending update: when to try it next, and how many attempts have failed.
 #[derive(Clone, Copy, Debug)]
 struct Update {
     at: Boottime,
@@ -146,7 +152,7 @@ pub struct RegistrationMachine {
     candidate: bool,
     renew_every: Duration,
     failures: u32,
-    /// Records that were lost before they were renewed, one after the other.
+    /// Number of consecutive records that were lost before their first renewal.
     losses: u32,
     phase: Phase,
 }
@@ -156,7 +162,7 @@ pub struct RegistrationMachine {
 pub type Course = RegistrationMachine;
 
 impl RegistrationMachine {
-    /// Starts for a record, or for a candidate.
+    /// Creates the state machine for a record or a candidate.
     pub fn new(candidate: bool, renew_every: Duration, now: Boottime) -> Self {
         Self {
             candidate,
@@ -203,7 +209,7 @@ impl RegistrationMachine {
         }
     }
 
-    /// Time has passed: a term that was not renewed is over.
+    /// Advances the clock, ending a term that was not renewed in time.
     pub fn tick(&mut self, now: Boottime) {
         if let Phase::Present(record) = &self.phase
             && record.leads.is_some()
@@ -214,7 +220,7 @@ impl RegistrationMachine {
         }
     }
 
-    /// Takes an answer; `random` is a number from 0 to 1.
+    /// Applies the result of a request; `random` is a number from 0 to 1, for jitter.
     pub fn answer(&mut self, now: Boottime, random: f64, answer: Answer) {
         match answer {
             Answer::Entered(result) => self.entered(now, random, result),
@@ -232,7 +238,7 @@ impl RegistrationMachine {
         match &mut self.phase {
             Phase::Left => {}
             Phase::Leaving { then, .. } => *then = AfterLeaving::End,
-            // An entry that failed may have had its effect.
+            // A registration that failed may still have taken effect.
             Phase::Absent { why, .. } => {
                 let why = why.take();
                 self.leave(now, why, AfterLeaving::End);
@@ -241,14 +247,15 @@ impl RegistrationMachine {
         }
     }
 
-    /// The values of the record have changed: writes them, or enters the record with them.
+    /// Signals that the record's values changed. Schedules an update, unless the record has yet to be created
+    /// with them.
     pub fn change(&mut self, now: Boottime) {
         if let Phase::Present(record) = &mut self.phase {
             record.update = Some(Update { at: now, failures: 0 });
         }
     }
 
-    /// The last failure, while the record exists and no request has succeeded since.
+    /// The last error while the record exists; cleared by a successful renewal.
     pub fn trouble(&self) -> Option<&Error> {
         if let Phase::Present(record) = &self.phase { record.last_error.as_ref() } else { None }
     }
@@ -258,14 +265,14 @@ impl RegistrationMachine {
         matches!(&self.phase, Phase::Present(HeldRecord { update: None, .. }))
     }
 
-    /// Leaves the queue, and enters it again after `pause`.
+    /// Leaves the queue, and rejoins it after `pause`.
     pub fn resign(&mut self, now: Boottime, pause: Duration) {
         if let Phase::Present(_) = self.phase {
             self.leave(now, None, AfterLeaving::Enter(now + pause));
         }
     }
 
-    /// The state as others see it, at this instant.
+    /// The externally visible state at `now`.
     pub fn state(&self, now: Boottime) -> State {
         match &self.phase {
             Phase::Absent { why, .. } | Phase::Leaving { why, .. } => State::Away(why.clone()),
@@ -278,7 +285,7 @@ impl RegistrationMachine {
         }
     }
 
-    /// Whether there is a record that can be lost, and so an alarm to wait for.
+    /// Whether a record exists that could be lost, so that the task should wait for alarms.
     pub fn is_entered(&self) -> bool {
         matches!(self.phase, Phase::Present(_))
     }
@@ -316,13 +323,13 @@ impl RegistrationMachine {
         let pause = if result.is_err() { self.pause(random) } else { Duration::ZERO };
         let Phase::Present(record) = &mut self.phase else { return };
         match result {
-            // An answer that comes after the end of the term does not raise it.
+            // A response that arrives after the term has ended does not revive it.
             Ok(Renewal::Kept(until)) if record.leads.is_none() || now < record.stored.until => {
                 (self.failures, self.losses) = (0, 0);
                 record.renewed = true;
                 record.stored.until = record.stored.until.max(until);
                 record.renew_at = now + self.renew_every;
-                // Once per renewal, in case the event of a change was lost.
+                // Reread the queue once per renewal, in case a change notification was lost.
                 record.unsure = true;
                 record.last_error = None;
             }
@@ -367,7 +374,7 @@ impl RegistrationMachine {
             record.update = None;
             return;
         };
-        // Counted apart: a renewal between two tries may well succeed.
+        // Count these failures separately: a renewal between two attempts may well succeed.
         let failures = record.update.map_or(0, |update| update.failures).saturating_add(1);
         let at = now + RETRIES.pause(failures.saturating_sub(1), random);
         record.update = Some(Update { at, failures });
@@ -392,7 +399,7 @@ impl RegistrationMachine {
         let next = match (result, *then) {
             (Ok(()), AfterLeaving::Enter(enter_at)) => Phase::Absent { enter_at, why: why.take() },
             (Ok(()), AfterLeaving::End) => Phase::Left,
-            // Its record expires.
+            // Give up, and let the record expire.
             (Err(_), AfterLeaving::End) if *tries >= MAX_LEAVE_ATTEMPTS => Phase::Left,
             (Err(_), _) => {
                 *at = now + pause;

@@ -1,4 +1,4 @@
-//! Names, ids, services, lists.
+//! Core types: service names, instances and list snapshots, with their validation.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use crate::error::Error;
 
 /// The longest name or id, in bytes.
 const LONGEST: usize = 200;
-/// The most that the attributes of one service may take as JSON, in bytes: the stores have bounds of their own above it.
+/// Maximum size of one service's attributes as JSON, in bytes. The stores' own limits are higher.
 const LARGEST_ATTRIBUTES: usize = 64 * 1024;
 
 /// Key-value pairs that a process publishes about its instance; any UTF-8.
@@ -21,7 +21,7 @@ pub type Attributes = BTreeMap<String, String>;
 pub struct Name(String);
 
 impl Name {
-    /// Checks a name.
+    /// Validates a name.
     ///
     /// # Errors
     /// [`Error::Illegal`], with what is wrong.
@@ -29,17 +29,18 @@ impl Name {
         checked("name", name).map(Self)
     }
 
-    /// The name.
+    /// The name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The name under which candidates for its leadership are stored, apart from its instances. Nobody can register it.
+    /// The internal name under which this service's candidates are stored, separate from its instances. It
+    /// cannot be registered.
     pub(crate) fn candidate_queue(&self) -> Self {
         Self(format!("{}/leader", self.0))
     }
 
-    /// Whether this is one of [`Self::candidate_queue`].
+    /// Whether this name came from [`Self::candidate_queue`].
     pub(crate) fn is_candidate_queue(&self) -> bool {
         self.0.contains('/')
     }
@@ -77,7 +78,8 @@ pub(crate) fn checked_address(text: &str) -> Result<String, Error> {
     )))
 }
 
-/// As resolvers take it, with the underscore that many networks have. What ends in a number is an address, and would be a wrong one.
+/// Whether resolvers accept the name. Underscores are allowed, since many networks use them. A name whose
+/// last label is a number is a malformed IP address.
 fn is_host_name(text: &str) -> bool {
     let name = text.strip_suffix('.').unwrap_or(text);
     let is_label = |label: &str| {
@@ -96,20 +98,20 @@ pub struct Service {
     pub name: Name,
     /// The id of this instance, the same in every store.
     pub id: String,
-    /// Where it is reached: a host name or an IP address, IPv6 without brackets; empty for a candidate that serves nothing.
+    /// A host name or an IP address (IPv6 without brackets); empty for a candidate that serves no traffic.
     pub address: String,
-    /// Its port; 0 for a candidate that serves nothing.
+    /// The port; 0 for a candidate that serves no traffic.
     pub port: u16,
     /// Further information for clients of the instance.
     pub attributes: Attributes,
 }
 
 impl Service {
-    /// An instance with a random id (a version 4 UUID) and no attributes. The address is a host name, an IPv4 or IPv6 address
-    /// (brackets around it are taken off), or empty.
+    /// An instance with a random id (a version 4 UUID) and no attributes. The address is a host name, an IPv4
+    /// or IPv6 address (brackets are stripped), or empty.
     ///
     /// # Errors
-    /// [`Error::Illegal`] for a name or address that cannot be used.
+    /// [`Error::Illegal`] for an invalid name or address.
     pub fn new(name: &str, address: &str, port: u16) -> Result<Self, Error> {
         Ok(Self {
             name: Name::new(name)?,
@@ -158,17 +160,17 @@ fn random_id() -> String {
 pub struct Instance {
     /// The instance as its process registered it.
     pub service: Service,
-    /// The store's own number of its creation, which orders lists and elections: creation index, revision, czxid or sequence.
-    /// Grows over all instances of a name.
+    /// The store's creation number, which orders lists and elections: create index, revision, czxid or
+    /// sequence number. It increases across all instances of a name.
     pub created: u64,
 }
 
-/// A list at one moment.
+/// A service's instances at one point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
     /// The instances in the order of their creation.
     pub instances: Vec<Instance>,
-    /// Differs whenever the list differs; to be compared for equality only.
+    /// Changes whenever the list changes. Compare it for equality only.
     pub index: u64,
 }
 

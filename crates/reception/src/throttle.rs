@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Records that register, change or leave at once. etcd writes several of them to its disk in one go.
+/// Maximum number of concurrent registrations, updates and removals. etcd batches them into one disk write.
 const CHANGES: usize = 32;
-/// Records that are renewed at once, each by up to two requests at a time.
+/// Maximum number of concurrent renewals, each with up to two requests in flight.
 const RENEWALS: usize = 16;
 
-/// An agent may hold a thousand records, and all of them register again after an outage. Started together, most would time out half-way and start again. So each
-/// operation waits for a slot, and its time-out begins when it has one. Renewals have slots of their own, so that no record expires while others register.
+/// An agent may hold a thousand records, which all re-register after an outage. If they started together,
+/// most would time out midway and start over. So each operation waits for a slot, and its timeout starts only
+/// then. Renewals have separate slots, so no record expires while others register.
 #[derive(Clone, Debug)]
 pub(crate) struct Throttle {
     changes: Arc<Semaphore>,
@@ -23,7 +24,7 @@ impl Throttle {
         Self { changes: Arc::new(Semaphore::new(CHANGES)), renewals: Arc::new(Semaphore::new(RENEWALS)) }
     }
 
-    /// A slot, which is free again when this is dropped; none when there was none in time.
+    /// Waits for a slot, which is released on drop; `None` on timeout.
     pub(crate) async fn slot(&self, renews: bool, within: Duration) -> Option<OwnedSemaphorePermit> {
         let slots = if renews { &self.renewals } else { &self.changes };
         tokio::time::timeout(within, slots.clone().acquire_owned()).await.ok()?.ok()
@@ -90,7 +91,7 @@ mod tests {
         let (store, throttle) = (Arc::default(), Throttle::new());
         let enter = |_| {
             let record = Lease::Record(Box::new(Slow(Arc::clone(&store))));
-            // Four times what those that have a slot take together, and half of what all would.
+            // Four times as long as one batch of slots needs, but less than all records need together.
             let timeout = Duration::from_millis(2500);
             LeaseHolder::start(record, String::new(), timeout, Outages::new(), throttle.clone())
         };

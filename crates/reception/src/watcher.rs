@@ -14,7 +14,7 @@ use crate::outage::Outages;
 /// Pauses after failures, as for records.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = crate::registration_state::LONGEST_PAUSE;
-/// The longest pause while the store refuses the read, which lasts until somebody changes the access rights.
+/// The longest pause while the store refuses the read, which lasts until an operator changes the permissions.
 const LONGEST_PAUSE_REFUSED: Duration = Duration::from_secs(5);
 
 /// The last list that was read, and whether it is stale.
@@ -22,9 +22,10 @@ const LONGEST_PAUSE_REFUSED: Duration = Duration::from_secs(5);
 pub struct View<T> {
     /// The last value that was read.
     pub value: Arc<T>,
-    /// When the list was last known to be current, if the store does not answer; `None` while the list is being watched.
+    /// While the store is unreachable, when the list was last known to be current; `None` while the watch is
+    /// healthy.
     pub unsure_since: Option<Boottime>,
-    /// The last failure, while the store does not answer.
+    /// The last error, while the store is unreachable.
     pub trouble: Option<Error>,
 }
 
@@ -34,7 +35,7 @@ impl<T> View<T> {
         self.unsure_since.is_some()
     }
 
-    /// Time since the list was last known to be current; zero while it is being watched.
+    /// Time since the list was last known to be current; zero while the watch is healthy.
     pub fn age(&self) -> Duration {
         self.unsure_since.map_or(Duration::ZERO, |since| Boottime::now().since(since))
     }
@@ -53,7 +54,7 @@ impl<T: PartialEq> PartialEq for View<T> {
     }
 }
 
-/// Watches one list until it is dropped. Retries for ever; its last view stays.
+/// Watches one list until dropped. After a failure it keeps the last view and retries forever.
 ///
 /// Clones share the task; each gets the latest state, and may skip earlier ones.
 #[derive(Debug)]
@@ -72,15 +73,15 @@ impl<T> Clone for Watcher<T> {
 }
 
 impl<T: Clone + PartialEq + Send + Sync + 'static> Watcher<T> {
-    /// Begins to watch, on a task of the current runtime, which ends when the last clone is dropped.
+    /// Spawns the watch task on the current runtime. The task ends when the last clone is dropped.
     pub(crate) fn start(source: Box<dyn Source<T>>, outages: Outages) -> Self {
         let (publisher, views) = watch::channel(Err(None));
         tokio::spawn(follow(source, publisher, outages));
         Self { views, last: None }
     }
 
-    /// The first view as soon as there is one, then each change: of the list, or of whether it is stale. Cancel safe. Returns `None`
-    /// only when the runtime shuts down.
+    /// Returns the first view as soon as there is one, then each change of the list or its staleness. Returns
+    /// `None` only when the runtime shuts down. Cancel safe.
     pub async fn next(&mut self) -> Option<View<T>> {
         loop {
             if let Ok(view) = &*self.views.borrow_and_update()
@@ -140,7 +141,7 @@ async fn follow<T: Clone + PartialEq>(
     }
 }
 
-/// Stores a list that was read. Returns whether receivers have to be notified.
+/// Stores a successful read. Returns whether to notify receivers.
 fn store_value<T: PartialEq>(latest: &mut LatestView<T>, value: T) -> bool {
     if let Ok(view) = latest
         && *view.value == value
@@ -153,7 +154,7 @@ fn store_value<T: PartialEq>(latest: &mut LatestView<T>, value: T) -> bool {
     true
 }
 
-/// Stores a failure to read. Returns whether receivers have to be notified.
+/// Stores a failed read. Returns whether to notify receivers.
 fn mark_stale<T>(latest: &mut LatestView<T>, error: Error, now: Boottime) -> bool {
     match latest {
         Ok(view) => {

@@ -1,4 +1,4 @@
-//! Elections by a queue: candidates are ordinary records of a list, and the one that was created first leads.
+//! Leader election with a candidate queue: candidates are ordinary records in a list, and the oldest leads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(crate) fn without_suffix(id: &str) -> &str {
     id.rsplit_once(SEPARATOR).filter(|(_, suffix)| is_suffix(suffix)).map_or(id, |(id, _)| id)
 }
 
-/// The leader of a name whose candidates are made by [`QueuedCandidate::in_own_queue`].
+/// The leader of a name whose candidates were created with [`QueuedCandidate::in_own_queue`].
 pub(crate) async fn leader(backend: &dyn Backend, name: &Name) -> Result<Option<Leader>, Error> {
     let first = backend.list(&name.candidate_queue(), Scope::All).await?.instances.into_iter().next();
     Ok(first.map(|first| {
@@ -31,7 +31,7 @@ pub(crate) async fn leader(backend: &dyn Backend, name: &Name) -> Result<Option<
     }))
 }
 
-/// A candidate: a record, and a watch of the list that it is in.
+/// A candidate: its record, and a watch on the queue that contains it.
 pub(crate) struct QueuedCandidate {
     backend: Arc<dyn Backend>,
     service: Service,
@@ -41,14 +41,16 @@ pub(crate) struct QueuedCandidate {
 }
 
 impl QueuedCandidate {
-    /// A candidate in a queue apart from the instances of the name. Its id gets a random suffix, so that of two candidates with the
-    /// same id neither can remove the other's record. Otherwise both would lead until the other one notices.
+    /// A candidate in a queue separate from the service's instances. Its id gets a random suffix, so two
+    /// candidates with the same id cannot remove each other's record. Otherwise both would lead until one
+    /// noticed.
     pub(crate) fn in_own_queue(backend: Arc<dyn Backend>, service: &Service) -> Self {
         let id = format!("{}{SEPARATOR}{:0SUFFIX_DIGITS$x}", service.id, rand::random::<u64>());
         Self::new(backend, &Service { name: service.name.candidate_queue(), id, ..service.clone() })
     }
 
-    /// A candidate among the instances of the name, for a store that never replaces the record of another process.
+    /// A candidate listed among the service's instances, for a store that never replaces another process's
+    /// record.
     pub(crate) fn new(backend: Arc<dyn Backend>, service: &Service) -> Self {
         let presence = backend.register(service);
         let list = backend.watch(&service.name);
@@ -93,7 +95,8 @@ impl Candidacy for QueuedCandidate {
         Box::pin(async move {
             let list = self.backend.list(&self.service.name, Scope::Passing).await?;
             let first = list.instances.first();
-            // Neither the id nor the number is enough: an earlier record of ours has the same id, and a store that lost its data reuses numbers.
+            // Compare both id and number: an earlier record of ours has the same id, and a store that lost
+            // its data reuses numbers.
             let ours = first
                 .filter(|first| first.service.id == self.service.id && Some(first.created) == self.created);
             Ok(ours.map_or(Standing::Waits, |first| Standing::Leads(first.created)))

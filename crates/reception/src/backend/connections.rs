@@ -1,14 +1,14 @@
-//! A client that replaces its connections after a request without an answer, and limits concurrent requests.
+//! A shared client that limits concurrent requests and reconnects after a request goes unanswered.
 
 use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::Semaphore;
 
-/// Makes a client with connections of its own; none when it cannot be made now.
+/// Builds a client with a fresh connection pool; `None` if that fails.
 type Make<C> = Box<dyn Fn() -> Option<C> + Send + Sync>;
 
-/// A shared client. Its pool may hold several connections that a broken network left half-open, each of which would cost
-/// a whole time-out. So the whole pool is replaced after the first request without an answer.
+/// A shared client. A network failure can leave several pooled connections half-open, and each would cost a
+/// full timeout. So the first unanswered request replaces the whole pool.
 pub(crate) struct Connections<C> {
     client: Mutex<C>,
     make: Make<C>,
@@ -16,12 +16,12 @@ pub(crate) struct Connections<C> {
 }
 
 impl<C> Connections<C> {
-    /// No more than `at_once` requests are under way.
+    /// Allows at most `at_once` requests in flight.
     pub(crate) fn new(client: C, at_once: usize, make: Make<C>) -> Self {
         Self { client: Mutex::new(client), make, permits: Semaphore::new(at_once) }
     }
 
-    /// The next request goes over a new connection.
+    /// Replaces the pool, so the next request uses a new connection.
     pub(crate) fn replace(&self) {
         if let Some(client) = (self.make)() {
             *self.client.lock().unwrap_or_else(PoisonError::into_inner) = client;
@@ -30,19 +30,20 @@ impl<C> Connections<C> {
 }
 
 impl<C: Clone> Connections<C> {
-    /// The client as it is now.
+    /// The current client.
     pub(crate) fn client(&self) -> C {
         self.client.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Sends a request. If it times out, or this future is dropped before it is done (its caller's time-out was
-    /// shorter), the next request goes over a new connection.
+    /// Sends a request. If it times out, or the caller drops this future first (its timeout was shorter), the
+    /// next request uses a new connection.
     pub(crate) async fn ask<T, E>(
         &self,
         request: impl AsyncFnOnce(C) -> Result<T, E>,
         is_silent: impl FnOnce(&E) -> bool,
     ) -> Result<T, E> {
-        // None is for a closed one, which this never is. A caller that gives up here has sent nothing yet.
+        // The semaphore is never closed, so this is never `None`. A caller that gives up here has sent
+        // nothing.
         let _permit = self.permits.acquire().await.ok();
         let mut suspect = SuspectConnection { connections: self, stands: true };
         let result = request(self.client()).await;

@@ -1,4 +1,4 @@
-//! Lists in order, with an index that is a hash of their content.
+//! Sorted lists whose index is a hash of their content.
 
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
@@ -6,11 +6,11 @@ use std::hash::{Hash, Hasher};
 use super::Names;
 use crate::service::{Instance, Name, Snapshot};
 
-/// An index has to pass through JSON, whose numbers are exact up to here.
+/// The largest index. Indexes pass through JSON, whose numbers are exact only up to this value.
 const LARGEST: u64 = (1 << 53) - 1;
 
-/// In the order of creation. The same content always has the same index. The store's own counter may go
-/// back when it loses its data, and moves with changes that do not concern the list.
+/// Sorts instances by creation. Equal content always has the same index. The store's own counter would not
+/// do: it can go back after data loss, and also advances on unrelated changes.
 pub(crate) fn snapshot(mut instances: Vec<Instance>) -> Snapshot {
     instances.sort_by(|a, b| (a.created, &a.service.id).cmp(&(b.created, &b.service.id)));
     let index = digest(|hasher| {
@@ -21,7 +21,7 @@ pub(crate) fn snapshot(mut instances: Vec<Instance>) -> Snapshot {
     Snapshot { instances, index }
 }
 
-/// In the order of the alphabet, each once.
+/// Sorts and deduplicates names.
 pub(crate) fn names(names: impl IntoIterator<Item = Name>) -> Names {
     let mut names: Vec<Name> = names.into_iter().collect();
     names.sort();

@@ -1,4 +1,4 @@
-//! Records that lists leave out, because nothing in them can be read as an instance.
+//! Tracks records that lists omit because they cannot be parsed as instances.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,15 +11,15 @@ use crate::service::{Name, Snapshot};
 
 /// Maximum number of ids in a message.
 const NAMED: usize = 5;
-/// Maximum number of services for which this is kept.
+/// Maximum number of services tracked.
 const KEPT: usize = 10_000;
 
-/// By service: how many there are, and a message about them, which is logged once.
+/// Per service: the number of unreadable records, and a message about them, which is logged once.
 #[derive(Clone, Debug, Default)]
 pub(super) struct UnreadableRecords(Arc<Mutex<HashMap<Name, (usize, String)>>>);
 
 impl UnreadableRecords {
-    /// Sets the ids that the newest list of a name left out.
+    /// Sets the ids that the latest list of a name omitted.
     pub(super) fn set(&self, name: &Name, ids: &[String]) {
         let mut all = self.all();
         if ids.is_empty() {
@@ -39,7 +39,7 @@ impl UnreadableRecords {
         }
     }
 
-    /// The same lists of a name; what they leave out is forgotten when they end.
+    /// Wraps a name's watch so that dropping it clears the name's entry.
     pub(super) fn clear_on_drop(
         &self,
         name: &Name,
@@ -48,12 +48,12 @@ impl UnreadableRecords {
         Box::new(TrackedLists { lists, unreadable: self.clone(), name: name.clone() })
     }
 
-    /// The message about a name.
+    /// The message about a name's unreadable records, if it has any.
     pub(super) fn of(&self, name: &Name) -> Option<String> {
         self.all().get(name).map(|(_, what)| what.clone())
     }
 
-    /// How many there are in all.
+    /// Total number of unreadable records.
     pub(super) fn count(&self) -> usize {
         self.all().values().map(|(count, _)| count).sum()
     }

@@ -1,4 +1,4 @@
-//! One suite for every store: what a [`reception::backend::Backend`] has to do, on real servers and real files.
+//! Conformance suite that every [`reception::backend::Backend`] must pass, on real servers and real files.
 //!
 //! Records and candidates are driven by the small loops of `drive.rs`, not by the crate's own tasks.
 
@@ -11,7 +11,7 @@ mod lists;
 mod losses;
 mod stores;
 
-/// The same tests for a store, each with a server of its own.
+/// Instantiates the suite for a store. Each test gets its own server.
 macro_rules! suite {
     ($module:ident, $store:ty) => {
         mod $module {

@@ -1,4 +1,5 @@
-//! What is special to Consul, against a real one: services with checks, blocking queries, elections by session locks.
+//! Consul-specific tests against a real server: services with checks, blocking queries, elections by session
+//! locks.
 
 mod checks;
 mod elections;
@@ -14,7 +15,8 @@ use reception::{Attributes, Name, Options, Scope, Service};
 use testkit::ConsulServer;
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// Longer than any reaction, and far shorter than a third of [`ttl`]: anything earlier came from an event, not from a renewal.
+/// Longer than any reaction, but far shorter than a third of [`ttl`], so a result within it came from an
+/// event and not from a renewal.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn ttl(secs: u64) -> Options {

@@ -1,4 +1,5 @@
-//! What is special to etcd, against a real one: records on leases, watches from a revision, elections by creation.
+//! etcd-specific tests against a real server: records on leases, watches from a revision, elections by
+//! creation order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use tokio::time::timeout;
 use crate::term;
 
 const LIMIT: Duration = Duration::from_secs(20);
-/// Longer than any reaction, and far shorter than a third of [`ttl`]: anything earlier came from an event, not from a renewal.
+/// Longer than any reaction, but far shorter than a third of [`ttl`], so a result within it came from an
+/// event and not from a renewal.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn ttl(secs: u64) -> Options {
@@ -55,7 +57,7 @@ async fn records_have_the_legacy_format_and_other_keys_are_ignored() {
     assert_eq!(String::from_utf8(entry.value).unwrap(), value);
     assert_eq!(entry.create_revision.unsigned_abs(), stored.created);
     assert_ne!(entry.lease, 0);
-    // A record of the legacy library, and keys that are no records.
+    // A record of the legacy library, and keys that are not records.
     write(&etcd, "/p/web/a", r#"{"address":"h","port":1000,"attributes":null}"#).await;
     for (key, value) in
         [("/p/web/x", "nonsense"), ("/p/web/c/d", value), ("/p/webs/e", value), ("/q/other/f", value)]
@@ -104,7 +106,7 @@ async fn a_removed_record_is_reported_at_once_and_entered_anew_behind_the_others
     let third = record.enter().await.unwrap();
     assert!(third.created > second.created);
 
-    // The same id of another process, which does not inherit its place.
+    // Another process registers the same id, and does not inherit its position.
     let mut twin = dial(&server, &Options { ttl, ..Options::default() }).register(&web("b"));
     assert!(twin.enter().await.unwrap().created > third.created);
     assert_eq!(ids(&*backend).await, ["a", "b"]);
@@ -130,7 +132,7 @@ async fn a_watch_reports_each_change_and_goes_on_after_compaction() {
     assert_ne!(second.index, first.index);
     assert_eq!(timeout(EVENT_TIMEOUT, names.next()).await.expect("it is reported").unwrap().names.len(), 1);
 
-    // One that has read, and watches only after the revision that it read at is gone.
+    // This watch reads now, but opens its stream only after that revision is compacted.
     let mut late = backend.watch(&Name::new("web").unwrap());
     assert_eq!(late.next().await.unwrap(), second);
     for number in 0..5 {
@@ -182,7 +184,7 @@ async fn a_dead_link_is_noticed_by_a_watch_within_the_ttl_and_a_store_that_begin
         }
     });
     assert_eq!(healed.await.expect("it reads again").instances.len(), 1);
-    // Its revisions begin again from one.
+    // Revisions restart at 1.
     server.restart_empty().await;
     let etcd = client(&server);
     assert!(etcd.get(b"/p/web/a").await.unwrap().is_none());
@@ -214,7 +216,7 @@ async fn a_watch_does_not_read_again_after_an_event() {
         let list = timeout(EVENT_TIMEOUT, watch.next()).await.expect("it is reported").unwrap();
         assert_eq!(list.instances[0].service.port, number);
     }
-    // What is not a record, and what changes nothing, is no change.
+    // Neither an unreadable key nor an equivalent value counts as a change.
     write(&etcd, "/p/web/x", "nonsense").await;
     let value = r#"{"address":"h","port":19,"attributes":{}}"#;
     write(&etcd, "/p/web/a", value).await;
@@ -229,7 +231,7 @@ async fn a_watch_does_not_read_again_after_an_event() {
 async fn a_stream_that_died_in_silence_is_found_out_and_replaced() {
     let server = EtcdServer::start().await;
     let (dead, good) = (FaultLink::to(server.addr()), FaultLink::to(server.addr()));
-    // Time enough for one endpoint to be tried in vain.
+    // Long enough for one endpoint to time out.
     let options = Options { timeout: Duration::from_secs(4), ..ttl(4) };
     let url = format!("etcd://{},{}/p", dead.addr(), good.addr());
     let (reader, other) = (etcd::dial(&url, &options).unwrap(), dial(&server, &ttl(60)));
@@ -268,7 +270,7 @@ async fn of_several_endpoints_a_dead_one_costs_no_record() {
     let created = async || client.list_services(&Name::new("web").unwrap(), Scope::Passing).await;
     let before = created().await.unwrap();
     dead.blackhole();
-    // Several renewals are due; the record's own watch goes by the dead link or not.
+    // Several renewals fall due; the record's own watch may or may not use the dead link.
     tokio::time::sleep(Duration::from_secs(9)).await;
     assert_eq!(created().await.unwrap(), before, "the same record still stands");
 }

@@ -1,4 +1,4 @@
-//! Many lists of one client on etcd: one stream tells of all, and its silence is found out for all.
+//! Many lists on one etcd client share a watch stream, and all go stale when it falls silent.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ async fn read_until(watcher: &Watcher<Snapshot>, what: &str, ids: &[&str]) {
     .await;
 }
 
-/// What watches the server has now, by its own count.
+/// The number of watches that the server reports.
 async fn watches(server: &EtcdServer) -> Option<f64> {
     let metrics = http::get(server.addr(), "/metrics").await.text();
     let line = metrics.lines().find(|line| line.starts_with("etcd_debugging_mvcc_watcher_total "))?;
@@ -87,7 +87,7 @@ async fn a_list_is_read_while_the_names_cannot_be_and_shares_their_stream_after_
     let options = Options { timeout: Duration::from_secs(3), ..Options::default() };
     let reader = etcd::dial(&url, &options).unwrap();
     let writer = reception::dial(&url, Options::default()).unwrap();
-    // Nobody asks it yet, so its read is never done.
+    // It is not polled yet, so its read never completes.
     let mut names = reader.follow_names();
     let mut list = reader.watch(&Name::new("s1").unwrap());
     let mut count = async || tokio::time::timeout(LIMIT, list.next()).await.unwrap().unwrap().instances.len();
@@ -101,7 +101,7 @@ async fn a_list_is_read_while_the_names_cannot_be_and_shares_their_stream_after_
     assert_eq!(count().await, 1, "read anew, with what the other stream tells");
     let second = registered(&writer, service(1, "b")).await;
     assert_eq!(count().await, 2);
-    // That of the names, and one for the alarms of the writer's records.
+    // One for the names, and one for the alarms of the writer's records.
     eventually("the list's own to end", LIMIT, async || {
         (watches(&server).await? - 2.0).abs().lt(&0.1).then_some(())
     })

@@ -76,7 +76,7 @@ async fn when_a_server_is_unreachable_the_session_moves_to_one_that_is_named_now
     assert!(matches!(kept, Renewal::Kept(until) if until > stored.until), "{kept:?}");
     assert_eq!(list(&backend).await[0].created, stored.created, "the same session");
 
-    // Watches go on, and so does the alarm of the record.
+    // Watches keep working, and so does the record's alarm.
     let raw = raw(&server).await;
     zookeeper_harness::put_raw(&raw, "/web", "y", r#"{"address":"h","port":1}"#).await;
     eventually("the watch to go on", LIMIT, async || {
@@ -104,7 +104,7 @@ async fn last_known_servers_are_used_when_exhibitor_fails() {
     enter(&mut *presence).await;
     exhibitor.say(503, "");
     link.cut();
-    // Longer than the session: a new one has to be made.
+    // The outage outlasts the session, so a new one is needed.
     let theirs = dial(&server.url());
     eventually("the session to expire", LIMIT, async || list(&theirs).await.is_empty().then_some(())).await;
     eventually("Exhibitor's error", LIMIT, async || {

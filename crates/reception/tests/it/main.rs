@@ -1,4 +1,4 @@
-//! Every store in one suite, what only one of them does, and the decisions in a simulation.
+//! The conformance suite for all stores, store-specific tests, and a simulation of the state machine.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod conformance;

@@ -1,5 +1,5 @@
-//! The decisions of candidates under many faults: never two leaders at a time, tokens only grow, and somebody leads again soon
-//! after the last fault.
+//! Simulates the candidates' state machines under many faults: there are never two leaders, tokens only grow,
+//! and a leader is elected soon after the last fault.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use testkit::Rng;
 
 const TTL: Duration = Duration::from_secs(1);
 const RENEW_EVERY: Duration = Duration::from_millis(300);
-/// What a request may take before it is given up.
+/// Request timeout.
 const LIMIT: Duration = Duration::from_millis(150);
 const STEP: Duration = Duration::from_millis(5);
-/// How long the network can hold up a request, in milliseconds.
+/// Maximum network delay of a request, in milliseconds.
 const HELD_UP: u64 = 2_000;
 const CANDIDATES: usize = 3;
 
 #[derive(Clone, Copy)]
 struct Record {
     owner: u64,
-    /// Which of the owner's requests put it there.
+    /// The number of the owner's request that created it.
     number: u64,
     created: u64,
     ends: Boottime,
@@ -44,7 +44,7 @@ impl Store {
 
     fn take(&mut self, call: Call, now: Boottime) -> Answer {
         let Call { ask, sent, owner, created, number } = call;
-        // What comes late finds another state and does nothing.
+        // A request that was overtaken by a later one has no effect.
         let overtaken = self.queue.iter().any(|record| record.owner == owner && record.number > number);
         match ask {
             Ask::Enter if overtaken => failed(ask),
@@ -68,7 +68,7 @@ impl Store {
                 let ours = first.filter(|first| first.owner == owner && first.created == created);
                 Answer::Stood(Ok(ours.map_or(Standing::Waits, |first| Standing::Leads(first.created))))
             }
-            // No candidate's values change.
+            // A candidate's values never change.
             Ask::Update => failed(ask),
             Ask::Leave => {
                 self.queue.retain(|record| record.owner != owner);
@@ -89,7 +89,7 @@ struct Call {
     number: u64,
 }
 
-/// A request on its way.
+/// A request in flight.
 struct Under {
     call: Call,
     arrives: Option<Boottime>,
@@ -98,7 +98,7 @@ struct Under {
 }
 
 struct Candidate {
-    /// Another one for each process.
+    /// Unique for each process.
     owner: u64,
     machine: RegistrationMachine,
     created: u64,
@@ -131,7 +131,7 @@ struct World {
     now: Boottime,
     store: Store,
     candidates: Vec<Candidate>,
-    /// Requests that their sender abandoned, and that are still on their way.
+    /// Abandoned requests that are still in flight.
     late: Vec<(Boottime, Call)>,
     owners: u64,
     newest_token: u64,
@@ -174,7 +174,7 @@ impl World {
                 self.candidates[which].machine.resign(self.now, pause);
             }
             8 => self.candidates.iter_mut().for_each(|candidate| candidate.cut_until = until),
-            // Killed, and started again: what it sent may still arrive.
+            // Kill and restart it; requests that it sent may still arrive.
             _ => {
                 self.give_up(which);
                 self.candidates[which] = Candidate::new(self.owners, self.now);
@@ -270,7 +270,8 @@ impl World {
     fn check_leaders(&mut self) {
         let mut leaders = 0;
         for candidate in &mut self.candidates {
-            // A frozen one counts too: what it started goes on until its guard ends it, at the term's end.
+            // A frozen candidate counts too: its command keeps running until the guard kills it at the end of
+            // the term.
             let State::Leading { token, until } = candidate.machine.state(self.now) else {
                 candidate.term = None;
                 continue;
@@ -286,7 +287,7 @@ impl World {
         assert!(leaders <= 1, "{leaders} leaders at {:?}", self.now);
     }
 
-    /// Ends all faults, and tells how long it takes until somebody leads.
+    /// Ends all faults, and returns the time until a candidate leads.
     fn heal(&mut self) -> Duration {
         let healed = self.now;
         for candidate in &mut self.candidates {
@@ -337,12 +338,12 @@ fn never_two_leaders_and_soon_one_again() {
         seed += 1;
     }
     println!("{done} faults, {terms} terms, the slowest leader came {slowest:?} after the last fault");
-    // The last that a fault held up can put a dead record there, which lasts for its time.
+    // The last delayed request can create a dead record, which lasts for its ttl.
     assert!(slowest < Duration::from_millis(HELD_UP) + TTL + TTL, "{slowest:?}");
     assert!(terms > done / 20, "hardly anybody led: {terms} terms");
 }
 
-/// Enters, renews this many times, loses the record, and returns the pause until the next entry.
+/// Registers, renews `renewals` times, loses the record, and returns the pause before the next registration.
 fn pause_after_a_loss(
     machine: &mut RegistrationMachine,
     now: &mut Boottime,
@@ -410,7 +411,7 @@ fn changed_values_are_retried_without_delaying_renewals() {
         machine.answer(*now, 1.0, Answer::Updated(Err(cut())));
         assert_eq!(machine.trouble(), Some(&cut()));
         let failed = *now;
-        // The record is checked as soon, and its renewal makes the retries no faster.
+        // The record is checked after the same pause, and a successful renewal does not reset the back-off.
         let Step::Wait { until, .. } = machine.step(*now) else { panic!("{:?}", machine.step(*now)) };
         *now = until;
         assert_eq!(now.since(failed), pause);
@@ -423,7 +424,7 @@ fn changed_values_are_retried_without_delaying_renewals() {
     machine.answer(*now, 1.0, Answer::Updated(Ok(())));
     assert!(machine.is_current());
     assert_eq!(machine.step(*now), Step::Wait { until: *now + RENEW_EVERY, turns: false });
-    // One that is lost meanwhile comes back with them.
+    // A record that is lost in the meantime is recreated with the new values.
     machine.change(*now);
     machine.answer(*now, 1.0, Answer::Updated(Err(cut())));
     machine.answer(*now, 1.0, Answer::Renewed(Ok(Renewal::Lost("gone".to_owned()))));

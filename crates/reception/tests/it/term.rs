@@ -1,4 +1,4 @@
-//! What has to be true of every leader that loses its store.
+//! Shared checks for a leader that loses contact with its store.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,8 +13,9 @@ fn elector(kind: &str, at: SocketAddr, id: &str, options: &Options) -> Elector {
     client.elector(Service::new("job", "h", 1).unwrap().with_id(id).unwrap())
 }
 
-/// A leads over a link, B waits. The link goes silent; B leads within `limit`, after the end of A's term by A's own count. The link
-/// heals; A stands behind B, and leads again, with the largest token, when B goes.
+/// A leads through a link while B waits. The link goes silent; B must lead within `limit`, but only after A's
+/// term has ended by A's own clock. The link heals; A queues behind B, and leads again with the largest token
+/// once B leaves.
 pub(crate) async fn cut_off_and_healed(server: SocketAddr, kind: &str, options: Options, limit: Duration) {
     let link = FaultLink::to(server);
     let a = elector(kind, link.addr(), "a", &options);

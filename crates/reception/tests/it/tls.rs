@@ -1,4 +1,4 @@
-//! Stores behind TLS that ask for a certificate, through `dial`, as users have them.
+//! Stores that require TLS client certificates, reached through `dial` as users do.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -10,7 +10,8 @@ use tokio::time::timeout;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Registers, lists, watches and elects with a certificate; without one, or without the authority, every request fails.
+/// Registers, lists, watches and elects with a client certificate. Without one, or without the CA, every
+/// request fails.
 async fn everything_goes_through_tls(address: &str, pki: &Pki) {
     let [ca, certificate, key] =
         [&pki.authority, &pki.certificate, &pki.key].map(|path| path.to_str().unwrap().to_owned());

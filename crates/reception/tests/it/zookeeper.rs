@@ -36,7 +36,7 @@ async fn records_have_the_legacy_format() {
     assert_eq!((acl[0].scheme(), acl[0].id()), ("world", "anyone"));
     assert_eq!(raw.check_stat("/apps/prod/web").await.unwrap().unwrap().ephemeral_owner, 0);
 
-    // A record of the legacy library, and what is not a record.
+    // A record of the legacy library, and nodes that are not records.
     put_raw(&raw, "/apps/prod/web", "old", r#"{"address":"h","port":1000,"attributes":null}"#).await;
     put_raw(&raw, "/apps/prod/web", "odd", "no JSON").await;
     let other = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
@@ -58,7 +58,7 @@ async fn records_have_the_legacy_format() {
     presence.leave().await.unwrap();
     assert_eq!(ids(&list(&backend).await), ["old"]);
 
-    // As Curator's service discovery has them.
+    // Nodes in the format of Curator's service discovery.
     let id = "0f3b0e0a-9a0f-4d5b-8a54-0123456789ab";
     let value = format!(
         r#"{{"name":"shop","id":"{id}","address":"10.0.0.9","port":8080,"sslPort":null,"payload":null,"uriSpec":null}}"#
@@ -92,14 +92,14 @@ async fn a_watch_sees_every_change_once_the_name_is_there() {
     let first = read_until(&mut *lists, |list| ids(&list.instances) == ["a"]).await;
     read_until(&mut *names, |names| names.names == [name()]).await;
 
-    // Somebody else may write to a record; its owner does not.
+    // A write to the record by another client is seen too.
     let raw = raw(&server).await;
     let node = raw.list_children("/web").await.unwrap().remove(0);
     raw.set_data(&format!("/web/{node}"), br#"{"address":"moved","port":1}"#, None).await.unwrap();
     let second = read_until(&mut *lists, |list| list.instances[0].service.address == "moved").await;
     assert_ne!(first.index, second.index);
 
-    // A wait that is given up loses nothing.
+    // A cancelled wait loses nothing.
     assert!(tokio::time::timeout(Duration::from_millis(20), lists.next()).await.is_err());
     presence.leave().await.unwrap();
     let early = tokio::time::timeout(Duration::from_nanos(1), lists.next()).await;
@@ -108,7 +108,7 @@ async fn a_watch_sees_every_change_once_the_name_is_there() {
     }
     read_until(&mut *names, |names| names.names.is_empty()).await;
 
-    // Also when the name's own node was removed meanwhile.
+    // Watches also survive the removal of the name's own node.
     raw.delete("/web", None).await.unwrap();
     presence.enter().await.unwrap();
     read_until(&mut *lists, |list| ids(&list.instances) == ["a"]).await;
@@ -159,7 +159,7 @@ async fn a_change_costs_the_same_however_long_the_list_is() {
         }
         costs.push(server.requests().await - start);
     }
-    // One to put it; sync, children and the new one's value for the watch; and pings.
+    // Per change: one request to create it; sync, children and the new value for the watch; plus pings.
     assert!(costs[0] < 80 && costs[1] < 80, "{costs:?}");
 }
 
@@ -198,7 +198,7 @@ async fn a_record_outlives_a_restart_of_the_server_and_watches_go_on() {
     server.process().kill9();
     eventually("an error", LIMIT, async || presence.renew().await.err()).await;
     eventually("the watch to notice", LIMIT, async || lists.next().await.err()).await;
-    // As long again as the outage, and more, is what the client would wait by itself.
+    // With its default back-off, the client would wait at least as long again after this outage.
     tokio::time::sleep(Duration::from_secs(13)).await;
     server.restart().await;
     let soon = Duration::from_secs(10);
@@ -213,7 +213,7 @@ async fn a_record_outlives_a_restart_of_the_server_and_watches_go_on() {
         (ids(&lists.next().await.ok()?.instances) == ["a", "b"]).then_some(())
     })
     .await;
-    // The last change may have been seen by the reading after the restart. This one is seen by the watch alone.
+    // The read after the restart may have picked up the last change. Only the watch can see this one.
     put_raw(&raw, "/web", "c", value).await;
     read_until(&mut *lists, |list| ids(&list.instances) == ["a", "b", "c"]).await;
 }
@@ -226,7 +226,7 @@ async fn a_server_that_lost_its_data_gets_the_record_anew() {
     enter(&mut *presence).await;
     let mut lists = backend.watch(&name());
     read_until(&mut *lists, |list| list.instances.len() == 1).await;
-    // It refuses clients that have seen newer data, until the session is given up.
+    // The server refuses clients that have seen newer data, until they abandon their session.
     server.restart_empty().await;
     let lost = eventually("the loss to be reported", LIMIT, async || presence.renew().await.ok()).await;
     assert!(matches!(lost, Renewal::Lost(_)), "{lost:?}");
@@ -277,7 +277,7 @@ async fn an_instance_whose_session_was_given_up_is_never_missed() {
     let backend = dial_for(&format!("zk://{}", link.addr()), Duration::from_secs(10));
     let mut presence = backend.register(&service("a"));
     let before = enter(&mut *presence).await;
-    // Long enough that the client gives the session up; a server restarts the session's time when it starts.
+    // Long enough for the client to abandon the session. A restarted server resets the session's timeout.
     server.process().kill9();
     tokio::time::sleep(Duration::from_secs(15)).await;
     server.restart().await;
@@ -315,7 +315,7 @@ async fn an_entry_without_an_answer_is_found_again_and_not_doubled() {
     list(&ours).await;
     for round in 1..=5 {
         let mut presence = ours.register(&service(&format!("r{round}")));
-        // The request is on its way, but its sender does not wait for the answer.
+        // The request is sent, but the caller does not wait for the response.
         link.delay(Duration::from_millis(60));
         let given_up = tokio::time::timeout(Duration::from_millis(40), presence.enter()).await;
         assert!(given_up.is_err());
@@ -329,7 +329,7 @@ async fn an_entry_without_an_answer_is_found_again_and_not_doubled() {
         presence.leave().await.unwrap();
         assert!(raw.list_children("/web").await.unwrap().is_empty());
     }
-    // Given up and never entered again: leaving removes it.
+    // If a registration is cancelled and never retried, leaving removes its node.
     let mut presence = ours.register(&service("x"));
     link.delay(Duration::from_millis(60));
     assert!(tokio::time::timeout(Duration::from_millis(40), presence.enter()).await.is_err());
@@ -366,7 +366,7 @@ async fn a_dropped_record_ends_but_not_before_the_instant_that_its_owner_relies_
     eventually("the record to end", LIMIT, async || list(&theirs).await.is_empty().then_some(())).await;
     assert!(Boottime::now() >= stored.until);
 
-    // Where no runtime is left to do it, the server's clock ends it.
+    // Without a runtime to remove the record, it expires on the server.
     let url = server.url();
     let elsewhere = std::thread::spawn(move || {
         let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -460,7 +460,7 @@ async fn one_server_without_the_others_renews_no_candidate() {
     enter(&mut *candidate).await;
     let kept = eventually("a renewal", LIMIT, async || candidate.renew().await.ok()).await;
     assert!(matches!(kept, Renewal::Kept(_)), "{kept:?}");
-    // It does not know yet that it leads nobody, and answers `sync` and reads.
+    // The server does not know yet that it has lost its followers, and still answers `sync` and reads.
     for (number, server) in servers.iter_mut().enumerate() {
         if number != leads {
             server.process().sigstop();

@@ -28,7 +28,7 @@ fn leader(candidates: &[Candidate]) -> Option<(usize, u64)> {
             _ => None,
         })
         .collect();
-    // They were read one after the other: a term may have ended since.
+    // The states were read one by one, so a term may have ended since.
     let now = Boottime::now();
     leading.retain(|(_, _, until)| *until > now);
     assert!(leading.len() < 2, "two lead: {leading:?}");
@@ -38,7 +38,8 @@ fn leader(candidates: &[Candidate]) -> Option<(usize, u64)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_cut_off_steps_down_before_the_next_one_leads() {
     let server = ZooKeeperServer::with_tick(FAST).await;
-    // Short, because each round waits for its end; a candidate that loses it on a busy machine enters the queue again.
+    // A short session, because each round waits for it to expire. A candidate that loses it on a busy machine
+    // rejoins the queue.
     let options = Options { ttl: Duration::from_millis(1500), timeout: Duration::from_secs(2), ..options() };
     let candidates: Vec<_> = ["a", "b", "c"].iter().map(|id| stand(&server, id, &options)).collect();
     let (mut leads_now, mut token) = eventually("a first leader", LIMIT, async || leader(&candidates)).await;

@@ -1,4 +1,4 @@
-//! What the tests on ZooKeeper have in common.
+//! Helpers shared by the ZooKeeper tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +10,14 @@ use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 /// A tick for short sessions.
 pub(crate) const FAST: Duration = Duration::from_millis(300);
-/// For what should happen within a few sessions.
+/// Timeout for events that should happen within a few session timeouts.
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
-/// A session whose end is waited for. The client gives its link up after two fifths of that without a word.
+/// Session timeout for tests that wait for expiry. The client drops a connection that is silent for two
+/// fifths of it.
 pub(crate) const SHORT: Duration = Duration::from_secs(3);
 
-/// For sessions that no pause of a busy machine ends.
+/// Options whose sessions outlast any stall of a busy machine.
 pub(crate) fn options() -> Options {
     Options { ttl: Duration::from_secs(10), timeout: Duration::from_secs(10), ..Options::default() }
 }
@@ -45,7 +46,7 @@ pub(crate) fn ids(instances: &[Instance]) -> Vec<&str> {
     instances.iter().map(|instance| instance.service.id.as_str()).collect()
 }
 
-/// A client of no house.
+/// A plain ZooKeeper client that bypasses this crate.
 pub(crate) async fn raw(server: &ZooKeeperServer) -> Client {
     let connector = Client::connector().with_session_timeout(Duration::from_secs(30));
     connector.connect(&server.addr().to_string()).await.unwrap()
@@ -62,12 +63,12 @@ pub(crate) async fn put_raw(client: &Client, parent: &str, id: &str, value: &str
     client.create(&stem, value.as_bytes(), &ephemeral).await.unwrap();
 }
 
-/// Enters, again when the link was lost.
+/// Registers, retrying after connection losses.
 pub(crate) async fn enter(presence: &mut dyn Presence) -> StoredRecord {
     eventually("the entry", LIMIT, async || presence.enter().await.ok()).await
 }
 
-/// Reads on until it is as expected, also when the link was lost.
+/// Reads until the value is as expected, retrying after connection losses.
 pub(crate) async fn read_until<T>(source: &mut dyn Source<T>, is_expected: impl Fn(&T) -> bool) -> T {
     eventually("the expected list", LIMIT, async || source.next().await.ok().filter(|read| is_expected(read)))
         .await

@@ -1,4 +1,4 @@
-//! Watches a value by a series of Consul's blocking queries.
+//! Watches a value with a series of Consul blocking queries.
 
 use std::sync::Arc;
 
@@ -11,10 +11,11 @@ use super::query_limits::QuerySeries;
 use crate::backend::{BackendFuture, Source};
 use crate::error::Error;
 
-/// A pending answer: its index and its value.
+/// A query in flight; resolves to its index and value.
 type QueryFuture<T> = BackendFuture<'static, Result<(u64, T), Error>>;
 
-/// A series of blocking queries. A pending one goes on when its waiter is dropped: the server would keep it anyway.
+/// A series of blocking queries. A query in flight survives when its caller is dropped: the server would keep
+/// it open anyway.
 pub(super) struct BlockingQuery<T> {
     store: Arc<Store>,
     ask: Box<dyn Fn(Query) -> QueryFuture<T> + Send>,
@@ -30,7 +31,7 @@ impl<T: Send + 'static> BlockingQuery<T> {
         Self { store, ask: Box::new(ask), cursor, waiting: None, series, answered: None }
     }
 
-    /// The next answer, and whether anything may be new in it. After an error the series restarts. Cancel safe.
+    /// The next response, and whether its value may have changed. An error restarts the series. Cancel safe.
     pub(super) async fn answer(&mut self) -> Result<(IndexChange, T), Error> {
         let waiting = self.waiting.get_or_insert_with(|| {
             let (pause, query) =
@@ -59,14 +60,15 @@ impl<T: Send + 'static> BlockingQuery<T> {
         }
     }
 
-    /// The next query waits for what comes after this index, unless one is under way, which began earlier.
+    /// Makes the next query wait for changes after this index. No effect if an earlier query is still in
+    /// flight.
     pub(super) fn after(&mut self, index: u64) {
         if self.waiting.is_none() {
             self.cursor = self.cursor.after(index);
         }
     }
 
-    /// The next query is answered at once.
+    /// Makes the next query return immediately.
     pub(super) fn restart(&mut self) {
         self.waiting = None;
         self.cursor = self.store.cursor();
@@ -75,7 +77,7 @@ impl<T: Send + 'static> BlockingQuery<T> {
 
 impl<T: Send + 'static> Source<T> for BlockingQuery<T> {
     fn next(&mut self) -> BackendFuture<'_, Result<T, Error>> {
-        // Also an answer without a change: it confirms the value.
+        // Return unchanged responses too: they confirm the value.
         Box::pin(async move { self.answer().await.map(|(_, value)| value) })
     }
 

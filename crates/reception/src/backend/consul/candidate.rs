@@ -1,4 +1,4 @@
-//! Elections: the candidate whose session holds the lock on one key leads.
+//! Leader election in Consul: the candidate whose session holds the lock on the leader key leads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,8 @@ use crate::error::Error;
 use crate::record;
 use crate::service::{Name, Service};
 
-/// Interval between attempts to take a free lock that was refused. The lock delay is set by the process that made the old session; ours is a guess.
+/// Minimum and maximum interval between attempts to take a free lock that Consul refused. The process that
+/// created the old session chose the lock delay, so our own setting is only an estimate.
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 
 #[derive(Deserialize)]
@@ -57,12 +58,12 @@ pub(super) struct Candidate {
     service: Service,
     key: String,
     session: Option<String>,
-    /// While it is known to hold the lock: the key's index when it was acquired.
+    /// The key's modify index when the lock was acquired; `None` unless this candidate is known to hold it.
     token: Option<u64>,
     watch: BlockingQuery<Option<Entry>>,
-    /// Since when a free lock is refused.
+    /// When Consul first refused the lock although it was free.
     refused: Option<Instant>,
-    /// When to ask for it again.
+    /// When to try the lock again.
     retry: Option<Instant>,
 }
 
@@ -94,7 +95,7 @@ impl Candidate {
         serde_json::to_vec(&self.service).expect("strings and a number are always JSON")
     }
 
-    /// Asks for the lock, which was free a moment ago.
+    /// Tries to acquire the lock, which was free a moment ago.
     async fn acquire(&mut self, session: String) -> Result<Standing, Error> {
         let lock = [Change::Lock { key: self.key.clone(), value: self.value(), session }];
         let made = self.store.ask(async |consul: Consul| consul.change(&lock).await).await?;
@@ -194,7 +195,8 @@ impl Presence for Candidate {
         Box::pin(async move {
             if let Some(session) = self.session.clone() {
                 let (store, value) = (self.store.clone(), self.value());
-                // First: if a session ends while it holds the lock, all candidates have to wait for the lock delay.
+                // Release the lock first: if a session ends while holding it, all candidates wait out the
+                // lock delay.
                 let release =
                     async |consul: Consul| consul.kv_put(&self.key, value, Put::Release(&session)).await;
                 store.ask(release).await?;
@@ -215,13 +217,13 @@ impl Candidacy for Candidate {
             self.retry = None;
             let modified = entry.as_ref().map_or(0, |entry| entry.modify_index);
             match entry.and_then(|entry| entry.session) {
-                // It may have got it by a request whose answer was lost.
+                // We may have acquired it with a request whose response was lost.
                 Some(holder) if holder == session => Ok(Standing::Leads(*self.token.get_or_insert(modified))),
                 Some(_) => {
                     (self.token, self.refused) = (None, None);
                     Ok(Standing::Waits)
                 }
-                // That term is over; the next one begins with another query.
+                // Our term has ended; the next one starts with a new query.
                 None if self.token.take().is_some() => {
                     self.watch.restart();
                     Ok(Standing::Waits)

@@ -1,4 +1,4 @@
-//! The health server that Consul's agent queries, as the legacy library ran it.
+//! HTTP server for the health checks of Consul's agent, compatible with the legacy library.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -18,16 +18,16 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
 
 const PATH: &str = "/health";
-/// The answer of the legacy library.
+/// The legacy library's response body.
 const ALIVE: &str = r#"{"alive": true}"#;
-/// Connections at a time; agents make one each.
+/// Maximum number of concurrent connections; each agent opens one.
 const CONNECTIONS: usize = 64;
-/// For a request's head, and between two requests on a connection.
+/// Timeout for reading a request head, and for idling between requests.
 const IDLE: Duration = Duration::from_secs(30);
-/// Pause after a connection could not be accepted, mostly because of too many open files.
+/// Delay after a failed `accept`, usually caused by too many open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// It answers until this is dropped.
+/// Serves health checks until dropped.
 #[derive(Debug)]
 pub(super) struct HealthServer {
     url: String,
@@ -36,7 +36,7 @@ pub(super) struct HealthServer {
 }
 
 impl HealthServer {
-    /// Listens; others reach it by this host.
+    /// Starts listening. `host` is the name or address advertised to the agent.
     pub(super) async fn start(listen: SocketAddr, host: &str) -> std::io::Result<Self> {
         let listener = TcpListener::bind(listen).await?;
         let port = listener.local_addr()?.port();
@@ -67,7 +67,7 @@ impl Drop for HealthServer {
 
 async fn accept(listener: TcpListener, probed: Arc<AtomicU64>) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS));
-    // Dropped with this task, and the connections with it.
+    // Aborting this task drops the set, which closes the connections.
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
@@ -97,7 +97,7 @@ async fn serve(stream: TcpStream, from: SocketAddr, probed: Arc<AtomicU64>) {
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE)
         .serve_connection(TokioIo::new(stream), answer);
-    // An error concerns only the agent.
+    // A connection error only matters to the agent.
     let _ = connection.await;
 }
 

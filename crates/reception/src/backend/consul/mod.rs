@@ -1,10 +1,11 @@
-//! Services of a Consul agent, lists by health, elections by session locks. `docs/design/reception.md` has the guarantees.
+//! Consul backend: instances are agent services, lists come from the health API, and elections use session
+//! locks. See `docs/design/reception.md` for the guarantees.
 //!
 //! | what | where |
 //! | --- | --- |
-//! | a record | a service of the agent: id, name, address, port; its first tag is its attributes as JSON, unless another tool registered it |
+//! | a record | an agent service: id, name, address, port; its first tag is its attributes as JSON, unless another tool registered it |
 //! | its check | `service:ID` |
-//! | who leads | the key `[PREFIX/]service/NAME/leader`, locked by the leader's session; its value is the candidate as JSON |
+//! | the leader | the key `[PREFIX/]service/NAME/leader`, locked by the leader's session; its value is the candidate as JSON |
 
 mod blocking_query;
 mod candidate;
@@ -37,8 +38,8 @@ use crate::error::Error;
 use crate::options::{ConsulCheck, Options};
 use crate::service::{Name, Scope, Service, Snapshot};
 
-/// Requests about records and elections at a time. With those of lists they leave some of the 200 connections that an
-/// address may have to other programs.
+/// Maximum number of concurrent requests for records and elections. Consul allows 200 connections per
+/// address; together with the limits for lists, this leaves some for other programs.
 const AT_ONCE: usize = 32;
 /// The shortest TTL that Consul accepts for a session.
 const SHORTEST_TTL: Duration = Duration::from_secs(10);
@@ -46,16 +47,16 @@ const SHORTEST_TTL: Duration = Duration::from_secs(10);
 const LONGEST_TTL: Duration = Duration::from_hours(24);
 /// The longest lock delay that Consul accepts.
 const LONGEST_LOCK_DELAY: Duration = Duration::from_secs(60);
-/// How long one blocking query waits for a change, at least and at most. A server keeps an abandoned one for that long, and counts
-/// it as one of the 200 connections that an address may have.
+/// Minimum and maximum wait time of a blocking query. The server keeps an abandoned query open for that long,
+/// and counts it against the limit of 200 connections per address.
 const WAITS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
-/// How long a change of the agent's records takes to be seen in lists, at most, while all is well.
+/// Longest time for a change at the agent to appear in lists, in normal operation.
 const SPREAD: Duration = Duration::from_millis(500);
 
-/// Opens Consul's agent at this address; nothing is connected yet.
+/// Creates a backend for the Consul agent at this URL. Does not connect yet.
 ///
 /// # Errors
-/// [`Error::Url`], and [`Error::IllegalHost`] for a health server that nobody could reach.
+/// [`Error::Url`], or [`Error::IllegalHost`] if the health server's advertised host is invalid.
 pub fn dial(url: &str, options: &Options) -> Result<Arc<dyn Backend>, Error> {
     let mut parsed =
         ConsulUrl::parse(url, "").map_err(|error| Error::Url { url: error.url, what: error.what })?;
@@ -86,17 +87,17 @@ pub fn dial(url: &str, options: &Options) -> Result<Arc<dyn Backend>, Error> {
 
 struct ConsulBackend(Arc<Store>);
 
-/// State that all records, candidates and watches of one address share.
+/// State shared by all records, candidates and watches of one store URL.
 struct Store {
     connections: Connections<Consul>,
     url: ConsulUrl,
     options: Options,
-    /// One for all records, as its port is one.
+    /// Shared by all records, because it has a single port.
     health: OnceCell<HealthServer>,
     /// Limits the queries of watches.
     query_limits: QueryLimits,
     unreadable: UnreadableRecords,
-    /// The token may see none of the names that there are.
+    /// Services exist, but the ACL token may not see any of them.
     blind: AtomicBool,
 }
 
@@ -232,7 +233,7 @@ impl Store {
         self.url.to_string()
     }
 
-    /// An error where the address is good for reading only.
+    /// Fails if the store URL is read-only.
     fn writable(&self) -> Result<(), Error> {
         match read_only(&self.url) {
             None => Ok(()),
@@ -252,13 +253,13 @@ impl Store {
         list
     }
 
-    /// A request that is answered at once.
+    /// Sends a non-blocking request.
     async fn ask<T>(&self, request: impl AsyncFnOnce(Consul) -> Result<T, ConsulError>) -> Result<T, Error> {
         let result = self.connections.ask(request, is_silent).await;
         result.map_err(|error| self.failed(error))
     }
 
-    /// A reply that shows the newest state, or an error: a stale one must not be used, least of all an empty list.
+    /// Turns a stale reply into an error. Stale data must never be used, least of all an empty list.
     fn fresh<T>(&self, reply: Reply<T>) -> Result<Reply<T>, Error> {
         if !reply.is_stale() {
             return Ok(reply);
@@ -279,17 +280,18 @@ impl Store {
             }
             ConsulError::Config(what) => Error::Url { url: backend, what },
             ConsulError::Name(_) => Error::Illegal(error.to_string()),
-            // Among them a server without a leader, which says so by a 500.
+            // Includes a server without a leader, which returns 500.
             ConsulError::NoAnswer { .. } | ConsulError::Refused { .. } => {
                 Error::Disconnected { backend, what: error.to_string() }
             }
         }
     }
 
-    /// A series of blocking queries. A dead connection is noticed within the ttl, if that is longer than the time-out.
+    /// The cursor for a series of blocking queries. A dead connection is detected within the ttl, provided
+    /// the ttl exceeds the timeout.
     fn cursor(&self) -> Cursor {
         let Options { ttl, timeout, .. } = &self.options;
-        // The server adds up to a sixteenth.
+        // The server adds up to 1/16 as jitter.
         let wait = ttl.saturating_sub(*timeout) * 15 / 16;
         Cursor::new(wait.clamp(WAITS.0, WAITS.1)).consistency(Consistency::Consistent)
     }

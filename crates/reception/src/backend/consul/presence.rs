@@ -1,4 +1,4 @@
-//! A record: a service of the agent, with a check.
+//! Registration in Consul: an agent service with a health check.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use crate::service::Service;
 
 /// Without a health check for this long, [`Error::NoHealthCheck`] is returned, as in the legacy library.
 const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Key in the service's metadata: a random mark of the process that registered it last.
+/// Metadata key with a random id of the process that last registered the service.
 const OWNER: &str = "muster-owner";
 
 pub(super) struct ConsulRecord {
     store: Arc<Store>,
     service: Service,
     owner: String,
-    /// When its health server began to wait for the agent.
+    /// When the health server began waiting for the agent's checks.
     entered: Boottime,
 }
 
@@ -33,7 +33,7 @@ impl ConsulRecord {
         Self { store, service: service.clone(), owner, entered: Boottime::now() }
     }
 
-    /// As in the legacy library, and in Consul itself.
+    /// The check id that both the legacy library and Consul itself use.
     fn check_id(&self) -> String {
         format!("service:{}", self.service.id)
     }
@@ -48,13 +48,13 @@ impl ConsulRecord {
         started.map(Some).map_err(failed)
     }
 
-    /// What the agent has under the id.
+    /// The service that the agent has under our id, if any.
     async fn found(&self) -> Result<Option<agent::Registered>, Error> {
         let id = self.service.id.as_str();
         self.store.ask(async |consul: Consul| consul.agent_service(id).await).await
     }
 
-    /// Registers the record with its present values, and returns when that was.
+    /// Registers the record with its current values, and returns the time of registration.
     async fn put(&self) -> Result<Boottime, Error> {
         let body = self.body(self.health().await?);
         self.store.ask(async |consul: Consul| consul.register_service(&body).await).await?;
@@ -67,7 +67,7 @@ impl ConsulRecord {
         Ok(reported)
     }
 
-    /// Whether the agent has the present values.
+    /// Whether the agent has the current values.
     fn is_current(&self, found: &agent::Registered) -> bool {
         let Service { address, port, .. } = &self.service;
         (&found.address, &found.port) == (address, port)
@@ -78,7 +78,8 @@ impl ConsulRecord {
         found.meta.get(OWNER) == Some(&self.owner)
     }
 
-    /// An agent has an id only once, whatever the name: without this check, two records would silently replace each other.
+    /// Ids are unique per agent, across service names. Without this check, two records would silently replace
+    /// each other.
     async fn id_is_free(&self) -> Result<(), Error> {
         let (id, name) = (self.service.id.as_str(), self.service.name.as_str());
         let Some(other) = self.found().await?.filter(|found| found.name != name) else { return Ok(()) };
@@ -95,7 +96,7 @@ impl ConsulRecord {
             interval: options.consul.check_interval,
             timeout: options.consul.check_timeout,
         };
-        // Whether anything answers at a URL that is not ours is unknown. The agent keeps the status of a check that it has.
+        // We do not know whether an external URL responds. The agent keeps the status of an existing check.
         let status =
             if let ConsulCheck::Http(_) = &options.consul.check { Status::Critical } else { Status::Passing };
         let probe = match (&options.consul.check, health) {
@@ -127,12 +128,13 @@ impl ConsulRecord {
         self.store.ask(async |consul: Consul| consul.check_update(&id, Status::Passing, "").await).await
     }
 
-    /// When it counts as dead at the earliest; `reported` is when it was last reported healthy. An error when the agent does not query the health server.
+    /// The earliest time at which the instance may be considered dead; `reported` is when it was last
+    /// reported healthy. Fails if the agent does not query the health server.
     fn until(&self, reported: Boottime) -> Result<Boottime, Error> {
         let options = &self.store.options;
         let health = match &options.consul.check {
             ConsulCheck::Ttl => return Ok(reported + options.ttl),
-            // The agent queries another server: no renewal is possible here.
+            // The agent checks an external URL, so there is nothing to renew.
             ConsulCheck::Http(_) => return Ok(Boottime::NEVER),
             ConsulCheck::Own { .. } => self.store.health.get(),
         };
@@ -167,7 +169,7 @@ impl ConsulRecord {
                 }
             }
         };
-        // Within the time that the whole entry has.
+        // Stay within the timeout of the whole registration.
         let within = store.options.timeout / 2;
         tokio::time::timeout(within, looks).await.map_err(|_| Error::Disconnected {
             backend: store.address(),
@@ -196,7 +198,7 @@ impl Presence for ConsulRecord {
             if found.as_ref().is_some_and(|found| !self.owns(found)) {
                 return Ok(Renewal::Lost(format!("another process registered as {id} with this agent")));
             }
-            // A delayed older update may have overwritten them: the agent does not order requests.
+            // A delayed older update may have overwritten the values: the agent does not order requests.
             if found.as_ref().is_some_and(|found| !self.is_current(found)) {
                 self.put().await?;
             }
@@ -213,19 +215,19 @@ impl Presence for ConsulRecord {
     }
 
     fn alarm(&mut self) -> BackendFuture<'_, ()> {
-        // The agent reports no lost services.
+        // The agent sends no notification when it loses a service.
         Box::pin(std::future::pending())
     }
 
     fn leave(&mut self) -> BackendFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            // A record that another process registered in its place stays.
+            // If another process has taken over the id, leave its record alone.
             if !self.found().await?.is_some_and(|found| self.owns(&found)) {
                 return Ok(());
             }
             let id = self.service.id.as_str();
             self.store.ask(async |consul: Consul| consul.deregister_service(id).await).await?;
-            // The agent will forward it to its servers, so a time-out here is no failure.
+            // The agent will sync the removal to its servers, so a timeout here is not a failure.
             let _ = self.shown(false).await;
             Ok(())
         })

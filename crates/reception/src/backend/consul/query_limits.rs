@@ -1,5 +1,6 @@
-//! Limits the queries at one agent. An agent gives an address 200 connections (`http_max_conns_per_client`), which all programs of a host
-//! share, and each query that waits for a change has one. So where many lists are watched, they take turns.
+//! Limits concurrent queries to one agent. An agent allows 200 connections per address
+//! (`http_max_conns_per_client`), shared by all programs on the host, and each blocking query holds one. When
+//! many lists are watched, their queries take turns.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,21 +8,21 @@ use std::time::Duration;
 use consul_client::Query;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Maximum number of queries that wait for a change. With 100, other programs on the host are sometimes refused.
+/// Maximum number of concurrent blocking queries. At 100, other programs on the host are sometimes refused.
 const WAITING: usize = 64;
-/// Maximum number of queries of watches that are answered at once; after an outage, all of them are.
+/// Maximum number of concurrent non-blocking queries by watches. After an outage, every watch sends one.
 const AT_ONCE: usize = 32;
-/// Time in which every list is queried once.
+/// Every list is queried at least once in this period.
 const ROUND: Duration = Duration::from_secs(5);
 
 pub(super) struct QueryLimits {
     waiting: Semaphore,
     at_once: Semaphore,
-    /// Held by each series of queries.
+    /// Each series of queries holds a clone, so the reference count gives their number.
     series: Arc<()>,
 }
 
-/// One series of queries, which counts as long as it is held.
+/// One series of queries, counted until it is dropped.
 pub(super) struct QuerySeries(Arc<()>);
 
 impl QueryLimits {
@@ -33,10 +34,10 @@ impl QueryLimits {
         QuerySeries(self.series.clone())
     }
 
-    /// Waits for a permit for such a query. It has to be held until the answer is there.
+    /// Waits for a permit for a blocking (`waits`) or non-blocking query. Hold it until the response arrives.
     pub(super) async fn acquire(&self, waits: bool) -> Option<SemaphorePermit<'_>> {
         let permits = if waits { &self.waiting } else { &self.at_once };
-        // None is for a closed one, which these never are.
+        // The semaphores are never closed, so this is never `None`.
         permits.acquire().await.ok()
     }
 }
@@ -52,7 +53,7 @@ impl QuerySeries {
     }
 }
 
-/// How long one query may wait, by the number of series.
+/// How long one query may block, given the number of series.
 fn longest_wait(series: usize, wait: Duration) -> Duration {
     match series.div_ceil(WAITING) {
         0 | 1 => wait,

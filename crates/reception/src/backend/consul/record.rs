@@ -1,4 +1,4 @@
-//! Services of Consul as instances: records in the legacy format, and what other tools register.
+//! Converts Consul services to instances, both in the legacy format and as other tools register them.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,9 @@ use crate::backend::{Names, indexed_list};
 use crate::record;
 use crate::service::{Attributes, Instance, Name, Service, Snapshot};
 
-/// The attribute with the tags of a service that another tool registered.
+/// Attribute that holds the tags of a service registered by another tool.
 const TAGS: &str = "tags";
-/// The attribute with the agent that it is registered with: by default, other tools give it the same id on every host.
+/// Attribute that holds such a service's Consul node: by default, other tools use the same id on every host.
 const NODE: &str = "node";
 
 /// The only tag: the attributes as JSON.
@@ -18,13 +18,14 @@ pub(super) fn tag(service: &Service) -> String {
     serde_json::to_string(&service.attributes).expect("strings are always JSON")
 }
 
-/// As the legacy library reads it: a JSON object of strings, or `null` for no attributes. None for any other tag.
+/// Parses a tag as the legacy library does: a JSON object of strings, or `null` for no attributes. `None` for
+/// any other tag.
 fn attributes(tag: &str) -> Option<Attributes> {
     serde_json::from_str::<Option<Attributes>>(tag).ok().map(Option::unwrap_or_default)
 }
 
-/// The instances of a name, and the ids of invalid ones. A service whose first tag holds no attributes was registered by
-/// another tool: its metadata are its attributes, and so are its tags, separated by commas, and its node.
+/// The instances of a name, and the ids of invalid ones. A service whose first tag holds no attributes was
+/// registered by another tool; its attributes are then its metadata, its comma-separated tags and its node.
 pub(super) fn snapshot(name: &Name, found: Vec<health::Instance>) -> (Snapshot, Vec<String>) {
     let (mut instances, mut left_out) = (Vec::new(), Vec::new());
     for health::Instance { id, address, port, tags, meta, node, created, .. } in found {
@@ -41,7 +42,7 @@ pub(super) fn snapshot(name: &Name, found: Vec<health::Instance>) -> (Snapshot, 
     (indexed_list::snapshot(instances), left_out)
 }
 
-/// Whether this is the registered service; without an address of its own, a service has that of its node.
+/// Whether `found` matches the registered service. A service without an address inherits its node's.
 pub(super) fn shows(found: &health::Instance, service: &Service) -> bool {
     found.id == service.id
         && found.port == i64::from(service.port)
@@ -49,8 +50,8 @@ pub(super) fn shows(found: &health::Instance, service: &Service) -> bool {
         && found.tags.first() == Some(&tag(service))
 }
 
-/// Leaves out names that cannot be queried here, such as those with a slash, and the service as which Consul's servers register
-/// themselves.
+/// Omits names that we cannot query, such as those with a slash, and the `consul` service that Consul's
+/// servers register for themselves.
 pub(super) fn names(services: BTreeMap<String, Vec<String>>) -> Names {
     let own =
         |name: &str, tags: &[String]| name == "consul" && !tags.iter().any(|tag| attributes(tag).is_some());

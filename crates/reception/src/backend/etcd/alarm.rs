@@ -1,4 +1,4 @@
-//! Reports the loss of records, by one stream for all of them: a server allows few streams per address.
+//! Detects lost records. All records share one watch stream, because a server allows few streams per address.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,10 +9,10 @@ use tokio::sync::Notify;
 
 use super::Store;
 
-/// Time between the end of a broken stream and the next one.
+/// Delay before reopening a broken stream.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
-/// The keys that are listened for.
+/// The watched keys.
 #[derive(Default)]
 pub(super) struct Alarms {
     set: Mutex<WatchedKeys>,
@@ -22,7 +22,7 @@ pub(super) struct Alarms {
 #[derive(Default)]
 struct WatchedKeys {
     keys: BTreeMap<Vec<u8>, WatchedKey>,
-    /// Whether a task listens for them.
+    /// Whether the watch task is running.
     followed: bool,
     last: u64,
 }
@@ -30,7 +30,7 @@ struct WatchedKeys {
 struct WatchedKey {
     number: u64,
     lease: LeaseId,
-    /// The revision at which it was written; events of earlier ones are ignored.
+    /// The revision at which the key was written; earlier events are ignored.
     written: i64,
     notify: Arc<Notify>,
 }
@@ -81,7 +81,7 @@ impl Alarms {
         self.set.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether there is still something to listen for; if not, the next alarm starts over.
+    /// Whether any keys are still watched. If not, the next alarm starts a new task.
     fn goes_on(&self) -> bool {
         let mut set = self.lock();
         set.followed = !set.keys.is_empty();
@@ -103,7 +103,7 @@ impl Alarms {
     }
 }
 
-/// Listens for as long as there are alarms. Events that are missed between two streams are found by the next renewal.
+/// Watches as long as there are alarms. The next renewal catches any event missed between two streams.
 async fn follow(store: Arc<Store>, mut from: i64) {
     loop {
         listen(&store, from).await;

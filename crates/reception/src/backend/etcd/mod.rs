@@ -1,9 +1,9 @@
-//! Records as keys with leases. `docs/design/reception.md` has the guarantees.
+//! etcd backend: records are keys attached to leases. See `docs/design/reception.md` for the guarantees.
 //!
 //! | key | value |
 //! | --- | --- |
-//! | `/[PREFIX/]NAME/ID` | the legacy JSON, which goes with its lease; or what another tool registers |
-//! | `/[PREFIX/]NAME/leader/ID~SUFFIX` | the same, of a candidate. The one that was created first leads |
+//! | `/[PREFIX/]NAME/ID` | the legacy JSON, deleted with its lease; or another tool's format |
+//! | `/[PREFIX/]NAME/leader/ID~SUFFIX` | the same JSON for a candidate; the oldest leads |
 
 mod alarm;
 mod prefix_watch;
@@ -29,16 +29,17 @@ use crate::options::Options;
 use crate::record;
 use crate::service::{Instance, Name, Scope, Service, Snapshot};
 
-/// Requests at a time: an agent may hold a thousand records, and after an outage all of them send requests.
+/// Maximum number of concurrent requests. An agent may hold a thousand records, and after an outage they all
+/// send requests.
 const AT_ONCE: usize = 64;
-/// With its usual election time-out, etcd makes leases of 2 s at least.
+/// With the default election timeout, etcd's shortest lease is 2 s.
 const SHORTEST_TTL: Duration = Duration::from_secs(2);
 /// Interval at which etcd looks for expired leases.
 const SWEEP: Duration = Duration::from_millis(500);
-/// gRPC's numbers for what will be refused again: invalid argument, permission denied, unauthenticated.
+/// gRPC status codes that a retry cannot fix: invalid argument, permission denied, unauthenticated.
 const REFUSED: [u32; 3] = [3, 7, 16];
 
-/// Opens etcd at these addresses; nothing is connected yet.
+/// Creates a backend for the etcd cluster at this URL. Does not connect yet.
 ///
 /// # Errors
 /// [`Error::Url`].
@@ -67,7 +68,7 @@ pub fn dial(url: &str, options: &Options) -> Result<Arc<dyn Backend>, Error> {
 #[derive(Clone)]
 struct EtcdBackend(Arc<Store>);
 
-/// State that all records and watches of one address share.
+/// State shared by all records and watches of one store URL.
 struct Store {
     connections: Connections<Etcd>,
     url: EtcdUrl,
@@ -142,7 +143,7 @@ impl Backend for EtcdBackend {
         let (folder, of) = (self.0.folder(name), name.clone());
         let (prefix, store, below, listed) = (folder.clone(), self.0.clone(), folder.clone(), name.clone());
         let content = move |keys: &Keys<Instance>| store.snapshot(&listed, &below, keys);
-        // In an election every list has its own stream, and depends on no other one.
+        // Each candidate queue has its own stream, so elections depend on no other watch.
         let listens = !name.is_candidate_queue();
         let follow =
             PrefixWatch::values(self.0.clone(), prefix, move |entry| instance(&of, &folder, entry), content);
@@ -175,10 +176,10 @@ impl EtcdBackend {
     }
 }
 
-/// None for a key that is not an instance: one further below the name, or with a value that cannot be read.
+/// `None` if the key is not an instance: it is nested deeper, or its value is unreadable.
 fn instance(name: &Name, folder: &str, entry: Entry) -> Option<Instance> {
     let id = id(folder, &entry.key)?;
-    // Where leaders are elected, only candidates count.
+    // A candidate queue accepts only our own record format.
     let read = if name.is_candidate_queue() { record::decode } else { record::decode_any };
     Some(Instance { service: read(name, id, &entry.value)?, created: entry.create_revision.unsigned_abs() })
 }
@@ -188,13 +189,13 @@ fn id<'a>(folder: &str, key: &'a [u8]) -> Option<&'a str> {
     Some(id).filter(|id| !id.is_empty() && !id.contains('/'))
 }
 
-/// The name of the record that a key is.
+/// The service name in a record's key; `None` if the key is not a record.
 fn name(root: &str, entry: &Entry) -> Option<Name> {
     let (name, id) = std::str::from_utf8(&entry.key).ok()?.strip_prefix(root)?.split_once('/')?;
     if id.is_empty() || id.contains('/') { None } else { Name::new(name).ok() }
 }
 
-/// The names of records in the order of their keys, in which those of one name stand together.
+/// Deduplicates service names. They arrive in key order, so equal names are adjacent.
 fn names<'a>(of_records: impl Iterator<Item = &'a Name>) -> Names {
     let mut last = None;
     indexed_list::names(of_records.filter(|name| last.replace(*name) != Some(*name)).cloned())
@@ -205,17 +206,17 @@ impl Store {
         self.url.to_string()
     }
 
-    /// What the keys of all names begin with.
+    /// The key prefix of all services.
     fn root(&self) -> String {
         if self.url.prefix.is_empty() { "/".to_owned() } else { format!("/{}/", self.url.prefix) }
     }
 
-    /// What the keys of one name begin with.
+    /// The key prefix of one service.
     fn folder(&self, name: &Name) -> String {
         format!("{}{name}/", self.root())
     }
 
-    /// The instances among these keys; the others are noted.
+    /// The instances among these keys; the other keys are recorded as unreadable.
     fn snapshot(&self, name: &Name, folder: &str, keys: &Keys<Instance>) -> Snapshot {
         let unreadable = keys.iter().filter(|(_, instance)| instance.is_none());
         let ids: Vec<String> = unreadable.filter_map(|(key, _)| id(folder, key).map(str::to_owned)).collect();

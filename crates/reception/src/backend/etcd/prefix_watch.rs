@@ -13,18 +13,18 @@ use super::Store;
 use crate::backend::{BackendFuture, Source};
 use crate::error::Error;
 
-/// Reads all keys once, and then applies the events of a stream that begins after that read. An event that does not fit the copy leads to
-/// another full read and another stream.
+/// Reads all keys once, then applies the events of a stream that starts after that read. An event that is
+/// inconsistent with the local copy triggers another full read and a new stream.
 ///
-/// A stream may be dead and not show it. So one that was silent for half of the ttl is checked by a read with a small answer, which confirms
-/// the copy, shows that it is incomplete, or fails.
+/// A stream can die silently. After half the ttl without events, a small read confirms the copy, shows that
+/// it is incomplete, or fails.
 pub(super) struct PrefixWatch<V, T> {
     store: Arc<Store>,
     prefix: String,
     keys_only: bool,
     parse: Box<dyn Fn(Entry) -> Option<V> + Send>,
     content: BuildContent<V, T>,
-    /// None: to be read.
+    /// `None` when a full read is needed.
     held: Option<(KnownKeys<V>, T)>,
     watch: Option<Watch>,
     /// When the last copy was confirmed.
@@ -34,11 +34,12 @@ pub(super) struct PrefixWatch<V, T> {
 
 /// Where changes come from.
 enum StreamRole {
-    /// A stream of its own.
+    /// Its own stream.
     Alone,
-    /// The same, which it hands on to the store's [`SharedWatch`](super::shared_watch::SharedWatch).
+    /// Its own stream, which it forwards to the store's [`SharedWatch`](super::shared_watch::SharedWatch).
     Leads,
-    /// The shared stream, if it has a leader; none: a stream of its own until then. And whether the leader's failure was reported.
+    /// The shared stream, or `None` while that has no leader and this watch uses its own. The flag says
+    /// whether the leader's failure has been reported.
     Listens(Option<mpsc::Receiver<Events>>, bool),
 }
 
@@ -54,7 +55,7 @@ impl<V, T> Drop for PrefixWatch<V, T> {
     }
 }
 
-/// Every key under the prefix, with its parsed value; none for one that cannot be parsed.
+/// Every key under the prefix with its parsed value, or `None` if it cannot be parsed.
 pub(super) type Keys<V> = BTreeMap<Vec<u8>, Option<V>>;
 
 /// Builds the result from all keys.
@@ -65,7 +66,7 @@ where
     V: PartialEq + Send + Sync + 'static,
     T: Clone + PartialEq + Send + Sync + 'static,
 {
-    /// What `content` makes of all that `parse` finds in keys and values.
+    /// Watches keys and values: `parse` decodes each entry, and `content` builds the result from all of them.
     pub(super) fn values(
         store: Arc<Store>,
         prefix: String,
@@ -86,7 +87,7 @@ where
         }
     }
 
-    /// Forwards its events to others. [`Source::next`] has to be called without a pause from now on.
+    /// Forwards its events to other watches. From now on the caller must poll [`Source::next`] continuously.
     pub(super) fn leading(mut self) -> Self {
         if self.store.shared_watch.lead() {
             self.role = StreamRole::Leads;
@@ -100,7 +101,7 @@ where
         self
     }
 
-    /// The same of keys alone: `parse` may find a value or none.
+    /// Like `values`, but reads keys only: the entries passed to `parse` may lack their values.
     pub(super) fn keys(
         store: Arc<Store>,
         prefix: String,
@@ -117,9 +118,9 @@ where
         match &mut self.role {
             StreamRole::Alone => {}
             StreamRole::Leads => self.store.shared_watch.begin(),
-            // Before the read, so that nothing falls between the two.
+            // Subscribe before reading, so no event falls in between.
             StreamRole::Listens(received, reported) => {
-                // The leader reads every key. That may fail where the few of this list can be read.
+                // The leader reads every key, which can fail even when this list's few keys are readable.
                 let alone = self.store.shared_watch.works_without_leader();
                 *reported |= alone;
                 let timeout = if alone { Duration::ZERO } else { self.store.options.timeout };
@@ -146,7 +147,7 @@ where
         Ok(content)
     }
 
-    /// Waits for a change of the result; none when the copy cannot be brought up to date. Cancel safe.
+    /// Waits for the result to change; `None` if the copy needs a full read. Cancel safe.
     async fn changed(&mut self) -> Result<Option<T>, Error> {
         let Self { store, prefix, keys_only, parse, content, held, watch, role, .. } = self;
         let Some((held, last)) = held else { return Ok(None) };
@@ -154,7 +155,7 @@ where
         loop {
             let events = if let StreamRole::Listens(Some(received), _) = role {
                 let Some(mut events) = received.recv().await else { return Ok(None) };
-                // The read that followed has them.
+                // Drop the events that the read already covered.
                 events.changes.retain(|change| change.revision() > held.revision);
                 events
             } else {
@@ -179,7 +180,7 @@ where
                 store.shared_watch.publish(&events, Instant::now());
             }
             let Some(changed) = held.apply(events, Instant::now(), &**parse) else { return Ok(None) };
-            // Records that cannot be read change no list, but it says which they are.
+            // Unreadable records do not change the list, but `content` must still report them.
             if (changed || !*keys_only)
                 && let Some(now) = if_changed(last, content(&held.keys))
             {
@@ -209,7 +210,7 @@ fn if_changed<T: Clone + PartialEq>(last: &mut T, now: T) -> Option<T> {
     is_new.then_some(now)
 }
 
-/// The next events of the stream, which is opened when there is none. Cancel safe.
+/// The stream's next events; opens the stream if needed. Cancel safe.
 async fn events(store: &Store, prefix: &[u8], from: i64, watch: &mut Option<Watch>) -> Result<Events, Error> {
     let watch = match watch {
         Some(watch) => watch,
@@ -231,12 +232,12 @@ where
             let read = match self.changed().await {
                 Ok(Some(content)) => return Ok(content),
                 Ok(None) => {
-                    // Before the read, which may be dropped half-way.
+                    // Do this before the read, which may be cancelled midway.
                     self.confirmed_at = self.last_confirmed();
                     self.held = None;
                     self.read().await
                 }
-                // Among them a stream whose beginning is compacted.
+                // Includes a stream whose start revision was compacted.
                 Err(error) => {
                     self.confirmed_at = self.last_confirmed();
                     self.held = None;
@@ -259,14 +260,15 @@ where
 struct KnownKeys<V> {
     keys: Keys<V>,
     cluster: u64,
-    /// All changes up to it are in.
+    /// The copy includes all changes up to this revision.
     revision: i64,
     /// When it was last known to be complete.
     confirmed_at: Instant,
 }
 
 impl<V: PartialEq> KnownKeys<V> {
-    /// Applies changes. Returns whether a parsed value changed; none when they do not follow on the copy.
+    /// Applies changes. Returns whether a parsed value changed, or `None` if they are inconsistent with the
+    /// copy.
     fn apply(&mut self, events: Events, now: Instant, parse: impl Fn(Entry) -> Option<V>) -> Option<bool> {
         let first = events.changes.first().map_or(i64::MAX, Change::revision);
         if events.cluster != self.cluster || first <= self.revision {
@@ -293,8 +295,8 @@ impl<V: PartialEq> KnownKeys<V> {
         Some(changed)
     }
 
-    /// Whether this read confirms the copy: no key was written since, so all keys there are known ones;
-    /// and there are as many.
+    /// Whether this read confirms the copy: no key was written since, so all keys in the store are known, and
+    /// the counts match.
     fn is_all(&self, since: &Since) -> bool {
         since.cluster == self.cluster
             && since.revision >= self.revision
@@ -315,7 +317,7 @@ mod tests {
         Change::Deleted { key: key.into(), revision }
     }
 
-    /// With `a`, and `x`, which cannot be parsed, at revision 5.
+    /// A copy at revision 5 with the key `a` and the unparsable key `x`.
     fn held() -> KnownKeys<Vec<u8>> {
         let keys = [(b"a".to_vec(), Some(b"1".to_vec())), (b"x".to_vec(), None)].into();
         KnownKeys { keys, cluster: 7, revision: 5, confirmed_at: Instant::now() }

@@ -1,4 +1,4 @@
-//! A record: a key on a lease of its own.
+//! Registration in etcd: a key with its own lease.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +19,12 @@ const MAX_CONFLICT_RETRIES: u32 = 8;
 
 pub(super) struct EtcdRecord {
     store: Arc<Store>,
-    /// For messages.
+    /// The instance id, for messages.
     id: String,
     key: Vec<u8>,
     value: Vec<u8>,
     lease: Option<LeaseId>,
-    /// Reports the loss of the key; none while it does not exist.
+    /// Reports the loss of the key; `None` while the key does not exist.
     alarm: Option<Alarm>,
 }
 
@@ -35,7 +35,7 @@ impl EtcdRecord {
         Self { store, id, key, value, lease: None, alarm: None }
     }
 
-    /// The lease of an earlier entry if it still exists, or a new one.
+    /// The lease of an earlier registration if it still exists, or else a new one.
     async fn lease(&mut self) -> Result<LeaseId, Error> {
         let store = self.store.clone();
         if let Some(lease) = self.lease
@@ -52,8 +52,8 @@ impl EtcdRecord {
         Ok(lease)
     }
 
-    /// Writes the key with the present values under this lease, and returns the revision of its creation. A key with another lease is
-    /// deleted first: overwritten, it would keep its place in the order.
+    /// Writes the key with the current values under this lease, and returns its creation revision. A key
+    /// attached to another lease is deleted first: overwriting it would keep its position in the list.
     async fn put(&self, lease: LeaseId) -> Result<i64, Error> {
         let mut found: Option<Entry> = None;
         for _ in 0..MAX_CONFLICT_RETRIES {

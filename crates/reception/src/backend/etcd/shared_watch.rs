@@ -1,8 +1,9 @@
-//! One watch stream for all lists: the watch of the service names receives the events of every record anyway, and forwards them to the
-//! lists.
+//! One watch stream shared by all lists. The watch on service names receives every record's events anyway, so
+//! it forwards them to the lists.
 //!
-//! The watch of the names is the leader. A list subscribes first, and reads then. Earlier events are in that read, and later ones are
-//! received; those in both are recognised by their revision. When the leader's stream breaks, all subscribers have to read again.
+//! The names watch is called the leader. A list subscribes first and then reads: the read covers earlier
+//! events, the subscription delivers later ones, and duplicates are dropped by revision. When the leader's
+//! stream breaks, all subscribers must read again.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,18 +15,18 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 
-/// Maximum number of events that a list has not processed yet. One that is further behind reads again.
+/// Maximum number of unprocessed events per list. A list that falls further behind reads again.
 const UNREAD: usize = 1024;
 
 #[derive(Clone, Debug)]
 enum LeaderState {
-    /// There is none, or it may not read everything: each list has a stream of its own.
+    /// There is no leader, or it lacks permission to read all keys. Each list uses its own stream.
     Absent,
-    /// It reads.
+    /// The leader is doing its full read.
     Reading,
-    /// It forwards all events.
+    /// The leader forwards all events.
     Active,
-    /// The store does not answer it.
+    /// The leader cannot reach the store.
     Failed(Error),
 }
 
@@ -40,7 +41,7 @@ pub(super) struct SharedWatch {
 
 #[derive(Debug, Default)]
 struct Listeners {
-    /// By the prefix of their keys, which ends with a slash.
+    /// Subscribers by key prefix, which ends with a slash.
     by_prefix: HashMap<Vec<u8>, Vec<mpsc::Sender<Events>>>,
     /// When the store last confirmed that nothing was missed.
     confirmed_at: Option<Instant>,
@@ -62,7 +63,7 @@ impl SharedWatch {
         self.listeners.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the caller leads from now on, which it has to [`Self::end`].
+    /// Tries to become the leader. On success the caller must eventually call [`Self::end`].
     pub(super) fn lead(&self) -> bool {
         let leads = !self.taken.swap(true, Ordering::Relaxed);
         if leads {
@@ -77,8 +78,8 @@ impl SharedWatch {
         self.taken.store(false, Ordering::Relaxed);
     }
 
-    /// Changes below this prefix from now on; none where there is no leader. Waits while the leader begins, and also while it fails,
-    /// if that was `reported` before. Cancel safe.
+    /// Subscribes to changes under this prefix; `None` if there is no leader. Waits while the leader is
+    /// starting, and while it is failing if that was already `reported`. Cancel safe.
     pub(super) async fn listen(
         &self,
         prefix: &[u8],
@@ -94,18 +95,18 @@ impl SharedWatch {
                     *reported = false;
                     let (sender, received) = mpsc::channel(UNREAD);
                     self.listeners().by_prefix.entry(prefix.to_vec()).or_default().push(sender);
-                    // The leader may have ended in between, and has dropped all subscribers then.
+                    // The leader may have stopped in the meantime, dropping all subscribers.
                     if matches!(*self.lead.borrow(), LeaderState::Active) {
                         return Ok(Some(received));
                     }
                 }
             }
-            // The sender lives as long as this.
+            // Cannot fail: `self` owns the sender.
             let _ = lead.changed().await;
         }
     }
 
-    /// Ends what [`Self::listen`] began, if it did.
+    /// Cancels the subscription from [`Self::listen`], if there is one.
     pub(super) fn leave(&self, prefix: &[u8], received: &mut Option<mpsc::Receiver<Events>>) {
         if received.take().is_none() {
             return;
@@ -120,17 +121,17 @@ impl SharedWatch {
 
     /// Waits until the leader forwards events. Cancel safe.
     pub(super) async fn until_active(&self) {
-        // The sender lives as long as this.
+        // Cannot fail: `self` owns the sender.
         let _ = self.lead.subscribe().wait_for(|lead| matches!(lead, LeaderState::Active)).await;
     }
 
-    /// A list was read without the leader.
+    /// Records that a list was read without the leader.
     pub(super) fn read_alone(&self) {
         self.works_without_leader
             .store(!matches!(*self.lead.borrow(), LeaderState::Active), Ordering::Relaxed);
     }
 
-    /// Whether lists can be read although the leader does not stand.
+    /// Whether lists are readable although the leader is not active.
     pub(super) fn works_without_leader(&self) -> bool {
         self.works_without_leader.load(Ordering::Relaxed)
     }
@@ -144,7 +145,7 @@ impl SharedWatch {
         self.listeners().confirmed_at = Some(at);
     }
 
-    /// The leader reads; events are not forwarded until [`Self::activate`].
+    /// Marks the leader as reading; no events are forwarded until [`Self::activate`].
     pub(super) fn begin(&self) {
         self.set(LeaderState::Reading);
     }
@@ -155,7 +156,8 @@ impl SharedWatch {
         self.set(LeaderState::Active);
     }
 
-    /// The leader failed. If it was refused, each list gets a stream of its own, because it may still be readable.
+    /// Marks the leader as failed. After a refusal, each list opens its own stream, because its keys may
+    /// still be readable.
     pub(super) fn fail(&self, error: &Error) {
         self.set(if error.is_permanent() { LeaderState::Absent } else { LeaderState::Failed(error.clone()) });
     }
@@ -166,7 +168,7 @@ impl SharedWatch {
         listeners.by_prefix.clear();
     }
 
-    /// Forwards events, to each list those under its prefix.
+    /// Forwards to each list the events under its prefix.
     pub(super) fn publish(&self, events: &Events, now: Instant) {
         let mut listeners = self.listeners();
         listeners.confirmed_at = Some(now);

@@ -1,4 +1,4 @@
-//! A record that this process holds, as a locked file: creating, checking and removing it.
+//! Creates, checks and removes the locked file that represents one of this process's records.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -19,12 +19,13 @@ use crate::error::Error;
 use crate::record;
 use crate::service::Service;
 
-/// Temporary name of a new record. There is one at a time, under the lock of the sequence.
+/// Temporary name of a new record. The lock on the sequence file ensures there is only one at a time.
 const FRESH: &str = ".fresh";
-/// Interval between attempts to lock the sequence file. Other processes hold that lock for a write and a rename.
+/// Interval between attempts to lock the sequence file. Other processes hold that lock for a write and a
+/// rename.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(3);
 
-/// A record, its descriptor locked.
+/// A record whose file is open and locked.
 #[derive(Debug)]
 pub(super) struct LockedRecord {
     file: File,
@@ -35,17 +36,17 @@ pub(super) struct LockedRecord {
 }
 
 impl Tree {
-    /// Creates a record, in place of any other one with its id. Ids of candidates are unique.
+    /// Creates a record, replacing any other with the same id. Candidate ids are unique.
     pub(super) fn enter(&self, service: &Service) -> Result<LockedRecord, Error> {
         let folder = self.folder(&service.name);
         self.make(&folder)?;
         let sequence = self.lock_sequence()?;
-        // Numbers that this process has seen count too: the directory may have been lost and created again.
+        // Also consider numbers that this process has seen: the directory may have been lost and recreated.
         let mut last = self.last(&sequence)?.max(self.highest());
         let mut replaced = Vec::new();
         for file in self.entries(&folder)?.unwrap_or_default() {
             let Some((created, id)) = record_of_file(&file) else { continue };
-            // If somebody removed the sequence file, the last in a queue must not become its first.
+            // Even if the sequence file was deleted, a new candidate must not jump the queue.
             last = last.max(created);
             if id == service.id {
                 replaced.push(folder.join(&file));
@@ -63,7 +64,7 @@ impl Tree {
 
         let (fresh, path) = (folder.join(FRESH), folder.join(file_of_record(created, &service.id)));
         let put = || -> io::Result<File> {
-            // Left by a process that died here.
+            // May be left over from a process that died at this point.
             fs::remove_file(&fresh).or_else(unless_gone)?;
             let mut file = OpenOptions::new().read(true).write(true).create_new(true).open(&fresh)?;
             // Locked before it is visible, so that it never looks like the record of a dead process.
@@ -79,8 +80,8 @@ impl Tree {
         Ok(LockedRecord { file, path, created, updated: Mutex::default() })
     }
 
-    /// Makes the folders. The directory itself is accessible to its owner alone, because write access is enough to remove records.
-    /// Folders that exist already keep their modes.
+    /// Creates the directories. Only the owner may access the root, because write access is enough to remove
+    /// records. Existing directories keep their modes.
     fn make(&self, folder: &Path) -> Result<(), Error> {
         let mut root = DirBuilder::new();
         root.recursive(true).mode(0o700);
@@ -92,7 +93,8 @@ impl Tree {
         let path = self.root.join(SEQUENCE);
         let failed = |error: io::Error| self.error("locking", &path, &error);
         let start = Instant::now();
-        // A blocking call could wait for ever, if the holder is stopped. Some time is left for the rest.
+        // A blocking lock could wait forever if the holder is stopped. Leave part of the timeout for the
+        // remaining steps.
         let longest = self.timeout.mul_f64(0.75);
         while start.elapsed() < longest {
             let mut options = OpenOptions::new();
@@ -129,7 +131,7 @@ impl Tree {
         }
     }
 
-    /// Writes the last number to the disk before it is used, so that no token is given out twice, even after a crash of the host.
+    /// Syncs the last number to disk before it is used, so no token is issued twice, even after a host crash.
     fn remember(&self, sequence: &File, last: u64) -> Result<(), Error> {
         let write = || -> io::Result<()> {
             let first = sequence.metadata()?.len() == 0;
@@ -142,7 +144,8 @@ impl Tree {
 }
 
 impl LockedRecord {
-    /// Why the record is lost; none while it exists. One that was lost only for a moment is lost too: another candidate may lead since.
+    /// Why the record is lost; `None` while it exists. Even a brief loss is final: another candidate may have
+    /// become leader.
     pub(super) fn lost(&self) -> io::Result<Option<String>> {
         let path = self.path.display();
         if self.file.metadata()?.nlink() == 0 {
@@ -161,8 +164,9 @@ impl LockedRecord {
         }
     }
 
-    /// Gives it the values of the nth update, unless a later one was written. They lie in a file of their own, which is replaced as a whole:
-    /// nobody reads half of them, and the record keeps its lock, of which a guard may have a copy.
+    /// Writes the values of update `nth`, unless a later one was already written. They go into a separate
+    /// file that is replaced atomically, so readers never see a partial write and the record keeps its lock,
+    /// which a guard may share.
     pub(super) fn update(&self, nth: u64, service: &Service) -> io::Result<()> {
         let mut updated = self.updated.lock().unwrap_or_else(PoisonError::into_inner);
         if nth > *updated {
@@ -178,7 +182,7 @@ impl LockedRecord {
     /// Removes the record, even if others have copies of the descriptor.
     pub(super) fn end(&self) -> io::Result<()> {
         let removed = remove(&self.path, &self.file);
-        // A record that cannot be removed at least loses its lock, and counts as dead.
+        // If the record cannot be removed, unlocking it still marks it as dead.
         let freed = flock(&self.file, FlockOperation::Unlock).map_err(io::Error::from);
         removed.or(freed)
     }

@@ -1,8 +1,8 @@
-//! Services in a directory of one host: file locks show which processes live, inotify reports changes.
+//! File backend, for a single host: file locks show which processes are alive, and inotify reports changes.
 //!
-//! `DIR/PREFIX/NAME/SEQUENCE-ID.json` is the record, locked (`flock`) as long as any copy of its owner's descriptor is open;
-//! `.SEQUENCE-ID.json` beside it has its values since they were changed.
-//! `docs/design/reception.md` has the guarantees.
+//! `DIR/PREFIX/NAME/SEQUENCE-ID.json` is the record, locked (`flock`) while any copy of its owner's
+//! descriptor is open. After an update, `.SEQUENCE-ID.json` beside it holds the new values. See
+//! `docs/design/reception.md` for the guarantees.
 
 mod locked_record;
 mod presence;
@@ -22,13 +22,15 @@ use presence::FilePresence;
 use tree::Tree;
 use watch::Watch;
 
-/// Interval at which everything is read again, without an event from inotify: a lock that a guard frees makes no event, and events can be lost.
+/// Interval between full rescans. A guard that releases a lock causes no inotify event, and events can be
+/// lost.
 const RESCAN_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Services in the directory that `file:DIR` or `file:///DIR` names. Nothing is touched yet; the first registration makes the directory.
+/// Creates a backend for the directory in `file:DIR` or `file:///DIR`. Touches nothing yet; the first
+/// registration creates the directory.
 ///
 /// # Errors
-/// [`Error::Url`] when it names none, [`Error::Illegal`] for a prefix that cannot be used.
+/// [`Error::Url`] if the URL names no directory, [`Error::Illegal`] for an invalid prefix.
 pub fn dial(url: &str, options: &Options) -> Result<Arc<dyn Backend>, Error> {
     let wrong = |what: &str| Error::Url { url: url.to_owned(), what: what.to_owned() };
     let rest = url.strip_prefix("file:").ok_or_else(|| wrong("not a directory URL; write file:DIR"))?;
@@ -40,14 +42,14 @@ pub fn dial(url: &str, options: &Options) -> Result<Arc<dyn Backend>, Error> {
     if folder.is_empty() {
         return Err(wrong("the directory is missing; write file:DIR"));
     }
-    // The process may change its directory, and its records must not move by that.
+    // Records must stay in place if the process changes its working directory.
     let root = std::path::absolute(Path::new(folder))
         .map_err(|error| wrong(&format!("cannot resolve the directory: {error}")))?;
     let base = below(&root, options.prefix.as_deref().unwrap_or_default())?;
     Ok(Arc::new(FileStore { tree: Arc::new(Tree::new(root, base, options.timeout)) }))
 }
 
-/// The folder of a prefix: one level for each of its parts.
+/// The directory for a prefix: one level per path segment.
 fn below(root: &Path, prefix: &str) -> Result<PathBuf, Error> {
     let parts = prefix.split('/').filter(|part| !part.is_empty());
     parts.map(Name::new).try_fold(root.to_owned(), |at, part| Ok(at.join(tree::folder_name(&part?))))

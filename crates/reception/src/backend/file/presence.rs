@@ -1,4 +1,4 @@
-//! A record as [`Presence`].
+//! Implements [`Presence`] for a locked file.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use crate::backend::{BackendFuture, Listed, Presence, Renewal, StoredRecord};
 use crate::error::Error;
 use crate::service::Service;
 
-/// Interval between checks whether somebody removed the record.
+/// Interval between checks that the record still exists.
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct FilePresence {
     tree: Arc<Tree>,
     service: Service,
-    /// How many times the values changed, and up to which change they were written.
+    /// Number of updates so far; `written` is the last one that reached the file.
     values: u64,
     written: u64,
-    /// Dropped with this, which frees its lock.
+    /// Dropping the record releases its lock.
     held: Option<Arc<LockedRecord>>,
 }
 
@@ -30,7 +30,7 @@ impl FilePresence {
         Self { tree, service: service.clone(), values: 0, written: 0, held: None }
     }
 
-    /// Writes the present values into the record.
+    /// Writes the current values to the record.
     async fn write(&mut self) -> Result<(), Error> {
         let (service, values) = (self.service.clone(), self.values);
         let Some(held) = self.held.clone() else { return Ok(()) };
@@ -43,7 +43,7 @@ impl FilePresence {
         Ok(())
     }
 
-    /// Why there is no record any more, or yet; none while it exists.
+    /// Why there is no record (lost, or not created yet); `None` while it exists.
     async fn lost(&self) -> Result<Option<String>, Error> {
         let Some(held) = self.held.clone() else { return Ok(Some("not registered yet".to_owned())) };
         let look = move |tree: &Tree| {
@@ -82,7 +82,7 @@ impl Presence for FilePresence {
     }
 
     fn alarm(&mut self) -> BackendFuture<'_, ()> {
-        // A check by [`Presence::renew`] is as cheap as an event.
+        // Polling with [`Presence::renew`] is as cheap as waiting for an event.
         Box::pin(std::future::pending())
     }
 

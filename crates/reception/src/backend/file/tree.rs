@@ -1,4 +1,4 @@
-//! The directory: its layout, and reading it.
+//! Directory layout of the file backend, and the code that reads it.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ffi::OsStr;
@@ -21,27 +21,27 @@ use crate::error::Error;
 use crate::record;
 use crate::service::{Instance, Name, Service, Snapshot};
 
-/// Maximum number of bytes that are read of a record; one with the largest attributes is far below it.
+/// Maximum number of bytes read from a record; far more than the largest attributes need.
 const LARGEST: u64 = 1 << 20;
-/// Maximum number of times that a list is read again because it changed meanwhile.
+/// Maximum number of attempts to read a list that keeps changing.
 const READINGS: usize = 50;
 /// The initial and the maximum size of the buffer for a folder's entries, in bytes. An entry takes about 80.
 const BUFFER_SIZE: std::ops::RangeInclusive<usize> = (64 << 10)..=(64 << 20);
 
-/// File in the root with the last number that was given out: numbers grow over all names and prefixes, for ever. Its lock is held while
-/// a record is created.
+/// File in the root directory that holds the last number issued. Numbers always increase, across all names
+/// and prefixes. The file is locked while a record is created.
 pub(super) const SEQUENCE: &str = ".sequence";
 
 #[derive(Debug)]
 pub(super) struct Tree {
-    /// As the address says.
+    /// The directory named in the URL.
     pub(super) root: PathBuf,
-    /// With the prefix.
+    /// `root` plus the prefix.
     base: PathBuf,
     pub(super) timeout: Duration,
-    /// Whether the root was there once.
+    /// Whether the root has ever been seen to exist.
     existed: AtomicBool,
-    /// The highest number that was seen there; 0 for none.
+    /// The highest record number seen so far; 0 if none.
     highest: AtomicU64,
 }
 
@@ -54,7 +54,8 @@ impl Tree {
         format!("file:{}", self.root.display())
     }
 
-    /// Does blocking work on another thread: a disk can be slow, and tasks with deadlines must not wait for it.
+    /// Does blocking work on another thread: a disk can be slow, and tasks with deadlines must not wait for
+    /// it.
     pub(super) async fn run<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> Result<T, Error> + Send + 'static,
@@ -90,12 +91,12 @@ impl Tree {
         self.highest.fetch_max(number, Ordering::Relaxed);
     }
 
-    /// Of a name.
+    /// The directory that holds a service's records.
     pub(super) fn folder(&self, name: &Name) -> PathBuf {
         self.base.join(folder_name(name))
     }
 
-    /// The folder of all names, and the folder of each name.
+    /// The base directory, and each service's directory.
     pub(super) fn folders(&self) -> Vec<PathBuf> {
         let names = self.named_folders().unwrap_or_default();
         std::iter::once(self.base.clone()).chain(names.iter().map(|name| self.folder(name))).collect()
@@ -120,7 +121,8 @@ impl Tree {
         self.instances(name).map(indexed_list::snapshot)
     }
 
-    /// The instances that live, in any order. A list that changes while it is read is read again, so that the answer is the list of one moment.
+    /// The live instances, in any order. If the list changes during the read it is read again, so the result
+    /// is a consistent snapshot.
     fn instances(&self, name: &Name) -> Result<Vec<Instance>, Error> {
         let folder = self.folder(name);
         let mut gone: HashSet<String> = HashSet::new();
@@ -143,7 +145,7 @@ impl Tree {
             }
         }
         self.saw(found.last_key_value().map_or(0, |(created, _)| *created));
-        // Of two with one id, the newer one is about to remove the older one.
+        // If two records share an id, the newer one is about to remove the older.
         let mut ids = HashSet::new();
         let newest = found.into_iter().rev().filter(|(_, service)| ids.insert(service.id.clone()));
         Ok(newest.map(|(created, service)| Instance { service, created }).collect())
@@ -162,20 +164,20 @@ impl Tree {
         if is_held(&file).map_err(|error| self.error("checking the lock on", path, &error))? {
             return Ok(FoundRecord::Lives(service));
         }
-        // Without write access it is left to others. It is not listed either way.
+        // Without write access, leave the removal to others. The record is not listed either way.
         let _ = remove(path, &file);
         Ok(FoundRecord::Gone)
     }
 
-    /// The names of a folder's entries that are text and not hidden; None when there is no such folder. An error when there is
-    /// nothing because the whole directory is gone.
+    /// The names of a directory's entries, except hidden and non-UTF-8 ones; `None` if it does not exist.
+    /// Fails if it is missing or empty because the whole root has vanished.
     pub(super) fn entries(&self, folder: &Path) -> Result<Option<Vec<String>>, Error> {
         let Some(root) = self.open_root()? else { return Ok(None) };
         let within = folder.strip_prefix(&self.root).ok().filter(|within| !within.as_os_str().is_empty());
         let found = match entries(root.as_fd(), within.unwrap_or(Path::new("."))) {
             Ok(found) => Some(found),
             Err(Errno::NOENT) => None,
-            // A file between the folders of names is not ours.
+            // A plain file among the service directories is not ours.
             Err(Errno::NOTDIR) => None,
             Err(error) => return Err(self.error("reading", folder, &error.into())),
         };
@@ -185,7 +187,8 @@ impl Tree {
         Ok(found)
     }
 
-    /// None when it never existed: then nobody has registered. An error when it did: it was moved, or is not mounted.
+    /// `None` if the root never existed, which means nothing has registered. Fails if it did exist: it was
+    /// moved or unmounted.
     fn open_root(&self) -> Result<Option<OwnedFd>, Error> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         match rustix::fs::open(&self.root, flags, Mode::empty()) {
@@ -199,7 +202,7 @@ impl Tree {
         }
     }
 
-    /// An error where the mount point is seen instead of the directory that had records.
+    /// Fails if we see an empty mount point instead of the directory that held records.
     fn expect_sequence(&self, root: &OwnedFd) -> Result<(), Error> {
         let gone = self.highest() > 0
             && rustix::fs::statat(root, SEQUENCE, AtFlags::SYMLINK_NOFOLLOW).err() == Some(Errno::NOENT);
@@ -235,7 +238,8 @@ enum FoundRecord {
     Gone,
 }
 
-/// The folder of a name. Our own files begin with a dot, so a name that begins with a dot or a `%` gets a `%` in front.
+/// The directory name for a service. Our own files begin with a dot, so a name that begins with a dot or `%`
+/// is prefixed with `%`.
 pub(super) fn folder_name(name: &Name) -> String {
     let mark = if name.as_str().starts_with(['.', '%']) { "%" } else { "" };
     format!("{mark}{name}")
@@ -246,7 +250,8 @@ fn name_of_folder(folder: &str) -> Option<Name> {
     (folder_name(&name) == folder).then_some(name)
 }
 
-/// At most 243 bytes with a candidate's random suffix, of the 255 that a file's name may have: there is no slash in an id.
+/// A record's file name: at most 243 of the allowed 255 bytes, including a candidate's random suffix. Ids
+/// contain no slash.
 pub(super) fn file_of_record(created: u64, id: &str) -> String {
     format!("{created:020}-{id}.json")
 }
@@ -258,9 +263,9 @@ pub(super) fn record_of_file(file: &str) -> Option<(u64, &str)> {
     (Name::new(id).is_ok() || Name::new(without_suffix(id)).is_ok()).then_some((created, id))
 }
 
-/// Opens a record; none if it is not a regular file.
+/// Opens a record; `None` if it is not a regular file.
 pub(super) fn open_record(path: &Path) -> io::Result<Option<File>> {
-    // Neither a pipe nor a link may lead elsewhere.
+    // Do not follow a symlink or block on a FIFO.
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits();
     let flags = i32::try_from(flags).map_err(io::Error::other)?;
     match OpenOptions::new().read(true).custom_flags(flags).open(path) {
@@ -270,14 +275,14 @@ pub(super) fn open_record(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// Where the values of a record are since they were changed: hidden, so that it is not a record itself.
+/// The file with a record's updated values. It is hidden, so it is not mistaken for a record.
 pub(super) fn newer_values(record: &Path) -> PathBuf {
     let mut name = std::ffi::OsString::from(".");
     name.push(record.file_name().unwrap_or_default());
     record.with_file_name(name)
 }
 
-/// The values of a record that is open.
+/// Reads the current values of an open record.
 fn read_values(record: &File, path: &Path) -> io::Result<Vec<u8>> {
     let newer = match open_record(&newer_values(path)) {
         Ok(newer) => newer,
@@ -289,8 +294,8 @@ fn read_values(record: &File, path: &Path) -> io::Result<Vec<u8>> {
     Ok(values)
 }
 
-/// Whether the process that owns the record is alive. Only the owner locks the file exclusively; readers take a shared lock, so that
-/// they do not mistake each other for the owner.
+/// Whether the process that owns the record is alive. Only the owner locks the file exclusively; readers take
+/// a shared lock, so that they do not mistake each other for the owner.
 pub(super) fn is_held(record: &File) -> io::Result<bool> {
     match flock(record, FlockOperation::NonBlockingLockShared) {
         Ok(()) => Ok(false),
@@ -299,7 +304,7 @@ pub(super) fn is_held(record: &File) -> io::Result<bool> {
     }
 }
 
-/// Whether the path names this very file.
+/// Whether the path refers to this open file (same device and inode).
 pub(super) fn is_at(file: &File, path: &Path) -> io::Result<bool> {
     let named = match fs::symlink_metadata(path) {
         Ok(named) => named,
@@ -310,13 +315,13 @@ pub(super) fn is_at(file: &File, path: &Path) -> io::Result<bool> {
     Ok((named.dev(), named.ino()) == (own.dev(), own.ino()))
 }
 
-/// Removes the path if it names this file, which the caller has locked: a number is given out once, so that
-/// nobody creates another file there meanwhile.
+/// Removes the path if it refers to this file, which the caller has locked. Numbers are never reused, so no
+/// other file can appear there in the meantime.
 pub(super) fn remove(path: &Path, file: &File) -> io::Result<()> {
     if is_at(file, path)? { remove_files(path) } else { Ok(()) }
 }
 
-/// Removes a record, and then its newer values: in the other order, the older ones would be visible again.
+/// Removes a record and then its updated values. The reverse order would expose the old values again.
 pub(super) fn remove_files(record: &Path) -> io::Result<()> {
     fs::remove_file(record).or_else(unless_gone)?;
     fs::remove_file(newer_values(record)).or_else(unless_gone)
@@ -326,7 +331,8 @@ pub(super) fn unless_gone(error: io::Error) -> io::Result<()> {
     if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) }
 }
 
-/// All entries at one moment. The kernel allows no changes to a folder during one call, so all entries have to come from one call.
+/// An atomic listing of a directory. The kernel blocks changes only during a single call, so one call must
+/// return all entries.
 fn entries(root: BorrowedFd<'_>, folder: &Path) -> rustix::io::Result<Vec<String>> {
     let mut size = *BUFFER_SIZE.start();
     loop {
@@ -356,11 +362,11 @@ fn entries_within(
         let name = OsStr::from_bytes(entry.file_name().to_bytes()).to_str();
         found.extend(name.filter(|name| !name.starts_with('.')).map(str::to_owned));
     }
-    // The second call said that there is no more.
+    // The second call only reports the end of the directory.
     Ok((found, calls <= 2))
 }
 
-/// The kind of a file system that hosts share, by its number.
+/// The name of a network file system, given its `statfs` magic number.
 fn shared_system(number: u64) -> Option<&'static str> {
     match number {
         0x6969 => Some("NFS"),

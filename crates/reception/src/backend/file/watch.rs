@@ -1,4 +1,4 @@
-//! Reads again after an event from inotify, and at intervals without one.
+//! Watches directories: rereads after each inotify event, and periodically without one.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,10 +15,11 @@ use super::tree::Tree;
 use crate::backend::{BackendFuture, Source};
 use crate::error::Error;
 
-/// Delays after an event until the next reads: the kernel reports that a file is closed just before it frees its lock.
+/// Delays before the follow-up reads after an event: the kernel reports a close just before it releases the
+/// file's lock.
 const SOON: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(100)];
 
-/// Events of a record's folder: a record is created or removed, or its owner's last descriptor is closed.
+/// Events in a service's directory: a record is created or removed, or its owner's last descriptor is closed.
 const EVENTS: WatchFlags = WatchFlags::CREATE
     .union(WatchFlags::MOVE)
     .union(WatchFlags::DELETE)
@@ -26,7 +27,8 @@ const EVENTS: WatchFlags = WatchFlags::CREATE
     .union(WatchFlags::DELETE_SELF)
     .union(WatchFlags::MOVE_SELF)
     .union(WatchFlags::ONLYDIR);
-/// Events above a folder that does not exist yet. One event only: it may be a busy folder, and each read adds the watch again.
+/// Events in an ancestor of a directory that does not exist yet. One-shot, because the ancestor may be busy;
+/// each read adds the watch again.
 const ABOVE: WatchFlags = WatchFlags::CREATE
     .union(WatchFlags::MOVED_TO)
     .union(WatchFlags::DELETE_SELF)
@@ -45,7 +47,7 @@ pub(super) struct Watch<T> {
     inotify: Option<Inotify>,
     /// The result of the last call; None before the first one and after an error.
     last: Option<T>,
-    /// Whether an event was taken that no reading has followed yet.
+    /// Whether an event was consumed but not yet followed by a read.
     due: bool,
     /// Number of reads since the last event, and the time of the next one.
     reads: usize,
@@ -90,7 +92,7 @@ impl<T: Clone + PartialEq + Send + 'static> Watch<T> {
         }
     }
 
-    /// Waits until it is time to read. `due` remembers events that were taken, so that a dropped future loses none.
+    /// Waits until it is time to read. Cancel safe, because `due` remembers consumed events.
     async fn wait(&mut self) {
         if self.due {
             return;
@@ -109,7 +111,7 @@ impl<T: Clone + PartialEq + Send + 'static> Watch<T> {
         self.due = true;
     }
 
-    /// Adds the watches, then reads: a change in between makes an event.
+    /// Adds the watches before reading, so a change in between causes an event.
     async fn read(&mut self) -> Result<T, Error> {
         let mut failure = None;
         if self.inotify.is_none() {
@@ -153,7 +155,7 @@ fn begin() -> io::Result<Inotify> {
     Ok(Arc::new(AsyncFd::new(descriptor)?))
 }
 
-/// Watches a folder, or the nearest existing one above it.
+/// Watches a directory, or its nearest existing ancestor.
 fn listen(inotify: &Inotify, folder: &Path) -> Result<(), Errno> {
     for (at, place) in folder.ancestors().enumerate() {
         match inotify::add_watch(inotify.get_ref(), place, if at == 0 { EVENTS } else { ABOVE }) {
@@ -165,7 +167,7 @@ fn listen(inotify: &Inotify, folder: &Path) -> Result<(), Errno> {
     Ok(())
 }
 
-/// Waits for events and takes all that are there. Their content does not matter, not even whether some were lost.
+/// Waits for events and drains them all. Their content does not matter, nor whether some were lost.
 async fn drained(inotify: &Inotify) -> io::Result<()> {
     let mut ready = inotify.readable().await?;
     let mut buffer = [0; 4096];

@@ -1,4 +1,4 @@
-//! `zk://HOST1:2181,HOST2/PREFIX` and `exhibitor://HOST:8080/exhibitor/v1/cluster/list?path=/PREFIX`.
+//! Parses `zk://HOST1:2181,HOST2/PREFIX` and `exhibitor://HOST:8080/exhibitor/v1/cluster/list?path=/PREFIX`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,18 +10,18 @@ use crate::error::Error;
 const PORT: u16 = 2181;
 const EXHIBITOR_PORT: u16 = 8080;
 
-/// An address in its parts.
+/// A parsed store URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Address {
-    /// For messages.
+    /// The URL without secrets, for messages.
     pub(super) shown: String,
     pub(super) source: ServerSource,
-    /// The node above all names: empty, or with a slash at its beginning and none at its end.
+    /// The parent node of all services: empty, or with a leading slash and no trailing one.
     pub(super) root: String,
     pub(super) login: Option<Login>,
 }
 
-/// A user by ZooKeeper's scheme `digest`.
+/// Credentials for ZooKeeper's `digest` scheme.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Login {
     user: String,
@@ -31,7 +31,7 @@ pub(super) struct Login {
 #[derive(Clone, PartialEq, Eq)]
 enum Password {
     Text(String),
-    /// Read at each dial.
+    /// Read on every connection attempt.
     File(PathBuf),
 }
 
@@ -42,7 +42,7 @@ impl fmt::Debug for Login {
 }
 
 impl Login {
-    /// `USER:PASSWORD`, as the scheme has it.
+    /// `USER:PASSWORD`, as the scheme expects.
     pub(super) fn digest(&self) -> Result<String, String> {
         let password = match &self.password {
             Password::Text(text) => text.clone(),
@@ -59,14 +59,14 @@ impl Login {
 /// Where the list of servers comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ServerSource {
-    /// The address itself: `HOST1:PORT,HOST2:PORT`.
+    /// Listed in the URL: `HOST1:PORT,HOST2:PORT`.
     Servers(String),
     /// The Exhibitor at this URL.
     Exhibitor(String),
 }
 
 impl Address {
-    /// Takes it apart; `prefix` replaces its own.
+    /// Parses the URL; `prefix` overrides the prefix in it.
     ///
     /// # Errors
     /// [`Error::Url`].

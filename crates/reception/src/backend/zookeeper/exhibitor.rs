@@ -9,12 +9,12 @@ use serde::Deserialize;
 
 use crate::error::Error;
 
-/// Interval between requests to Exhibitor while the ZooKeeper session is connected, so that a recent list is known when
-/// both Exhibitor and a server fail.
+/// Interval between requests to Exhibitor while the ZooKeeper session is connected, so that a recent list is
+/// known when both Exhibitor and a server fail.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
-/// The same while no known ZooKeeper server answers.
+/// The interval while no known ZooKeeper server responds.
 const OUTAGE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// A list of a thousand hosts is a tenth of it.
+/// Maximum response size in bytes. A list of a thousand hosts needs a tenth of it.
 const LARGEST: usize = 1 << 20;
 
 /// `{"servers":["10.0.0.1","10.0.0.2"],"port":2181}`.
@@ -24,7 +24,7 @@ struct List {
     port: u16,
 }
 
-/// Client of Exhibitor, which remembers the last valid list.
+/// An Exhibitor client that caches the last valid list.
 #[derive(Debug)]
 pub(super) struct Exhibitor {
     url: String,
@@ -48,7 +48,7 @@ impl Exhibitor {
         Ok(Self { url: url.to_owned(), shown: shown.to_owned(), fetch, timeout, known: Mutex::default() })
     }
 
-    /// The last list, as ZooKeeper's clients write it; none yet.
+    /// The last list, as a ZooKeeper connect string; `None` before the first successful read.
     pub(super) fn known(&self) -> Option<String> {
         self.lock().servers.clone()
     }
@@ -61,7 +61,8 @@ impl Exhibitor {
         Ok(list)
     }
 
-    /// Reads the list in the background, unless the last request was recent. `connected`: whether the ZooKeeper session is.
+    /// Refreshes the list in the background, unless the last request was recent. `connected` is the state of
+    /// the ZooKeeper session.
     pub(super) fn refresh_in_background(self: &Arc<Self>, connected: bool) {
         let pause = if connected { REFRESH_INTERVAL } else { OUTAGE_REFRESH_INTERVAL };
         {
@@ -101,7 +102,7 @@ impl Exhibitor {
         if list.port == 0 || !list.servers.iter().all(sound) {
             return Err(bad(format!("invalid host or port in the server list: {}", answer.excerpt())));
         }
-        // In one order, so that the same servers are the same list.
+        // Sort, so that the same set of servers always gives the same string.
         let mut hosts: Vec<_> = list.servers.into_iter().map(|host| shown_host(&(host, list.port))).collect();
         hosts.sort();
         hosts.dedup();

@@ -1,11 +1,12 @@
-//! ZooKeeper 3.6 and later, its servers given by address or by Exhibitor: ephemeral nodes under one session.
+//! ZooKeeper backend (3.6 and later): records are ephemeral nodes under one session. The URL or Exhibitor
+//! lists the servers.
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | `address`, `node` | addresses and names of nodes in their parts; pure |
-//! | `session`, `exhibitor` | the session that all share, and the servers to have it with |
-//! | `presence` | records |
-//! | `read`, `watch` | lists, and what changed in them |
+//! | `address`, `node` | parse URLs and node names |
+//! | `session`, `exhibitor` | the shared session, and discovery of its servers |
+//! | `presence` | registers and renews records |
+//! | `read`, `watch` | read lists and watch them for changes |
 
 mod address;
 mod exhibitor;
@@ -30,15 +31,16 @@ use crate::error::Error;
 use crate::options::Options;
 use crate::service::{Name, Scope, Service, Snapshot};
 
-/// Servers check for expired sessions once in a tick. Clients do not know its length: this is the usual one.
+/// Servers check for expired sessions once per tick. Clients cannot see `tickTime`, so we assume the usual
+/// value.
 const USUAL_TICK: Duration = Duration::from_secs(2);
-/// From the end of a session to the reaction of other clients.
+/// Time for other clients to react to the end of a session.
 const REACTION: Duration = Duration::from_millis(500);
 
-/// The backend of an address that begins with `zk://` or `exhibitor://`. Nothing is sent yet.
+/// Creates a backend for a `zk://` or `exhibitor://` URL. Does not connect yet.
 ///
 /// # Errors
-/// [`Error::Url`] for any other.
+/// [`Error::Url`] if the URL is invalid or has another scheme.
 pub fn dial(url: &str, options: &Options) -> Result<Arc<dyn Backend>, Error> {
     let address = Address::of(url, options.prefix.as_deref())?;
     let sessions = Arc::new(Sessions::new(&address, options)?);
@@ -52,7 +54,7 @@ struct ZooKeeper {
     purpose: Purpose,
 }
 
-/// What lists and records are for.
+/// Whether this handle serves instance lists or elections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
     Lists,

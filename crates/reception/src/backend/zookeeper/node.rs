@@ -1,23 +1,25 @@
-//! The names of record nodes: `_c_<guid>-<id>-<sequence>`, as the legacy library wrote them, and characters that ZooKeeper refuses.
+//! Node names of records, in the legacy format `_c_<guid>-<id>-<sequence>`, and escaping of characters that
+//! ZooKeeper rejects.
 
 use std::borrow::Cow;
 
-/// A name in its parts.
+/// A parsed node name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NodeName<'a> {
-    /// Random id of the process that created it, by which that process finds nodes from unanswered requests.
+    /// Random id chosen by the creator, which uses it to find nodes created by unanswered requests.
     pub(super) guid: &'a str,
-    /// Of the instance, [`escaped`].
+    /// The instance id, [`escaped`].
     pub(super) id: &'a str,
-    /// Given by the server, in the order of creation until it overflows.
+    /// Assigned by the server; follows creation order until it overflows.
     pub(super) sequence: i64,
 }
 
 const MARK: &str = "_c_";
 const GUID: usize = 32;
-/// The minimum number of digits of a sequence, with its sign, and the number of digits beyond 31 bits, if servers count on.
+/// Width of a sequence number: the minimum, including the sign, and the width on servers that count past 31
+/// bits.
 const SEQUENCE: (usize, usize) = (10, 19);
-/// Greater ones of ten digits are negative, or have 19.
+/// The largest ten-digit sequence number. Later ones are negative or have 19 digits.
 const LARGEST: i64 = i32::MAX as i64;
 
 impl<'a> NodeName<'a> {
@@ -31,8 +33,9 @@ impl<'a> NodeName<'a> {
     }
 }
 
-/// An id and the sequence behind it. After 2^31 nodes under one parent a server either goes on with 19 digits or wraps to -2^31. Of two readings the one
-/// without a dash at the end of the id counts.
+/// Splits off the sequence number after the id. After 2^31 nodes under one parent, a server either continues
+/// with 19 digits or wraps to -2^31. If the text is ambiguous, the reading whose id does not end in a dash
+/// wins.
 fn numbered(text: &str) -> Option<(&str, i64)> {
     let split = |digits: usize| {
         let (id, number) = text.split_at_checked(text.len().checked_sub(digits)?)?;
@@ -48,23 +51,24 @@ fn numbered(text: &str) -> Option<(&str, i64)> {
     negative.or_else(|| split(least).filter(|(_, number)| *number <= LARGEST))
 }
 
-/// A new guid: 32 hexadecimal digits by chance.
+/// A new guid: 32 random hexadecimal digits.
 pub(super) fn random_guid() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-/// The name to which the server appends a sequence number; the id has to be [`escaped`].
+/// The name to which the server appends a sequence number. The id must be [`escaped`].
 pub(super) fn stem(guid: &str, id: &str) -> String {
     format!("{MARK}{guid}-{id}-")
 }
 
-/// Whether the server, which uses UTF-16, refuses the character in paths. It refuses control characters too.
+/// Whether the server, which uses UTF-16, rejects the character in paths. It also rejects control characters.
 fn is_refused(c: char) -> bool {
     matches!(c, '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..)
 }
 
-/// A name or id as a part of a path: other characters than those refused are themselves, as the legacy library wrote them. A refused one is
-/// `%{HEX}`, and so is a percent sign before a brace, so that every text has its own form.
+/// Escapes a name or id for use in a path. Rejected characters become `%{HEX}`, and so does a percent sign
+/// before a brace, which keeps the encoding unambiguous. All other characters are unchanged, as in the legacy
+/// library.
 pub(super) fn escaped(text: &str) -> Cow<'_, str> {
     if !text.contains(is_refused) && !text.contains("%{") {
         return Cow::Borrowed(text);
@@ -81,7 +85,7 @@ pub(super) fn escaped(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// The name or id that has this form.
+/// Reverses `escaped`.
 pub(super) fn unescaped(mut text: &str) -> Cow<'_, str> {
     if !text.contains("%{") {
         return Cow::Borrowed(text);
@@ -118,7 +122,7 @@ mod tests {
         assert_eq!(NodeName::parse(&name), Some(NodeName { guid: G, id: "web-1", sequence: 42 }));
         let name = format!("{}0000000001", stem(&random_guid(), "ä-"));
         assert_eq!(NodeName::parse(&name).map(|node| (node.id, node.sequence)), Some(("ä-", 1)));
-        // What servers give after the last number of 31 bits.
+        // Sequence numbers after the 31-bit counter overflows.
         for (text, sequence) in [
             ("-2147483648", -2_147_483_648),
             ("-1000000000", -1_000_000_000),
@@ -158,7 +162,7 @@ mod tests {
         ] {
             assert_eq!((escaped(plain), unescaped(form)), (form.into(), plain.into()));
         }
-        // None of ours: the legacy library may have written it.
+        // Not our escapes: the legacy library may have written these.
         for other in ["%{", "%{41}", "%{}", "%{x}%{110000}", "%%{D800}}"] {
             assert_eq!(unescaped(other), other);
         }

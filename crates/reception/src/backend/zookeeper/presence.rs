@@ -1,4 +1,4 @@
-//! Records: ephemeral nodes that are found again by a guid in their name.
+//! Registration in ZooKeeper: ephemeral nodes, identified by a guid in their name.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::record;
 use crate::service::Service;
 
-/// The longest sessions that servers give by default: 20 ticks of 2 s.
+/// The default maximum session timeout: 20 ticks of 2 s.
 const USUAL_LONGEST: Duration = Duration::from_secs(40);
 /// Interval between attempts to remove a record that was dropped.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -25,8 +25,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(super) enum RenewalProof {
     /// The record exists on a server that has caught up with the leader.
     Synced,
-    /// It exists on a majority: an empty transaction on it was committed. Costs a write, and is needed by leaders: a single server that
-    /// is cut off together with its client would go on confirming the record.
+    /// The record exists on a quorum: a check-only transaction on it was committed. This costs a write, but
+    /// election leaders need it: a server that is partitioned together with its client would keep confirming
+    /// the record.
     Committed,
 }
 
@@ -55,9 +56,9 @@ struct HeldNode {
     created: u64,
     owner: SessionId,
     until: Boottime,
-    /// The dial that `gone` and `link` belong to.
+    /// The connection attempt that `gone` and `link` belong to.
     nth: u64,
-    /// Ends when the node was deleted or written to.
+    /// Resolves when the node is deleted or written to.
     gone: Option<DeletedEvent>,
     link: StateWatcher,
 }
@@ -88,7 +89,7 @@ impl Record {
                 self.create(&attached.client).await?
             }
         };
-        // The watch comes after the node; by its answer it is known to stand.
+        // The watch is set after the node is created, so its response confirms that the node exists.
         let watching = attached.client.check_and_watch_stat(&path);
         let answer = self.own.sessions.ask(watching).await?;
         let Some((Some(_), gone)) = answer else {
@@ -108,7 +109,7 @@ impl Record {
             gone: Some(Box::pin(gone.changed())),
             link: attached.client.state_watcher(),
         });
-        // Nodes of our earlier sessions are deleted only now: in the other order, the instance would be missing in between.
+        // Delete the nodes of our earlier sessions only now, so the instance is never missing from the list.
         if let Err(error) = self.own.delete(&attached.client, &before).await {
             tracing::debug!(%error, "cannot delete an earlier session's record, leaving it to expire");
         }
@@ -133,8 +134,8 @@ impl Record {
         Ok((format!("{stem}{sequence}"), stat))
     }
 
-    /// Writes the present values into a node of ours. The version check makes sure that a delayed request
-    /// cannot overwrite a later one.
+    /// Writes the current values to one of our nodes. The version check stops a delayed request from
+    /// overwriting a later one.
     async fn write(&self, client: &Client, path: &str) -> Result<(), Error> {
         let (sessions, value) = (&self.own.sessions, record::encode(&self.service));
         let found = sessions.ask(client.get_data(path)).await?;
@@ -155,7 +156,7 @@ impl Record {
         if attached.client.session_id() != held.owner {
             return Ok(Renewal::Lost(format!("the session {} ended", held.owner)));
         }
-        // Before the check: a change of the connection from now on raises an alarm.
+        // Do this before the check, so any later change of connection state raises an alarm.
         held.link = attached.client.state_watcher();
         let sent = Boottime::now();
         let stands = match self.proof {
@@ -204,7 +205,7 @@ impl OwnNodes {
         Ok(ours.map(|node| format!("{}/{node}", self.parent)).collect())
     }
 
-    /// Picks from our nodes the one of this session, which an unanswered request made.
+    /// Removes from `nodes` and returns the one owned by this session, which an unanswered request created.
     async fn take_ours(
         &self,
         client: &Client,
@@ -220,7 +221,7 @@ impl OwnNodes {
         Ok(None)
     }
 
-    /// Deletes nodes of ours, which are known by the guid in their names.
+    /// Deletes nodes of ours, identified by the guid in their names.
     async fn delete(&self, client: &Client, nodes: &[String]) -> Result<(), Error> {
         for path in nodes {
             self.sessions.ask(client.delete(path, None)).await?;
@@ -287,15 +288,15 @@ impl Listed for Record {
         Box::pin(async move {
             let sessions = &self.own.sessions;
             let held = self.held.as_ref().ok_or_else(|| sessions.disconnected("not registered yet"))?;
-            // No other process can have this path: it has our guid, and a number that is given once.
+            // No other process can have this path: it contains our guid and a unique sequence number.
             self.write(&sessions.attached().await?.client, &held.path).await
         })
     }
 }
 
 impl Drop for Record {
-    /// The session goes on for other records. This record ends no earlier than if the process had died, because work under it may go on
-    /// until then.
+    /// The session stays open for other records. This record is removed no earlier than if the process had
+    /// died, because work that relies on it may continue until then.
     fn drop(&mut self) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         if self.perhaps {
@@ -305,7 +306,7 @@ impl Drop for Record {
     }
 }
 
-/// Removes the record after that instant, with retries.
+/// Waits for `until`, then removes the record, retrying until it succeeds.
 async fn end(own: OwnNodes, until: Boottime) {
     until.reached().await;
     while let Err(error) = async { own.remove(&own.sessions.attached().await?.client).await }.await {

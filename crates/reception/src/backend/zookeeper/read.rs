@@ -1,4 +1,4 @@
-//! Lists: the nodes under a name, and a cache of the values that were read before.
+//! Reads lists: the child nodes of a name, with a cache of their values.
 
 use std::collections::HashMap;
 
@@ -11,9 +11,9 @@ use crate::error::Error;
 use crate::record;
 use crate::service::{Instance, Name, Service, Snapshot};
 
-/// Values per request: 64 KiB each at most, some hundred bytes in general.
+/// Values per request. Each is at most 64 KiB, typically a few hundred bytes.
 const AT_ONCE: usize = 200;
-/// Maximum number of times that a list which changes while it is read is read again.
+/// Maximum number of attempts to read a list that keeps changing.
 const READINGS: u32 = 10;
 
 /// The parsed value of a node.
@@ -21,27 +21,27 @@ const READINGS: u32 = 10;
 struct NodeValue {
     sequence: i64,
     created: u64,
-    /// None for a value that is no record's.
+    /// `None` if the value is not a record.
     service: Option<Service>,
-    /// The value is not an instance, or may not be read.
+    /// The value is not an instance, or we lack permission to read it.
     unreadable: bool,
 }
 
 /// Which of several nodes with one id are listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DuplicateIds {
-    /// The newest: a process that was restarted, before the session of the dead one is over.
+    /// Only the newest: a process may restart before its old session expires.
     Newest,
-    /// All: in an election the oldest leads until its session is over, even if another one has its id.
+    /// All of them: in an election the oldest leads until its session ends, even if another has the same id.
     All,
 }
 
-/// The records of a name, by their nodes.
+/// A name's records, keyed by node name.
 #[derive(Debug)]
 pub(super) struct Records {
     name: Name,
     path: String,
-    /// Nodes of other tools count as well, as they do not in an election.
+    /// Whether to include nodes of other tools. False in elections.
     others: bool,
     values: HashMap<String, NodeValue>,
 }
@@ -56,13 +56,13 @@ impl Records {
         self.others || NodeName::parse(node).is_some()
     }
 
-    /// Forgets all.
+    /// Clears the cache.
     pub(super) fn clear(&mut self) {
         self.values.clear();
     }
 
-    /// Reads which nodes there are, those of the `changed` paths, and those that are not known yet. The first two go out together, so that one node
-    /// that came or changed costs one round trip, however long the list is.
+    /// Reads the list of children, the values at the `changed` paths, and the values of unknown nodes. The
+    /// first two are pipelined, so one new or changed node costs one round trip, however long the list is.
     pub(super) async fn read(
         &mut self,
         sessions: &Sessions,
@@ -76,7 +76,8 @@ impl Records {
         for node in &changed {
             self.values.remove(*node);
         }
-        // Read together with the list, and after it on the same connection: a listed node that cannot be read was deleted in between.
+        // These are read right after the list, on the same connection: a listed node that is missing was
+        // deleted in between.
         changed.retain(|node| self.counts(node));
         changed.truncate(AT_ONCE);
         for _ in 0..READINGS {
@@ -109,7 +110,7 @@ impl Records {
         Ok(())
     }
 
-    /// Stores the values of these nodes; false when one is gone, so that the list has to be read again.
+    /// Caches the values of these nodes. Returns false if one is gone and the list must be read again.
     fn learn(&mut self, nodes: &[&str], answers: Vec<MultiReadResult>) -> bool {
         let mut whole = answers.len() == nodes.len();
         for (node, answer) in nodes.iter().zip(answers) {
@@ -119,7 +120,7 @@ impl Records {
                     whole = false;
                     continue;
                 }
-                // Usually forbidden by its ACL. Another read at once would have the same result.
+                // Usually denied by the node's ACL. An immediate retry would fail too.
                 _ => NodeValue { sequence: 0, created: 0, service: None, unreadable: true },
             };
             self.values.insert((*node).to_owned(), value);
@@ -130,10 +131,10 @@ impl Records {
     fn value(&self, node: &str, data: &[u8], stat: &Stat) -> NodeValue {
         let created = stat.czxid.unsigned_abs();
         let (id, sequence) = NodeName::parse(node).map_or((node, 0), |node| (node.id, node.sequence));
-        // In an election every candidate counts, whatever its address is.
+        // An election includes every candidate, whatever its address.
         let read = if self.others { record::decode_any } else { record::decode };
         let service = read(&self.name, &unescaped(id), data);
-        // A node without a value is a folder of something else.
+        // A node without a value is just a parent of other nodes.
         let unreadable = service.is_none() && !data.is_empty();
         NodeValue { sequence, created, service, unreadable }
     }
@@ -173,17 +174,18 @@ async fn values(
     Ok(sessions.ask(reader.commit()).await?.unwrap_or_default())
 }
 
-/// The record nodes under a name, from a server that has caught up with the leader; none if the name does not exist.
+/// The record nodes under a name, from a server that has caught up with the leader; empty if the name does
+/// not exist.
 ///
-/// A follower may lag behind by seconds. `sync` is answered once it has what the leader had committed, and goes out together with the
-/// read that it is for.
+/// A follower may lag by seconds. `sync` returns once it has everything that the leader had committed, and is
+/// pipelined with the read.
 pub(super) async fn children(sessions: &Sessions, client: &Client, path: &str) -> Result<Vec<String>, Error> {
     let mut nodes = entries(sessions, client, path).await?;
     nodes.retain(|node| NodeName::parse(node).is_some());
     Ok(nodes)
 }
 
-/// All nodes under another.
+/// All children of a node.
 pub(super) async fn entries(sessions: &Sessions, client: &Client, path: &str) -> Result<Vec<String>, Error> {
     let (synced, nodes) = (client.sync(path), client.list_children(path));
     let both = async {

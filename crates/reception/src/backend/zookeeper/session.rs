@@ -1,4 +1,5 @@
-//! The one session that all records and watches of a backend share: made when first needed, and again once it has ended.
+//! The ZooKeeper session shared by all records and watches of a backend. It is opened on first use, and
+//! reopened after it ends.
 
 use std::fmt;
 use std::future::Future;
@@ -18,23 +19,25 @@ use crate::backend::unreadable::UnreadableRecords;
 use crate::error::Error;
 use crate::options::Options;
 
-/// The longest session that is requested: the protocol counts milliseconds in 31 bits, and servers give less anyway.
+/// The longest session timeout that we request. The protocol has 31 bits for milliseconds, and servers grant
+/// less anyway.
 const LONGEST: Duration = Duration::from_hours(24);
 
-/// How long a request waits for a link that was lost.
+/// How long a request waits for the client to reconnect.
 const RECONNECT: Duration = Duration::from_millis(500);
 
-/// How many servers the client is given at least.
+/// Minimum length of the server list passed to the client.
 const TRIES: usize = 20;
 
-/// Nodes that a user creates belong to that user, and everybody may read them.
+/// ACL for nodes created after a login: full access for that user, read access for everyone.
 static OWN: [Acl; 2] =
     [Acl::new_const(Permission::ALL, "auth", ""), Acl::new_const(Permission::READ, "world", "anyone")];
 
 /// Repeats the list of servers, until it has at least [`TRIES`] entries.
 ///
-/// The client pauses half a second in the mean between tries, but doubles the first pause of each round over its list, from one second
-/// on and without a bound. With one server, it would sleep through half of each outage. So its rounds are made long.
+/// The client waits half a second on average between attempts. But the first delay of each pass over its list
+/// doubles, from one second and without a limit. With a single server it would sleep through half of each
+/// outage, so we make the passes long.
 fn repeated(servers: &str) -> String {
     let count = servers.split(',').count();
     vec![servers; TRIES.div_ceil(count)].join(",")
@@ -44,28 +47,30 @@ fn repeated(servers: &str) -> String {
 #[derive(Clone, Debug)]
 pub(super) struct ConnectedSession {
     pub(super) client: Client,
-    /// Counts dials; watches belong to one.
+    /// Number of the connection attempt; each watch belongs to one.
     pub(super) nth: u64,
     servers: String,
 }
 
 impl ConnectedSession {
-    /// Until when the session surely lasts after a request was sent at `sent`, went through the leader, and was answered.
+    /// How long the session is guaranteed to last, given that a request sent at `sent` went through the
+    /// leader and was answered.
     pub(super) fn until(&self, sent: Boottime) -> Boottime {
         sent + promised(self.client.session_timeout())
     }
 }
 
-/// How much of a session's time is sure after a request.
+/// The part of the session timeout that is guaranteed after a request.
 ///
-/// A leader counts the session's time from the last sign of life that a follower relayed to it. Signs of life are at most
-/// 3/20 of the time apart (the pings of an idle client). Relays are half a tick apart, and no session is shorter than two
-/// ticks, so that is a quarter at most. Whatever the follower received after its last relay is lost when it dies.
+/// The leader measures the timeout from the last heartbeat that a follower relayed to it. Heartbeats (an idle
+/// client's pings) are at most 3/20 of the timeout apart. Relays are half a tick apart, which is at most a
+/// quarter of the timeout, since no session is shorter than two ticks. If the follower dies, everything it
+/// received since its last relay is lost.
 pub(super) fn promised(session: Duration) -> Duration {
     session * 6 / 10
 }
 
-/// Makes the session and keeps it.
+/// Opens the session and replaces it when it ends.
 pub(super) struct Sessions {
     shown: String,
     source: Servers,
@@ -74,7 +79,7 @@ pub(super) struct Sessions {
     timeout: Duration,
     current: Mutex<Option<ConnectedSession>>,
     dials: AtomicU64,
-    /// In milliseconds; 0: not known yet.
+    /// The negotiated session timeout in milliseconds; 0 until known.
     negotiated: AtomicU64,
     pub(super) unreadable: UnreadableRecords,
 }
@@ -120,14 +125,14 @@ impl Sessions {
         if self.login.is_some() { Acls::new(&OWN) } else { Acls::anyone_all() }
     }
 
-    /// The requested session time, and the one that the servers gave, once that is known.
+    /// The requested session timeout, and the negotiated one once it is known.
     pub(super) fn times(&self) -> (Duration, Option<Duration>) {
         let given = self.negotiated.load(Ordering::Relaxed);
         (self.requested, (given > 0).then(|| Duration::from_millis(given)))
     }
 
-    /// How long a link is silent before the client gives it up: what it was given in [`Self::dial`], or its own two fifths of the session
-    /// where that would be too long.
+    /// How long a connection may be silent before the client drops it: the timeout set in [`Self::dial`], or
+    /// the client's own two fifths of the session timeout if ours is too long.
     pub(super) fn longest_silence(&self) -> Duration {
         let (requested, given) = self.times();
         let (session, configured) = (given.unwrap_or(requested), self.connection_timeout());
@@ -138,10 +143,10 @@ impl Sessions {
         (self.requested * 2 / 5).min(self.timeout / 2)
     }
 
-    /// The session, connected; made if there is none or it is over.
+    /// Returns a connected session, opening a new one if there is none or it has ended.
     ///
-    /// No requests are sent while it is disconnected: the client would queue them and send them later, when nobody waits for
-    /// them any more.
+    /// No requests are sent while it is disconnected: the client would queue them and send them after their
+    /// callers have given up.
     pub(super) async fn attached(&self) -> Result<ConnectedSession, Error> {
         let attached = timeout(self.timeout, self.attach()).await.map_err(|_| self.silent())??;
         let mut link = attached.client.state_watcher();
@@ -163,7 +168,7 @@ impl Sessions {
         }
     }
 
-    /// Sends one request. None, and no error, if the node does not exist.
+    /// Sends one request. Returns `None`, not an error, if the node does not exist.
     pub(super) async fn ask<T, E: Into<zk::Error>>(
         &self,
         request: impl Future<Output = Result<T, E>>,
@@ -216,7 +221,7 @@ impl Sessions {
             if !state.is_terminated() {
                 return Ok(attached.clone());
             }
-            // The session is over, and its records with it. Their holders notice that by the session's id.
+            // The session has ended, and its records with it. Their holders notice the new session id.
             *current = None;
         }
         let attached = self.begin().await?;
@@ -224,9 +229,10 @@ impl Sessions {
         Ok(attached)
     }
 
-    /// Moves the session to other servers, if Exhibitor lists others than those that do not answer.
+    /// Moves the session if Exhibitor now lists different servers from the unresponsive ones.
     ///
-    /// Not at once: the old client goes on trying for a while, and if both find a server, they take the session from each other.
+    /// This is not done immediately: the old client keeps trying for a while, and if both clients find a
+    /// server, they steal the session from each other.
     async fn move_session(&self, from: &ConnectedSession) -> Option<ConnectedSession> {
         let Servers::Exhibitor(exhibitor) = &self.source else { return None };
         let servers = exhibitor.known().filter(|servers| *servers != from.servers)?;
@@ -262,7 +268,7 @@ impl Sessions {
         }
     }
 
-    /// The login, with the password as it is now.
+    /// The credentials, with the current password.
     fn digest(&self) -> Result<Option<String>, Error> {
         let digest = self.login.as_ref().map(Login::digest).transpose();
         digest.map_err(|what| self.disconnected(what))
@@ -274,8 +280,8 @@ impl Sessions {
         login: Option<String>,
         session: Option<SessionInfo>,
     ) -> Result<Client, zk::Error> {
-        // Detached: a client that is only dropped must look like a process that died, and not end records before the
-        // instant that their holders rely on. Eager: one round over the servers, and the caller decides about the next.
+        // Detached: dropping a client must look like a dead process, and must not end records earlier than
+        // their holders expect. Fail eagerly: try the list once, and let the caller decide whether to retry.
         let connector = Client::connector()
             .with_session_timeout(self.requested)
             .with_connection_timeout(self.connection_timeout())

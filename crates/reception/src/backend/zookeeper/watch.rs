@@ -1,4 +1,4 @@
-//! Watches: what changed below a node, by one persistent recursive watch each.
+//! Watches on lists and names, each with one persistent recursive ZooKeeper watch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,13 +14,14 @@ use crate::backend::{BackendFuture, Names, Source, indexed_list};
 use crate::error::Error;
 use crate::service::{Name, Snapshot};
 
-/// Maximum number of unread events. More end the subscription, and the next read is a full one.
+/// Maximum number of unread events. An overflow ends the subscription and forces a full read.
 const UNREAD: usize = 1024;
 
-/// The paths of nodes that changed. It ends when it may have missed something: with the link, the session, or too much unread.
+/// A stream of the paths of changed nodes. It ends whenever it may have missed an event: on a lost
+/// connection, a lost session or an overflow.
 ///
-/// After a lost connection the server has no persistent watch any more, and changes meanwhile make no events. So a subscription never
-/// outlives its connection: a new one is opened, and everything is read again.
+/// The server drops persistent watches when a connection is lost, and sends no events for changes in the
+/// meantime. So a subscription never outlives its connection: we open a new one and read everything again.
 #[derive(Debug)]
 struct Subscription(mpsc::Receiver<String>);
 
@@ -34,7 +35,7 @@ impl Subscription {
         Ok(Self(received))
     }
 
-    /// Waits for the next changed path; none: the subscription is over. Cancel safe.
+    /// Waits for the next changed path; `None` once the subscription has ended. Cancel safe.
     async fn next(&mut self) -> Option<String> {
         self.0.recv().await
     }
@@ -44,7 +45,7 @@ impl Subscription {
     }
 }
 
-/// Takes events off the client at once, which keeps them without a bound.
+/// Drains events from the client promptly, because its own queue is unbounded.
 async fn follow(mut watcher: PersistentWatcher, sender: mpsc::Sender<String>) {
     loop {
         let event = tokio::select! {
@@ -57,21 +58,21 @@ async fn follow(mut watcher: PersistentWatcher, sender: mpsc::Sender<String>) {
     }
 }
 
-/// A watch of a path: what changed since the last read.
+/// Tracks what changed under a path since the last read.
 #[derive(Debug)]
 struct Watch {
     sessions: Arc<Sessions>,
     path: String,
     subscription: Option<(Subscription, Client)>,
-    /// Whether something changed that was not read yet.
+    /// Whether a change has not been read yet.
     unread: bool,
     /// When it was last read.
     read: Boottime,
-    /// A lower bound of the last contact with the server, once the subscription is over.
+    /// A lower bound on the time of the last contact with the server; set when the subscription ends.
     last_contact: Option<Boottime>,
 }
 
-/// What has to be read.
+/// What needs to be read again.
 enum Changed {
     /// Everything; discard what was known before.
     Whole,
@@ -125,7 +126,7 @@ impl Watch {
     }
 }
 
-/// The lists of one name.
+/// Watches one name's list of instances.
 #[derive(Debug)]
 pub(super) struct ListWatch {
     watch: Watch,
@@ -172,7 +173,7 @@ impl Source<Snapshot> for ListWatch {
 #[derive(Debug)]
 pub(super) struct NameIndex {
     root: String,
-    /// By nodes: whether there is a record under it.
+    /// For each child node, whether it contains a record.
     known: BTreeMap<String, bool>,
 }
 
@@ -181,7 +182,7 @@ impl NameIndex {
         Self { root: root.to_owned(), known: BTreeMap::new() }
     }
 
-    /// The node under which names are.
+    /// The parent node of all names.
     pub(super) fn path(&self) -> &str {
         if self.root.is_empty() { "/" } else { &self.root }
     }
@@ -195,7 +196,7 @@ impl NameIndex {
         }
     }
 
-    /// Reads which names there are, and of those that are not known whether they have records: two requests in general.
+    /// Lists the names, and checks which of the new ones have records. Usually takes two requests.
     pub(super) async fn read(&mut self, sessions: &Sessions, client: &Client) -> Result<(), Error> {
         let names = entries(sessions, client, self.path()).await?;
         let names: BTreeSet<_> = names.into_iter().collect();
@@ -225,7 +226,8 @@ impl NameIndex {
     }
 }
 
-/// Whether it is a UUID, which is how Curator names its instances. Other nodes may be anything, and their values are not read here.
+/// Whether the node name is a UUID, which is how Curator names its instances. Other nodes may be anything,
+/// and their values are not read here.
 fn is_uuid(node: &str) -> bool {
     let dashes = [8, 13, 18, 23];
     node.len() == 36
@@ -238,7 +240,7 @@ fn is_uuid(node: &str) -> bool {
 /// Names per request.
 const AT_ONCE: usize = 50;
 
-/// The names that have records.
+/// Watches the names that have records.
 #[derive(Debug)]
 pub(super) struct NamesWatch {
     watch: Watch,

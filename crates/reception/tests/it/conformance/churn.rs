@@ -1,4 +1,4 @@
-//! Many come and go while somebody watches.
+//! Watches under churn: many instances join and leave.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,17 +11,17 @@ use testkit::Rng;
 use super::drive::{HeldRecord, Observed, ids, name, service};
 use super::stores::{LIMIT, Store};
 
-/// Joins and leaves one after the other, whose order is known.
+/// Number of sequential joins and leaves.
 const SEQUENTIAL: u64 = 200;
-/// Joins and leaves of each of several tasks at once.
+/// Number of joins and leaves per concurrent task.
 const AT_ONCE: u64 = 50;
 const TASKS: u64 = 4;
-/// Changes that are waited for with drops.
+/// Number of changes in the cancellation test.
 const DROPS: u64 = 30;
-/// Places that are taken and left.
+/// Number of distinct instance ids in the sequential test.
 const PLACES: usize = 40;
 
-/// The id and number of a record, which no other record has.
+/// A record's id and creation number, which together are unique.
 type RecordKey = (String, u64);
 type RecordKeys = BTreeSet<RecordKey>;
 
@@ -36,7 +36,7 @@ pub(crate) async fn watch_shows_only_real_states_and_misses_nothing<S: Store>() 
     at_once(&store, &mut rng).await;
 }
 
-/// The states are known, and every observed list is one of them, in their order.
+/// Every observed list must be one of the known states, in the right order.
 async fn sequential<S: Store>(store: &S, rng: &mut Rng) {
     let (own, other) = (store.dial(), store.dial());
     let web = name("sequential");
@@ -53,7 +53,7 @@ async fn sequential<S: Store>(store: &S, rng: &mut Rng) {
                 record.leave().await;
             }
             None => {
-                // An id may come again, with another number.
+                // An id may be reused, with a new creation number.
                 let record = HeldRecord::register(&own, &service("sequential", &format!("place-{at}"))).await;
                 assert!(state.insert((record.service.id.clone(), record.created())), "a number came twice");
                 places[at] = Some(record);
@@ -87,7 +87,8 @@ async fn sequential<S: Store>(store: &S, rng: &mut Rng) {
     }
 }
 
-/// Only what each task does is in order: nobody is seen before it comes, or again after it was not.
+/// Only each task's own steps are ordered. No record may appear before it is created, or reappear after it
+/// was gone.
 async fn at_once<S: Store>(store: &S, rng: &mut Rng) {
     let other = store.dial();
     let web = name("at-once");
@@ -119,7 +120,7 @@ async fn at_once<S: Store>(store: &S, rng: &mut Rng) {
     }
 }
 
-/// The keys of all its records, and the record that is there at the end.
+/// Returns the keys of all records that it created, and the record that remains at the end.
 async fn come_and_go(own: Arc<dyn Backend>, task: u64, mut rng: Rng) -> (RecordKeys, Option<HeldRecord>) {
     let (mut ever, mut record) = (RecordKeys::new(), None::<HeldRecord>);
     let one = service("at-once", &format!("task-{task}"));
@@ -180,7 +181,7 @@ pub(crate) async fn a_dropped_wait_loses_nothing<S: Store>() {
     }
 }
 
-/// Waits for this value, and drops the wait again and again.
+/// Waits for the expected value, repeatedly cancelling the wait.
 async fn until_with_drops<T: std::fmt::Debug>(
     rng: &mut Rng,
     what: &str,
@@ -190,7 +191,7 @@ async fn until_with_drops<T: std::fmt::Debug>(
     let start = tokio::time::Instant::now();
     let limit = testkit::scaled(LIMIT);
     loop {
-        // Most are dropped before an answer can come, or just while it comes.
+        // Most waits are cancelled before a response can arrive, or just as it arrives.
         let timeout = async {
             if rng.percent(60) {
                 for _ in 0..rng.within(0..30) {

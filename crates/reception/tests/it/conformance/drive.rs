@@ -1,4 +1,4 @@
-//! Small loops that hold records and stand for election, and that collect what a source says.
+//! Minimal loops that hold records, run candidates, and collect a source's values.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 
 use super::stores::LIMIT;
 
-/// Between two tries after an error.
+/// Delay before a retry.
 const PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) fn name(name: &str) -> Name {
@@ -33,7 +33,7 @@ enum End {
     Die,
 }
 
-/// A record that a task of its own holds until it leaves or dies.
+/// A record held by a background task until it leaves or dies.
 pub(crate) struct HeldRecord {
     pub(crate) service: Service,
     end: mpsc::Sender<End>,
@@ -42,7 +42,7 @@ pub(crate) struct HeldRecord {
 }
 
 impl HeldRecord {
-    /// Comes back when the record is there.
+    /// Returns once the record exists.
     pub(crate) async fn register(backend: &Arc<dyn Backend>, service: &Service) -> Self {
         let (end, orders) = mpsc::channel(1);
         let (sender, created) = watch::channel(0);
@@ -52,7 +52,7 @@ impl HeldRecord {
         held
     }
 
-    /// Of the record as it is now.
+    /// The current record's creation number.
     pub(crate) fn created(&self) -> u64 {
         *self.created.borrow()
     }
@@ -68,7 +68,7 @@ impl HeldRecord {
         self.end(End::Leave).await;
     }
 
-    /// Goes without a word.
+    /// Stops without deregistering, like a crashed process.
     pub(crate) async fn die(self) {
         self.end(End::Die).await;
     }
@@ -111,7 +111,7 @@ async fn hold(mut record: Box<dyn Presence>, mut orders: mpsc::Receiver<End>, se
 
 async fn end(record: &mut dyn Presence, how: Option<End>) {
     if let Some(End::Leave) = how {
-        // Also good when it is not there.
+        // Leave twice: it must also succeed when the record is gone.
         for _ in 0..2 {
             let leaves = async {
                 while record.leave().await.is_err() {
@@ -161,7 +161,7 @@ impl Runner {
         self.end(End::Leave).await;
     }
 
-    /// Goes without a word.
+    /// Stops without deregistering, like a crashed process.
     pub(crate) async fn die(self) {
         self.end(End::Die).await;
     }
@@ -216,7 +216,7 @@ async fn run(
     }
 }
 
-/// All that a source gives, collected by a task of its own. Errors are counted and tried again.
+/// Collects a source's values in a background task. Errors are recorded and retried.
 pub(crate) struct Observed<T> {
     all: Arc<Mutex<Vec<T>>>,
     errors: Arc<Mutex<Vec<String>>>,

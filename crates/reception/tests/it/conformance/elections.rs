@@ -1,4 +1,4 @@
-//! One leads, and the next one with a larger token.
+//! Elections: one leader at a time, each with a larger token.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ pub(crate) async fn cancelled_candidate_leaves_the_queue<S: Store>() {
     let c = Runner::start(&other, &service("job", "c")).await;
     assert_eq!((b.leads(), c.leads()), (None, None));
     b.leave().await;
-    // A while in which nothing may change.
+    // Wait a moment, during which nothing may change.
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!((a.leads(), c.leads()), (Some(first), None));
     a.leave().await;

@@ -53,11 +53,11 @@ async fn tokens_keep_growing_after_the_directory_is_lost() {
     let mut record = own.register(&service("web", "a"));
     let number = record.enter().await.unwrap().created;
     assert!(number > last, "{number} after {last}");
-    // It is in the directory again, for those too who knew nothing.
+    // The number is on disk again, so other clients continue from it too.
     let later = other.register(&service("job", "b")).enter().await.unwrap().created;
     assert!(later > number, "{later} after {number}");
 
-    // A client that has only read knows it too.
+    // A client that has only read remembers the number too.
     let looked = dial(&root);
     assert_eq!(ids(&looked.list(&name("web"), Scope::Passing).await.unwrap()), ["a"]);
     fs::remove_dir_all(&root).unwrap();
@@ -82,7 +82,7 @@ async fn a_missing_directory_is_no_empty_list() {
     assert!(own.names().await.is_err_and(gone));
     assert!(own.leader(&web).await.is_err_and(gone));
     assert!(watch.next().await.is_err_and(gone));
-    // What is left of a file system that is not mounted.
+    // Simulates the empty mount point of an unmounted file system.
     fs::create_dir(&root).unwrap();
     let empty =
         |error: Error| matches!(&error, Error::Disconnected { what, .. } if what.contains("is empty"));

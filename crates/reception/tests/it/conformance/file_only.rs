@@ -1,4 +1,4 @@
-//! What only a directory can have go wrong.
+//! Failure modes specific to the file backend.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -18,7 +18,7 @@ use super::drive::{HeldRecord, Observed, ids, name, service};
 use super::losses::NOISE;
 use super::stores::LIMIT;
 
-/// Where the other process puts its record.
+/// Environment variable with the directory in which the child process registers.
 const ELSEWHERE: &str = "RECEPTION_TEST_HOLDS";
 
 fn dial(folder: &Path) -> Arc<dyn Backend> {
@@ -36,14 +36,14 @@ fn records(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// What the other process does, until it is killed.
+/// The child process: holds a record until it is killed.
 async fn hold(folder: &Path) {
     let backend = dial(folder);
     let _record = HeldRecord::register(&backend, &service("web", "elsewhere")).await;
     std::future::pending::<()>().await;
 }
 
-/// The other process is this test once more, with a folder given to it.
+/// The child process reruns this test, with the directory in its environment.
 #[tokio::test]
 async fn a_killed_process_is_gone_within_the_bound() {
     if let Some(folder) = std::env::var_os(ELSEWHERE) {
@@ -63,7 +63,7 @@ async fn a_killed_process_is_gone_within_the_bound() {
             .env(ELSEWHERE, &*folder);
         let mut other = other.start();
         watch.until("both", LIMIT, |observed| ids(observed) == ["here", "elsewhere"]).await;
-        // One that is stopped lives.
+        // A stopped process still counts as alive.
         other.sigstop();
         assert_eq!(ids(&own.list(&web, Scope::Passing).await.unwrap()), ["here", "elsewhere"]);
         other.kill9();
@@ -81,7 +81,7 @@ async fn a_record_lasts_as_long_as_its_copied_descriptor() {
     let mut record = own.register(&service("web", "one"));
     assert!(record.kept().is_none());
     record.enter().await.unwrap();
-    // As a guard has it, that outlives its runner; the other child must not have it.
+    // Simulates a guard that outlives its runner. The other child must not inherit the descriptor.
     let kept: OwnedFd = record.kept().unwrap();
     let mut guard = Command::new("sleep").arg("60").stdin(Stdio::from(kept)).spawn().unwrap();
     let mut child = Command::new("sleep").arg("60").spawn().unwrap();
@@ -107,14 +107,14 @@ async fn a_lost_lock_is_a_lost_record() {
     assert!(matches!(record.renew().await.unwrap(), Renewal::Kept(_)));
     let watch = Observed::of(own.watch(&web));
     watch.until("the record", LIMIT, |observed| ids(observed) == ["one"]).await;
-    // A guard's last act, which makes no event.
+    // Unlock as a guard does before it exits, which causes no inotify event.
     flock(record.kept().unwrap(), FlockOperation::Unlock).unwrap();
     assert!(matches!(record.renew().await.unwrap(), Renewal::Lost(_)));
     watch.until("nobody", LIMIT, |observed| observed.instances.is_empty()).await;
     assert!(matches!(record.renew().await.unwrap(), Renewal::Lost(_)));
     let second = record.enter().await.unwrap();
     assert!(second.created > first.created);
-    // The record of another with the same id takes its place.
+    // Another process's record with the same id replaces it.
     let mut other = dial(&folder).register(&service("web", "one"));
     let third = other.enter().await.unwrap();
     let list = own.list(&web, Scope::Passing).await.unwrap();
@@ -181,7 +181,7 @@ async fn what_cannot_be_done_is_said_with_its_path() {
 
     let own = dial(&folder.join("services"));
     let record = HeldRecord::register(&own, &one).await;
-    // Somebody is stopped where others wait for him.
+    // Simulates a process that was stopped while holding the sequence lock.
     let sequence = fs::OpenOptions::new().write(true).open(folder.join("services/.sequence")).unwrap();
     flock(&sequence, FlockOperation::LockExclusive).unwrap();
     let hurried = dial_within(&folder.join("services"), Duration::from_secs(1));
@@ -218,7 +218,7 @@ async fn numbers_grow_over_names_prefixes_and_the_end_of_all_records() {
     }
 }
 
-/// Somebody comes, then somebody goes: there are so many or one more, at every moment.
+/// Joins and leaves alternate, so at every moment there are `MANY` or `MANY + 1` instances.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_list_is_that_of_one_moment() {
     const MANY: usize = 30;

@@ -1,4 +1,4 @@
-//! What is listed, watched and named.
+//! Lists, watches and service names.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use reception::{Attributes, Scope, Service};
 use super::drive::{HeldRecord, Observed, Runner, ids, name, service};
 use super::stores::{LIMIT, Store};
 
-/// "At once": by an event, not by a time-out.
+/// Timeout for changes that must arrive by an event, not by polling.
 const AT_ONCE: Duration = Duration::from_secs(10);
 
 pub(crate) async fn ids_are_the_same_everywhere<S: Store>() {
@@ -44,7 +44,7 @@ pub(crate) async fn lists_and_names_say_what_is_there<S: Store>() {
     let (own, other) = (store.dial(), store.dial());
     let web = name("web");
     assert!(other.problems().is_empty(), "{:?}", other.problems());
-    // Nobody registered anything yet, and that is no error.
+    // An empty store is not an error.
     assert!(other.list(&web, Scope::Passing).await.unwrap().instances.is_empty());
     assert!(other.list(&web, Scope::All).await.unwrap().instances.is_empty());
     assert!(other.names().await.unwrap().names.is_empty());
@@ -56,7 +56,8 @@ pub(crate) async fn lists_and_names_say_what_is_there<S: Store>() {
     let records = order_is_that_of_creation(&own, &other, &watch).await;
     attributes_are_any_text(&own, &other).await;
 
-    // Names: of those that have instances, in order. Consul knows an id once, whatever its name.
+    // Only names with instances are listed, sorted. The ids differ because Consul requires them to be unique
+    // across names.
     let more = [
         HeldRecord::register(&own, &service("a b%", "1")).await,
         HeldRecord::register(&own, &service(".hidden", "2")).await,
@@ -89,7 +90,7 @@ async fn order_is_that_of_creation(
     watch: &Observed<reception::Snapshot>,
 ) -> Vec<HeldRecord> {
     let mut records = Vec::new();
-    // The order of their ids is another.
+    // The ids sort differently from their creation order.
     let expected: Vec<String> = (0..12).map(|number| format!("{}-{number}", (number * 7) % 12)).collect();
     for id in &expected {
         let before = other.list(&name("web"), Scope::Passing).await.unwrap();
@@ -128,7 +129,7 @@ async fn attributes_are_any_text(
     }
 }
 
-/// Changes of one record's values.
+/// Number of updates to one record.
 const CHANGES: u16 = 20;
 
 pub(crate) async fn values_change_without_a_gap<S: Store>() {
@@ -142,7 +143,7 @@ pub(crate) async fn values_change_without_a_gap<S: Store>() {
     };
     let mut record = own.register(&with(1));
     assert!(record.update().await.is_err(), "there is no record yet");
-    // What is set before the entry is what is entered.
+    // Values set before registration are the ones registered.
     record.set(&with(2));
     let created = record.enter().await.unwrap().created;
     let after = HeldRecord::register(&own, &service("web", "after")).await;
@@ -161,7 +162,7 @@ pub(crate) async fn values_change_without_a_gap<S: Store>() {
         assert_eq!(observed.index, list.index);
         assert!(matches!(record.renew().await.unwrap(), Renewal::Kept(_)), "it still stands");
     }
-    // What stands is adopted, and gets what was set meanwhile.
+    // An existing record is adopted, and gets the values set in the meantime.
     record.set(&with(CHANGES));
     assert_eq!(record.enter().await.unwrap().created, created);
     watch
@@ -175,7 +176,7 @@ pub(crate) async fn values_change_without_a_gap<S: Store>() {
     for list in &observed {
         assert_eq!(ids(list), whole, "a list without it was seen");
     }
-    // Nor do they come back at its end, or stand there when it is gone.
+    // Old values must not reappear during or after the removal either.
     record.leave().await.unwrap();
     watch.until("one less", AT_ONCE, |observed| ids(observed) == ["before", "after"]).await;
     assert!(record.update().await.is_err(), "it has left");

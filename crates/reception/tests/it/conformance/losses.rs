@@ -7,7 +7,7 @@ use reception::Scope;
 use super::drive::{HeldRecord, Observed, Runner, ids, name, service};
 use super::stores::{LIMIT, Store};
 
-/// What a noisy machine adds to a bound.
+/// Allowance on top of a bound, for a busy machine.
 pub(crate) const NOISE: Duration = Duration::from_secs(5);
 
 pub(crate) async fn dead_instances_are_removed_within_the_bounds<S: Store>() {
@@ -23,7 +23,7 @@ pub(crate) async fn dead_instances_are_removed_within_the_bounds<S: Store>() {
     let leader = Runner::start(&doomed, &service("job", "leader")).await;
     let first = leader.led(LIMIT).await;
     let next = Runner::start(&own, &service("job", "next")).await;
-    // Longer than it would last if nobody kept it.
+    // Longer than a record lasts without renewal.
     tokio::time::sleep(S::TTL * 3 / 2).await;
     assert_eq!((leader.leads(), next.leads()), (Some(first), None));
     assert_eq!(ids(&other.list(&web, Scope::Passing).await.unwrap()), ["lives", "dies"]);
@@ -54,7 +54,7 @@ pub(crate) async fn recovers_from_lost_records_and_server_restarts<S: Store>() {
     let watch = Observed::of(other.watch(&web));
     watch.until("the first record", LIMIT, |observed| ids(observed) == ["lost"]).await;
 
-    // It is removed by somebody else; its owner notices and registers again.
+    // The record is removed externally; its owner notices and registers again.
     store.lose(&record.service).await;
     let after = record.created_after(before).await;
     watch

@@ -7,33 +7,33 @@ use reception::backend::Backend;
 use reception::{Options, Service};
 use testkit::{ConsulServer, EtcdServer, Exhibitor, TempDir, ZooKeeperServer, http};
 
-/// Every wait that has no bound of its own: far above what is needed, so that only what never comes fails.
+/// Default timeout for waits. Generous, so that only events that never happen fail a test.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 
-/// Far longer than a busy machine stands still: no record ends by itself.
+/// A ttl far longer than any stall of a busy machine, so no record expires by accident.
 const LONG: Duration = Duration::from_secs(20);
 
-/// A store that a test can treat badly.
+/// A store into which tests can inject faults.
 pub(crate) trait Store: Send + Sync + Sized {
-    /// Whether a restart leaves the records there, as long as their sessions last.
+    /// Whether records survive a restart, as long as their sessions last.
     const KEEPS: bool;
-    /// Where the dead are waited for, and renewals.
+    /// A short ttl, for tests that wait for expiry or renewals.
     const TTL: Duration;
 
     async fn start() -> Self;
 
-    /// A client of its own, as in another process.
+    /// A separate client, as if in another process.
     fn dial(&self) -> Arc<dyn Backend> {
         self.dial_for(LONG)
     }
 
-    /// A store whose records outlive their process for this long.
+    /// A client whose records outlive their process by `ttl`.
     fn dial_for(&self, ttl: Duration) -> Arc<dyn Backend>;
 
-    /// Removes a record without its owner.
+    /// Removes a record behind its owner's back.
     async fn lose(&self, service: &Service);
 
-    /// Stops it at once, does this, and starts it again.
+    /// Kills the store, runs `while_down`, and starts it again.
     async fn restart(&mut self, while_down: impl AsyncFnOnce());
 }
 
@@ -112,7 +112,7 @@ impl Store for EtcdServer {
 
 impl Store for ConsulServer {
     const KEEPS: bool = true;
-    /// The shortest that it can do.
+    /// Consul's minimum.
     const TTL: Duration = Duration::from_secs(10);
 
     async fn start() -> Self {
@@ -164,7 +164,7 @@ impl Store for ZooKeeperServer {
     }
 }
 
-/// A ZooKeeper server that Exhibitor names.
+/// A ZooKeeper server discovered through Exhibitor.
 pub(crate) struct BehindExhibitor {
     server: ZooKeeperServer,
     exhibitor: Exhibitor,

@@ -40,7 +40,7 @@ async fn unhealthy_instance_is_listed_only_on_request_and_a_deregistered_one_is_
             timeout(EVENT_TIMEOUT, async { while watch.next().await.unwrap().instances.is_empty() {} });
         full.await.expect("it is reported");
     }
-    // The whole of Consul without its memory: its index begins again, far below.
+    // Consul loses all its data, so its index restarts much lower.
     server.restart_empty().await;
     let renewed = eventually("the agent to answer", LIMIT, async || record.renew().await.ok()).await;
     assert!(
@@ -80,7 +80,7 @@ async fn the_agent_asks_the_health_server_or_any_other_address() {
     assert!(matches!(first.renew().await.unwrap(), Renewal::Kept(until) if until > entered));
     assert_eq!(ids(&*backend, Scope::Passing).await, ["a", "b"]);
 
-    // Nobody is there.
+    // Nothing listens at this URL.
     let url = format!("http://127.0.0.1:{}/", free_port());
     let http = dial(&server, &Options { consul: checks(ConsulCheck::Http(url)), ..ttl(60) });
     let mut third = http.register(&web("c"));
@@ -110,7 +110,7 @@ async fn the_agent_asks_the_health_server_or_any_other_address() {
 #[tokio::test]
 async fn an_unqueried_health_server_is_an_error() {
     let server = ConsulServer::start().await;
-    // The agent asks at an address where it does not listen.
+    // The agent checks an address on which the health server does not listen.
     let (listen, host) = (SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), "127.0.0.2".to_owned());
     let consul = ConsulOptions {
         check: ConsulCheck::Own { listen, host },

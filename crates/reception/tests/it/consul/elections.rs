@@ -14,7 +14,7 @@ use crate::term;
 
 use super::{EVENT_TIMEOUT, LIMIT, client, dial, ids, named, ttl, web};
 
-/// Asks and waits until it leads.
+/// Competes until the candidate leads, and returns its token.
 async fn leads(candidate: &mut dyn Candidacy, within: Duration) -> u64 {
     let leads = timeout(within, async {
         loop {
@@ -56,10 +56,10 @@ async fn a_leader_that_goes_is_followed_at_once_and_tokens_grow() {
     );
     assert!(ids(&*backend, Scope::All).await.is_empty(), "a candidate is not an instance");
     a.leave().await.unwrap();
-    // Far earlier than the lock delay: it was given back.
+    // Much sooner than the lock delay, because the lock was released.
     let second = leads(&mut *b, EVENT_TIMEOUT).await;
     assert!(second > first);
-    // A comes back behind it; its late words change nothing.
+    // A rejoins behind B; its later requests do not affect B.
     a.enter().await.unwrap();
     assert_eq!(a.standing().await.unwrap(), Standing::Waits);
     a.leave().await.unwrap();

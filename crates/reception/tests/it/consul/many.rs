@@ -1,4 +1,4 @@
-//! More lists than an agent gives connections.
+//! Watching more lists than an agent allows connections.
 
 use reception::{Client, Options, Snapshot, Watcher};
 use serde_json::json;
@@ -6,7 +6,7 @@ use testkit::{ConsulServer, eventually, http};
 
 use super::{LIMIT, named};
 
-/// Consul gives an address 200 connections.
+/// More than the 200 connections that Consul allows per address.
 const LISTS: usize = 250;
 
 async fn put(server: &ConsulServer, list: usize, port: u16) {
@@ -40,6 +40,6 @@ async fn more_lists_than_connections_are_watched_in_turn() {
         put(&server, list, 2).await;
     }
     all(2).await;
-    // Others of this host are served meanwhile.
+    // Other programs on this host can still connect.
     assert_eq!(http::get(server.addr(), "/v1/status/leader").await.status, 200);
 }
