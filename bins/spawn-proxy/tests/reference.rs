@@ -1,4 +1,4 @@
-//! The reference page says what the program says.
+//! Checks the reference page against the program's settings.
 
 #[test]
 fn the_page_has_every_setting() {

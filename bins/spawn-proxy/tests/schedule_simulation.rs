@@ -1,6 +1,6 @@
-//! Thousands of seeded faults against the schedule of one node, in virtual time.
+//! Simulates one node's delivery schedule under thousands of seeded faults, in virtual time.
 //!
-//! `SEED=n` replays one seed, `SEEDS=n` tries so many (256 by default).
+//! `SEED=n` replays one seed; `SEEDS=n` runs n seeds (256 by default).
 
 #![expect(clippy::unwrap_used, reason = "a test that meets what it did not expect has failed")]
 
@@ -23,7 +23,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(10);
 const UPDATES: u64 = 120;
 const TARGETS: [&str; 6] = ["/users", "/users/1", "/users/2", "/orders/7", "/orders", "/x"];
 
-/// What the simulated node does at a time.
+/// The simulated node's current behaviour.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Mood {
     Well,
@@ -31,7 +31,7 @@ enum Mood {
     Migrating,
     /// Answers writes with 503 while health checks pass.
     Refusing,
-    /// Cannot be connected to; health checks fail.
+    /// Refuses connections; health checks fail.
     Gone,
 }
 
@@ -45,16 +45,16 @@ struct World {
     next_check: Duration,
     healthy: bool,
     outcome_counts: OutcomeCounts,
-    /// What is under way, and when it ends.
+    /// Deliveries in flight, and when each ends.
     under_way: BTreeMap<Sequence, Duration>,
     entered: u64,
     orders: OrderingRules,
     places: BTreeMap<Sequence, OrderingKey>,
-    /// Writes that no client has an answer to.
+    /// Writes whose clients have no response yet.
     unanswered: BTreeSet<u64>,
     finished: BTreeSet<Sequence>,
     given_up: Vec<Sequence>,
-    /// Writes that this node alone always refuses.
+    /// Writes that only this node always refuses.
     poison: BTreeSet<Sequence>,
     attempts: BTreeMap<Sequence, u32>,
     seed: u64,
@@ -142,7 +142,7 @@ impl World {
         let outcome = match self.mood {
             Mood::Gone => {
                 self.healthy = false;
-                // The attempt never left: its number is free again.
+                // The attempt was never sent, so its number can be reused.
                 self.attempts.entry(sequence).and_modify(|number| *number -= 1);
                 AttemptOutcome::Unsent
             }
@@ -151,7 +151,7 @@ impl World {
             Mood::Well => {
                 self.outcome_counts.fine += 1;
                 self.finished.insert(sequence);
-                // If it went instead of others, these are given up.
+                // If it was sent ahead of refused writes, those become dead letters.
                 let before = self.schedule.unfinished().take_while(|earlier| *earlier < sequence);
                 for refused in before.filter(|_| self.schedule.is_instead(sequence)).collect::<Vec<_>>() {
                     self.give_up(refused);
@@ -199,14 +199,14 @@ impl World {
         self.mood_until = self.now + Duration::from_secs(self.rng.random_range(1..300));
     }
 
-    /// Runs until all is finished; the last stretch is with a well node.
+    /// Runs until every write is finished. After four hours the node stays healthy.
     fn run(&mut self) {
         let deadline = Duration::from_secs(24 * 3600);
         let calm_after = Duration::from_secs(4 * 3600);
         while self.finished.len() < UPDATES as usize {
             assert!(self.now < deadline, "seed {}: {} writes are stuck", self.seed, self.schedule.len());
-            // A well node gets more than writes. (One that refuses several writes and gets nothing
-            // else looks like one that is unwell: its queue waits, as it should.)
+            // A healthy node also serves reads. (A node that refuses several writes and gets no other traffic
+            // looks unhealthy, and its queue rightly waits.)
             self.outcome_counts.fine += u64::from(self.mood == Mood::Well && self.rng.random_bool(0.2));
             if self.entered < UPDATES && self.rng.random_bool(0.5) {
                 self.insert();
@@ -282,7 +282,7 @@ fn a_migrating_node_gives_nothing_up() {
     }
 }
 
-/// What was unanswered together goes together; what came after an answer waits for that write alone.
+/// Concurrent writes are sent concurrently. A write that followed a response waits only for that write.
 #[test]
 fn causal_order_replays_with_the_concurrency_of_the_clients() {
     let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
@@ -290,7 +290,7 @@ fn causal_order_replays_with_the_concurrency_of_the_clients() {
     let orders = OrderingRules { general: Ordering::Causal, apart: Vec::new() };
     let (now, outcome_counts, mut rng) =
         (Duration::ZERO, OutcomeCounts::default(), SmallRng::seed_from_u64(1));
-    // 1 to 3 come together; 2 is answered, then 4 comes; all are answered, then 5 comes.
+    // 1 to 3 are concurrent; 4 arrives after 2 is answered; 5 arrives after all are answered.
     for (sequence, open) in [(1, vec![]), (2, vec![1]), (3, vec![1, 2]), (4, vec![1, 3]), (5, vec![])] {
         let key = orders.key_of(&format!("/{sequence}"), Unanswered::new(open.into_iter(), sequence));
         schedule.insert(Sequence(sequence), key, 0, 0, now);
@@ -313,7 +313,7 @@ fn causal_order_replays_with_the_concurrency_of_the_clients() {
     assert_eq!(sent(&mut schedule), [5]);
 }
 
-/// However often the earlier ones were refused.
+/// This holds however often the earlier writes were refused.
 #[test]
 fn no_write_goes_ahead_of_a_conflicting_one_that_is_in_flight() {
     let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));

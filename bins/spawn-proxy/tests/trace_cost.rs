@@ -1,4 +1,4 @@
-//! What a span costs where it is not logged: no memory. Alone in its program, for it counts every allocation.
+//! A span that is not logged allocates nothing. A separate test binary, because it counts every allocation.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -8,7 +8,7 @@ use http1::{Fields, RequestHead, Version};
 use trace::NewTrace;
 use tracing_subscriber::filter::LevelFilter;
 
-// By itself: the crate has an allocator of its own.
+// Included by path: linking the crate would bring in a second global allocator.
 #[expect(unreachable_pub, reason = "it is a part of a library")]
 #[path = "../src/trace.rs"]
 mod trace;
@@ -19,11 +19,11 @@ thread_local! {
 
 struct Counting;
 
-// SAFETY: everything is handed to the system's allocator as it comes.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        // SAFETY: the caller keeps to the contract of the same method.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.alloc(layout) }
     }
 
@@ -36,7 +36,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Allocations for a hundred requests, at this level.
+/// The number of allocations for 100 requests at this log level.
 fn counted(level: LevelFilter, traceparent: &'static str) -> u64 {
     let mut fields = Fields::default();
     fields.push(trace::TRACEPARENT, traceparent);
@@ -56,7 +56,7 @@ fn counted(level: LevelFilter, traceparent: &'static str) -> u64 {
             drop((span, own));
             ALLOCATIONS.get() - before
         };
-        // The first finds out who listens.
+        // Warm-up: the first request registers the call sites with the subscriber.
         request();
         (0..100).map(|_| request()).sum()
     })
@@ -66,7 +66,7 @@ fn counted(level: LevelFilter, traceparent: &'static str) -> u64 {
 fn a_span_that_is_not_logged_takes_no_memory() {
     let given = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     assert_eq!(counted(LevelFilter::INFO, given), 0);
-    // A trace that is made takes its own text, and that is all.
+    // A generated `traceparent` takes one allocation, for its text.
     assert_eq!(counted(LevelFilter::INFO, "x"), 100);
     assert!(counted(LevelFilter::DEBUG, given) >= 100, "this would not notice a span");
 }

@@ -1,4 +1,4 @@
-//! `--ack`: whose answers there are before the client gets one.
+//! `--ack`: how many nodes must answer a write before the client gets its response.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use testkit::{Act, RecorderNode, Rule};
 
 use crate::harness::{Flags, Proxy};
 
-/// Three nodes: one at once, one a little later, one that holds its first write for so long.
+/// Three nodes that answer writes at once, after 100 ms, and after `longest`.
 async fn staggered(ack: &str, longest: Duration, timeout: &str) -> (Vec<RecorderNode>, Proxy) {
     let nodes = RecorderNode::start_many(3);
     nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(100))).writes());

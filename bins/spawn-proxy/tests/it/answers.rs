@@ -1,4 +1,4 @@
-//! What a node's answer to a write means, and how it reaches the client.
+//! How the proxy interprets a node's response to a write and relays it to the client.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,7 @@ async fn write_refused_by_all_reachable_nodes_is_rejected_everywhere() {
     assert_eq!(got, ["/fine"; 5]);
 }
 
-/// Its client has a 202.
+/// The client already has a 202, so the write must not be dropped.
 #[tokio::test]
 async fn an_accepted_write_is_not_rejected_while_a_node_is_unreachable() {
     let mut nodes = RecorderNode::start_many(2);
@@ -57,7 +57,7 @@ async fn an_accepted_write_is_not_rejected_while_a_node_is_in_maintenance() {
     assert_eq!(nodes[1].applied(), 1);
 }
 
-/// Its health check passes all the same.
+/// The node refuses the first attempts although its health check passes.
 #[tokio::test]
 async fn accepted_writes_wait_for_the_only_node_to_be_ready() {
     let node = RecorderNode::start("n");
@@ -70,7 +70,7 @@ async fn accepted_writes_wait_for_the_only_node_to_be_ready() {
     assert_eq!(node.applied(), 2);
 }
 
-/// A pause that a node asks for holds up all others no longer than --retry-max.
+/// A node's `Retry-After` delays all later writes by at most `--retry-max`.
 #[tokio::test]
 async fn a_long_retry_after_does_not_stop_the_one_order() {
     let nodes = RecorderNode::start_many(2);
@@ -82,7 +82,7 @@ async fn a_long_retry_after_does_not_stop_the_one_order() {
     assert_eq!(nodes[1].applied(), 2);
 }
 
-/// A node that answers one request on each connection with these bytes.
+/// Starts a node that answers every PUT with these raw bytes. Returns its address and its count of PUTs.
 async fn says(
     answer: &'static [u8],
 ) -> (std::net::SocketAddr, std::sync::Arc<std::sync::atomic::AtomicUsize>) {
@@ -110,7 +110,7 @@ async fn says(
 #[tokio::test]
 async fn the_status_counts_even_if_the_rest_cannot_be_read() {
     let cases: [(&[u8], &[u16]); 4] = [
-        // An old server's header reads well. An answer that breaks off may have begun at the client.
+        // A legacy space before the colon is tolerated. A truncated response may be partly relayed already.
         (b"HTTP/1.1 201 Created\r\nX-Old : 1\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok", &[201]),
         (b"HTTP/1.1 201 Created\r\nContent-Length: many\r\n\r\nok", &[202]),
         (b"HTTP/1.1 201 Created\r\nContent-", &[202]),
@@ -135,7 +135,7 @@ async fn the_status_counts_even_if_the_rest_cannot_be_read() {
     }
 }
 
-/// A client sees each part when the node sends it, and the next write waits for the answer's end.
+/// The client gets each chunk as the node sends it, and the next write waits for the response to end.
 #[tokio::test]
 async fn answers_to_writes_stream() {
     let nodes = RecorderNode::start_many(2);
@@ -157,14 +157,14 @@ async fn answers_to_writes_stream() {
     assert!(rest > Duration::from_millis(600), "the end came with the beginning");
     assert_eq!(next.status, 200);
     proxy.caught_up().await;
-    // What ended soon enough is kept whole: a repetition gets all of it.
+    // A response that ends in time is stored in full, so a retry with the same key gets all of it.
     let again = || ask("POST", "/chat").header("Idempotency-Key", "k").body("hi").of(proxy.addr);
     let (first, second) = (again().await, again().await);
     assert_eq!((first.text(), second.text()), ("one two three".into(), "one two three".into()));
     assert_eq!(second.header("idempotency-replayed"), Some("true"));
 }
 
-/// A client that does not read its answer holds up no queue.
+/// A client that does not read its response blocks no queue.
 #[tokio::test]
 async fn a_slow_client_holds_up_nothing() {
     let nodes = RecorderNode::start_many(1);

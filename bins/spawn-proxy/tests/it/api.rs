@@ -1,4 +1,4 @@
-//! The management API of a real spawn-proxy: what its clients know, and what went wrong before it.
+//! The management API of a running spawn-proxy: its contract with clients, and legacy defects.
 
 mod access;
 mod defects;
@@ -15,14 +15,14 @@ use testkit::http::{Response, ask};
 
 use crate::harness::Proxy;
 
-/// A request to the API with a body, which may be empty.
+/// Calls the API. An empty `body` sends none.
 async fn call(proxy: &Proxy, method: &str, target: &str, body: &str) -> Response {
     let ask = ask(method, target);
     let ask = if body.is_empty() { ask } else { ask.body(body) };
     ask.of(proxy.api).await
 }
 
-/// The status of an answer, and what its envelope holds.
+/// Calls the API and returns the status and the envelope's `data`.
 async fn data(proxy: &Proxy, method: &str, target: &str, body: &str) -> (u16, Value) {
     let answer = call(proxy, method, target, body).await;
     let mut json = answer.json();
@@ -36,7 +36,7 @@ fn node(addr: SocketAddr) -> String {
     format!("/nodes/{}/{}", addr.ip(), addr.port())
 }
 
-/// A record as the API shows it.
+/// A node record as the API returns it.
 fn record(host: &str, port: u16, priority: i64, active: bool, maintenance: bool) -> Value {
     json!({ "host": host, "port": port, "priority": priority, "active": active, "maintenance": maintenance })
 }

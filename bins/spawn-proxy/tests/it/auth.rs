@@ -1,4 +1,4 @@
-//! Logins: who gets in, who does not, and what that costs.
+//! Authentication: logins, access control and rate limits.
 
 mod access;
 mod directory;
@@ -22,20 +22,20 @@ use crate::harness::{Flags, Proxy};
 pub(crate) const ALICE: (&str, &str) = ("alice", "wonderland");
 const BOB: (&str, &str) = ("bob", "can we fix it?");
 
-/// An entry of the file of users, with a hash that costs little.
+/// An entry for the users file, with a cheap password hash.
 fn entry((name, password): (&str, &str)) -> String {
     let params = Params::new(8, 1, 1, None).unwrap();
     format!("[[users]]\nname = {name:?}\npassword-hash = \"{}\"\n", hash(password, &params).unwrap())
 }
 
-/// Writes the file of users, for its owner alone.
+/// Writes the users file with mode 0600.
 fn write_users(dir: &TempDir, users: &[(&str, &str)]) -> PathBuf {
     let path = dir.write("users.toml", users.iter().copied().map(entry).collect::<String>());
     std::fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
     path
 }
 
-/// Flags of a proxy with a file of users and these lines of configuration.
+/// Flags for a proxy with a users file and these extra configuration lines.
 pub(crate) fn with_users(dir: &TempDir, lines: &str) -> Flags {
     let users = write_users(dir, &[ALICE, BOB]);
     configured(dir, &format!("auth.type = \"users\"\nauth.file = {users:?}\n{lines}\n"))
@@ -56,7 +56,7 @@ async fn try_login(proxy: &Proxy, who: (&str, &str)) -> Response {
     login_of(who).of(proxy.api).await
 }
 
-/// Logs in and gives the token.
+/// Logs in and returns the token.
 async fn login(proxy: &Proxy, who: (&str, &str)) -> String {
     let answer = try_login(proxy, who).await;
     assert_eq!(answer.status, 200, "{}", answer.text());
@@ -71,7 +71,7 @@ async fn get_with(proxy: &Proxy, target: &str, token: &str) -> Response {
     bearer(ask("GET", target), token).of(proxy.api).await
 }
 
-/// Asserts the shape that clients know.
+/// Asserts a 401 in the format that clients rely on.
 fn assert_unauthorized(answer: &Response, what: &str) {
     assert_eq!(answer.status, 401, "{what}: {}", answer.text());
     assert!(answer.header("www-authenticate").is_some_and(|value| value.starts_with("Bearer")), "{what}");

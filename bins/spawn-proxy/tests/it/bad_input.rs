@@ -1,4 +1,4 @@
-//! What no well-behaved client or node sends: a clear answer, never two requests out of one.
+//! Malformed HTTP from clients and nodes gets a clear error and never allows request smuggling.
 
 mod crowd;
 mod limits;
@@ -9,17 +9,17 @@ use testkit::{Raw, RecorderNode, eventually};
 use crate::harness::{Flags, Proxy, SOON};
 use crate::plain_node::PlainNode;
 
-/// What a request that is read apart from how it was meant would turn into.
+/// Requests that would be smuggled in if the proxy misread the framing of the one before.
 const SMUGGLED: &str =
     "GET /smuggled HTTP/1.1\r\nHost: h\r\n\r\nPUT /smuggled HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n";
 
-/// A node that keeps what it sees, behind a proxy.
+/// Starts a proxy in front of `node` and makes the node record headers.
 async fn proxy_before(node: &RecorderNode, flags: &[&str]) -> Proxy {
     node.keep_headers();
     Flags::new().node(node.addr()).and(flags).start().await
 }
 
-/// The statuses of all answers on a fresh connection until the proxy closes it, which it has to.
+/// Sends `request` on a new connection and returns all statuses. Panics unless the proxy closes it.
 async fn statuses(proxy: &Proxy, request: &[u8]) -> Vec<u16> {
     let mut raw = Raw::connect(proxy.addr).await;
     raw.send(request).await;
@@ -35,8 +35,8 @@ async fn statuses(proxy: &Proxy, request: &[u8]) -> Vec<u16> {
     }
 }
 
-/// Each request, with another one hidden behind it, is refused with one of these statuses (or by
-/// closing the connection) and reaches no node.
+/// Sends each request followed by `SMUGGLED`. Asserts that the proxy answers with an `allowed` status or
+/// closes the connection, and that nothing reaches the node.
 async fn refused(requests: &[Vec<u8>], allowed: &[u16]) {
     let node = PlainNode::start().await;
     let proxy = Flags::new().node(node.addr).start().await;
@@ -51,7 +51,7 @@ async fn refused(requests: &[Vec<u8>], allowed: &[u16]) {
     only_checks(&node, &proxy).await;
 }
 
-/// The node has received nothing but health checks, also after all that was on its way has arrived.
+/// Asserts that the node has received only health checks, after flushing anything still in flight.
 async fn only_checks(node: &PlainNode, proxy: &Proxy) {
     assert_eq!(proxy.put("/last", "").await.status, 200);
     assert_eq!(proxy.get("/last").await.status, 200);
@@ -147,7 +147,7 @@ async fn exactly_one_valid_host_is_required() {
     assert_eq!(raw.answer().await.unwrap().status, 200, "HTTP/1.0 asks for no Host");
 }
 
-/// RFC 9112, 2.2: a line of a head may end without a CR. Nodes get it with one, and as many requests as were sent.
+/// RFC 9112, 2.2: header lines may end in a bare LF. Nodes get CRLF, and the same number of requests.
 #[tokio::test]
 async fn heads_with_bare_line_feeds() {
     let after = "GET /after HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n";
@@ -174,7 +174,7 @@ async fn an_answer_before_the_whole_body_makes_no_request_of_the_rest() {
     raw.send("GET /early HTTP/1.1\r\nHost: h\r\nContent-Length: 100000\r\n\r\n").await;
     raw.send(vec![b'x'; 90_000]).await;
     assert_eq!(raw.answer().await.unwrap().status, 200);
-    // On the connection before, it would come behind what was sent of the body.
+    // If the upstream connection were reused, this request would follow the partial body.
     assert_eq!(proxy.get("/next").await.status, 200);
     assert_eq!(node.lines("/next"), ["GET /next HTTP/1.1"]);
     raw.send("x".repeat(10_000) + SMUGGLED).await;
@@ -200,7 +200,7 @@ async fn lengths_that_can_be_read_in_two_ways() {
     let requests = lengths.iter().flat_map(|length| {
         ["GET", "PUT"].map(|method| format!("{method} /x HTTP/1.1\r\nHost: h\r\n{length}\r\nhello"))
     });
-    // A length that does not fit is too large to the HTTP library, and it says so of the head.
+    // A huge length may be rejected as too large rather than as malformed.
     refused(&all(requests), &[400, 413, 431]).await;
 }
 
@@ -257,8 +257,8 @@ async fn malformed_chunks() {
     refused(&all(requests), &[400]).await;
 }
 
-/// RFC 9112, 6.3: the coding wins, and the connection ends with the answer, so that whatever the
-/// length would have made of the rest is read by nobody.
+/// RFC 9112, 6.3: `Transfer-Encoding` wins and the connection closes after the response, so the bytes that
+/// `Content-Length` would leave over are never parsed.
 #[tokio::test]
 async fn a_length_beside_chunks_makes_one_request_and_ends_the_connection() {
     let body = "5\r\nhello\r\n0\r\n\r\n";

@@ -1,4 +1,4 @@
-//! Nodes that are filled with another one's data while clients go on.
+//! Cloning: filling a node with another node's data while clients keep reading and writing.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -26,7 +26,7 @@ async fn record(proxy: &Proxy, node: &RecorderNode) -> Value {
     proxy.results(&path(node.addr())).await.remove(0)
 }
 
-/// Waits until the clone to a node is in this state; its sequence and message.
+/// Waits for the clone to `to` to reach this state. Returns its sequence and message.
 async fn state(proxy: &Proxy, to: &RecorderNode, expected: &str) -> (u64, String) {
     eventually(format!("the clone to be {expected}"), SOON, async || {
         let clone = &record(proxy, to).await["clone"];
@@ -36,7 +36,7 @@ async fn state(proxy: &Proxy, to: &RecorderNode, expected: &str) -> (u64, String
     .await
 }
 
-/// Waits until a node is active; commands end clones by themselves.
+/// Waits until a node is active and its clone has ended. A clone command needs no `clone/done` call.
 async fn is_filled(proxy: &Proxy, to: &RecorderNode) {
     eventually("the node to be active", SOON, async || {
         let record = record(proxy, to).await;
@@ -49,12 +49,12 @@ fn sequences(node: &RecorderNode) -> Vec<u64> {
     let taken = node.entries().into_iter().filter(|entry| entry.applied);
     let mut sequences: Vec<u64> = taken.filter_map(|entry| entry.sequence).collect();
     sequences.sort_unstable();
-    // After a kill it may be sent once more.
+    // A write may be delivered again after a kill.
     sequences.dedup();
     sequences
 }
 
-/// The new node has, with what was copied, exactly what the others have.
+/// Asserts that the copied writes plus those delivered to `new` equal each other node's writes.
 fn assert_equal(copied: &[u64], new: &RecorderNode, others: &[&RecorderNode]) {
     let mut whole = copied.to_vec();
     whole.extend(sequences(new));
@@ -140,7 +140,7 @@ async fn a_dead_letter_that_is_tried_again_does_not_hold_a_clone_up() {
     let nodes = RecorderNode::start_many(3);
     let [a, b, new] = &nodes[..] else { unreachable!() };
     let proxy = Flags::new().nodes([a, b]).and(&["--max-attempts", "1"]).start().await;
-    // So that the clone begins between two attempts.
+    // The `Retry-After` makes the clone start between two attempts.
     b.rule(Rule::new(Act::RetryAfter(503, 1)).writes());
     assert_eq!(proxy.put("/refused", "v").await.status, 200);
     eventually("a dead letter", SOON, async || {
@@ -184,7 +184,7 @@ async fn invalid_clone_requests_are_refused_and_change_nothing() {
     let late = done(&proxy, new).await;
     assert_eq!((late.status, new.applied()), (409, 0), "{}", late.text());
     assert_eq!(record(&proxy, new).await["clone"]["state"], "failed");
-    // Activated all the same, it is a new node like any other.
+    // Activated despite the failed clone, it is treated like any other new node.
     assert_eq!(proxy.change(new.addr(), r#"{"active":true}"#).await, 202);
     is_filled(&proxy, new).await;
 }
@@ -238,7 +238,7 @@ async fn the_command_copies_is_begun_anew_after_a_kill_and_its_failure_is_report
     let early = done(&proxy, new).await;
     assert_eq!(early.status, 409, "the data is not there: {}", early.text());
     std::fs::write(&go, "3\n").unwrap();
-    // For a moment it shows what the command said last.
+    // The message briefly shows the command's last output first.
     let why = "the clone-command exited with code 3: the disk is full";
     eventually("why it failed", SOON, async || (state(&proxy, new, "failed").await.1 == why).then_some(()))
         .await;
@@ -265,14 +265,14 @@ async fn full_log_ends_the_clone_and_parks_no_node() {
             let put = async || proxy.put(&format!("/k/{number}"), &"x".repeat(4000)).await.status;
             let ended = record(&proxy, new).await["clone"]["state"] == "failed";
             let mut status = put().await;
-            // Once the clone has ended, the log is full again if the client is faster than the node catches up.
+            // After the clone has failed, the log fills up again if the client outpaces the node.
             if ended && status == 503 {
                 proxy.caught_up().await;
                 status = put().await;
             }
             assert_eq!(status, 200, "{when_full}");
             if number == 0 {
-                // So long that the copied node counts as one that does not keep up: the clone is to blame, not the node.
+                // Long enough for the source to count as lagging. The clone must be blamed, not the node.
                 tokio::time::sleep(Duration::from_millis(1100)).await;
             }
         }
@@ -316,7 +316,7 @@ async fn any_of_the_proxies_can_fill_a_node_whichever_is_killed() {
     let load =
         Load::to(proxies[0].addr, seed).writers(4).requests(u64::MAX).pause(Duration::from_millis(3)).start();
     eventually("some writes", SOON, async || (a.applied() > 100).then_some(())).await;
-    // The second one delivers nothing yet.
+    // Ask the second proxy, which does not deliver to any node yet.
     let answer = clone_from(&proxies[1], b, new).await;
     assert_eq!(answer.status, 202, "{}", answer.text());
     let runs = || std::fs::read_to_string(&begun).unwrap_or_default().lines().count();

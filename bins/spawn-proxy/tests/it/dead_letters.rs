@@ -1,4 +1,4 @@
-//! Writes that were given up: tried again, removed, and what faults do to that.
+//! Dead letters: retrying and deleting them, also under faults.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use testkit::{Act, IncomingRequest, RecorderNode, Rng, Rule, eventually};
 use crate::faults::first_of_each;
 use crate::harness::{Flags, Proxy, SOON};
 
-/// By path, since in one order for all whatever was delivered later has overtaken a dead letter.
+/// Path ordering, because with global ordering every later write overtakes a dead letter.
 const GIVE_UP_SOON: [&str; 6] = ["--max-attempts", "1", "--retry-max", "20ms", "--ordering", "path"];
 
 async fn post(proxy: &Proxy, target: &str) -> Response {
@@ -34,7 +34,7 @@ async fn dies(proxy: &Proxy, node: &RecorderNode, sequences: &[u64]) {
     .await;
 }
 
-/// The sequences that a node took.
+/// The sequences of the writes that a node applied, in order of arrival.
 pub(crate) fn taken(node: &RecorderNode) -> Vec<u64> {
     node.entries().iter().filter(|entry| entry.applied).filter_map(|entry| entry.sequence).collect()
 }
@@ -64,7 +64,7 @@ async fn dead_letter_is_retried_unless_overtaken() {
     ] {
         assert_eq!(post(&proxy, &target).await.status, status, "{target}");
     }
-    // Still sick: it is given up again.
+    // The node still fails, so the write is dead-lettered again.
     assert_eq!(post(&proxy, &format!("{letter}/retry")).await.status, 202);
     eventually("a second dead letter", SOON, async || {
         let letters = proxy.results("/dead-letters").await;
@@ -85,7 +85,7 @@ async fn dead_letter_is_retried_unless_overtaken() {
         (update["nodes"][sick.addr().to_string()]["state"] == "delivered").then_some(())
     })
     .await;
-    // The next one is overtaken.
+    // The next dead letter is overtaken by a later write.
     sick.rule(Rule::new(Act::Status(503)).writes().path("/a/1"));
     assert_eq!(proxy.put("/a/1", "3").await.status, 200);
     eventually("it to be given up", SOON, async || (!letters(&proxy, sick).await.is_empty()).then_some(()))
@@ -97,7 +97,7 @@ async fn dead_letter_is_retried_unless_overtaken() {
         let refused = post(&proxy, &letter).await;
         assert_eq!(refused.status, 409, "{}", refused.text());
         assert!(refused.text().contains("Write 4"), "{}", refused.text());
-        // That it was overtaken is known after a kill, too.
+        // The overtaken flag survives a kill.
         proxy.restart_hard().await;
     }
     sick.heal();
@@ -114,7 +114,7 @@ async fn dead_letter_is_marked_overtaken_before_the_later_write_is_sent() {
     assert_eq!(proxy.put("/a", "1").await.status, 200);
     dies(&proxy, sick, &[1]).await;
     sick.heal();
-    // The letter cannot be written again while a folder has the name of its new file.
+    // A directory in place of its temporary file keeps the dead letter from being rewritten.
     let folder = proxy.dir.join("data/log/dead");
     let letter = std::fs::read_dir(&folder).unwrap().next().unwrap().unwrap().file_name();
     let in_the_way = folder.join(format!("{}.new", letter.to_str().unwrap()));
@@ -178,7 +178,7 @@ async fn all_are_tried_again_in_order_and_the_refused_are_listed() {
     assert_eq!(data["refused"][0]["error"], 409);
     takes(sick, &[4, 5, 1, 2]).await;
     assert_eq!(letters(&proxy, sick).await, [3]);
-    // Its queue has to be empty for it to become inactive, in the log too.
+    // A node can be deactivated only when its queue is empty, in the log too.
     proxy.caught_up().await;
     // An inactive node keeps its dead letters, and they can be removed.
     assert_eq!(proxy.change(sick.addr(), r#"{"active":false}"#).await, 202);
@@ -205,7 +205,7 @@ async fn all_are_tried_again_although_the_client_leaves() {
         node.heal();
         node.rule(Rule::new(Act::Late(Duration::from_secs(3))).writes());
     }
-    // A retry waits for the end of this.
+    // Retries have to wait for this slow delivery.
     assert_eq!(proxy.put("/b", "2").await.status, 200);
     for node in sick {
         takes(node, &[2]).await;
@@ -230,7 +230,7 @@ async fn a_kill_in_the_middle_of_trying_all_again_loses_none() {
         assert_eq!(proxy.put(&format!("/a/{}", number % 5), &number.to_string()).await.status, 200);
     }
     eventually("all to be given up", SOON * 3, async || {
-        // Something that the node takes, so that it counts as well.
+        // A successful write, so that the node counts as healthy.
         assert_eq!(proxy.put("/b", "fine").await.status, 200);
         (letters(&proxy, sick).await == all).then_some(())
     })

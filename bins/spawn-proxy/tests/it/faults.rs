@@ -1,6 +1,6 @@
 //! kill -9 and SIGSTOP of the proxy and of nodes under load: nothing accepted is lost or reordered.
 //!
-//! `MUSTER_KILLS` sets how often the proxy is killed, `SEED` replays a run.
+//! `MUSTER_KILLS` sets the number of kills; `SEED` replays a run.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -26,18 +26,18 @@ async fn start(nodes: &[RecorderProcess], flags: &[&str]) -> Proxy {
     let port = free_port().to_string();
     let api = free_port().to_string();
     let flags = nodes.iter().fold(Flags::new(), |flags, node| flags.node(node.addr())).and(flags);
-    // Clients must find the proxy where it was.
+    // Fixed ports, so that clients find the proxy after a restart.
     let flags = flags.and(&["--port", &port, "--api-port", &api]);
     flags.start_in(TempDir::new()).await
 }
 
-/// The first of the arrivals of each write that was applied.
+/// The applied writes, keeping only the first arrival of each.
 pub(crate) fn first_of_each<'a>(record: impl Iterator<Item = &'a Entry>) -> Vec<Entry> {
     let mut known = HashSet::new();
     record.filter(|entry| entry.applied && known.insert(entry.sequence)).cloned().collect()
 }
 
-/// Checks that every node has all accepted writes, in the order of their paths.
+/// Asserts that every node has all accepted writes, in order for each path.
 pub(crate) fn check_records(
     nodes: &[RecorderProcess],
     records: &[Vec<Entry>],
@@ -56,8 +56,8 @@ pub(crate) fn check_records(
             );
         }
     }
-    // A crash may repeat deliveries whose success was not yet written down, in their old order. So the
-    // order of first arrivals holds, and so does that of last ones, which makes the state at the end.
+    // After a crash, deliveries whose success was not yet recorded may be repeated in their original order.
+    // So both first arrivals and last arrivals, which determine the final state, are in order.
     let first: Vec<_> = records.iter().map(|record| first_of_each(record.iter())).collect();
     let last: Vec<_> = records.iter().map(|record| first_of_each(record.iter().rev())).collect();
     let last: Vec<_> = last.into_iter().map(|record| record.into_iter().rev().collect()).collect();
@@ -96,7 +96,7 @@ async fn proxy_and_nodes_are_killed_and_stopped_at_random() {
     let mut rng = Rng::from_env();
     let seed = rng.number();
     let mut nodes = nodes(3).await;
-    // Short waits, so that stopped nodes are noticed within the test.
+    // Short timeouts, so that stopped nodes are detected during the test.
     let mut proxy = start(&nodes, &["--timeout", "2s", "--retry-max", "200ms"]).await;
     let paths = (0..30).map(|n| format!("/kv/{n}"));
     let load = Load::to(proxy.addr, seed).writers(8).paths(paths).retry().start();

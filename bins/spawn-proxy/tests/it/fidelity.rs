@@ -1,4 +1,4 @@
-//! What reaches a node as it was sent, and clients and nodes that speak HTTP in ways of their own.
+//! Requests and responses pass through unchanged, also with clients and nodes that use unusual HTTP.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -101,7 +101,7 @@ async fn a_write_is_answered_whole_whatever_length_stands_beside_the_chunks() {
     assert_eq!(proxy.put("/x", "").await.body.len(), length);
 }
 
-/// A request whose body of this size comes in a chunk, with a trailer of its own and some that nobody may send.
+/// A request with one chunk of `size` bytes, one legitimate trailer and several forbidden ones.
 fn with_trailers(method: &str, size: usize) -> String {
     format!(
         "{method} /{size} HTTP/1.1\r\nHost: h\r\nConnection: close\r\nTrailer: X-Own\r\nSpawn-Trailer: X-Forged: 1\r\n\
@@ -117,7 +117,7 @@ async fn whole_answer(proxy: SocketAddr, request: String) -> String {
     String::from_utf8(raw.read_to_end().await).unwrap()
 }
 
-/// Answers behind the end of a request's chunks, with this many bytes and a trailer.
+/// A node that waits for a request's last chunk, then answers with `size` bytes and trailers.
 async fn node_with_trailers(size: usize) -> PlainNode {
     let answer = format!(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{size:x}\r\n{}\r\n0\r\nX-Sum: 7\r\nContent-Length: 9\r\n\r\n",

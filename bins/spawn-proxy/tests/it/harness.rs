@@ -1,4 +1,4 @@
-//! A real spawn-proxy in front of scripted nodes.
+//! Test harness: a real spawn-proxy process in front of scripted nodes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(crate) struct Proxy {
     pub(crate) dir: TempDir,
 }
 
-/// Flags of a proxy on free ports, with a data directory of its own.
+/// Command line for a proxy on free ports, with its own data directory.
 pub(crate) struct Flags(Vec<String>);
 
 impl Flags {
@@ -67,7 +67,7 @@ impl Proxy {
         Self { process, addr, api, dir }
     }
 
-    /// Starts the same program again after it ended; ports may change.
+    /// Restarts the process with the same arguments. Its ports may change.
     pub(crate) async fn restart(&mut self) {
         self.process.restart();
         self.addr = self.process.listening("proxy").await;
@@ -86,13 +86,13 @@ impl Proxy {
         get(self.api, target).await.json()
     }
 
-    /// The `results` of a list of the API.
+    /// Fetches a list from the API and returns its `results`.
     pub(crate) async fn results(&self, target: &str) -> Vec<Value> {
         let body = self.api(target).await;
         body["data"]["results"].as_array().cloned().unwrap_or_else(|| panic!("no results in {body}"))
     }
 
-    /// Changes a node and gives the status.
+    /// Sends a JSON change for a node and returns the status.
     pub(crate) async fn change(&self, addr: SocketAddr, change: &str) -> u16 {
         self.change_with(addr, "", change).await
     }
@@ -102,7 +102,7 @@ impl Proxy {
         ask("PUT", &target).header("Content-Type", "application/json").body(change).of(self.api).await.status
     }
 
-    /// Writes that wait for a node.
+    /// The number of pending writes for a node.
     pub(crate) async fn pending(&self, addr: SocketAddr) -> u64 {
         let queues = self.results("/queues").await;
         let own = queues.iter().find(|queue| queue["node"] == addr.to_string());
@@ -119,7 +119,7 @@ impl Proxy {
         .await;
     }
 
-    /// Waits until a node is (or is not) sent requests any more.
+    /// Waits until the proxy considers a node healthy, or unhealthy if `expected` is false.
     pub(crate) async fn healthy(&self, addr: SocketAddr, expected: bool) {
         let line = format!("node=\"{addr}\"");
         eventually(format!("{addr} to be healthy: {expected}"), SOON, async || {
@@ -133,7 +133,7 @@ impl Proxy {
 }
 
 impl Proxy {
-    /// kill -9 and start again.
+    /// Kills the proxy with SIGKILL and restarts it.
     pub(crate) async fn restart_hard(&mut self) {
         self.process.kill9();
         self.restart().await;

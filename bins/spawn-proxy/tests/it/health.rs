@@ -1,4 +1,4 @@
-//! Health checks: what they ask for, and what takes a node out.
+//! Health checks: the requests they send, and what marks a node unhealthy.
 
 use bytes::Bytes;
 use testkit::{Act, RecorderNode, Rule, eventually};
@@ -49,11 +49,11 @@ async fn a_slow_page_takes_no_node_out() {
         assert_eq!(proxy.get("/report").await.status, 504);
         assert_eq!(proxy.get("/fast").await.status, 200);
     }
-    // Each time-out asks for a check long before its time.
+    // Each timeout triggers an early health check.
     eventually("another check", SOON, async || (checks() > 1).then_some(())).await;
     assert_eq!(proxy.get("/fast").await.status, 200);
     assert!(!proxy.process.log().iter().any(|line| line.contains("taking it out")));
-    // A node that hangs altogether fails that check.
+    // A node that hangs on every path fails that check.
     node.rule(Rule::new(Act::Hang));
     assert_eq!(proxy.get("/fast").await.status, 504);
     proxy.healthy(node.addr(), false).await;
@@ -68,7 +68,7 @@ async fn a_check_asks_for_the_host_that_is_named() {
         (&["--check-url", "http://other/b", "--check-host", "[::1]:80"], "/b", Some("[::1]:80")),
         (&["--check-url", "/c"], "/c", None),
     ] {
-        // A node for each proxy: the last check of a killed one may be recorded late.
+        // One node per proxy: a killed proxy's last check may be recorded late.
         let node = RecorderNode::start("n");
         node.keep_headers();
         let own = node.addr().to_string();

@@ -1,6 +1,7 @@
-//! Random histories: clients read, write what builds on what they have read, and compete for names, while nodes and proxies come and go.
+//! Randomized histories: clients read, send writes that depend on what they read, and compete for names,
+//! while nodes and proxies fail and recover.
 //!
-//! `MUSTER_TRIES` sets how many histories a test makes, `SEED` replays the first one.
+//! `MUSTER_TRIES` sets the number of histories per test; `SEED` replays the first one.
 
 mod shop;
 
@@ -18,32 +19,32 @@ use crate::min_sequence::{had, lags};
 use shop::{Shop, first_arrivals, target, too_early};
 
 const CLIENTS: u64 = 8;
-/// Writes of each client.
+/// Writes per client.
 const WRITES: u64 = 30;
 
 fn tries(usual: u64) -> u64 {
     std::env::var("MUSTER_TRIES").map_or(usual, |text| text.parse().unwrap())
 }
 
-/// What clients and faults share.
+/// State shared by the clients and the fault injector.
 struct World {
     nodes: RefCell<Vec<RecorderNode>>,
     proxies: Vec<SocketAddr>,
-    /// The keys of writes that have an answer.
+    /// The keys of answered writes.
     answered: RefCell<Vec<String>>,
-    /// Clients that are not done.
+    /// The number of clients still running.
     clients: Cell<u64>,
 }
 
 impl World {
-    /// What a node took in so far.
+    /// The writes that a node has applied so far.
     fn record(&self, node: Option<&str>) -> Vec<Entry> {
         let nodes = self.nodes.borrow();
         let node = nodes.iter().find(|one| Some(one.addr().to_string().as_str()) == node);
         node.expect("Spawn-Node names a node").entries().into_iter().filter(|write| write.applied).collect()
     }
 
-    /// Waits until so many more writes are answered, or the clients are done.
+    /// Waits until `writes` more writes are answered, or the clients are done.
     async fn goes_on(&self, writes: usize) {
         let until = self.answered.borrow().len() + writes;
         eventually("clients to be answered", SOON * 4, async || {
@@ -57,7 +58,7 @@ struct Client<'a> {
     world: &'a World,
     number: u64,
     rng: Rng,
-    /// The keys of writes that it knows to be done.
+    /// The keys of writes that this client knows have taken effect.
     known: Vec<String>,
 }
 
@@ -76,7 +77,7 @@ impl Client<'_> {
         *self.rng.pick(&self.world.proxies)
     }
 
-    /// Looks at the newest things of whatever node answers.
+    /// Reads from any node and learns of its newest writes.
     async fn read(&mut self) {
         let read = ask("GET", "/").within(Duration::from_millis(500)).try_of(self.proxy()).await;
         let Some(answer) = read.ok().filter(|answer| answer.status == 200) else { return };
@@ -90,7 +91,7 @@ impl Client<'_> {
     async fn write(&mut self, key: String) {
         let recent = &self.known[self.known.len().saturating_sub(6)..];
         let on: Vec<_> = recent.iter().filter(|_| self.rng.percent(50)).take(3).cloned().collect();
-        // Those who write at the same time want the same names.
+        // Concurrent writers compete for the same name.
         let name = self.rng.percent(30).then(|| format!("name-{}", self.world.answered.borrow().len() / 8));
         let below = self.rng.within(0..4);
         let path = match self.rng.within(0..8) {
@@ -122,7 +123,7 @@ impl Client<'_> {
     }
 }
 
-/// Stops, freezes and brings back nodes, and kills proxies, until the clients are done. One node always remains.
+/// Stops, freezes and revives nodes, and kills proxies, until the clients are done. One node always stays up.
 async fn faults(world: &World, proxies: &mut [Proxy], mut rng: Rng) {
     let mut unavailable = HashSet::new();
     while world.clients.get() > 0 {
@@ -144,13 +145,13 @@ async fn faults(world: &World, proxies: &mut [Proxy], mut rng: Rng) {
     world.nodes.borrow_mut().iter_mut().for_each(back);
 }
 
-/// Brings a node back, frozen or stopped.
+/// Revives a frozen or stopped node.
 fn back(node: &mut RecorderNode) {
     node.resume();
     node.restart();
 }
 
-/// What three nodes got in one history.
+/// The requests that each of the three nodes received in one history.
 struct History {
     records: Vec<Vec<Entry>>,
 }
@@ -163,7 +164,7 @@ impl History {
         let server = if redis { Some(RedisServer::start().await) } else { None };
         let mut proxies = Vec::new();
         for _ in 0..if redis { 2 } else { 1 } {
-            // Clients must find a proxy where it was.
+            // Fixed ports, so that clients find a proxy after a restart.
             let ports = [free_port().to_string(), free_port().to_string()];
             let mut own = Flags::new().nodes(&nodes).and(&["--port", &ports[0], "--api-port", &ports[1]]);
             if let Some(server) = &server {
@@ -181,7 +182,7 @@ impl History {
         let clients = join_all((0..CLIENTS).map(client).collect::<Vec<_>>());
         tokio::join!(clients, faults(&world, &mut proxies, Rng::new(seed + 1)));
         let answered = world.answered.take();
-        // Also those whose client disconnected, which may come late.
+        // This includes writes whose client disconnected, which may arrive late.
         let records = eventually("every node to have every write", SOON * 4, async || {
             let records: Vec<_> = world.nodes.borrow().iter().map(RecorderNode::entries).collect();
             let keys =
@@ -200,19 +201,19 @@ impl History {
         all.collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// How many nodes ended otherwise than one that gets all writes one after the other.
+    /// The number of nodes whose final state differs from that of a serial execution.
     fn unequal(&self) -> usize {
         let serial = Shop::after(self.serial());
         self.records.iter().filter(|record| Shop::after(*record) != serial).count()
     }
 
-    /// The writes that a node got before something that they build on.
+    /// The writes that reached a node before one of their dependencies.
     fn too_early(&self) -> Vec<&str> {
         self.records.iter().flat_map(|record| too_early(record)).collect()
     }
 }
 
-/// By default all nodes end as one does that gets everything one after the other.
+/// With the default ordering, every node ends in the state of a serial execution.
 async fn assert_equal_nodes(redis: bool, usual: u64) {
     let first = seed();
     for seed in first..first + tries(usual) {
@@ -233,7 +234,7 @@ async fn nodes_end_equal_by_default_with_two_proxies_on_redis() {
     assert_equal_nodes(true, 1).await;
 }
 
-/// With causal order whatever builds on something finds it at every node.
+/// With causal ordering, every node gets a write's dependencies before the write.
 async fn assert_causes_first(redis: bool, usual: u64) {
     let first = seed();
     for seed in first..first + tries(usual) {
@@ -253,7 +254,7 @@ async fn causal_order_sends_what_a_write_builds_on_first_with_two_proxies_on_red
     assert_causes_first(true, 1).await;
 }
 
-/// Shows that these histories have what it takes: with an order that is too weak they end badly.
+/// Checks that the histories can detect violations: with too weak an ordering, one of them must break.
 async fn assert_finds(ordering: &str, broken: impl Fn(&History) -> bool) {
     let first = seed();
     for seed in first..first + 30 {

@@ -1,4 +1,4 @@
-//! Starting, changing and ending: files and flags, reloads, restarts, the drain.
+//! Process lifecycle: configuration files and flags, reloads, restarts and draining.
 
 mod drain;
 mod reload;
@@ -12,7 +12,7 @@ use testkit::{Program, RecorderNode, TempDir, eventually};
 
 use crate::harness::{Flags, Proxy, SOON};
 
-/// Calls the program and waits for its end, which a call like this has to come to by itself.
+/// Runs spawn-proxy and waits for it to exit, so `args` must not leave it serving.
 pub(crate) fn call(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_spawn-proxy")).args(args).output().expect("the program can be run")
 }
@@ -33,7 +33,7 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("temporary paths are text")
 }
 
-/// Starts with a file and no flags but ports.
+/// Starts a proxy from a configuration file. Flags set only ports, log format and data directory.
 async fn start_with(file: &Path, dir: TempDir) -> Proxy {
     let program = Program::new(env!("CARGO_BIN_EXE_spawn-proxy"))
         .args(["--log-format=json", "--port=0", "--api-port=0", "--config", text(file), "--data-dir"])
@@ -75,7 +75,7 @@ async fn legacy_config_file_starts_unchanged() {
         ("127.0.0.2", Some(-2), true, true),
     ];
     assert_eq!(listed, expected);
-    // The API is open to every address there: it shows, and changes nothing without a token.
+    // This file exposes the API on every address, so it is read-only without a token.
     let change = ask("PUT", "/nodes/127.0.0.1/9")
         .header("Content-Type", "application/json")
         .body("{}")
@@ -212,7 +212,7 @@ fn wrong_calls_end_with_2_and_say_why() {
     }
 }
 
-/// A10 of the legacy proxy: `--check-sec=10` was an error, and `1s` taken for 31 years.
+/// The legacy proxy rejected `--check-sec=10` and read `1s` as 31 years.
 #[tokio::test]
 async fn check_seconds_are_seconds_with_or_without_the_unit() {
     for (given, shown) in [("10", "10s"), ("1s", "1s"), ("1m30s", "1m30s")] {
@@ -248,7 +248,7 @@ fn helpers_of_the_shell_and_of_the_service_manager() {
             stderr(&output)
         );
     }
-    // With the bare words of the legacy control program too.
+    // The legacy control program's verbs also work without `service`.
     for words in [&["service"][..], &[]] {
         let dir = TempDir::new();
         let with = |verb| call(&[words, &[verb, "--root", text(&dir)]].concat());
@@ -269,7 +269,7 @@ async fn healthcheck_finds_the_proxy_and_says_how_it_is() {
     let node = RecorderNode::start("n");
     let mut proxy = Flags::new().node(node.addr()).start().await;
     let port = proxy.api.port().to_string();
-    // It listens a moment before it is ready.
+    // The proxy starts listening shortly before it is ready.
     eventually("it to be ready", SOON, async || {
         let good = call(&["healthcheck", "--api-port", &port]);
         (code(&good) == Some(0) && stdout(&good) == "ready\n").then_some(())

@@ -1,4 +1,4 @@
-//! spawn-proxy as a process, before scripted nodes: what it promises, and what faults do to it.
+//! Integration tests: a spawn-proxy process in front of scripted nodes, with and without faults.
 
 #![expect(clippy::unwrap_used, reason = "a test that meets what it did not expect has failed")]
 

@@ -1,6 +1,6 @@
 //! Read-your-writes: `Spawn-Min-Sequence` against nodes that lag at random.
 //!
-//! `MUSTER_TRIES` sets how often a client writes and reads; `SEED` replays a run.
+//! `MUSTER_TRIES` sets the number of write-then-read rounds; `SEED` replays a run.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -11,7 +11,7 @@ use testkit::{Act, RecorderNode, Rng, Rule};
 
 use crate::harness::{Flags, Proxy};
 
-/// Clients at once. All write one path, so that a node's count of writes says which it has.
+/// Concurrent clients. All write to one path, so a node's write count tells which writes it has.
 const CLIENTS: u64 = 6;
 
 fn tries() -> u64 {
@@ -22,13 +22,13 @@ async fn read(proxy: &Proxy, min_sequence: &str) -> Response {
     ask("GET", "/k").header("Spawn-Min-Sequence", min_sequence).of(proxy.addr).await
 }
 
-/// How many writes the node had that served a read.
+/// The number of writes that the node had applied when it served this read.
 pub(crate) fn had(answer: &Response) -> u64 {
     let text = answer.text();
     text.split_whitespace().last().unwrap_or_default().parse().unwrap_or_else(|_| panic!("{answer:?}"))
 }
 
-/// Every write takes a node as long as the dice say.
+/// Makes a node delay writes at random.
 pub(crate) fn lags(node: &RecorderNode, seed: u64) {
     for (one_in, pause) in [(40, 60), (8, 12), (2, 3)] {
         let mut dice = Rng::new(seed + one_in);
@@ -85,17 +85,17 @@ async fn a_read_waits_for_a_node_that_has_it_and_then_is_503() {
     for bad in ["x", "-1", "1.5"] {
         assert_eq!(read(&proxy, bad).await.status, 400, "{bad}");
     }
-    // The first node would serve, but only the second one has it.
+    // The first node is preferred, but only the second has the write.
     nodes[0].rule(Rule::new(Act::Hang).writes());
     assert_eq!(proxy.put("/k", "2").await.status, 200);
     let answer = read(&proxy, "2").await;
     assert_eq!(answer.header("spawn-node"), Some(nodes[1].addr().to_string().as_str()));
-    // Nobody has what was never written.
+    // No node has a sequence that was never written.
     let begun = Instant::now();
     let late = read(&proxy, "9").await;
     assert_eq!((late.status, late.header("retry-after")), (503, Some("1")), "{}", late.text());
     assert!(begun.elapsed() >= Duration::from_secs(5));
-    // Without the header nobody waits.
+    // Without the header the read does not wait.
     assert_eq!(proxy.get("/k").await.status, 200);
     nodes[1].stop();
 }

@@ -1,4 +1,4 @@
-//! Nodes that rest, move or go while writes wait for them.
+//! Maintenance, renaming and removal of nodes that have pending writes.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ async fn changing_a_dead_node_delays_no_traffic_and_keeps_its_queue_unless_disca
             let begun = std::time::Instant::now();
             assert_eq!(proxy.get("/x").await.status, 200);
             assert_eq!(proxy.put("/k", "2").await.status, 200);
-            // A3 and A4 of the legacy proxy: ten seconds, or for ever.
+            // The legacy proxy froze here for ten seconds or forever.
             assert!(begun.elapsed() < Duration::from_secs(5), "traffic was held up");
         }
     };
@@ -96,13 +96,13 @@ async fn a_node_that_catches_up_gets_no_reads_until_it_has_caught_up() {
     for number in 0..150 {
         assert_eq!(proxy.put("/k", &number.to_string()).await.status, 200);
     }
-    // The oldest has to be older than the lag that is allowed before the node is back among the others.
+    // Let the oldest pending write exceed `--max-lag` before maintenance ends.
     tokio::time::sleep(Duration::from_millis(600)).await;
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":false}"#).await, 202);
     let stale = nodes[1].addr().to_string();
     while proxy.pending(nodes[1].addr()).await > 60 {
         let answer = proxy.get("/x").await;
-        // Whatever was read before the last look at the queue was read while it was behind.
+        // If the queue is still long after the read, the node was lagging during the read.
         assert!(
             answer.header("spawn-node") != Some(&stale) || proxy.pending(nodes[1].addr()).await < 30,
             "a stale read"

@@ -76,14 +76,14 @@ async fn a_node_added_later_catches_up_through_kills_while_writes_go_on() {
         "seed {}",
         rng.number()
     );
-    // A repaired node gets all of it once more, from the middle on.
+    // A repaired node can be synced again from the middle of the log.
     new.forget();
     assert_eq!(post(&proxy, new, "sync?from=100").await.status, 202);
     proxy.caught_up().await;
     assert_eq!(sequences(new), all.range(100..).copied().collect());
 }
 
-/// In maintenance its queue is not read, and the end of that lets reads in at once.
+/// A node's queue is not read during maintenance, but it may get reads as soon as maintenance ends.
 #[tokio::test]
 async fn a_synced_node_is_behind_before_its_queue_is_read() {
     let nodes = RecorderNode::start_many(2);
@@ -115,11 +115,11 @@ async fn sync_from_a_trimmed_sequence_is_refused() {
     proxy.caught_up().await;
     let old = proxy.dir.join("data/log/log/0000000000000001.log");
     assert!(old.exists());
-    // A start begins a new file; the old one goes.
+    // A restart begins a new segment, so the old one can be deleted.
     assert!(proxy.process.stop().await.success());
     proxy.restart().await;
     assert_eq!(proxy.put("/k", "x").await.status, 200);
-    // To ask for a sync meanwhile would keep it: the node would get all of it again.
+    // A sync requested before then would keep the segment and resend all of it.
     eventually("the old file to go", SOON, async || (!old.exists()).then_some(())).await;
     let gone = post(&proxy, &nodes[1], "sync?from=1").await;
     assert_eq!(gone.status, 410);
@@ -128,7 +128,7 @@ async fn sync_from_a_trimmed_sequence_is_refused() {
     proxy.caught_up().await;
 }
 
-/// Writes until the log would be full several times over; how many were taken.
+/// Writes more than twice the log's capacity. Returns the number of accepted writes.
 async fn fill(proxy: &Proxy) -> usize {
     let mut taken = 0;
     for number in 0..60 {
@@ -145,7 +145,7 @@ async fn a_node_that_blocks_a_full_log_is_parked_until_a_sync() {
     nodes[2].stop();
     proxy.healthy(nodes[2].addr(), false).await;
     assert_eq!(fill(&proxy).await, 60);
-    // There is space for a body that goes by disk, too.
+    // There is also space for a body that is spooled to disk.
     assert_eq!(proxy.put("/large", &"x".repeat(80_000)).await.status, 200);
     for restart in [false, true] {
         if restart {
@@ -266,7 +266,7 @@ async fn a_parked_node_goes_on_with_what_comes_after_a_discard() {
 #[tokio::test]
 async fn drained_node_gets_its_queue_then_maintenance() {
     let nodes = RecorderNode::start_many(2);
-    // None is given up, however long this takes.
+    // No write is dead-lettered, however long this takes.
     let flags = ["--round-robin", "--retry-max", "50ms", "--max-attempts", "10000"];
     let mut proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
     nodes[1].fail_with(503);
@@ -292,7 +292,7 @@ async fn drained_node_gets_its_queue_then_maintenance() {
         }
     }
     assert!(nodes[1].read_entries().iter().all(|entry| entry.target == "/"), "a read came");
-    // Resumed, it goes on.
+    // Changing the priority keeps the drain; setting `maintenance` to false cancels it.
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"priority":3}"#).await, 202);
     assert_eq!(record(&proxy).await["draining"], true);
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":false}"#).await, 202);

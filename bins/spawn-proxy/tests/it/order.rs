@@ -1,4 +1,4 @@
-//! One order: no write overtakes a conflicting one on any node.
+//! Write ordering: no write overtakes a conflicting one on any node.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use testkit::{Act, Load, RecorderNode, Rule, seed};
 
 use crate::harness::Flags;
 
-/// Writes of each of the load tests; the long runs take 100,000.
+/// Writes per load test. Long runs use 100,000.
 fn updates() -> u64 {
     std::env::var("MUSTER_UPDATES").map_or(2_000, |text| text.parse().unwrap())
 }
@@ -59,12 +59,12 @@ async fn sixteen_writers_are_in_one_order_by_default() {
     }
 }
 
-/// The paths that a node took, in its order.
+/// The paths that a node received, in order.
 fn paths(node: &RecorderNode) -> Vec<String> {
     node.entries().iter().map(|entry| entry.path().to_owned()).collect()
 }
 
-/// What depends on an answered write comes after it, at a node that catches up too; what was under way together goes together.
+/// A write sent after a response follows that write, even in catch-up. Concurrent writes stay concurrent.
 #[tokio::test]
 async fn causal_order_keeps_what_clients_build_on_answers() {
     let mut nodes = RecorderNode::start_many(2);
@@ -79,7 +79,7 @@ async fn causal_order_keeps_what_clients_build_on_answers() {
         let puts = puts.map(|target| async { proxy.put(&target.await, "x").await.status });
         assert!(futures_util::future::join_all(puts).await.iter().all(|status| *status == 200));
     }
-    // Slow enough to see what it gets side by side.
+    // Slow enough to show which writes are delivered in parallel.
     nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(100))).writes());
     nodes[1].restart();
     let begun = std::time::Instant::now();
@@ -93,7 +93,7 @@ async fn causal_order_keeps_what_clients_build_on_answers() {
         let together: Vec<_> = (0..8).map(|n| place(format!("/together/{round}/{n}"))).collect();
         assert!(customer < order && together.iter().all(|one| order < *one), "round {round}: {got:?}");
     }
-    // One by one it would be five seconds.
+    // Serial delivery would take five seconds.
     assert!(took < Duration::from_secs(4), "{took:?}");
 }
 

@@ -1,4 +1,4 @@
-//! The admin panel in a real browser: what operators do there, and what they are shown.
+//! The admin panel in a real browser: operator actions and what the page shows.
 
 mod access;
 mod dead_letters;
@@ -24,14 +24,14 @@ impl Panel {
         Self::at(proxy.api).await
     }
 
-    /// The panel of the API that is reached at this address.
+    /// Opens the panel of the API at this address and waits until it is live.
     async fn at(address: SocketAddr) -> Self {
         let panel = Self::opened(format!("http://{address}/")).await;
         panel.is_live().await;
         panel
     }
 
-    /// The panel at a URL before anything has come.
+    /// Opens the panel at a URL without waiting for data.
     async fn opened(url: String) -> Self {
         let panel = Self { browser: Browser::start().await, url };
         panel.browser.open(&panel.url).await;
@@ -50,7 +50,7 @@ impl Panel {
         self.browser.click(&format!("nav a[data-view='{name}']")).await;
     }
 
-    /// Waits until the row of a node shows this in its column: state, pending or another `data-ref`.
+    /// Waits until the element with `data-ref` `part` in a node's row shows `expected`.
     async fn node_shows(&self, node: SocketAddr, part: &str, expected: &str) {
         let what = format!("{node}'s {part} to be {expected:?}");
         eventually(what, SOON, async || (self.node_part(node, part).await? == expected).then_some(())).await;
@@ -76,8 +76,8 @@ impl Panel {
         self.browser.sees("#node-title", &node.to_string()).await;
     }
 
-    /// Asserts that the browser had nothing to complain about but answers of these statuses, and that everything
-    /// came from the proxy.
+    /// Asserts that the console shows nothing but responses with these statuses, and that every request went
+    /// to the proxy.
     async fn assert_clean(&self, statuses: &[u16]) {
         let expected = |line: &&String| {
             statuses.iter().any(|status| line.contains(&format!("responded with a status of {status}")))
@@ -92,7 +92,7 @@ impl Panel {
     }
 }
 
-/// The switch of a node's maintenance in the list.
+/// The selector of a node's maintenance switch in the list.
 fn maintenance_of(node: SocketAddr) -> String {
     format!("button[aria-label='Maintenance of {node}']")
 }

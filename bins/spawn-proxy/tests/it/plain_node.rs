@@ -1,4 +1,4 @@
-//! A node without an HTTP library: it keeps all that comes, well-formed or not, and answers as it is told.
+//! A mock node without an HTTP library: it records raw input, even malformed, and sends scripted responses.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-/// The usual answer.
+/// The default response.
 pub(crate) const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 pub(crate) struct PlainNode {
@@ -16,13 +16,13 @@ pub(crate) struct PlainNode {
 }
 
 impl PlainNode {
-    /// Answers everything.
+    /// Starts a node that answers every request with `OK`.
     pub(crate) async fn start() -> Self {
         Self::answering(Duration::ZERO, |_, _| Some(OK.into())).await
     }
 
-    /// Answers each head after a pause, by its number on the connection, from 0, and its text. Without an answer the
-    /// connection is closed. Bodies are not known here: they begin the next head.
+    /// Starts a node that calls `answer` with each head's index on its connection (from 0) and its text, and
+    /// replies after `pause`. `None` closes the connection. Bodies are not parsed: they start the next head.
     pub(crate) async fn answering(
         pause: Duration,
         answer: impl Fn(usize, &str) -> Option<String> + Send + Sync + 'static,
@@ -39,13 +39,13 @@ impl PlainNode {
         Self { addr, heads }
     }
 
-    /// Everything that came but health checks, head by head.
+    /// All received heads except health checks.
     pub(crate) fn requests(&self) -> Vec<String> {
         let heads = self.heads.lock().unwrap();
         heads.iter().filter(|head| !head.starts_with("GET / HTTP/1.1\r\n")).cloned().collect()
     }
 
-    /// The lines that contain this.
+    /// The received lines that contain `part`.
     pub(crate) fn lines(&self, part: &str) -> Vec<String> {
         let heads = self.heads.lock().unwrap();
         let lines = heads.iter().flat_map(|head| head.lines()).filter(|line| line.contains(part));

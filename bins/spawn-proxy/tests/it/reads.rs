@@ -1,4 +1,4 @@
-//! Reads: one node, chosen by mode; another where the first cannot be reached.
+//! Reads: choosing one node by query mode, and failing over when it is unreachable.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,7 @@ async fn round_robin_takes_turns_and_one_node_alone_serves_all() {
     let proxy = Flags::new().nodes(&nodes).and(&["--round-robin", "--workers", "1"]).start().await;
     let counts = served(&proxy, 30).await;
     assert!(nodes.iter().all(|node| counts[&node.addr().to_string()] == 10), "{counts:?}");
-    // D18: going down to one node must leave no stale ring.
+    // Shrinking to one node must leave no stale round-robin state.
     for node in &nodes[1..] {
         let target = format!("/nodes/{}/{}", node.addr().ip(), node.addr().port());
         assert_eq!(ask("DELETE", &target).of(proxy.api).await.status, 200);
@@ -43,7 +43,7 @@ async fn by_priority_prefers_and_fails_over_and_comes_back() {
     let best = nodes[1].addr().to_string();
     assert_eq!(served(&proxy, 5).await[&best], 5);
     nodes[1].stop();
-    // The very first read after the death is answered, by the next best.
+    // Even the first read after the node dies succeeds, on the next best node.
     assert_eq!(served(&proxy, 5).await[&nodes[2].addr().to_string()], 5);
     nodes[1].restart();
     eventually("reads to come back to the best", SOON, async || {
@@ -164,7 +164,7 @@ async fn server_sent_events_flow_as_they_come() {
     raw.send("GET /events HTTP/1.1\r\nHost: h\r\n\r\n").await;
     let first = raw.read_until(b"data: 1").await.unwrap();
     assert!(!String::from_utf8_lossy(&first).contains("data: 2"), "the first event waited for the second");
-    // The stream outlasts --timeout, which bounds the wait for its head alone.
+    // The stream outlasts `--timeout`, which only limits the wait for the response head.
     raw.read_until(b"data: 2").await.unwrap();
 }
 
@@ -225,7 +225,7 @@ async fn a_node_that_is_behind_gets_no_reads() {
     })
     .await;
     assert_eq!(served(&proxy, 5).await[&level], 5);
-    // When all are behind the least behind serves, and says so.
+    // When all nodes lag, the least lagging one serves the read and `Spawn-Lag` is set.
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);
     let answer = proxy.get("/x").await;
     assert_eq!(answer.status, 200);

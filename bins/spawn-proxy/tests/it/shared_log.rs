@@ -21,7 +21,7 @@ fn flags(server: &RedisServer) -> Flags {
     Flags::new().and(&["--log", &format!("{}/0?stream=it", server.url())])
 }
 
-/// Two proxies before these nodes.
+/// Starts two proxies in front of these nodes.
 async fn two(server: &RedisServer, nodes: &[RecorderNode], more: &[&str]) -> [Proxy; 2] {
     let start = || flags(server).nodes(nodes).and(more).start();
     [start().await, start().await]
@@ -34,7 +34,7 @@ async fn delivers(proxy: &Proxy, node: SocketAddr) -> bool {
     text.lines().any(|have| have.starts_with(&line))
 }
 
-/// Which of the proxies delivers to a node, once one does.
+/// Waits until a proxy delivers to `node`, and returns its index.
 async fn holder(proxies: &[Proxy], node: SocketAddr) -> usize {
     eventually(format!("somebody to deliver to {node}"), SOON, async || {
         for (index, proxy) in proxies.iter().enumerate() {
@@ -82,7 +82,7 @@ async fn writes_through_both_proxies_reach_every_node_in_one_order() {
         let holders = [delivers(&proxies[0], node.addr()).await, delivers(&proxies[1], node.addr()).await];
         assert_eq!(holders.iter().filter(|holds| **holds).count(), 1, "one delivers to {}", node.name());
     }
-    // Either says the same of what was written.
+    // Both proxies report the same writes.
     let newest = proxies[0].results("/updates?limit=5").await;
     assert_eq!(newest, proxies[1].results("/updates?limit=5").await);
     assert!(newest.len() == 5 && newest[0]["nodes"].as_object().unwrap().len() == 3);
@@ -120,7 +120,7 @@ async fn a_repeated_key_gets_the_first_answer_from_either() {
     assert_eq!(nodes[0].applied(), 1);
 }
 
-/// How often a client writes through one proxy and reads through the other.
+/// The number of rounds of writing through one proxy and reading through the other.
 fn tries() -> u64 {
     std::env::var("MUSTER_TRIES").map_or(300, |text| text.parse().unwrap())
 }

@@ -1,4 +1,4 @@
-//! TLS: towards clients and callers of the API, and towards nodes.
+//! TLS for proxy clients, API callers and upstream nodes.
 
 mod clients;
 mod nodes;
@@ -15,13 +15,13 @@ fn text(path: &Path) -> &str {
 }
 
 impl Flags {
-    /// Both listeners within TLS.
+    /// Enables TLS on both listeners.
     pub(crate) fn tls(self, pki: &Pki) -> Self {
         self.and(&["--tls-cert", text(&pki.certificate), "--tls-key", text(&pki.key)])
     }
 }
 
-/// Another authority, which nobody trusts unless configured, in a folder of its own.
+/// A second CA in its own directory, trusted only where it is configured.
 fn foreign() -> (Pki, TempDir) {
     let dir = TempDir::new();
     (Pki::new(&dir), dir)

@@ -1,4 +1,4 @@
-//! Traces: what nodes get of them, and what the log says of a request.
+//! Tracing: the `traceparent` that nodes receive, and the spans in the log.
 
 use serde_json::Value;
 use testkit::http::{Ask, ask};
@@ -8,7 +8,7 @@ use crate::harness::{Flags, Proxy, SOON};
 
 const GIVEN: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
-/// The `traceparent` of the last read, or of the last write on each node.
+/// Sends `request` and returns the `traceparent` seen by one node for a read, or by each for a write.
 async fn traceparents(
     proxy: &Proxy,
     nodes: &[RecorderNode],
@@ -32,7 +32,7 @@ async fn traceparents(
     found.await.iter().map(text).collect()
 }
 
-/// A proxy whose setting is given; `None` leaves the default.
+/// Starts a proxy with this `traceparent` setting; `None` keeps the default.
 async fn proxy_with(setting: Option<&str>, flags: Flags) -> Proxy {
     let dir = testkit::TempDir::new();
     let mut program = flags.program(&dir);

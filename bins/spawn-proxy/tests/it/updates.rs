@@ -1,4 +1,4 @@
-//! Writes: to every node, answered once they are safe, retried until each node has them.
+//! Writes: sent to every node, answered once durable, and retried until each node has them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -100,7 +100,7 @@ async fn the_first_answer_that_is_no_server_error_is_the_clients() {
     nodes[2].rule(Rule::new(Act::Delay(Duration::from_secs(2))).writes());
     let proxy = Flags::new().nodes(&nodes).and(&["--retry-max", "10s"]).start().await;
     let answer = proxy.put("/k", "1").await;
-    // D11: a fast 500 neither wins over slower successes nor is it forgotten.
+    // A fast 500 does not win over slower successes, and its node gets a retry.
     assert_eq!(answer.status, 200);
     proxy.caught_up().await;
     let attempts: Vec<_> = nodes[0].entries().iter().map(|entry| (entry.attempt, entry.status)).collect();
@@ -130,7 +130,7 @@ async fn write_refused_by_all_nodes_is_answered_and_rejected() {
         update["nodes"].as_object().unwrap().values().all(|node| node["state"] == "rejected"),
         "{update}"
     );
-    // One may have been tried again before the last of them refused; from then on none is.
+    // A node may have had a retry before the last one refused, but there are none after that.
     let before: Vec<_> = nodes.iter().map(RecorderNode::count).collect();
     assert_eq!(proxy.put("/other", "1").await.status, 200);
     proxy.caught_up().await;
@@ -167,7 +167,7 @@ async fn a_repeated_key_gets_the_first_answer_also_after_a_restart() {
         assert_eq!(sequence(&again), sequence(&first));
         assert_eq!(keyed(&proxy, "k1", "/things", "b").await.status, 422);
     }
-    // Another target is another request.
+    // The same key with another target is a different request.
     assert_eq!(keyed(&proxy, "k1", "/others", "b").await.status, 200);
     proxy.caught_up().await;
     assert!(nodes.iter().all(|node| node.count() == 2));
@@ -220,7 +220,8 @@ async fn a_node_that_migrates_for_a_while_loses_nothing() {
     let nodes = RecorderNode::start_many(2);
     let flags = ["--max-attempts", "2", "--retry-max", "200ms", "--check-url", "/health"];
     let proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
-    // It is well again when the first write comes: one that recovers between two of them may lose some to the dead letters.
+    // The node recovers exactly at a retry of the first write. Recovering at a later write could dead-letter
+    // earlier ones.
     let (migrated, first) = (Arc::new(AtomicBool::new(false)), AtomicBool::new(false));
     let done = migrated.clone();
     nodes[1].rule(Rule::new(Act::Status(503)).writes().when(move |request| {
@@ -237,7 +238,7 @@ async fn a_node_that_migrates_for_a_while_loses_nothing() {
     migrated.store(true, SeqCst);
     proxy.caught_up().await;
     assert_eq!(nodes[1].applied(), 50);
-    // While all is refused, later writes are tried as well: only what was taken counts.
+    // While the node refuses everything, later writes are tried too, so compare only applied writes.
     let taken = nodes[1].entries().into_iter().filter(|entry| entry.applied).collect();
     assert_eq!(inversions_per_path(&[nodes[0].entries(), taken]), []);
 }
@@ -327,7 +328,8 @@ async fn a_node_that_limits_its_rate_makes_no_dead_letters() {
     }
     eventually("plenty of refusals", SOON, async || (nodes[1].count() > 30).then_some(())).await;
     assert!(proxy.results("/dead-letters").await.is_empty());
-    // After a failed check nothing counts: else the first that is taken would speak against those that still wait.
+    // A failed health check voids the failures. Otherwise the first success would get the other pending
+    // writes dead-lettered.
     nodes[1].rule(Rule::new(Act::Status(503)).path("/health"));
     proxy.healthy(nodes[1].addr(), false).await;
     nodes[1].heal();
@@ -416,7 +418,7 @@ async fn write_is_not_rejected_while_an_attempt_at_a_node_in_maintenance_is_open
     let (answer, changed) = tokio::join!(proxy.put("/k", "1"), change);
     assert_eq!(changed, 202);
     proxy.caught_up().await;
-    // The first has it, so the second must get it, whatever it said at first.
+    // The first node has applied the write, so the second must get it despite its refusals.
     let update = &proxy.results(&format!("/updates/{}", sequence(&answer))).await[0];
     let states: Vec<_> =
         nodes.iter().map(|node| update["nodes"][node.addr().to_string()]["state"].clone()).collect();

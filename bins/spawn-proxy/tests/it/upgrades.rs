@@ -1,4 +1,4 @@
-//! Requests that ask for another protocol: a WebSocket is connected through, and nothing else passes the log by.
+//! Protocol upgrades: WebSockets are tunnelled, and nothing else bypasses the log.
 
 use testkit::http::ask;
 use testkit::{Act, Raw, RecorderNode, Rule, eventually};
@@ -44,7 +44,7 @@ async fn a_websocket_is_connected_through_and_only_the_requests_body_is_limited(
     let node = switching(1).remove(0);
     let proxy = Flags::new().node(node.addr()).and(&["--max-body", "100KiB"]).start().await;
     let head = "GET /ws HTTP/1.1\r\nHost: h\r\nConnection: keep-alive, Upgrade\r\nUpgrade: h2c, echo\r\n";
-    // Without a body, with one that is held, and with one that is passed on as it comes.
+    // No body, a buffered body, and a streamed body.
     for length in [0, 9, 90 * 1024] {
         let mut raw = Raw::connect(proxy.addr).await;
         raw.send(format!("{head}Content-Length: {length}\r\n\r\n{}", "x".repeat(length))).await;
@@ -56,7 +56,7 @@ async fn a_websocket_is_connected_through_and_only_the_requests_body_is_limited(
                 .find(|entry| entry.length == length as u64 && entry.target == "/ws")
         });
         assert_eq!(request.await.header("upgrade"), Some("echo"));
-        // More than a body may have.
+        // The tunnel carries more than `--max-body`.
         for _ in 0..5 {
             raw.send(format!("{}end", "y".repeat(30 * 1024))).await;
             raw.read_until(b"end").await.unwrap();

@@ -1,4 +1,4 @@
-//! Reads that are compared between nodes: a share of the clients' own, and those that an operator asks for.
+//! Read verification: comparing nodes' responses for a sample of client reads, or on an operator's request.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use testkit::{Act, Raw, RecorderNode, Rule, TempDir, eventually};
 use crate::harness::{Flags, Proxy, SOON};
 use crate::plain_node::{OK, PlainNode};
 
-/// Nodes of one name answer reads alike as long as they have taken in equally many writes.
+/// Nodes with the same name, which answer reads identically if they have applied equally many writes.
 fn alike(count: usize) -> Vec<RecorderNode> {
     (0..count).map(|_| RecorderNode::start("n")).collect()
 }
@@ -68,7 +68,7 @@ async fn equal_answers_are_counted_and_others_listed_with_both_hashes() {
     assert_eq!((&odd["method"], &odd["path"], &odd["times"]), (&json!("GET"), &json!("/odd?a=b"), &json!(2)));
     let [first, second] = [0, 1].map(|node: usize| &odd["answers"][nodes[node].addr().to_string()]);
     assert_eq!((&first["status"], &second["status"]), (&json!(200), &json!(404)));
-    // What sha256sum prints of "status 404\n".
+    // The SHA-256 of "status 404\n".
     assert_eq!(second["sha256"], "156e1fdd7cddb83a70512f099b863641efcf35cc9651dd961c772f9df962eb15");
     assert_eq!(headers["answers"][nodes[1].addr().to_string()]["headers"], json!({ "x-kind": "b" }));
     let log = proxy.process.log();
@@ -79,7 +79,7 @@ async fn equal_answers_are_counted_and_others_listed_with_both_hashes() {
 async fn writes_under_way_raise_no_alarm_and_a_lost_one_does() {
     let nodes = alike(2);
     let proxy = verifying(&nodes, "").await;
-    // The second node is always a little later, so that writes also come between the two answers.
+    // The second node is always slightly slower, so that some writes land between the two responses.
     nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(3))));
     let written = std::cell::Cell::new(false);
     let writes = async {
@@ -111,7 +111,7 @@ async fn writes_under_way_raise_no_alarm_and_a_lost_one_does() {
     counts(&proxy, "reads_verified", before + 1).await;
     assert!(count(&proxy, "reads_unverified").await > 0, "no read met a write");
     assert_eq!(proxy.results("/divergences/reads").await, Vec::<serde_json::Value>::new());
-    // One that went past the proxy.
+    // A write that bypasses the proxy.
     ask("PUT", "/past").body("x").of(nodes[1].addr()).await;
     proxy.get("/kv").await;
     counts(&proxy, "read_divergences", 1).await;
@@ -154,12 +154,12 @@ async fn bodies_are_compared_as_they_come_and_no_client_waits() {
     }
     assert_eq!(ask("HEAD", "/large").of(proxy.addr).await.status, 200);
     counts(&proxy, "reads_verified", 4).await;
-    // The second node hangs for as long as it likes.
+    // However the second node fails or hangs, the client gets its response.
     for target in ["/dies", "/closes", "/hangs"] {
         assert_eq!(proxy.get(target).await.status, 200, "{target}");
     }
     counts(&proxy, "reads_unverified", 2).await;
-    // A client that leaves in the middle.
+    // A client that disconnects mid-response.
     let mut raw = Raw::connect(proxy.addr).await;
     raw.send("GET /stream HTTP/1.1\r\nHost: h\r\n\r\n").await;
     raw.read_until(b"one").await.unwrap();
@@ -209,14 +209,14 @@ async fn a_path_is_read_from_all_nodes() {
     assert!(rows[2]["error"].as_str().unwrap().contains("cannot connect") && rows[2]["status"].is_null());
     assert_eq!(proxy.results("/divergences/reads").await.len(), 1);
 
-    // Equal again: there is nothing left to be listed.
+    // Once the nodes agree again, the divergence is no longer listed.
     ask("PUT", "/past").body("x").of(nodes[0].addr()).await;
     nodes[2].restart();
     ask("PUT", "/past").body("x").of(nodes[2].addr()).await;
     assert_eq!(verify(&proxy, path).await.json()["data"]["equal"], true);
     assert!(proxy.results("/divergences/reads").await.is_empty());
 
-    // A write waits for the third.
+    // The third node has a pending write.
     nodes[2].rule(Rule::new(Act::Status(503)).writes());
     assert_eq!(proxy.put("/kv/a", "1").await.status, 200);
     let table = verify(&proxy, path).await.json();

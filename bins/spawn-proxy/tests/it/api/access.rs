@@ -1,4 +1,4 @@
-//! Who may change things: addresses, tokens, pages in browsers.
+//! Authorization of changes: listen addresses, tokens, and cross-origin requests.
 
 use testkit::TempDir;
 use testkit::http::{Ask, ask, get};

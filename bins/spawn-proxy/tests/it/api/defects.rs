@@ -1,4 +1,4 @@
-//! One test for each thing that the API of the legacy proxy did wrong.
+//! One regression test for each defect of the legacy proxy's API.
 
 use std::time::{Duration, Instant};
 
@@ -9,10 +9,10 @@ use testkit::{Act, RecorderNode, Rule, eventually};
 use super::{call, data, node, ports, record};
 use crate::harness::{Flags, Proxy, SOON};
 
-/// What froze for ten seconds or for ever has to be far quicker.
+/// Time limit for operations that froze the legacy proxy for ten seconds or forever.
 const AT_ONCE: Duration = Duration::from_secs(5);
 
-/// A proxy before a node that works and one that is unreachable with three writes waiting for it.
+/// A proxy with a healthy node and an unreachable node that has three pending writes.
 async fn with_backlog() -> (Proxy, RecorderNode, RecorderNode) {
     let mut nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).start().await;

@@ -1,4 +1,4 @@
-//! Every error: its status, its words, its shape.
+//! Status, text and JSON shape of every API error.
 
 use serde_json::{Value, json};
 use testkit::http::{ask, get};
@@ -10,7 +10,7 @@ use crate::harness::Flags;
 const NOT_RECOGNIZED: &str = "Could not recognize parameters";
 const NO_ITEM: &str = "The parameter 'host/port' could not be empty";
 
-/// Method, path, body; status, message, and what the info says.
+/// Request method, path and body; expected status, `message` and `info`.
 type Row = (&'static str, &'static str, &'static str, u16, &'static str, &'static str);
 
 const ROWS: &[Row] = &[

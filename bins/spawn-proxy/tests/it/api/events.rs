@@ -1,4 +1,4 @@
-//! Divergences, marks of possible duplicates, and events as they happen.
+//! The event stream, divergences, and flagging of possible duplicates.
 
 use serde_json::{Value, json};
 use testkit::http::{ask, get};
@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use super::call;
 use crate::harness::{Flags, Proxy, SOON};
 
-/// The events that one client gets.
+/// One client's `/events` stream.
 struct Stream {
     connection: TcpStream,
     text: String,
@@ -22,7 +22,7 @@ impl Stream {
         Self { connection, text: String::new() }
     }
 
-    /// Reads on until an event of this name fits.
+    /// Reads until an event with this name satisfies `fits`, and returns its data.
     async fn event(&mut self, name: &str, fits: impl Fn(&Value) -> bool) -> Value {
         let line = format!("event: {name}");
         let search = async {
@@ -58,11 +58,11 @@ async fn changes_are_sent_as_events() {
     assert!(stream.text.contains("content-type: text/event-stream"), "{}", stream.text);
     stream.event("rates", |data| data["node"] == name.as_str() && data["gets"].is_u64()).await;
     stream.event("health", |data| data["node"] == name.as_str() && data["up"] == true).await;
-    // The end of the first look: all nodes come before it, and a client that asks for lists now misses nothing.
+    // `begin` ends the initial snapshot of all nodes. A client that fetches the lists now misses nothing.
     stream.event("begin", |data| data["at"].as_str().is_some_and(|at| at.ends_with('Z'))).await;
     let before = stream.text.split("event: begin").next().unwrap_or_default();
     assert_eq!(before.matches("event: node").count(), 2, "{}", stream.text);
-    // What was there before is in the lists.
+    // Earlier writes appear in the lists, not as events.
     assert!(!stream.text.contains("event: update"), "{}", stream.text);
     nodes[1].rule(Rule::new(Act::Status(503)).writes().path("/poison"));
     nodes[1].rule(Rule::new(Act::Status(404)).writes().path("/other"));
@@ -74,7 +74,7 @@ async fn changes_are_sent_as_events() {
         stream.event("dead-letter", |data| data["path"] == "/poison" && data["node"] == name.as_str()).await;
     let divergence = stream.event("divergence", |data| data["path"] == "/other").await;
     assert_eq!(divergence["answers"][&name], 404, "{divergence}");
-    // Tried again and given up again, perhaps between two looks: that is an event, too.
+    // A retry that fails again is an event too, even if both happen between two polls.
     let target = format!("/dead-letters/{name}/2");
     assert_eq!(call(&proxy, "POST", &format!("{target}/retry"), "").await.status, 202);
     stream
@@ -90,7 +90,7 @@ async fn changes_are_sent_as_events() {
     stream.event("health", |data| data["node"] == name.as_str() && data["up"] == false).await;
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);
     stream.event("node", |data| data["maintenance"] == true).await;
-    // As many streams as allowed, and a free one again when one ends.
+    // The number of streams is limited, and closing one frees a slot.
     let mut streams = vec![stream];
     for _ in 1..16 {
         let mut another = Stream::open(&proxy).await;

@@ -1,4 +1,4 @@
-//! Changes that are cut short: by a disk that takes nothing, and by kill -9 at the worst moment.
+//! Node changes interrupted by a failing disk, or by kill -9 at the worst moment.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use testkit::{RecorderNode, eventually};
 use super::{call, data, node, ports};
 use crate::harness::{Flags, Proxy, SOON};
 
-/// Puts a directory where the file of the nodes has to be written.
+/// Replaces `nodes.json` with a directory so that it cannot be written. Returns its old content.
 fn block(proxy: &Proxy) -> String {
     let file = proxy.dir.join("data/nodes.json");
     let content = fs::read_to_string(&file).expect("the nodes are kept in a file");
@@ -45,7 +45,7 @@ async fn a_change_that_cannot_be_kept_is_not_made() {
     assert_eq!(call(&proxy, "DELETE", &route, "").await.status, 200);
 }
 
-/// Stops a proxy, changes what it kept of its nodes as a change would that got no further, and starts it again.
+/// Kills the proxy, edits `nodes.json` to simulate a half-finished change, and restarts it.
 async fn cut_short(proxy: &mut Proxy, change: impl FnOnce(&mut Value)) {
     proxy.process.kill9();
     let file = proxy.dir.join("data/nodes.json");
@@ -56,7 +56,7 @@ async fn cut_short(proxy: &mut Proxy, change: impl FnOnce(&mut Value)) {
     proxy.restart().await;
 }
 
-/// A proxy before a node that works and one that is unreachable with two writes waiting for it.
+/// A proxy with a healthy node and an unreachable node that has two pending writes.
 async fn with_backlog() -> (Proxy, Vec<RecorderNode>) {
     let mut nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).start().await;
@@ -80,7 +80,7 @@ async fn a_rename_cut_short_by_kill_9_is_finished_at_the_start() {
     proxy.caught_up().await;
     assert_eq!(moved.entries().iter().filter_map(|entry| entry.sequence).collect::<Vec<_>>(), [1, 2]);
     assert_eq!(ports(&proxy).await, [nodes[0].addr().port(), new.port()].map(u64::from));
-    // The old address is free again, and a later start does not hand its new queue over once more.
+    // The old address can be reused, and a restart does not apply the rename to its new queue.
     assert_eq!(proxy.change(old, r#"{"active":true}"#).await, 201);
     assert_eq!(proxy.put("/k", "x").await.status, 200);
     assert_eq!(proxy.pending(old).await, 1);

@@ -1,4 +1,4 @@
-//! Nodes: added, changed, renamed, removed.
+//! Adding, changing, renaming and removing nodes through the API.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What asks for a login, and what takes one.
+//! Which routes require a login, and which credentials they accept.
 
 use std::net::SocketAddr;
 
@@ -10,7 +10,7 @@ use crate::harness::{Flags, Proxy, SOON};
 
 const STATIC: &str = "0123456789abcdef0123456789abcdef";
 
-/// Every method and path of the API, as its own help lists them, for a node and a dead letter that there are.
+/// Every method and path in `/list`, filled in with an existing node and dead letter.
 async fn routes(proxy: &Proxy, node: SocketAddr, letter: u64) -> Vec<(String, String)> {
     let text = get(proxy.api, "/list").await.text();
     let lines = text.lines().filter(|line| line.starts_with(|first: char| first.is_ascii_uppercase()));
@@ -28,7 +28,7 @@ async fn routes(proxy: &Proxy, node: SocketAddr, letter: u64) -> Vec<(String, St
     routes.map(|words| (words[0].to_owned(), filled(words[1]))).collect()
 }
 
-/// What the contract leaves open.
+/// Whether the path is public and needs no login.
 fn is_open(path: &str) -> bool {
     ["/info", "/list", "/login", "/logout", "/metrics"]
         .into_iter()
@@ -45,14 +45,14 @@ fn call(method: &str, path: &str) -> Ask {
     ask(method, &format!("{path}{query}")).body(if method == "PUT" { body } else { "" })
 }
 
-/// All that the API shows of nodes and writes.
+/// A snapshot of everything that the API reports about nodes and writes.
 async fn state(proxy: &Proxy, token: &str) -> Vec<String> {
     let mut all = Vec::new();
     for target in ["/nodes", "/queues", "/updates", "/dead-letters", "/divergences"] {
         let answer = get_with(proxy, target, token).await;
         assert_eq!(answer.status, 200, "{target}");
         let mut data = answer.json()["data"].take();
-        // Ages grow by themselves.
+        // This age changes between snapshots.
         data["results"].as_array_mut().unwrap().iter_mut().for_each(|row| {
             row.as_object_mut().unwrap().remove("oldest_seconds");
         });
@@ -61,14 +61,14 @@ async fn state(proxy: &Proxy, token: &str) -> Vec<String> {
     all
 }
 
-/// Gives the second node something to lose: it rests while a write waits for it, and another one was given up there.
-/// That one's sequence.
+/// Gives the second node state to lose: it is in maintenance with one pending write and one dead letter.
+/// Returns the dead letter's sequence.
 async fn put_at_stake(proxy: &Proxy, nodes: &[RecorderNode], token: &str) -> u64 {
     let sick = &nodes[1];
     sick.rule(Rule::new(Act::Status(503)).writes().path("/poison"));
     assert_eq!(proxy.put("/poison", "x").await.status, 200);
     let letter = eventually("a dead letter", SOON, async || {
-        // What else it takes says that it is well: only then failures count.
+        // Failures count only while other writes succeed and show that the node is healthy.
         proxy.put("/fine", "x").await;
         get_with(proxy, "/dead-letters", token).await.json()["data"]["results"][0]["sequence"].as_u64()
     })
@@ -90,7 +90,7 @@ async fn put_at_stake(proxy: &Proxy, nodes: &[RecorderNode], token: &str) -> u64
     letter
 }
 
-/// Calls these routes with each of these headers, all of which open nothing, and sees that nothing changes.
+/// Asserts that each route answers 401 to each of the `wrong` headers, and that nothing changes.
 async fn assert_closed(proxy: &Proxy, routes: &[(String, String)], wrong: &[(&str, String)], token: &str) {
     let before = state(proxy, token).await;
     for (method, path) in routes {
@@ -136,7 +136,7 @@ async fn every_route_but_the_open_ones_asks_for_a_login_and_changes_nothing_with
         ("X-Api-Token", token.clone()),
     ];
     assert_closed(&proxy, &routes, &wrong, &token).await;
-    // Nor do strangers learn what is wrong in a call.
+    // Unauthenticated callers get no validation errors either.
     for target in ["/nodes/h/abc", "/updates/x", "/updates?limit=0"] {
         assert_unauthorized(&get(proxy.api, target).await, target);
     }
@@ -166,7 +166,7 @@ async fn every_route_that_changes_something_asks_for_a_configured_token() {
         ("Cookie", format!("spawn={STATIC}")),
     ];
     assert_closed(&proxy, &routes, &wrong, STATIC).await;
-    // With it they all do something, if only to say why not.
+    // With the token every route passes authorization, though it may fail for other reasons.
     for (method, path) in &routes {
         let answer = bearer(call(method, path), STATIC).of(proxy.api).await;
         assert!(![401, 403].contains(&answer.status), "{method} {path}: {}", answer.text());
@@ -177,7 +177,7 @@ async fn every_route_that_changes_something_asks_for_a_configured_token() {
 async fn public_routes_need_no_login() {
     let dir = TempDir::new();
     let proxy = with_users(&dir, "").start_in(dir).await;
-    // It listens a moment before it is ready.
+    // The proxy starts listening shortly before it is ready.
     eventually("it to be ready", SOON, async || {
         (get(proxy.api, "/readyz").await.status == 200).then_some(())
     })
@@ -209,7 +209,7 @@ async fn a_login_opens_an_api_that_listens_everywhere_and_the_static_token_still
     assert_eq!(bearer(put(), &token).of(proxy.api).await.status, 201);
     assert_eq!(bearer(put(), STATIC).of(proxy.api).await.status, 202);
     assert_eq!(get_with(&proxy, "/nodes", STATIC).await.status, 200);
-    // Also from a page that a name leads to: a login stands behind it.
+    // With a login, a page served under a host name may make changes too.
     let page = bearer(put(), &token).header("Host", "spawn.example").header("Origin", "http://spawn.example");
     assert_eq!(page.of(proxy.api).await.status, 202);
     let foreign = bearer(put(), &token).header("Origin", "http://evil.example");
@@ -264,7 +264,7 @@ async fn a_cookie_changes_things_from_our_own_page_alone() {
     assert_eq!(put(&[("Origin", &own), ("Sec-Fetch-Site", "same-origin")]).await.status, 202);
     let read = ask("GET", "/nodes").header("Cookie", format!("spawn={token}")).of(proxy.api).await;
     assert_eq!(read.json()["data"]["total"], 1);
-    // Pages of others do not log anybody in or out, where nobody allows it.
+    // Cross-origin pages cannot log a user in or out unless their origin is allowed.
     let dir = TempDir::new();
     let proxy = with_users(&dir, "").start_in(dir).await;
     let token = login(&proxy, ALICE).await;

@@ -1,4 +1,4 @@
-//! Logins by a real LDAP directory.
+//! Logins against a real LDAP server.
 
 use std::net::TcpListener;
 
@@ -73,12 +73,12 @@ description: alice
 member: uid=alice,ou=people,dc=example,dc=org
 ";
 
-/// A directory that takes a bind without a password for one as nobody, as some do.
+/// Starts a directory that, as some do, treats a bind without a password as anonymous.
 async fn slapd(lines: &str, pki: Option<&Pki>) -> SlapdServer {
     SlapdServer::start(PEOPLE, &format!("allow bind_anon_dn\n{lines}"), pki).await
 }
 
-/// The lines for a search by `cn=reader`.
+/// Configuration lines that search for users as `cn=reader`.
 fn searched(dir: &TempDir, base: &str) -> String {
     let password = dir.write("reader", "only reads\n");
     format!(
@@ -96,7 +96,7 @@ async fn proxy(url: &str, dir: TempDir, lines: &str) -> Proxy {
 
 const PLAIN: &str = "auth.ldap.starttls = false\n";
 
-/// What must let nobody in, whatever way the DN is found.
+/// Credentials that must be rejected, however the DN is determined.
 const WRONG: &[(&str, &str)] = &[
     ("alice", "Wonderland"),
     ("bob", "wonderland"),
@@ -150,7 +150,7 @@ async fn an_unreachable_directory_is_503_and_ends_no_login() {
     let lines = format!("{MADE}{PLAIN}auth.timeout = \"5s\"");
     let mut proxy = proxy(&directory.url(), TempDir::new(), &lines).await;
     let token = login(&proxy, ("alice", "wonderland")).await;
-    // One that hangs, then one that is gone.
+    // The directory hangs for the first login and is dead for the second.
     directory.process().sigstop();
     let status = format!("/proc/{}/status", directory.process().pid());
     eventually("slapd to be stopped", SOON, async || {
@@ -201,7 +201,7 @@ async fn passwords_go_over_tls_to_a_directory_that_is_trusted() {
     let mut careful = proxy(&directory.url(), TempDir::new(), &ca(&strangers)).await;
     assert_eq!(try_login(&careful, ("alice", "wonderland")).await.status, 503);
     careful.process.logs("invalid peer certificate").await;
-    // Without a certificate of its own it cannot go on with TLS, and nothing is sent in the open.
+    // A directory without a certificate fails StartTLS, and the proxy does not fall back to plaintext.
     let open = slapd("", None).await;
     let refused = proxy(&open.url(), TempDir::new(), &ca(&pki)).await;
     assert_eq!(try_login(&refused, ("alice", "wonderland")).await.status, 503);

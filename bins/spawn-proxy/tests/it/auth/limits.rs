@@ -1,4 +1,4 @@
-//! Guessing costs the guesser.
+//! Rate limits on password guessing.
 
 use testkit::http::get;
 use testkit::{Raw, RecorderNode, TempDir};
@@ -69,7 +69,7 @@ async fn thousands_of_guesses_are_refused_while_clients_are_served() {
         judged += wrong;
         limited += refused;
     }
-    // Each minute that this takes lets twenty more through.
+    // The limit allows twenty more guesses for each minute that the test takes.
     assert!((20..=200).contains(&judged), "{judged} were judged");
     assert_eq!(judged + limited, 2_000);
     assert!(served > 10, "{served}");

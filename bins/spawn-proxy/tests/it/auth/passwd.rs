@@ -1,4 +1,4 @@
-//! `passwd`, and the errors of a configuration.
+//! The `passwd` subcommand, and errors in the auth settings.
 
 use std::fs::Permissions;
 use std::io::Write;
@@ -13,14 +13,14 @@ fn passwd(arguments: &[&str], stdin: &str) -> Output {
     let mut child = Command::new(env!("CARGO_BIN_EXE_spawn-proxy"))
         .arg("passwd")
         .args(arguments)
-        // The file that this is going to make is not there yet.
+        // `passwd` is used to create the users file, so it must work without one.
         .envs([("SPAWN_PROXY_AUTH", "users"), ("SPAWN_PROXY_AUTH_FILE", "/nonexistent/users.toml")])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    // It may have ended already, when there is nothing it would read.
+    // On a usage error the command may exit without reading stdin.
     let _ = child.stdin.take().unwrap().write_all(stdin.as_bytes());
     child.wait_with_output().unwrap()
 }

@@ -1,4 +1,4 @@
-//! Who may call is read again at SIGHUP: the file of users, and the token's.
+//! SIGHUP reloads the users file and the token file.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -9,7 +9,7 @@ use testkit::{Raw, TempDir, eventually};
 use super::{ALICE, BOB, assert_unauthorized, get_with, login, try_login, with_users, write_users};
 use crate::harness::{Proxy, SOON};
 
-/// Reloads and waits until that has happened.
+/// Sends SIGHUP and waits for the reload.
 async fn reload(proxy: &Proxy) {
     let count = async || {
         let text = get(proxy.api, "/metrics").await.text();
@@ -30,7 +30,7 @@ async fn a_user_that_is_gone_or_has_another_password_is_out_at_once() {
     let proxy = flags.start_in(dir).await;
     let [alice, bob, carol] =
         [login(&proxy, ALICE).await, login(&proxy, BOB).await, login(&proxy, CAROL).await];
-    // Carol's entry stays as it is; a fresh hash of the same password would be another ground.
+    // Carol's entry is copied: a fresh hash of the same password would end her session too.
     let text = std::fs::read_to_string(proxy.dir.join("users.toml")).unwrap();
     let kept = text.split_inclusive("[[users]]\n").collect::<Vec<_>>();
     let changed = format!("[[users]]\n{}{}", kept[3], super::entry(("alice", "through the glass")));

@@ -1,4 +1,4 @@
-//! `/login` and `/logout` as clients of the legacy proxy know them.
+//! `/login` and `/logout`, compatible with clients of the legacy proxy.
 
 use serde_json::{Value, json};
 use testkit::http::{ask, get};
@@ -79,7 +79,7 @@ async fn names_and_passwords_come_as_json_or_as_a_form() {
         assert_unauthorized(&refused, body);
         assert_eq!(refused.json()["info"], "Username/Password is required");
     }
-    // A query ends up in the logs of whatever is on the way.
+    // Credentials in the query are rejected: they would end up in intermediaries' logs.
     let query = ask("POST", "/login?username=alice&password=wonderland").of(proxy.api).await;
     assert_unauthorized(&query, "by query");
     for wrong in
@@ -105,7 +105,7 @@ async fn events_end_with_the_login() {
     stream.send(format!("GET /events HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer {token}\r\n\r\n")).await;
     stream.read_until(b"text/event-stream").await.unwrap();
     assert_eq!(ask("DELETE", &format!("/logout/{token}")).of(proxy.api).await.status, 200);
-    // The last part of a chunked body.
+    // The terminating chunk.
     let ended = tokio::time::timeout(SOON, stream.read_until(b"0\r\n\r\n")).await;
     assert!(ended.is_ok_and(|read| read.is_ok()), "the stream goes on after its login");
 }

@@ -1,4 +1,4 @@
-//! Many clients, slow ones, and those that disconnect: nobody waits for them, nothing is left of them.
+//! Many, slow and disconnecting clients delay no other client and leak no resources.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use super::proxy_before;
 use crate::harness::{Flags, Proxy, SOON};
 
 #[expect(clippy::print_stderr, reason = "what was not tested has to be in the output")]
-/// As many of `requested` connections as the system lets this process and the proxy have.
+/// Raises the open file limit and returns how many of the `requested` connections it allows.
 fn connections(requested: usize) -> usize {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
@@ -24,7 +24,7 @@ fn connections(requested: usize) -> usize {
     possible
 }
 
-/// Sends one read on each connection, some at a time.
+/// Sends one read on each connection, in batches.
 async fn use_all(connections: Vec<Raw>) -> Vec<Raw> {
     let mut used = Vec::with_capacity(connections.len());
     let mut rest = connections.into_iter();
@@ -82,12 +82,12 @@ async fn a_thousand_slow_clients_of_each_kind_take_little_memory() {
     let count = connections(3_000) / 3;
     let node = RecorderNode::start("n");
     node.rule(Rule::new(Act::Answer(200, Vec::new(), vec![b'x'; 300_000].into())).path("/large"));
-    // A busy machine may be late with a check.
+    // On a busy machine a health check could time out.
     let proxy = Flags::new().node(node.addr()).and(&["--check-sec", "1h"]).start().await;
     assert_eq!(proxy.put("/x", "1").await.status, 200);
     let half = "x".repeat(30_000);
     let mut slow = Vec::with_capacity(3 * count);
-    // In KiB for each client.
+    // `most` is the memory limit per client, in KiB.
     for (kind, begun, most) in [
         ("heads", "GET /slow HTTP/1.1\r\nHost: h\r\nX: ".to_owned(), 16),
         ("bodies", format!("PUT /slow HTTP/1.1\r\nHost: h\r\nContent-Length: 60000\r\n\r\n{half}"), 96),
@@ -129,7 +129,7 @@ async fn slow_heads_and_bodies_time_out_without_delaying_other_clients() {
             raw.send(bytes.by_ref().collect::<Vec<u8>>()).await;
         }
         let mut bytes = bytes.chain(std::iter::repeat(b'x'));
-        // One byte at a time, never a long pause: what counts is the whole.
+        // One byte at a time with no long pause: the overall rate must trigger the timeout.
         let drip = async {
             loop {
                 raw.send([bytes.next().unwrap_or(b'x')]).await;
@@ -154,7 +154,7 @@ async fn slow_heads_and_bodies_time_out_without_delaying_other_clients() {
     };
     tokio::select! { _ = futures_util::future::join_all(slow) => {}, () = others => unreachable!() }
     assert!(node.entries().iter().all(|entry| entry.target != "/slow"));
-    // A slow client says nothing about the node.
+    // A slow client must not count as a node failure.
     let log = proxy.process.log();
     assert!(!log.iter().any(|line| line.contains("taking it out")), "{log:?}");
 }
@@ -201,7 +201,7 @@ async fn disconnect_within_a_body_stores_no_write() {
     large.send("PUT /half HTTP/1.1\r\nHost: h\r\nContent-Length: 10000000\r\n\r\n").await;
     large.send(vec![b'x'; 5_000_000]).await;
     drop(large);
-    // The log is as if they had never been: the first write is number 1, and no body is left on disk.
+    // Aborted writes leave no trace: the next write gets sequence 1, and no body stays on disk.
     let answer = proxy.put("/whole", "1").await;
     assert_eq!((answer.status, answer.header("spawn-sequence")), (200, Some("1")));
     proxy.caught_up().await;

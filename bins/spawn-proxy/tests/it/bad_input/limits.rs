@@ -1,4 +1,4 @@
-//! What is too large or too much, and the corners of HTTP that clients rely on.
+//! Size limits, and the corner cases of HTTP that clients rely on.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ async fn heads_beyond_the_limits() {
     assert_eq!(statuses(&proxy, header(70_000).as_bytes()).await, [431]);
     let many: String = (0..400).map(|n| format!("X-{n}: x\r\n")).collect();
     assert_eq!(statuses(&proxy, format!("GET /x HTTP/1.1\r\nHost: h\r\n{many}\r\n").as_bytes()).await, [431]);
-    // A head without an end is not waited for beyond the limit.
+    // The proxy stops reading an unterminated head at the limit.
     assert_eq!(
         statuses(&proxy, &[b'x'; 200_000]).await.iter().find(|status| !matches!(status, 400 | 431)),
         None
@@ -54,7 +54,7 @@ async fn bodies_beyond_the_limit_end_the_connection() {
     }
     proxy.caught_up().await;
     assert!(node.entries().iter().all(|entry| entry.target == "/fine"), "{:?}", node.entries());
-    // A client that sends all of it before it looks for the answer gets the answer all the same.
+    // A client that sends the whole body before reading still gets the response.
     let large = ask("PUT", "/x").body(vec![b'x'; 8 << 20]).of(proxy.addr).await;
     assert_eq!((large.status, large.json()["error"].as_u64()), (413, Some(413)));
 }

@@ -1,4 +1,4 @@
-//! Nodes that answer what no HTTP server should: 502, and the next request is not harmed.
+//! A malformed response from a node yields 502 and does not affect the next request.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::harness::{Flags, Proxy, SOON};
 
-/// A server that answers paths that begin with `/bad` with these bytes and everything else as it should.
+/// Starts a server that answers `GET /bad...` with these bytes and other requests normally.
 async fn raw_node(bad: Vec<u8>, then_close: bool) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let addr = listener.local_addr().expect("a bound port");
@@ -78,7 +78,7 @@ async fn nonsense_is_502_and_the_client_goes_on() {
 #[tokio::test]
 async fn interim_answers_are_passed_on_and_a_flood_of_them_has_an_end() {
     let interim = "HTTP/1.1 103 Early Hints\r\nLink: </x>\r\n\r\n";
-    // What is for one hop, or frames a body, goes no further.
+    // Hop-by-hop and framing headers are stripped.
     let framed = interim.replace(
         "Link",
         "Connection: close, X-Hop\r\nX-Hop: 1\r\nTransfer-Encoding: chunked\r\nContent-Length: 9\r\nLink",
@@ -96,7 +96,7 @@ async fn interim_answers_are_passed_on_and_a_flood_of_them_has_an_end() {
     let proxy = proxy_that_waits("1s", interim.repeat(200_000).as_bytes(), false).await;
     let mut flooded = Raw::connect(proxy.addr).await.within(SOON);
     flooded.send("GET /bad HTTP/1.1\r\nHost: h\r\n\r\n").await;
-    // The one thread goes on with other work meanwhile.
+    // The single worker thread keeps serving other requests meanwhile.
     let others = async {
         loop {
             let answer = testkit::http::get(proxy.api, "/livez").await;

@@ -1,10 +1,10 @@
-//! The state of a service, worked out from the writes that reached it: things that refer to others, and names that only one may have.
+//! A model service whose state is computed from its writes: items that refer to others, and unique names.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use testkit::Entry;
 
-/// The target of a write that refers to other ones, by their keys, and may claim a name.
+/// The request target of a write that depends on the keys in `on` and may claim a name.
 pub(super) fn target(path: &str, on: &[String], name: Option<&str>) -> String {
     format!("{path}?on={}&name={}", on.join(","), name.unwrap_or_default())
 }
@@ -16,7 +16,7 @@ fn parts(write: &Entry) -> (impl Iterator<Item = &str>, Option<&str>) {
     (on.split(',').filter(|key| !key.is_empty()), Some(name).filter(|name| !name.is_empty()))
 }
 
-/// A service that refuses references to things that do not exist, and names that are taken.
+/// A service that rejects references to missing items, and names that are already taken.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Shop {
     things: BTreeSet<String>,
@@ -40,24 +40,24 @@ impl Shop {
         }
     }
 
-    /// Whether it took the write with this key.
+    /// Whether the write with this key took effect.
     pub(super) fn has(&self, key: &str) -> bool {
         self.things.contains(key)
     }
 
-    /// How many writes it took.
+    /// The number of writes that took effect.
     pub(super) fn len(&self) -> usize {
         self.things.len()
     }
 }
 
-/// The writes that a node took in, each where it came first: after a crash some come again.
+/// The applied writes, keeping only the first arrival of each: a crash may repeat some.
 pub(super) fn first_arrivals<'a>(writes: impl IntoIterator<Item = &'a Entry>) -> Vec<&'a Entry> {
     let mut known = HashSet::new();
     writes.into_iter().filter(|write| write.applied && known.insert(&write.key)).collect()
 }
 
-/// The writes that came before something that they refer to.
+/// The keys of writes that arrived before a write that they refer to.
 pub(super) fn too_early(writes: &[Entry]) -> Vec<&str> {
     let mut there = HashSet::new();
     let mut early = Vec::new();

@@ -1,4 +1,4 @@
-//! SIGTERM: what is under way is finished, nothing new begins.
+//! Draining on SIGTERM: requests in flight finish, and new ones are refused.
 
 use std::time::{Duration, Instant};
 
@@ -9,12 +9,12 @@ use testkit::{Act, Raw, RecorderNode, Rule, eventually};
 use super::{call, code};
 use crate::harness::{Flags, Proxy, SOON};
 
-/// Waits for the one check, at the start: it would pass for a request.
+/// Waits for the initial health check, which would otherwise be mistaken for a request.
 async fn checked(node: &RecorderNode) {
     eventually("the check", SOON, async || (node.reads() > 0).then_some(())).await;
 }
 
-/// Sends a request that the node has begun to serve when this returns.
+/// Sends a request and waits until the node has received it.
 async fn under_way(proxy: &Proxy, node: &RecorderNode, request: &str) -> Raw {
     let before = node.reads() + node.count() as u64;
     let mut raw = Raw::connect(proxy.addr).await;
@@ -30,7 +30,7 @@ async fn under_way(proxy: &Proxy, node: &RecorderNode, request: &str) -> Raw {
 async fn requests_in_flight_are_finished_and_new_ones_refused() {
     let node = RecorderNode::start("n");
     node.rule(Rule::new(Act::Late(Duration::from_secs(7))).path("/slow"));
-    // Checks would count as reads.
+    // Health checks would count as reads.
     let mut proxy = Flags::new().node(node.addr()).and(&["--check-sec", "3600"]).start().await;
     checked(&node).await;
     let mut idle = Raw::connect(proxy.addr).await;
@@ -101,7 +101,7 @@ async fn a_second_signal_ends_it_at_once() {
         proxy.process.hup();
         proxy.process.logs("SIGHUP ignored").await;
         assert!(proxy.process.exit_status().is_none());
-        // Within a moment it would be the same signal.
+        // A second signal within 250 ms would count as the same one.
         tokio::time::sleep(Duration::from_millis(300)).await;
         proxy.process.signal(second);
         assert_eq!(proxy.process.ended(SOON).await.code(), Some(1));

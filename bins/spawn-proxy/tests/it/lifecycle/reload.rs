@@ -1,4 +1,4 @@
-//! SIGHUP: the whole file or nothing of it, and no connection is cut.
+//! Reload on SIGHUP: the file is applied entirely or not at all, and no connection is dropped.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ async fn start(nodes: &[&RecorderNode], more: &str) -> Proxy {
     start_with(&path, dir).await
 }
 
-/// Reloads with this file and waits until it was taken or refused.
+/// Reloads with this file content and waits until it is applied or rejected.
 async fn reload(proxy: &Proxy, content: String) {
     let before = reloads(proxy).await;
     proxy.dir.write("spawn.toml", content);
@@ -45,7 +45,7 @@ async fn metric(proxy: &Proxy, name: &str) -> u64 {
     line.rsplit(' ').next().and_then(|number| number.parse().ok()).expect("a number")
 }
 
-/// The `config` condition of `/readyz`, and whether the proxy is ready.
+/// The status of `/readyz` and its `config` condition.
 async fn config_condition(proxy: &Proxy) -> (u16, Value) {
     let answer = get(proxy.api, "/readyz").await;
     let all = answer.json()["conditions"].as_array().expect("a list").clone();
@@ -78,7 +78,7 @@ async fn reload_applies_changes_without_cutting_connections() {
     assert_eq!(busy.answer().await.unwrap().status, 200, "what was under way goes on as it began");
     kept.send("GET /hangs HTTP/1.1\r\nHost: h\r\n\r\n").await;
     assert_eq!(kept.answer().await.unwrap().status, 504);
-    // In so short a time the answer may not be there yet.
+    // With such a short timeout the write may get a 202.
     assert!([200, 202].contains(&proxy.put("/k", "1").await.status));
     proxy.caught_up().await;
     assert_eq!((nodes[0].count(), nodes[1].count()), (1, 1));
@@ -87,7 +87,7 @@ async fn reload_applies_changes_without_cutting_connections() {
 #[tokio::test]
 async fn the_order_is_another_one_after_the_reload() {
     let node = RecorderNode::start("n");
-    // Long enough for the second to overtake it on a busy machine; later, long enough to see that it does not.
+    // The first delay lets `/second` overtake even on a busy machine. The other shows that it no longer does.
     node.rule(Rule::new(Act::Delay(Duration::from_secs(5))).path("/first").times(1));
     node.rule(Rule::new(Act::Delay(Duration::from_millis(500))).path("/first"));
     let proxy = start(&[&node], "").await;
@@ -97,7 +97,7 @@ async fn the_order_is_another_one_after_the_reload() {
         let mut first = Raw::connect(proxy.addr).await;
         first.send("PUT /first HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n").await;
         eventually("the first to be in the log", SOON, async || {
-            // It is pending only until the node has it, which may be before the first look.
+            // The write may already be delivered by the first poll.
             (proxy.pending(node.addr()).await == 1 || node.count() > 0).then_some(())
         })
         .await;
@@ -189,7 +189,7 @@ async fn node_removed_from_the_file_keeps_its_backlog_in_maintenance() {
         proxy.process.log().iter().any(|line| line.contains("left the configuration")).then_some(())
     })
     .await;
-    // Once more the same file: it stays as it is.
+    // Reloading the same file changes nothing.
     reload(&proxy, file(&[&nodes[0]], "")).await;
     assert_eq!(
         (of_left().await.unwrap()["maintenance"].clone(), proxy.pending(left).await),
@@ -199,12 +199,12 @@ async fn node_removed_from_the_file_keeps_its_backlog_in_maintenance() {
     reload(&proxy, file(&[&nodes[0], &nodes[1]], "")).await;
     proxy.caught_up().await;
     assert_eq!(nodes[1].applied(), 6);
-    // Without a backlog it just goes.
+    // Without a backlog the node is simply removed.
     reload(&proxy, file(&[&nodes[0]], "")).await;
     eventually("the node to be gone", SOON, async || of_left().await.is_none().then_some(())).await;
 }
 
-/// Two nodes, of which the second takes its time, six writes that wait for it, and a file without it.
+/// Starts two nodes, queues six writes for the slow second one, and reloads without it.
 async fn with_one_that_leaves(more: &str) -> (Vec<RecorderNode>, Proxy) {
     let nodes = RecorderNode::start_many(2);
     nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(500))).path("/k"));
@@ -246,7 +246,7 @@ async fn a_node_that_leaves_the_file_is_drained_from_redis_too() {
     gets_what_waits_and_nothing_new(&format!("log = \"{}/0?stream=it\"", server.url())).await;
 }
 
-/// It never gets the write, and so cannot refuse it.
+/// The leaving node never gets the write, so its refusal cannot be required.
 #[tokio::test]
 async fn a_node_that_leaves_the_file_keeps_no_write_from_being_rejected() {
     let nodes = RecorderNode::start_many(2);

@@ -1,4 +1,4 @@
-//! The data directory, and memory that does not grow with what waits.
+//! The data directory, and memory use that does not grow with the backlog.
 
 use testkit::{Load, RecorderNode, TempDir, seed};
 

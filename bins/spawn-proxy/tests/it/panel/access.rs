@@ -1,4 +1,4 @@
-//! Who may: the token of the file, and people who log in.
+//! Authentication in the panel: the API token and user logins.
 
 use testkit::{Pki, RecorderNode, TempDir};
 
@@ -19,7 +19,7 @@ async fn the_token_is_requested_once_and_kept_in_the_page_alone() {
     let node = nodes[0].addr();
     panel.node_shows(node, "badge", "up").await;
     let switch = maintenance_of(node);
-    // Not now: nothing is done, and it is said.
+    // Cancelling the prompt changes nothing and shows an error.
     panel.browser.click(&switch).await;
     panel.browser.sees("#login-title", "A token is needed").await;
     panel.browser.press("Escape").await;
@@ -31,7 +31,7 @@ async fn the_token_is_requested_once_and_kept_in_the_page_alone() {
     panel.browser.type_into("#login [name=token]", TOKEN).await;
     panel.browser.press("Enter").await;
     panel.node_shows(node, "badge", "maintenance").await;
-    // Requested once.
+    // The panel does not ask for the token again.
     panel.browser.click(&switch).await;
     panel.node_shows(node, "badge", "up").await;
     panel.browser.sees_no("#login").await;
@@ -70,7 +70,7 @@ async fn people_log_in_see_and_change_and_log_out() {
     panel.browser.sees("#user", name).await;
     panel.browser.click(&maintenance_of(node)).await;
     panel.node_shows(node, "badge", "maintenance").await;
-    // Only the browser has it, and it is known after a reload.
+    // Scripts cannot read the session token, and the login survives a page reload.
     let kept = "return JSON.stringify([localStorage, sessionStorage, document.cookie, location.href])";
     let kept = panel.browser.run(kept).await;
     assert!(kept.as_str().is_some_and(|kept| kept.starts_with("[{},{},\"\",")), "{kept}");

@@ -18,7 +18,7 @@ async fn a_dead_letter_is_tried_again_by_a_click() {
     panel.browser.sees("#no-letters", "No dead letters").await;
     assert_eq!(proxy.put("/poison", "x").await.status, 200);
     eventually("it to be given up", SOON, async || {
-        // What else the node takes says that it is well: only then failures count.
+        // Failures count only while other writes succeed and show that the node is healthy.
         assert_eq!(proxy.put("/fine", "x").await.status, 200);
         (!proxy.results("/dead-letters").await.is_empty()).then_some(())
     })
@@ -71,7 +71,7 @@ async fn an_overtaken_dead_letter_is_sent_only_after_a_second_confirmation_and_d
     let took =
         |sequence| sick.entries().iter().any(|entry| entry.sequence == Some(sequence) && entry.applied);
 
-    // Those that were there before the page was opened are shown, too.
+    // Dead letters from before the page was opened are shown too.
     let panel = Panel::of(&proxy).await;
     panel.view("dead-letters").await;
     let retry = format!("button[aria-label='Retry write 1 on {}']", sick.addr());
@@ -85,7 +85,7 @@ async fn an_overtaken_dead_letter_is_sent_only_after_a_second_confirmation_and_d
     panel.browser.click("#ask-yes").await;
     eventually("the first to come", SOON, async || took(1).then_some(())).await;
 
-    // All others: the third may, the second was overtaken and is listed.
+    // Retry all: the third is requeued; the second was overtaken and is listed as refused.
     panel.browser.click("#retry-all").await;
     panel.browser.sees("#ask", "1 write put back, 1 refused").await;
     panel.browser.sees("#ask", "#2 of").await;

@@ -1,4 +1,4 @@
-//! What is done to nodes.
+//! Managing nodes in the panel.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ async fn a_click_puts_a_node_into_maintenance_and_back() {
     panel.node_shows(node, "pending", "0").await;
     panel.node_shows(node, "badge", "up").await;
     assert_eq!(nodes[1].applied(), 7);
-    // The curve shows it come and go.
+    // The chart shows the backlog rise and fall.
     let drawn = "return document.querySelector('.tiles [data-curve=pending] path').getAttribute('d').length";
     eventually("the curve to be drawn", SOON, async || {
         (panel.browser.run(drawn).await.as_u64() > Some(20)).then_some(())
@@ -68,7 +68,7 @@ async fn a_node_is_drained_given_a_priority_and_synced() {
     assert_eq!(proxy.results(&path).await[0]["priority"], 7);
 
     nodes[1].forget();
-    // Otherwise it has it before the panel is answered.
+    // Without the delay, the write would be delivered before the panel gets its response.
     nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(500))).writes());
     panel.browser.click("#node [data-ref=sync-form] button").await;
     panel.browser.sees("#node .said", "1 write will be sent").await;
@@ -98,7 +98,7 @@ async fn panel_asks_before_syncing_from_a_trimmed_sequence() {
     .await;
     let panel = Panel::of(&proxy).await;
     panel.open_node(nodes[0].addr()).await;
-    // Empty stands for 1.
+    // An empty field means sequence 1.
     panel.browser.click("#node [data-ref=sync-form] button").await;
     let error = panel.browser.sees("#node [data-ref=sync-error]", "fill it from another node").await;
     assert!(error.contains("The oldest write in the log is 6."), "{error}");
@@ -168,7 +168,7 @@ async fn node_is_added_and_removed_and_dropping_writes_needs_confirmation() {
     panel.browser.run("document.querySelector('#add [name=address]').value = ''").await;
     panel.browser.type_into("#add [name=address]", &added.to_string()).await;
     panel.browser.press("Enter").await;
-    // No reads before somebody has taken care of its data.
+    // A new node starts in maintenance, so it gets no reads before its data is in place.
     panel.node_shows(added, "badge", "maintenance").await;
     panel.browser.click(&maintenance_of(added)).await;
     panel.node_shows(added, "badge", "up").await;
@@ -179,7 +179,7 @@ async fn node_is_added_and_removed_and_dropping_writes_needs_confirmation() {
     panel.node_shows(added, "badge", "down").await;
     assert_eq!(proxy.put("/k", "2").await.status, 200);
     panel.node_shows(added, "pending", "1").await;
-    // Deactivating would drop it, and so would removing: confirmation is requested, and nothing done.
+    // Deactivating or removing the node would drop the write. Both ask first, and cancelling changes nothing.
     panel.open_node(added).await;
     panel.browser.click("#node [data-ref=active]").await;
     panel.browser.sees("#ask", "1 write waits").await;
@@ -193,7 +193,7 @@ async fn node_is_added_and_removed_and_dropping_writes_needs_confirmation() {
     panel.browser.click("#ask-no").await;
     panel.browser.sees_no("#ask").await;
     assert_eq!(proxy.pending(added).await, 1);
-    // Said twice, it is.
+    // After two confirmations the node is removed.
     panel.browser.click("#node [data-ref=remove]").await;
     panel.browser.sees("#ask-title", "?").await;
     panel.browser.click("#ask-yes").await;
@@ -246,7 +246,7 @@ async fn a_node_is_filled_from_another_one() {
     panel.node_shows(new, "badge", "up").await;
     proxy.caught_up().await;
     assert_eq!((nodes[1].applied(), nodes[2].applied()), (2, 1));
-    // One that was in maintenance before stays there.
+    // A node that was in maintenance before the clone stays in maintenance.
     assert_eq!(proxy.change(new, r#"{"active":false,"maintenance":true}"#).await, 202);
     begin().await;
     end("when you end its maintenance").await;

@@ -1,4 +1,4 @@
-//! The page itself: by keyboard, on a phone, in the dark, and with text that means harm.
+//! The page itself: keyboard use, phone layout, dark mode, and HTML injection.
 
 use serde_json::json;
 use testkit::http::{ask, get};
@@ -56,7 +56,7 @@ async fn the_keyboard_is_enough() {
     );
     panel.browser.press("Space").await;
     panel.node_shows(node, "badge", "up").await;
-    // A dialog keeps the focus inside, and gives it back.
+    // A dialog traps the focus and restores it on closing.
     let name = "#node-rows tr:nth-child(2) .name";
     reach(name).await;
     panel.browser.press("Enter").await;
@@ -70,7 +70,7 @@ async fn the_keyboard_is_enough() {
     panel.browser.sees_no("#node").await;
     let back = format!("return document.activeElement.matches({})", json!(name));
     assert_eq!(panel.browser.run(&back).await, true, "the focus is where it was");
-    // Everything that can be pressed has a name that can be read out.
+    // Every visible control has an accessible name.
     let nameless = "return [...document.querySelectorAll('button, input, select, [role=switch]')].filter(it => \
                     it.checkVisibility() && !(it.ariaLabel || it.textContent.trim() || it.labels?.length || it.ariaLabelledByElements?.length)).length";
     assert_eq!(panel.browser.run(nameless).await, 0);
@@ -117,7 +117,7 @@ async fn markup_in_data_is_shown_as_text() {
     sick.rule(Rule::new(Act::Status(500)).writes().path("/poison"));
     let flags = ["--max-attempts=1", "--retry-max=20ms"];
     let proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
-    // What clients send stands in lists: the key, and the path as far as it may hold such text.
+    // Lists show client input: the idempotency key, and the path with whatever markup it can carry.
     let target = "/poison/%3Cimg%20src=x%20onerror=alert(1)%3E?'{javascript:alert(1)}'";
     let put = ask("PUT", target).header("Idempotency-Key", HARM).body("x").of(proxy.addr).await;
     assert_eq!(put.status, 200, "{}", put.text());
@@ -135,7 +135,7 @@ async fn markup_in_data_is_shown_as_text() {
     assert_eq!(panel.browser.run(made).await, 0);
     let title = panel.browser.run("return document.title").await;
     assert!(title.as_str().is_some_and(|title| title.contains("spawn-proxy")), "{title}");
-    // Even a mistake in a script of ours could not make it more than text.
+    // Trusted Types keep even a bug in our scripts from turning text into markup.
     let tried = "try { document.querySelector('main').innerHTML = '<b>x</b>'; return 'done' } catch (error) { return error.name }";
     assert_eq!(panel.browser.run(tried).await, "TypeError");
     let lines = panel.browser.console().await;
@@ -144,7 +144,7 @@ async fn markup_in_data_is_shown_as_text() {
 
 #[tokio::test]
 async fn why_a_node_is_down_is_shown_as_text() {
-    // What a check says of a node holds what was looked for.
+    // The health check's error quotes the regexp.
     let harm = "<svg/onload=document.title='harm'>";
     let nodes = RecorderNode::start_many(1);
     let proxy = Flags::new().nodes(&nodes).and(&["--check-regexp", harm]).start().await;
@@ -157,7 +157,7 @@ async fn why_a_node_is_down_is_shown_as_text() {
         0
     );
     panel.browser.press("Escape").await;
-    // The proxy's own word on how it is.
+    // The proxy's readiness message is shown too.
     panel.browser.sees("#notices", "no node is active, out of maintenance and healthy").await;
     panel.assert_clean(&[]).await;
 }

@@ -1,4 +1,4 @@
-//! The connection breaks, or goes silent: what is shown then, and after.
+//! What the panel shows while its connection is broken or silent, and after it reconnects.
 
 use testkit::http::ask;
 use testkit::{FaultLink, RecorderNode, eventually};
@@ -18,7 +18,7 @@ async fn stale_page_says_so_and_catches_up_after_reconnect() {
     assert!(notice.split(':').count() >= 3, "it says of when: {notice}");
     assert_eq!(panel.browser.text("#link").await.as_deref(), Some("connection lost"));
     assert_eq!(panel.browser.run("return document.body.classList.contains('stale')").await, true);
-    // Meanwhile.
+    // Make changes while the panel is disconnected.
     let route = format!("/nodes/{}/{}", nodes[2].addr().ip(), nodes[2].addr().port());
     let gone = ask("DELETE", &route).of(proxy.api).await;
     assert_eq!(gone.status, 200);
@@ -33,7 +33,7 @@ async fn stale_page_says_so_and_catches_up_after_reconnect() {
     })
     .await;
     panel.browser.sees_no("#notices p").await;
-    // Silence is noticed, also where no connection breaks.
+    // A silent connection is detected too, even if it stays open.
     link.blackhole();
     panel.browser.sees("#notices", "Connection lost").await;
     link.heal();

@@ -1,4 +1,4 @@
-//! What nodes answer to writes that came through the proxy that does not deliver.
+//! Responses to writes received by the proxy that does not deliver them.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use testkit::{Act, RecorderNode, RedisServer, Rule, eventually};
 use super::{flags, holder};
 use crate::harness::{Proxy, SOON};
 
-/// So many nodes, the last one of them unreachable, and two proxies. The first proxy delivers to every node.
+/// `count` nodes, the last one unreachable, and two proxies. The first proxy delivers to every node.
 async fn with_unreachable_node(count: usize, more: &[&str]) -> (RedisServer, Vec<RecorderNode>, [Proxy; 2]) {
     let (server, mut nodes) = (RedisServer::start().await, RecorderNode::start_many(count));
     let start = || flags(&server).nodes(&nodes).and(more).start();
@@ -25,7 +25,7 @@ async fn with_unreachable_node(count: usize, more: &[&str]) -> (RedisServer, Vec
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn write_accepted_by_another_proxy_is_not_rejected_while_a_node_is_unreachable() {
     let (_server, mut nodes, [delivers, other]) = with_unreachable_node(2, &["--timeout", "300ms"]).await;
-    // The second write is sent, and refused once, when its client has its 202.
+    // The second write is first sent, and refused once, after its client has a 202.
     nodes[0].rule(Rule::new(Act::Late(Duration::from_secs(2))).writes().path("/slow"));
     nodes[0].rule(Rule::new(Act::Status(503)).writes().path("/k").times(1));
     assert_eq!(delivers.put("/slow", "v").await.status, 202);
@@ -36,7 +36,7 @@ async fn write_accepted_by_another_proxy_is_not_rejected_while_a_node_is_unreach
     assert_eq!(nodes[1].applied(), 2);
 }
 
-/// And holds up nothing.
+/// The refused write does not block later ones either.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refusal_reaches_clients_of_both_proxies_while_a_node_is_unreachable() {
     let (_server, nodes, proxies) = with_unreachable_node(2, &[]).await;

@@ -41,7 +41,7 @@ async fn clients_of_haproxy_survive_the_death_of_any_proxy() {
     let writing = Load::to(addr, seed).writers(8).retry().start();
     for victim in &mut proxies {
         victim.process.kill9();
-        // The second try of a read goes elsewhere, whatever HAProxy knows of the dead one.
+        // A second try goes to another proxy, even if HAProxy has not yet noticed the dead one.
         for _ in 0..50 {
             if get(addr, "/k").await.status != 200 {
                 assert_eq!(get(addr, "/k").await.status, 200, "seed {seed}: the second read");
@@ -56,7 +56,7 @@ async fn clients_of_haproxy_survive_the_death_of_any_proxy() {
     for proxy in &proxies {
         proxy.caught_up().await;
     }
-    // What a dead proxy had under way may have come again.
+    // Deliveries in flight when a proxy died may have been repeated.
     let records: Vec<_> = nodes.iter().map(|node| first_of_each(node.entries().iter())).collect();
     for record in &records {
         assert_eq!(missing(report.accepted(), record), [] as [String; 0], "seed {seed}");

@@ -1,4 +1,4 @@
-//! What is changed of the nodes at one proxy holds at all.
+//! Node changes made through one proxy apply to all proxies.
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,7 @@ async fn nodes_of(proxy: &Proxy) -> Vec<Value> {
     proxy.results("/nodes").await
 }
 
-/// Waits until both say the same of their nodes, and that fits.
+/// Waits until all proxies list the same nodes and the list satisfies `fits`.
 async fn agree(proxies: &[Proxy], what: &str, fits: impl Fn(&[Value]) -> bool) {
     eventually(format!("both to agree: {what}"), SOON, async || {
         let mut lists = Vec::new();
@@ -43,7 +43,7 @@ async fn a_change_at_one_reaches_the_other_and_outlives_both() {
     agree(&proxies, "maintenance", rests).await;
     assert_eq!(proxies[1].change(added.addr(), r#"{"active":true}"#).await, 201);
     agree(&proxies, "a new node", |listed| listed.len() == 3).await;
-    // What is written through one waits for the node that rests, and comes to the new one.
+    // A write is queued for the node in maintenance and delivered to the new one.
     assert_eq!(proxies[0].put("/k", "v").await.status, 200);
     eventually("the new node to have it", SOON, async || (added.applied() == 1).then_some(())).await;
     assert_eq!(nodes[0].applied(), 0);
@@ -60,7 +60,7 @@ async fn a_change_at_one_reaches_the_other_and_outlives_both() {
     assert_eq!(ask("DELETE", &target).of(proxies[0].api).await.status, 200);
     agree(&proxies, "a node less", |listed| listed.len() == 2 && named(listed, nodes[1].addr()).is_none())
         .await;
-    // One that starts anew, and one that joins with other flags, take what is shared.
+    // A restarted proxy, and one that joins with other flags, adopt the shared node list.
     proxies[1].restart_hard().await;
     let third = flags(&server).nodes(&nodes[..2]).start().await;
     let [first, second] = proxies;
@@ -138,7 +138,7 @@ async fn the_first_nodes_may_come_with_a_reload() {
     assert_eq!(proxy.put("/k", "v").await.status, 200);
 }
 
-/// What a proxy leaves that dies between the list of nodes and their queues.
+/// Edits the shared node list but not the queues, like a proxy that dies between the two steps.
 async fn share(server: &RedisServer, change: impl FnOnce(&mut Vec<Value>)) {
     let client = redis::Client::open(server.url()).unwrap();
     let mut connection = client.get_multiplexed_async_connection().await.unwrap();
@@ -156,13 +156,13 @@ async fn half_finished_node_change_is_completed_by_another_proxy() {
     let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(3));
     let proxies = two(&server, &nodes[..2], &[]).await;
     assert_eq!(proxies[0].change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);
-    // Or the other one may still deliver to it.
+    // Wait for both, or the other proxy might still deliver to the node.
     agree(&proxies, "maintenance", |listed| {
         named(listed, nodes[1].addr()).is_some_and(|node| node["maintenance"] == true)
     })
     .await;
     assert_eq!(proxies[0].put("/k", "v").await.status, 200);
-    // One node more and one less in the list; the log keeps a queue for neither change.
+    // Add one node to the list and remove another, without updating the log's queues.
     share(&server, |list| {
         let mut added = list[0].clone();
         added["port"] = nodes[2].addr().port().into();

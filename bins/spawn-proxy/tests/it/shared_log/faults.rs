@@ -1,6 +1,6 @@
-//! Proxies that die, and a Redis that is unavailable.
+//! Proxy crashes and Redis outages.
 //!
-//! `MUSTER_KILLS` sets how often something is killed, `SEED` replays a run.
+//! `MUSTER_KILLS` sets the number of kills; `SEED` replays a run.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -16,19 +16,19 @@ fn kills() -> u64 {
     std::env::var("MUSTER_KILLS").map_or(5, |text| text.parse().unwrap())
 }
 
-/// Whether a node has taken a write; who delivered before and died may have it delivered once more.
+/// `Some` once the node has applied this write. After a proxy dies, it may arrive more than once.
 fn has(node: &RecorderNode, sequence: u64) -> Option<()> {
     node.entries().iter().any(|entry| entry.applied && entry.sequence == Some(sequence)).then_some(())
 }
 
-/// Bounds are of an idle machine; a busy one has ten times as long.
+/// The takeover limit on an idle machine. The tests allow ten times as much for a busy one.
 const TAKEOVER: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_deliveries_of_a_dead_proxy_move_within_the_takeover_and_of_one_that_ends_at_once() {
     let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
     let mut first = flags(&server).nodes(&nodes).start().await;
-    // The first to start has them all: the second one starts when it has.
+    // Start the second proxy only after the first holds all leases.
     for node in &nodes {
         holder(std::slice::from_ref(&first), node.addr()).await;
     }
@@ -69,7 +69,7 @@ async fn without_redis_reads_go_on_and_writes_are_refused_until_it_is_back() {
     for proxy in &proxies {
         let refused = eventually("a refusal", SOON, async || {
             let answer = proxy.put("/k", "lost").await;
-            // Sent before it was known that Redis is unavailable: in doubt, and made once or never.
+            // A write sent before the outage was detected is in doubt: it is applied once or never.
             in_doubt.set(in_doubt.get() + usize::from(answer.status == 504));
             Some(answer).filter(|answer| answer.status == 503)
         })
@@ -158,7 +158,7 @@ async fn whatever_is_killed_nothing_is_lost_or_reordered_and_deliveries_move() {
         let counts: Vec<_> = nodes.iter().map(|node| node.entries().len()).collect();
         let begun = Instant::now();
         if rng.percent(60) {
-            // The other one delivers to all, and goes on.
+            // The surviving proxy takes over all deliveries.
             for (node, before) in nodes.iter().zip(&counts) {
                 eventually("deliveries to move", TAKEOVER * 10, async || {
                     (node.entries().len() > before + 5).then_some(())

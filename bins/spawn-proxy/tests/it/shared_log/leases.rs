@@ -1,4 +1,4 @@
-//! A proxy that lives on without its lease.
+//! A proxy that keeps running after it loses its lease.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -16,7 +16,7 @@ fn takeover_in(seconds: u64, dir: &TempDir) -> [String; 2] {
     ["--config".to_owned(), config.to_str().unwrap().to_owned()]
 }
 
-/// A proxy that reaches Redis by this link and delivers to these nodes, and one that waits.
+/// Two proxies: the first reaches Redis through `link` and delivers to these nodes; the second stands by.
 async fn cuttable(
     link: &FaultLink,
     server: &RedisServer,
@@ -38,14 +38,14 @@ async fn cuttable(
     [first, start(flags(server)).await]
 }
 
-/// What came to a node that answers everything but its first write.
+/// An event at a mock node that never answers its first write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Event {
     Update {
         attempt: u32,
         term: u64,
     },
-    /// The connection of the first one was closed.
+    /// The connection that carried the first write was closed.
     Dropped,
 }
 
@@ -93,7 +93,7 @@ async fn open_delivery_is_dropped_before_another_proxy_takes_over() {
         }
     });
     let link = FaultLink::to(server.addr());
-    // Not the shortest there is: a busy machine must not end the first session before the link is cut.
+    // Above the minimum takeover time, so that a busy machine does not lose the lease before the cut.
     let [first, second] = cuttable(&link, &server, &[node], 8, &["--timeout", "1s"]).await;
     // A term that a client sends is ignored.
     let written =
@@ -103,7 +103,7 @@ async fn open_delivery_is_dropped_before_another_proxy_takes_over() {
         (record.lock().unwrap().len() == 1).then_some(())
     })
     .await;
-    // What waits for the end of it is not refused for good when the deliveries move.
+    // A sync that waits for this delivery gets a retryable error when the lease moves.
     let (api, sync) = (first.api, format!("/nodes/{}/{}/sync?from=start", node.ip(), node.port()));
     let sync = tokio::spawn(async move { ask("POST", &sync).of(api).await });
     link.cut();

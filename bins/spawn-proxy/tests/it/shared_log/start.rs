@@ -1,4 +1,4 @@
-//! Starting on a log in Redis, and being refused.
+//! Startup with a log in Redis: rejected settings, passwords, and Sentinel failover.
 
 use testkit::{Process, Program, RecorderNode, RedisServer, TempDir, eventually, free_port};
 
@@ -68,7 +68,7 @@ async fn a_password_comes_by_file_or_environment() {
     assert!(!by_environment.process.log().join("\n").contains("geheim"));
 }
 
-/// A Sentinel that watches this server, and the address by which it tells of the log.
+/// Starts a Sentinel for this server. Returns it, a connection to it, and the log URL that uses it.
 async fn sentinel(
     server: &RedisServer,
     folder: &TempDir,

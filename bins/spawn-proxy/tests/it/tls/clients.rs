@@ -1,4 +1,4 @@
-//! Clients of the proxy and callers of the API.
+//! TLS for proxy clients and API callers.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ async fn reads_and_writes_come_by_both_versions_and_nodes_learn_which() {
         assert_eq!(own.header("x-forwarded-proto"), Some("https"));
         assert_eq!((own.header("via"), own.header("host")), (Some(via), Some("localhost")));
 
-        // One that is held in memory, and one that goes to disk first.
+        // One body that is buffered in memory, and one that is spooled to disk.
         for length in [9u64, 300_000] {
             let body = vec![b'x'; usize::try_from(length).unwrap()];
             let update = client.ask(ask("POST", "/kv/a").body(body)).await.unwrap();
@@ -69,7 +69,7 @@ async fn accepted_write_has_an_https_location_and_healthcheck_works_over_tls() {
     let (certificate, key) = (text(&pki.certificate), text(&pki.key));
     for [cert_flag, key_flag] in [["--tls-cert", "--tls-key"], ["--api-tls-cert", "--api-tls-key"]] {
         let all = [&command[..], &[cert_flag, certificate, key_flag, key]].concat();
-        // It listens a moment before it is ready.
+        // The proxy starts listening shortly before it is ready.
         eventually("it to be ready", SOON, async || call(&all).status.success().then_some(())).await;
     }
     assert!(!call(&command).status.success(), "without TLS there is no answer");
@@ -78,7 +78,7 @@ async fn accepted_write_has_an_https_location_and_healthcheck_works_over_tls() {
 #[tokio::test]
 async fn streams_flow_as_they_come() {
     let node = RecorderNode::start("n");
-    // Read to its end it would take minutes.
+    // Reading this stream to its end would take minutes.
     let events = vec![Bytes::from_static(b"data: x\n\n"); 2000];
     node.rule(Rule::new(Act::Stream(events, Duration::from_millis(100))).path("/events"));
     let dir = TempDir::new();
@@ -107,7 +107,7 @@ async fn an_upgrade_is_tunnelled() {
     upgrade(&mut stream).await;
 }
 
-/// Asks for an upgrade of `/ws` and sends a word there and back.
+/// Upgrades `/ws` and checks that a word is echoed.
 pub(super) async fn upgrade(stream: &mut (impl AsyncReadExt + AsyncWriteExt + Unpin)) {
     let request = b"GET /ws HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n";
     stream.write_all(request).await.unwrap();
@@ -139,7 +139,7 @@ async fn clients_of_the_proxy_need_a_certificate_where_that_is_configured() {
         }
     }
     assert_eq!(node.count(), 0);
-    // Callers of the API need none.
+    // API callers need no certificate.
     assert_eq!(pki.ask(proxy.api, ask("PUT", "/nodes/h/1").body("{}"), false).await.unwrap().0.status, 201);
 }
 
@@ -163,7 +163,7 @@ async fn a_certificate_opens_the_api_on_any_address_to_changes() {
     };
     assert!(foreign.is_err(), "{foreign:?}");
     assert_eq!(pki.ask(proxy.api, change(), true).await.unwrap().0.status, 201);
-    // The proxy's clients need none.
+    // Proxy clients need no certificate.
     assert_eq!(pki.ask(proxy.addr, ask("GET", "/x"), false).await.unwrap().0.status, 503);
 }
 
@@ -172,7 +172,7 @@ async fn config_check_reports_invalid_tls_files() {
     let dir = TempDir::new();
     let (pki, (others, _dir)) = (Pki::new(&dir), foreign());
     let (certificate, key) = (text(&pki.certificate), text(&pki.key));
-    // Of the curve secp256k1.
+    // A key on the unsupported curve secp256k1.
     let other_curve = "MC4CAQEEIAEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBoAcGBSuBBAAK";
     let other_curve =
         format!("-----BEGIN EC PRIVATE KEY-----\n{other_curve}\n-----END EC PRIVATE KEY-----\n");

@@ -1,4 +1,4 @@
-//! TLS towards nodes.
+//! Upstream TLS, from the proxy to its nodes.
 
 use testkit::http::{ask, get};
 use testkit::recorder::{duplicates, inversions_per_path, missing};
@@ -14,7 +14,7 @@ fn https(node: &RecorderNode) -> String {
     format!("https://{}", node.addr())
 }
 
-/// A proxy before one https node, which trusts the authority of these certificates.
+/// Starts a proxy that trusts `pki`'s CA, in front of one https node.
 async fn before(node: &RecorderNode, pki: &Pki, dir: TempDir) -> Proxy {
     Flags::new().and(&["--node", &https(node), "--nodes-tls-ca", text(&pki.authority)]).start_in(dir).await
 }
@@ -43,7 +43,7 @@ async fn https_nodes_and_others_get_the_same_writes_in_order() {
     for (node, record) in nodes.iter().zip(&records) {
         assert_eq!(missing(report.accepted(), record), [] as [String; 0], "seed {seed}");
         assert!(node.reads() >= 10, "reads take turns");
-        // Connections are kept: one for each check, and no more than writes that went at once.
+        // Connections are reused: one per health check, and at most one per concurrent write.
         assert!(node.connections() < 500, "{} connections", node.connections());
     }
 }
@@ -98,7 +98,7 @@ async fn a_node_whose_certificate_is_wrong_is_out_until_it_is_right() {
     }
     let reads: Vec<_> = nodes.iter().map(RecorderNode::reads).collect();
     assert_eq!(reads, [0; 6], "no request reached a node that is not trusted");
-    // Renewed: what waited arrives, once.
+    // With valid certificates the pending write is delivered, exactly once.
     nodes.iter().for_each(|node| node.set_tls(Some(pki.server(HOST))));
     proxy.caught_up().await;
     for node in &nodes {
@@ -132,7 +132,7 @@ async fn reload_changes_node_ca_and_client_certificate() {
     nodes[0].set_tls(Some(pki.asking_server(&["nodes.internal"])));
     nodes[1].set_tls(Some(pki.server(&["nodes.internal"])));
     let all: Vec<String> = nodes.iter().map(|node| format!("{:?}", https(node))).collect();
-    // The checks are an hour apart: that a node is back is not found out by waiting for one.
+    // Checks are an hour apart, so only the reload itself can bring a node back.
     let file = |ca: &Pki, more: &str| {
         let ca = text(&ca.authority);
         format!(
@@ -162,7 +162,7 @@ async fn reload_changes_node_ca_and_client_certificate() {
     up([true, true]).await;
     assert_eq!(proxy.put("/kv/a", "v").await.status, 200);
     proxy.caught_up().await;
-    // Whom nobody trusts any more is spoken to no longer, also where connections are left.
+    // A node that is no longer trusted gets no requests, even on pooled connections.
     reload(file(&others, &own));
     eventually("connections made before not to be used", SOON, async || {
         (proxy.get("/x").await.status != 200).then_some(())
@@ -179,7 +179,7 @@ async fn api_shows_and_changes_tls_of_a_node() {
     let mut proxy = flags.start_in(dir).await;
     assert_eq!(proxy.put("/kv/a", "1").await.status, 200);
     assert!(!get(proxy.api, "/nodes").await.text().contains("tls"));
-    // The node changes over, and its queue goes on: who it is has not changed.
+    // The node switches to TLS and keeps its identity and its queue.
     node.set_tls(Some(pki.server(HOST)));
     assert_eq!(proxy.change(node.addr(), "{\"tls\":true}").await, 202);
     assert_eq!(proxy.results("/nodes").await[0]["tls"], true);
@@ -189,7 +189,7 @@ async fn api_shows_and_changes_tls_of_a_node() {
     assert_eq!(proxy.results("/nodes").await[0]["tls"], true);
     assert_eq!(proxy.put("/kv/a", "3").await.status, 200);
     let mut sequences: Vec<_> = node.entries().iter().map(|entry| entry.sequence.unwrap()).collect();
-    // What was under way when the proxy was killed may come again.
+    // A delivery in flight when the proxy was killed may be repeated.
     sequences.dedup();
     assert_eq!(sequences, [1, 2, 3]);
     let refused = ask("PUT", "/nodes/h/1").body("{\"tls\":\"yes\"}").of(proxy.api).await;
@@ -202,7 +202,7 @@ async fn without_an_authority_of_its_own_the_systems_are_trusted() {
     let dir = TempDir::new();
     let pki = Pki::new(&dir);
     node.set_tls(Some(pki.server(HOST)));
-    // What OpenSSL and others read the system's authorities from.
+    // OpenSSL and others find the system's CAs through these variables.
     let program = Flags::new().and(&["--node", &https(&node)]).program(&dir);
     let process = program.env("SSL_CERT_FILE", &pki.authority).env("SSL_CERT_DIR", dir.join("none")).start();
     let proxy = Proxy::of(process, dir).await;

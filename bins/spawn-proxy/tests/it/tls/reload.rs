@@ -1,4 +1,4 @@
-//! Certificates read again: the next handshakes show them, and no connection is cut.
+//! Certificate reloads: new handshakes use the new certificate, and no connection is dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -9,7 +9,7 @@ use testkit::{Pki, RecorderNode, TempDir, eventually};
 use super::{foreign, text};
 use crate::harness::{Flags, Proxy, SOON};
 
-/// A metric of a proxy whose API is within TLS.
+/// Reads a metric from an API that uses TLS.
 async fn metric(proxy: &Proxy, pki: &Pki, name: &str) -> String {
     let (metrics, _) = pki.ask(proxy.api, ask("GET", "/metrics"), false).await.unwrap();
     let text = metrics.text();
@@ -75,7 +75,7 @@ async fn bad_files_are_reported_and_leave_the_old_ones_in_force() {
     let mut kept = pki.open(proxy.addr, false, None).await.unwrap();
     assert_eq!(kept.ask(ask("GET", "/x")).await.unwrap().status, 200);
     let shown = kept.shown.clone();
-    // A good one for the API beside a bad one for the proxy: neither counts.
+    // A valid certificate for the API and an invalid key for the proxy: neither is applied.
     let of_api = own.open(proxy.api, false, None).await.unwrap().shown.clone();
     own.renew();
     std::fs::write(&pki.key, "no key").unwrap();
@@ -87,7 +87,7 @@ async fn bad_files_are_reported_and_leave_the_old_ones_in_force() {
     assert!(ready.status == 200 && ready.text().contains("key.pem"), "{}", ready.text());
     let line = proxy.process.logs("reload failed").await;
     assert!(line.contains("key.pem"), "{line}");
-    // The next good ones always apply.
+    // The next reload with valid files applies both.
     pki.renew();
     hup(&proxy, &own, "config_reloads_total").await;
     assert_ne!(pki.open(proxy.addr, false, None).await.unwrap().shown, shown);
