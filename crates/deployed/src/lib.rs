@@ -1,5 +1,5 @@
-//! What the tests of this package read: the tree, and the commands, routes and metrics of its pages. Pure but for
-//! [`read`] and [`package`].
+//! Helpers for the deployment tests: they read the source tree and parse commands, routes and metrics out of
+//! the docs. Only [`read`], [`files`] and [`package`] do I/O.
 
 #![forbid(unsafe_code)]
 
@@ -10,29 +10,30 @@ use std::process::Command;
 /// The daemons of Muster.
 pub const DAEMONS: [&str; 5] = ["spawn-proxy", "keyrouter", "gone-runner", "reception-agent", "cluster-node"];
 
-/// The root of the tree.
+/// The root of the source tree.
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("crates/deployed lies in the root")
 }
 
-/// A file of the tree, by its path from the root. Panics, naming it, when it cannot be read.
+/// Reads a file by its path from the root. Panics with the path if it cannot be read.
 pub fn read(path: impl AsRef<Path>) -> String {
     let path = root().join(path);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The Debian package of the programs in a folder, made by `scripts/package` below `target`. Panics when that fails.
+/// Runs `scripts/package` on the binaries in `programs` and returns the Debian package, built under `target`.
+/// Panics on failure.
 pub fn package(programs: &Path, target: &Path) -> PathBuf {
     let mut command = Command::new(root().join("scripts/package"));
     command.env("MUSTER_BIN", programs).env("CARGO_TARGET_DIR", target);
-    // A test wants it soon, not small.
+    // Tests need a fast build, not a small package.
     command.env("DPKG_DEB_COMPRESSOR_TYPE", "gzip").env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
     let output = command.output().expect("scripts/package can be started");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())
 }
 
-/// The files below a folder of the tree that end so, as paths from the root, sorted.
+/// The files under `folder` whose names end in `ending`, as sorted paths from the root.
 pub fn files(folder: &str, ending: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut todo = vec![root().join(folder)];
@@ -51,31 +52,31 @@ pub fn files(folder: &str, ending: &str) -> Vec<PathBuf> {
     found
 }
 
-/// A fenced block of a page.
+/// A fenced code block of a Markdown page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// What stands behind the fence: `sh`, `toml`, or nothing.
+    /// The language after the opening fence: `sh`, `toml`, or empty.
     pub language: String,
-    /// What is in it.
+    /// The content, without the fence's indentation.
     pub text: String,
-    /// What the line before it says of it, for the tests that run pages.
+    /// The directive on the preceding line, for the tests that run pages.
     pub mark: Mark,
 }
 
-/// What a test does with a block.
+/// A directive in an HTML comment that tells tests what to do with a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mark {
-    /// Nothing.
+    /// No directive: the block is not run.
     None,
     /// `<!-- run -->`: runs its commands.
     Run,
-    /// `<!-- run in the background -->`: starts it, and goes on.
+    /// `<!-- run in the background -->`: starts its commands without waiting for them.
     RunInBackground,
-    /// `<!-- run for a moment -->`: looks at what it says, since it does not end by itself.
+    /// `<!-- run for a moment -->`: checks the first output of a command that does not exit.
     RunForAMoment,
-    /// `<!-- only shown: WHY -->`: nothing, for this reason.
+    /// `<!-- only shown: WHY -->`: skips the block, for this reason.
     OnlyShown(String),
-    /// `<!-- test: COMMAND -->`, a line by itself: what the page's reader has done or has, and a test does not.
+    /// `<!-- test: COMMAND -->` on its own line: runs setup that the page assumes its reader has done.
     Prepare,
     /// `<!-- file: NAME -->`: writes it to this file.
     File(String),
@@ -101,7 +102,7 @@ impl Mark {
 /// The fenced blocks of a page, in order.
 pub fn blocks(page: &str) -> Vec<Block> {
     let mut blocks: Vec<Block> = Vec::new();
-    // As deep as its fence stands, a block is indented.
+    // A block's lines are indented as far as its fence.
     let (mut open, mut before, mut indent) = (false, "", "");
     for line in page.lines() {
         match (line.trim_start().strip_prefix("```"), open) {
@@ -134,7 +135,7 @@ pub fn blocks(page: &str) -> Vec<Block> {
     blocks
 }
 
-/// The steps of the tour, each a few commands: the one block between its two marks, parted at empty lines.
+/// The steps of the tour: the block between `<!-- tour -->` and `<!-- end -->`, split at empty lines.
 ///
 /// Panics when the page has no tour.
 pub fn tour(page: &str) -> Vec<String> {
@@ -144,7 +145,7 @@ pub fn tour(page: &str) -> Vec<String> {
     block.text.trim_end().split("\n\n").map(str::to_owned).collect()
 }
 
-/// The part of a page below this heading, up to the next of the same level. Empty when there is none.
+/// The text under `heading`, up to the next heading of the same level. Empty if the heading is missing.
 pub fn section<'a>(page: &'a str, heading: &str) -> &'a str {
     let level: String = heading.chars().take_while(|sign| *sign == '#').collect();
     let Some(start) = page.find(&format!("\n{heading}\n")) else { return "" };
@@ -152,12 +153,12 @@ pub fn section<'a>(page: &'a str, heading: &str) -> &'a str {
     body.find(&format!("\n{level} ")).map_or(body, |end| &body[..end])
 }
 
-/// What stands between backticks, in order.
+/// The code spans between backticks, in order.
 pub fn code(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// The names of metrics in backticks, without labels, each as it is written.
+/// The metric names in backticks, as written but without labels.
 pub fn metrics_of(text: &str) -> BTreeSet<String> {
     let name = |word: &str| word.split('{').next().unwrap_or_default().to_owned();
     let looks = |word: &String| {
@@ -167,7 +168,7 @@ pub fn metrics_of(text: &str) -> BTreeSet<String> {
     code(text).map(name).filter(looks).collect()
 }
 
-/// The families of a scrape in Prometheus' text form.
+/// The metric family names in a scrape in Prometheus' text format.
 pub fn families(scrape: &str) -> BTreeSet<String> {
     let types = scrape.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     types.filter_map(|line| Some(line.split_once(' ')?.0.to_owned())).collect()

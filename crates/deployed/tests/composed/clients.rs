@@ -1,4 +1,4 @@
-//! Who reads through the proxy, and what they saw.
+//! Clients that read through the proxy and record the results.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,15 +9,15 @@ use testkit::http::{Response, ask};
 use testkit::{Raw, Rng};
 use tokio::task::JoinSet;
 
-/// Keys that are written once, before anything goes wrong.
+/// The number of keys that are written once, before any fault.
 pub(crate) const STANDING: u64 = 100;
 
-/// What a standing key holds.
+/// The value of one of the `STANDING` keys.
 pub(crate) fn value_of(key: u64) -> String {
     format!("standing value {key}")
 }
 
-/// When the way to a server itself was down, by the story's own doing: nobody can answer then.
+/// Periods in which the scenario itself took a server down, so that failed requests are expected.
 #[derive(Debug, Default)]
 pub(crate) struct Outages(Mutex<Vec<(Instant, Option<Instant>)>>);
 
@@ -33,19 +33,19 @@ impl Outages {
         }
     }
 
-    /// Whether a try from `began` until now met one of them.
+    /// Whether an attempt from `began` until now overlaps an outage.
     pub(crate) fn met(&self, began: Instant) -> bool {
         self.0.lock().unwrap().iter().any(|(_, end)| end.is_none_or(|end| began <= end))
     }
 }
 
-/// What readers saw.
+/// The results of all readers.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) reads: usize,
-    /// Answered right by the second try: the first was 502, 503 or 504.
+    /// Reads that succeeded on the retry, after a 502, 503, 504 or connection error.
     pub(crate) second: usize,
-    /// Broken or refused by the proxy's own restart, and right once it was back.
+    /// Reads that failed during the proxy's own restart and succeeded once it was back.
     pub(crate) waited: usize,
     pub(crate) wrong: Vec<String>,
 }
@@ -70,7 +70,7 @@ pub(crate) struct Readers {
 }
 
 impl Readers {
-    /// So many readers with connections that they keep, each resting for a while after each read.
+    /// Starts `readers` clients with keep-alive connections. Each pauses after every read.
     pub(crate) fn start(proxy: SocketAddr, readers: usize, rng: &mut Rng, outages: &Arc<Outages>) -> Self {
         let mut all = Self { stop: Arc::default(), seen: Arc::default(), tasks: JoinSet::new() };
         for _ in 0..readers {
@@ -112,7 +112,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// One read, tried once more when it fails. While the proxy itself is down, the first try waits for it.
+    /// One read with one retry. Failures while the proxy itself is down do not use up the retry.
     async fn read(&mut self, key: u64) -> Saw {
         let (mut waited, mut second) = (false, None);
         loop {
@@ -165,7 +165,7 @@ impl Reader {
     }
 }
 
-/// Writes the standing keys.
+/// Writes the `STANDING` keys.
 pub(crate) async fn write_standing(proxy: SocketAddr) {
     for key in 0..STANDING {
         let answer = ask("PUT", &format!("/kv/standing-{key}")).body(value_of(key)).of(proxy).await;

@@ -1,4 +1,4 @@
-//! The compose file in a Docker engine, under a project name and on ports of this run.
+//! Runs the compose file in Docker, with a project name and ports unique to this run.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ const PORTS: [&str; 12] = [
     "GONE_RUNNER_2_PORT",
 ];
 
-/// Whether an engine answers, and there is a Compose to tell it what to do.
+/// Whether a Docker engine and Compose are available.
 pub(crate) fn can_be_had() -> bool {
     quiet(Command::new("docker").arg("info")) && quiet(compose().arg("version"))
 }
@@ -40,10 +40,10 @@ fn quiet(command: &mut Command) -> bool {
     status.is_ok_and(|status| status.success())
 }
 
-/// The composed containers; gone, with their volumes and images, when this is dropped.
+/// The running containers. Dropping this removes them with their volumes and images.
 #[derive(Debug)]
 pub(crate) struct Containers {
-    /// Also the tag of its images.
+    /// The Compose project name, also used as the image tag.
     project: String,
     env: Vec<(String, String)>,
     places: Places,
@@ -67,7 +67,7 @@ impl Containers {
             runners: [at(10), at(11)],
             job,
         };
-        // What the job writes is read from here while containers are dead.
+        // A bind mount, so that the job's output can be read while containers are down.
         let folder = places.job.display();
         let volume = format!(
             "volumes:\n  job:\n    driver: local\n    driver_opts: {{ type: none, o: bind, device: '{folder}' }}\n"
@@ -91,7 +91,7 @@ impl Containers {
         stage
     }
 
-    /// All files can be read, and hold each service as they should.
+    /// Asserts that every compose file parses and that each service is hardened and has limits.
     fn forms(&self) {
         for (file, count) in [
             ("deploy/docker-compose.yml", 13),
@@ -112,10 +112,10 @@ impl Containers {
                 for key in ["user", "mem_limit", "cpus", "pids_limit", "stop_grace_period", "tmpfs"] {
                     assert!(!service[key].is_null(), "{file}: {name} has no {key}");
                 }
-                // On SIGTERM it leaves services.toml as it is and goes on.
+                // On SIGTERM consul-template leaves services.toml as it is and keeps running.
                 let ends_by = if name == "consul-template" { "SIGINT".into() } else { Value::Null };
                 assert_eq!(service["stop_signal"], ends_by, "{file}: {name}");
-                // Compose v1 writes a port in one line, v2 as a table.
+                // Compose v1 prints a port as a string, v2 as a mapping.
                 for port in service["ports"].as_sequence().into_iter().flatten() {
                     let host = port["host_ip"].as_str().or(port.as_str()).unwrap_or_default();
                     assert!(host.starts_with("127.0.0.1"), "{file}: {name} is open to others: {port:?}");
@@ -124,7 +124,7 @@ impl Containers {
         }
     }
 
-    /// Images of the programs that this run of the tests has built.
+    /// Builds images from this test run's binaries, and checks one of them.
     fn build(&self) {
         let programs: Vec<PathBuf> =
             DAEMONS.iter().chain(&["demo"]).map(|name| testkit::binary(name, name)).collect();
@@ -165,7 +165,7 @@ impl Containers {
         run(compose().args(arguments).envs(self.env.iter().map(|(key, value)| (key, value))))
     }
 
-    /// What the guide says of several proxies; gives the address of HAProxy.
+    /// Adds two proxies and HAProxy, as the guide describes. Returns HAProxy's address.
     pub(crate) fn add_proxies(&mut self) -> SocketAddr {
         let files = self.env.iter_mut().find(|(name, _)| name == "FILES").expect("it has files");
         files.1.push_str(":deploy/docker-compose.proxies.yml");
@@ -175,7 +175,7 @@ impl Containers {
         SocketAddr::from((Ipv4Addr::LOCALHOST, port))
     }
 
-    /// Waits until the daemon in a container says by itself that it works.
+    /// Waits until `spawn-proxy healthcheck` succeeds inside a container.
     pub(crate) async fn healthy(&self, name: &str) {
         let container = self.container(name);
         let check = ["exec", &container, "spawn-proxy", "healthcheck"];
@@ -199,8 +199,8 @@ impl Containers {
         id.trim().to_owned()
     }
 
-    /// The commands of the guide's page that are marked to be run, in order, with this run's names and ports; what a
-    /// console shows has to come.
+    /// Runs the guide's marked commands in order, with this run's paths and ports. The output must match what
+    /// `console` blocks show.
     pub(crate) async fn guide(&self) {
         let mut names =
             vec![("deploy/secrets".to_owned(), self.secrets.join("secrets").display().to_string())];
@@ -237,7 +237,7 @@ impl Containers {
         let container = self.container(service);
         let mut words = act.to_vec();
         words.push(&container);
-        // Other tasks go on meanwhile.
+        // Let other tasks run meanwhile.
         tokio::task::block_in_place(|| docker(&words));
     }
 }
@@ -265,7 +265,7 @@ impl Stage for Containers {
     }
 
     async fn freeze(&self, name: &str) {
-        // An engine fails at this when the container starts a process in the same moment.
+        // `docker pause` fails if the container starts a process at the same moment.
         let container = self.container(name);
         eventually(format!("docker to freeze {name}"), SOON, async || {
             tokio::task::block_in_place(|| quiet(Command::new("docker").args(["pause", &container])))
@@ -304,7 +304,7 @@ impl Drop for Containers {
     }
 }
 
-/// Removes what a run left that was killed.
+/// Removes containers left behind by killed test runs.
 fn clear_stale() {
     let all = docker(&["ps", "-a", "--format", "{{.ID}} {{.Label \"com.docker.compose.project\"}}"]);
     for (id, project) in all.lines().filter_map(|line| line.split_once(' ')) {
@@ -324,7 +324,7 @@ fn docker(words: &[&str]) -> String {
     run(Command::new("docker").args(words))
 }
 
-/// Runs it to its end and gives what it printed. A failure is told, and fails the test unless that has failed already.
+/// Runs a command and returns its stdout. Panics on failure, or only prints it if already panicking.
 fn run(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     if !output.status.success() {

@@ -1,8 +1,8 @@
 //! All daemons together, as deploy/docker-compose.yml composes them: each of them and each demo is killed, frozen, cut
 //! off and restarted while clients read and write.
 //!
-//! Where a Docker engine with Compose answers it is that file in containers, else the same in plain processes; the test
-//! prints which. `MUSTER_COMPOSED=containers` or `processes` chooses.
+//! The test uses containers if Docker and Compose are available, otherwise plain processes, and prints which.
+//! `MUSTER_COMPOSED=containers` or `processes` forces the choice.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 #![expect(clippy::print_stderr, reason = "which form ran, and what it counted, is worth seeing")]

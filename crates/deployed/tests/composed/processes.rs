@@ -1,4 +1,4 @@
-//! The same in plain processes of this host, with links between them that can be cut.
+//! The compose setup as local processes, connected by links that can be cut.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 
 use crate::stage::{Places, SOON, Stage};
 
-/// A part, and the links that end at it.
+/// A component's process, and the indexes of its links.
 #[derive(Debug)]
 struct Part {
     process: Process,
@@ -26,12 +26,12 @@ pub(crate) struct Processes {
     consul: Mutex<ConsulServer>,
     links: Vec<FaultLink>,
     places: Places,
-    /// The processes that stand still, by part.
+    /// The pids of frozen processes, by component.
     frozen: Mutex<BTreeMap<String, Vec<String>>>,
     _folder: TempDir,
 }
 
-/// What is being put together.
+/// Collects processes and links during startup.
 struct Builder {
     folder: TempDir,
     store: String,
@@ -79,7 +79,7 @@ impl Processes {
         self.parts.get(name).unwrap_or_else(|| panic!("there is no {name}"))
     }
 
-    /// What stands still with a part: a demo runs below its agent.
+    /// The pids to freeze for a component. A demo runs as a child of its agent, so it has two.
     async fn processes_of(&self, name: &str) -> Vec<String> {
         let mut pids = vec![self.part(name).lock().await.process.pid().to_string()];
         if let Some(number) = name.strip_prefix("demo-").and_then(|number| number.parse::<usize>().ok()) {
@@ -137,7 +137,7 @@ impl Builder {
         let demo = binary("demo", "demo");
         for (number, at) in (1..).zip(self.places.demos) {
             let name = format!("demo-{number}");
-            // Others reach it over a link, so that is what is registered.
+            // Register the link's address, so that others reach the demo through it.
             let (link, address) = self.link(at);
             let program = self
                 .agent()
@@ -175,7 +175,7 @@ impl Builder {
         for number in 0..3 {
             let mut program = Program::new(binary("cluster-node", "cluster-node"))
                 .args(["--name", &format!("cluster-node-{}", number + 1), "--expect", "3"])
-                // A process that gets no processor time for a while is still alive.
+                // Long enough that a process starved of CPU time is not declared dead.
                 .args(["--read-timeout", "6s"])
                 .args(["--listen", &format!("tcp://{}", listens[number])])
                 .args(["--api", &self.places.nodes[number].to_string(), "--secret-file"])
@@ -196,7 +196,7 @@ impl Builder {
 
 /// Sends a signal, by its name.
 fn signal(name: &str, pids: &[String]) {
-    // A process that has ended meanwhile needs none.
+    // A process may have exited meanwhile, so errors are ignored.
     let _ = Command::new("kill").arg(format!("-{name}")).args(pids).status();
 }
 
@@ -205,7 +205,7 @@ impl Stage for Processes {
         &self.places
     }
 
-    /// APIs on loopback ask for none.
+    /// APIs on loopback need no token.
     fn token(&self, _daemon: &str) -> Option<String> {
         None
     }
@@ -218,7 +218,7 @@ impl Stage for Processes {
                 self.part(name).lock().await.process.kill9();
             }
         }
-        // Its guard takes the demo along.
+        // The agent's guard process kills the demo too.
         if let Some(number) = name.strip_prefix("demo-").and_then(|number| number.parse::<usize>().ok()) {
             let at = self.places.demos[number - 1];
             eventually(format!("{name} to be dead"), SOON, async || {

@@ -8,7 +8,7 @@ use crate::containers::Containers;
 use crate::scenario::{caught_up, nothing_lost};
 use crate::stage::{SOON, Stage};
 
-/// More than the writers have under way.
+/// More writes than the writers can have in flight.
 const SOME: usize = 50;
 
 pub(crate) async fn each_may_die(stage: &mut Containers) {

@@ -11,11 +11,12 @@ use crate::clients::{self, Outages, Readers, Seen};
 use crate::stage::{SOON, Stage, beats, get, ready, try_get};
 use crate::watchers::{self, Watch};
 
-/// How long a fault lasts: longer than it takes to be noticed.
+/// The duration of a fault: long enough to be detected.
 const WHILE: Duration = Duration::from_secs(4);
-/// A lease ends after 10 s.
+/// The expiry of the job's lease.
 const EXPIRY: Duration = Duration::from_secs(10);
-/// Its holder ends the job 7.35 s after the last renewal, and renews every 3.33 s.
+/// The longest outage that the job always survives: the holder renews every 3.33 s and stops the job 7.35 s
+/// after the last renewal.
 const BEARABLE: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run<S: Stage>(stage: &S) {
@@ -29,10 +30,10 @@ pub(crate) async fn run<S: Stage>(stage: &S) {
     let readers = Readers::start(places.proxy, 4, &mut Rng::new(seed), &proxy_outages);
     let load = Load::to(places.proxy, seed).writers(4).retry().pause(Duration::from_millis(50));
     let writers = load.paths((0..20_000).map(|key| format!("/kv/written-{key}"))).start();
-    // On the heap each: together they are too large for a test's stack.
+    // Each future is boxed: together they would overflow the test's stack.
     let faults = Box::pin(async {
         tokio::join!(
-            // What reads stand on has one fault at a time; the others have nothing to do with each other.
+            // The read path gets one fault at a time. The other components are independent.
             Box::pin(async {
                 demos_and_proxy(stage, &proxy_outages).await;
                 router_and_agent(stage, &watch).await;
@@ -40,7 +41,7 @@ pub(crate) async fn run<S: Stage>(stage: &S) {
             Box::pin(job(stage)),
             Box::pin(nodes(stage, &watch))
         );
-        // At last everything is restarted in order, one part after the other.
+        // Finish with a rolling restart of everything.
         Box::pin(rolling(stage, &proxy_outages, &watch)).await;
         all_well(stage).await;
         watch.stop();
@@ -67,7 +68,7 @@ fn told(read: &Seen, written: &Report, watch: &Watch) {
     );
 }
 
-/// All parts do what they are there for.
+/// Waits until every component is ready and working.
 pub(crate) async fn all_well<S: Stage>(stage: &S) {
     let places = stage.places();
     ready("spawn-proxy", places.proxy_api).await;
@@ -91,7 +92,7 @@ pub(crate) async fn all_well<S: Stage>(stage: &S) {
     beating(stage, |_, _| true).await;
 }
 
-/// Every demo has every write.
+/// Waits until every demo has every write.
 pub(crate) async fn caught_up<S: Stage>(stage: &S) {
     eventually("all writes to be delivered", SOON, async || {
         let queues = get(stage, "spawn-proxy", stage.places().proxy_api, "/queues").await?.json();
@@ -124,7 +125,7 @@ async fn demos_and_proxy<S: Stage>(stage: &S, outages: &Outages) {
     back(stage).await;
 }
 
-/// Waits until the proxy uses all demos. Twice: who was restarted in order is taken out a moment later.
+/// Waits until the proxy uses all demos. Twice: a gracefully restarted demo is taken out with a delay.
 async fn back<S: Stage>(stage: &S) {
     for _ in 0..2 {
         eventually("the demo to be used again", SOON, async || {
@@ -136,7 +137,7 @@ async fn back<S: Stage>(stage: &S) {
     }
 }
 
-/// The job moves on when its host dies, loses the lock, or hangs; and stays where it is when the lock's store dies.
+/// The job fails over when its host dies, is cut off from the lock or hangs, but not when Redis restarts.
 async fn job<S: Stage>(stage: &S) {
     let (_, token, host) = beating(stage, |_, _| true).await;
     stage.kill(&host).await;
@@ -158,14 +159,14 @@ async fn job<S: Stage>(stage: &S) {
     stage.kill("redis").await;
     stage.start("redis").await;
     let outage = down.elapsed();
-    // The holder has to renew by then, or it would be over.
+    // By then the holder has either renewed the lease or lost it.
     tokio::time::sleep(EXPIRY).await;
     let (_, last, _) = beating(stage, |_, _| true).await;
-    // A busy engine may take longer to start it than the lease can bear.
+    // A busy Docker engine may take longer to start Redis than the lease survives.
     assert!(last == fourth || outage > BEARABLE, "an outage of {outage:?} moved the job");
 }
 
-/// Freezes who runs the job, but not while it writes: it has the file's lock then, and nobody else could write.
+/// Freezes the job's host, but not mid-write: it would hold the file lock and block all other writers.
 async fn freeze_between_writes<S: Stage>(stage: &S, host: &str) {
     let lock = File::open(stage.places().job.join("lock")).expect("the job has written");
     stage.freeze(host).await;
@@ -175,7 +176,7 @@ async fn freeze_between_writes<S: Stage>(stage: &S, host: &str) {
     }
 }
 
-/// Waits for a new beat that fits, by token and host.
+/// Waits for a new heartbeat of the job whose token and host satisfy `fits`.
 async fn beating<S: Stage>(stage: &S, fits: impl Fn(u64, &str) -> bool) -> (usize, u64, String) {
     let (before, ..) = beats(&stage.places().job);
     eventually("the job to beat", SOON, async || {
@@ -185,7 +186,7 @@ async fn beating<S: Stage>(stage: &S, fits: impl Fn(u64, &str) -> bool) -> (usiz
     .await
 }
 
-/// One node at a time is out, and the others keep their quorum; then two are, and the last one has none.
+/// With one node out, the others keep their quorum. With two out, the last one loses it.
 async fn nodes<S: Stage>(stage: &S, watch: &Watch) {
     let excuse = |number: usize| watch.excused.lock().unwrap().insert(number);
     let recovered = async |number: usize| {
@@ -214,7 +215,7 @@ async fn nodes<S: Stage>(stage: &S, watch: &Watch) {
     stage.heal("cluster-node-2").await;
     eventually("the quorum to be back", SOON, async || watchers::quorum(stage, 0).await?.then_some(())).await;
     stage.heal("cluster-node-3").await;
-    // With all of it mended nobody is excused.
+    // Once all faults are healed, every node must have a quorum again.
     all_members(stage).await;
     watch.excused.lock().unwrap().clear();
 }
@@ -245,7 +246,7 @@ async fn all_members<S: Stage>(stage: &S) {
     .await;
 }
 
-/// The list of services is lost and found; keyrouter goes on with what it knows, and knows it again after a restart.
+/// Kills Consul, the agent and keyrouter in turn. keyrouter serves the last list, also after its restart.
 async fn router_and_agent<S: Stage>(stage: &S, watch: &Watch) {
     stage.kill("consul").await;
     tokio::time::sleep(WHILE).await;
@@ -260,7 +261,7 @@ async fn router_and_agent<S: Stage>(stage: &S, watch: &Watch) {
     watch.router_outages.end();
 }
 
-/// Everything is restarted in order, one after the other.
+/// Gracefully restarts every component, one at a time.
 async fn rolling<S: Stage>(stage: &S, outages: &Outages, watch: &Watch) {
     let places = stage.places();
     for name in ["demo-1", "demo-2", "demo-3"] {
@@ -293,7 +294,7 @@ async fn rolling<S: Stage>(stage: &S, outages: &Outages, watch: &Watch) {
     stage.restart("consul").await;
 }
 
-/// All demos hold the same: of each key what was written last, by the order that the proxy gave. The keys begin so.
+/// Asserts that all demos hold the same data: for each key with prefix `begin`, its last write by sequence.
 pub(crate) async fn nothing_lost<S: Stage>(stage: &S, begin: &str, written: &Report) {
     let mut newest = BTreeMap::new();
     for sent in &written.sent {
@@ -324,7 +325,7 @@ pub(crate) async fn nothing_lost<S: Stage>(stage: &S, begin: &str, written: &Rep
     assert_eq!(strangers.count(), 0, "nothing is there that nobody wrote");
 }
 
-/// Its tokens only grow; and who was replaced wrote nothing more, unless its whole host had stood still.
+/// Asserts that tokens never decrease, and that a replaced job tried no write unless its host was frozen.
 fn one_job<S: Stage>(stage: &S) {
     let job = &stage.places().job;
     let text = std::fs::read_to_string(job.join("beats")).expect("the job has beaten");

@@ -1,4 +1,4 @@
-//! Where the story plays: parts by their names, which can be treated badly one by one.
+//! The environment that the scenario runs in: named components into which faults can be injected.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use testkit::http::{Response, ask};
 use testkit::{TempDir, eventually};
 
-/// Long enough for whatever comes in the end, on a machine that has other things to do.
+/// Long enough for anything that is not stuck, even on a busy machine.
 pub(crate) const SOON: Duration = Duration::from_secs(60);
 
 /// Addresses that stay the same over restarts.
@@ -24,34 +24,34 @@ pub(crate) struct Places {
     pub(crate) job: TempDir,
 }
 
-/// The parts are named as in the compose file.
+/// Fault injection for components, which are named as in the compose file.
 pub(crate) trait Stage {
     fn places(&self) -> &Places;
     /// The bearer token of a daemon's API.
     fn token(&self, daemon: &str) -> Option<String>;
-    /// At once, as a crash.
+    /// Kills a component abruptly, as in a crash.
     async fn kill(&self, name: &str);
-    /// After `kill`, with what it had kept.
+    /// Starts a killed component with its stored state.
     async fn start(&self, name: &str);
-    /// In order, and again.
+    /// Stops a component gracefully and starts it again.
     async fn restart(&self, name: &str);
-    /// Stands still; what it was sent waits for it.
+    /// Suspends a component. Traffic sent to it waits until `thaw`.
     async fn freeze(&self, name: &str);
     async fn thaw(&self, name: &str);
-    /// Nothing reaches it and nothing comes from it, and no connection is closed.
+    /// Drops all traffic to and from a component without closing connections.
     async fn cut(&self, name: &str);
     async fn heal(&self, name: &str);
-    /// Whether a frozen part stands still as a whole, so that nothing on its host can end what it runs.
+    /// Whether `freeze` suspends the whole host, so that nothing on it can stop the job.
     fn freezes_hosts(&self) -> bool;
 }
 
-/// One GET with the daemon's token; nothing when there is no answer within some seconds: for looking again.
+/// One GET with the daemon's token, for polling. `None` on an error or after 3 s.
 pub(crate) async fn get<S: Stage>(stage: &S, daemon: &str, at: SocketAddr, target: &str) -> Option<Response> {
     let asked = try_get(stage, daemon, at, target);
     tokio::time::timeout(Duration::from_secs(3), asked).await.ok()?.ok()
 }
 
-/// The same with the longest timeout of the kit, and the error.
+/// Like `get`, but with testkit's default timeout, and returns the error.
 pub(crate) async fn try_get<S: Stage>(
     stage: &S,
     daemon: &str,
@@ -74,10 +74,10 @@ pub(crate) async fn ready(name: &str, at: SocketAddr) {
     .await;
 }
 
-/// A number of the job's file of beats: how many there are, and the last one's token and host.
+/// Reads the job's heartbeat file: the number of beats, and the last one's token and host.
 pub(crate) fn beats(job: &Path) -> (usize, u64, String) {
     let text = std::fs::read_to_string(job.join("beats")).unwrap_or_default();
-    // The last line may be on its way.
+    // The last line may be incomplete.
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
     let last = whole.rsplit('\n').next().and_then(|line| line.split_once(' '));
     let (token, host) = last.unwrap_or(("0", ""));

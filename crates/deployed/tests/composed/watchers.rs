@@ -1,4 +1,4 @@
-//! Who looks on: does keyrouter answer, and is quorum where it has to be?
+//! Background checks that keyrouter keeps answering and that cluster nodes keep their quorum.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use crate::clients::Outages;
 use crate::stage::{Stage, get, try_get};
 
-/// What has to hold all the time, and whether it did.
+/// The state of the background checks, and the violations that they found.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     pub(crate) lookups: Mutex<usize>,
-    /// Nodes that the story treats badly now, or has not seen back yet.
+    /// Nodes that have an injected fault, or have not yet recovered from one.
     pub(crate) excused: Mutex<BTreeSet<usize>>,
     pub(crate) wrong: Mutex<Vec<String>>,
     pub(crate) router_outages: Outages,
@@ -32,7 +32,7 @@ impl Watch {
         self.wrong.lock().unwrap().push(what);
     }
 
-    /// Each lookup is answered with at least one owner, but while keyrouter itself is restarted.
+    /// Checks that every lookup returns at least one owner, except while keyrouter itself restarts.
     pub(crate) async fn keyrouter<S: Stage>(&self, stage: &S) {
         for turn in 0.. {
             if self.stopped() {
@@ -50,7 +50,7 @@ impl Watch {
         }
     }
 
-    /// A node that nothing is done to has a quorum, as long as nothing is done to one other at most.
+    /// Checks that every node without a fault has a quorum, as long as at most one other node has a fault.
     pub(crate) async fn quorum<S: Stage>(&self, stage: &S) {
         while !self.stopped() {
             for number in 0..3 {
@@ -67,12 +67,12 @@ impl Watch {
     }
 }
 
-/// What a node says of the quorum, if it says anything.
+/// Whether a node reports a quorum; `None` if it does not answer.
 pub(crate) async fn quorum<S: Stage>(stage: &S, number: usize) -> Option<bool> {
     Some(state(stage, number).await?["quorum"] == true)
 }
 
-/// How many members a node sees, itself left out.
+/// The number of online members that a node sees, excluding itself.
 pub(crate) async fn members<S: Stage>(stage: &S, number: usize) -> Option<usize> {
     let state = state(stage, number).await?;
     let nodes = state["nodes"].as_object()?;

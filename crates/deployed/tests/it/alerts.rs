@@ -1,11 +1,11 @@
-//! The alerts of `deploy/prometheus`, by Prometheus' own tests of rules.
+//! Tests the alerts in `deploy/prometheus` with `promtool test rules`.
 
 use std::process::Command;
 
 use deployed::root;
 use testkit::TempDir;
 
-/// What is scraped each minute, and the alerts that it raises.
+/// Input series, one sample a minute, and the alerts that they must raise.
 const TESTS: &str = r#"
 evaluation_interval: 1m
 tests:

@@ -1,4 +1,4 @@
-//! What the composed containers are given: secrets, and settings that go together.
+//! The compose setup's secrets, and settings that must be consistent with each other.
 
 use std::os::unix::fs::symlink;
 use std::process::Command;
@@ -10,7 +10,7 @@ use testkit::{TempDir, binary};
 #[test]
 fn secrets_are_not_complete_without_gone_runner() {
     let folder = TempDir::new();
-    // In place of an engine that could have an image of it.
+    // A failing `docker`, so that the script cannot fall back to a gone-runner image.
     symlink("/bin/false", folder.join("docker")).unwrap();
     let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
     let make = || {
@@ -23,7 +23,7 @@ fn secrets_are_not_complete_without_gone_runner() {
     assert!(!refused.status.success() && said.contains("there is no gone-runner"), "{said}");
     assert!(!key.exists());
     symlink(binary("gone-runner", "gone-runner").parent().unwrap(), folder.join("debug")).unwrap();
-    // An empty one is as good as none.
+    // An empty key file counts as missing.
     std::fs::write(&key, "\n").unwrap();
     let made = make();
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
@@ -42,6 +42,6 @@ fn the_log_of_several_proxies_fits_into_redis() {
         + mebibytes(&proxies["x-log"]["SPAWN_PROXY_UPDATES_RETAIN_BYTES"]);
     let redis = all["services"]["redis"]["command"].as_sequence().unwrap();
     let at = redis.iter().position(|word| word.as_str() == Some("--maxmemory")).unwrap();
-    // Redis keeps more of a write than its size.
+    // Redis needs more memory for a write than the write's size.
     assert!(3 * needed <= mebibytes(&redis[at + 1]), "{needed} MiB");
 }

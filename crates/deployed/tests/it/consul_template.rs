@@ -1,4 +1,4 @@
-//! The commands of `docs/guide/consul-template.md`, as they are written, by a stand-in for consul-template, with a real Consul.
+//! Runs the commands of `docs/guide/consul-template.md` with a consul-template stand-in and a real Consul.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -57,7 +57,7 @@ impl Beside {
         binary(name, name);
         let supervisor = Program::new("/bin/bash")
             .name(name)
-            // So that signals reach consul-template.
+            // `exec`, so that signals reach consul-template.
             .args(["-c", &own(command).replace("consul-template -consul", "exec consul-template -consul")])
             .env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default()))
             .env("KEYROUTER_ADDRESS", &api)
@@ -79,7 +79,7 @@ impl Beside {
         text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
     }
 
-    /// Waits until the daemon has taken a file with this text, and gives how many reloads there were.
+    /// Waits until the daemon has reloaded a file that contains `text`. Returns its reload count.
     async fn follows(&mut self, text: &str, reloads: f64) -> f64 {
         eventually(format!("{} to follow {text:?}", self.name), SOON, async || {
             assert!(self.supervisor.exit_status().is_none(), "consul-template ended");
@@ -92,7 +92,7 @@ impl Beside {
 }
 
 impl Drop for Beside {
-    /// Killed, consul-template would leave the daemon behind.
+    /// Stops consul-template gracefully: SIGKILL would orphan the daemon.
     fn drop(&mut self) {
         self.supervisor.signal(Signal::INT);
         let limit = Instant::now() + Duration::from_secs(20);
@@ -102,15 +102,15 @@ impl Drop for Beside {
     }
 }
 
-/// Changes something in Consul for each of the daemons, and gives what their files have to hold then.
+/// Changes each daemon's data in Consul. Returns the text that each rendered file must then contain.
 async fn change(consul: SocketAddr, number: u16) -> [String; 5] {
     let put = async |path: &str, body: String| {
         let answer = ask("PUT", path).body(body).of(consul).await;
         assert_eq!(answer.status, 200, "{path}: {}", answer.text());
     };
-    // Nobody listens there.
+    // Nothing listens on this port.
     let port = free_port();
-    // Each is there twice, as when it was killed and started anew under another id.
+    // Register each twice, as after a crash and a restart under a new id.
     for id in ["before", "now"] {
         for name in ["web", "spawn-proxy"] {
             let service = json!({ "ID": format!("{name}-{id}"), "Name": name, "Tags": ["keyrouter", "keyrouter-names"], "Address": "127.0.0.1", "Port": port });
@@ -166,7 +166,7 @@ async fn every_command_of_the_page_holds_through_changes_a_restart_of_consul_and
     }
 }
 
-/// The drop-ins have the page's commands, and systemd takes them.
+/// The drop-ins contain the page's commands, and systemd accepts them.
 #[test]
 fn the_drop_ins_run_the_commands_of_the_page() {
     let folder = TempDir::new();

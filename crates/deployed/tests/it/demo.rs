@@ -1,4 +1,4 @@
-//! `scripts/run` in a tree of its own, on ports of its own.
+//! Runs `scripts/run` in a temporary tree, on free ports.
 
 use std::ffi::OsStr;
 use std::net::SocketAddr;
@@ -12,10 +12,10 @@ use testkit::{TempDir, binary, free_port, scaled};
 
 /// How many ports `scripts/run` takes.
 const PORTS: usize = 18;
-/// What a call may take, in seconds, before it is killed: its own bounds are below this.
+/// Seconds after which a call is killed. The script's own timeouts are shorter.
 const LIMIT: &str = "300";
 
-/// All of Muster, running. Ended on drop.
+/// A running demo of all of Muster. Stopped on drop.
 pub(crate) struct Demo {
     tree: TempDir,
     bin: PathBuf,
@@ -23,7 +23,7 @@ pub(crate) struct Demo {
 }
 
 impl Demo {
-    /// Starts it as `scripts/run --detach` does, with the programs of this build.
+    /// Starts the demo with `scripts/run --detach`, using this build's binaries.
     pub(crate) fn start() -> Self {
         let demo = Self::prepare();
         let output = demo.call("scripts/run --detach");
@@ -31,7 +31,7 @@ impl Demo {
         demo
     }
 
-    /// Starts it as `scripts/run` does, and waits until all is there.
+    /// Starts the demo in the foreground and waits until it is up.
     pub(crate) fn start_in_the_foreground() -> (Self, Child) {
         let demo = Self::prepare();
         let mut child = demo
@@ -56,7 +56,7 @@ impl Demo {
         }
         let bin = binary("demo", "demo").parent().expect("a program lies in a folder").to_owned();
         let tree = TempDir::new();
-        // The script finds its tree by its own path, so these links make one with a `target` of its own.
+        // The script locates its tree by its own path, so these symlinks give it a separate `target`.
         for name in ["scripts", "README.md"] {
             std::os::unix::fs::symlink(root().join(name), tree.join(name))
                 .expect("a link in a fresh directory");
@@ -71,7 +71,7 @@ impl Demo {
         command
     }
 
-    /// What a line of shell prints, in the tree. Panics when it fails.
+    /// Runs a shell command in the tree and returns its stdout. Panics on failure.
     pub(crate) fn sh(&self, line: &str) -> String {
         let output = self.call(line);
         assert!(output.status.success(), "{line}: {}\n{}", output.status, both(&output));
@@ -84,30 +84,30 @@ impl Demo {
         command.output().expect("bash can be run")
     }
 
-    /// Where everything is, as others read it.
+    /// The content of `endpoints.json`: the addresses of all components.
     pub(crate) fn endpoints(&self) -> Value {
         let text = std::fs::read_to_string(self.path("endpoints.json")).expect("it is written at the start");
         serde_json::from_str(&text).expect("it is JSON")
     }
 
-    /// The address of a part: `address("spawn-proxy", "proxy")`.
+    /// The address of a component: `address("spawn-proxy", "proxy")`.
     pub(crate) fn address(&self, name: &str, what: &str) -> SocketAddr {
         let url = self.endpoints()[name][what].as_str().map(str::to_owned);
         let url = url.unwrap_or_else(|| panic!("{name} has no {what}"));
         url.trim_start_matches("http://").parse().expect("an address with a port")
     }
 
-    /// The address of a part's API.
+    /// The address of a component's API.
     pub(crate) fn api(&self, name: impl AsRef<str>) -> SocketAddr {
         self.address(name.as_ref(), "api")
     }
 
-    /// A file of what runs.
+    /// The path of a file in the demo's state directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.tree.join("target/demo").join(name)
     }
 
-    /// The process ids that `scripts/run` remembers, with their names.
+    /// The names and pids that `scripts/run` has recorded.
     pub(crate) fn processes(&self) -> Vec<(String, u32)> {
         let text = std::fs::read_to_string(self.path("pids")).unwrap_or_default();
         let one = |line: &str| {

@@ -1,10 +1,10 @@
-//! What daemons suggest for flags and variables that they do not have.
+//! The "did you mean" hints for unknown flags and environment variables.
 
 use std::process::Command;
 
 use testkit::binary;
 
-/// A call, a flag that it does not have, and the one that its user meant; none where nobody can tell.
+/// A command, an unknown flag, and the expected suggestion, which is empty if there is no clear one.
 const MEANT: [(&str, &str, &str); 30] = [
     ("spawn-proxy", "listen", "host"),
     ("spawn-proxy", "peers", "node"),
@@ -46,7 +46,7 @@ fn flags_and_variables_that_do_not_exist_are_answered_with_what_was_meant() {
         let mut command = Command::new(binary(name, name));
         command.args(words);
         let variable = |flag: &str| format!("{name}-{flag}").to_uppercase().replace('-', "_");
-        // Without its file, no daemon starts.
+        // The missing configuration file keeps the daemon from starting.
         command.args(["--config", "/nonexistent"]).env(variable(wrong), "x");
         let meant = Some(meant).filter(|meant| !meant.is_empty());
         assert_eq!(hint(&mut command), meant.map(variable), "{name}: the variable for {wrong}");

@@ -1,11 +1,11 @@
-//! Links between the pages lead somewhere, and every page can be found from the README.
+//! Links between pages resolve, and every page is reachable from the README.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use deployed::{files, read, root};
 
-/// The text without its fenced blocks, line by line.
+/// The text of a page without its fenced code blocks.
 fn prose(page: &str) -> String {
     let mut inside = false;
     let kept = page.lines().filter(|line| {
@@ -16,14 +16,14 @@ fn prose(page: &str) -> String {
     kept.collect::<Vec<_>>().join("\n")
 }
 
-/// The targets of a page's links, but for those to other hosts.
+/// The targets of a page's links, except external ones.
 fn links(page: &str) -> Vec<String> {
     let prose = prose(page);
     let targets = prose.split("](").skip(1).filter_map(|rest| rest.split_once(')'));
     targets.map(|(target, _)| target.to_owned()).filter(|target| !target.contains("://")).collect()
 }
 
-/// The anchors of a page's headings, as they are made where Markdown is shown.
+/// The anchors that Markdown renderers generate for a page's headings.
 fn anchors(page: &str) -> BTreeSet<String> {
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     let mut found = BTreeSet::new();
@@ -38,7 +38,7 @@ fn anchors(page: &str) -> BTreeSet<String> {
     found
 }
 
-/// `a/../b` is `b`.
+/// Resolves `..` lexically: `a/../b` becomes `b`.
 fn straight(path: &Path) -> PathBuf {
     let mut straight = PathBuf::new();
     for part in path.components() {
@@ -57,7 +57,7 @@ fn destination<'a>(page: &Path, link: &'a str) -> (PathBuf, &'a str) {
     (file, anchor)
 }
 
-/// The links that lead nowhere, of pages that are named by their paths in this folder.
+/// The broken links in `pages`, whose keys are paths relative to `folder`.
 pub(crate) fn dead_links(folder: &Path, pages: &BTreeMap<PathBuf, String>) -> Vec<String> {
     let mut dead = Vec::new();
     for (page, text) in pages {
@@ -83,7 +83,7 @@ fn links_lead_somewhere_and_every_page_is_found() {
     let (mut found, mut next) = (BTreeSet::new(), vec![PathBuf::from("README.md")]);
     while let Some(page) = next.pop() {
         if found.insert(page.clone()) {
-            // A link to a folder shows what lies in it.
+            // A link to a folder makes the pages in it reachable.
             next.extend(texts.keys().filter(|other| other.parent() == Some(&page)).cloned());
             let text = texts.get(&page).map_or("", String::as_str);
             next.extend(links(text).iter().map(|link| destination(&page, link).0));

@@ -1,4 +1,4 @@
-//! What a person deploys is what is written.
+//! Checks the docs, deployment files and package against the real programs.
 
 #![expect(clippy::unwrap_used, reason = "a test that meets what it did not expect has failed")]
 

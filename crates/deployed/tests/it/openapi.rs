@@ -1,4 +1,4 @@
-//! The documents of `docs/reference/openapi` and the programs say the same.
+//! The OpenAPI documents in `docs/reference/openapi` match the programs.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,10 +14,10 @@ use testkit::{Raw, binary, eventually};
 use crate::demo::Demo;
 use crate::schema::differences;
 
-/// `GET /path`.
+/// A method and a path.
 type Operation = (String, String);
 
-/// The document of a daemon, once it fits the specification.
+/// A daemon's document. Panics if it does not parse as OpenAPI.
 fn document(name: &str) -> Value {
     let text = read(format!("docs/reference/openapi/{name}.yaml"));
     let typed: OpenAPI =
@@ -35,12 +35,12 @@ fn documented(document: &Value) -> BTreeSet<Operation> {
     paths.iter().flat_map(of_path).collect()
 }
 
-/// Every route that is documented, of all daemons.
+/// The documented routes of all daemons.
 pub(crate) fn operations() -> BTreeSet<Operation> {
     DAEMONS.iter().flat_map(|name| documented(&document(name))).collect()
 }
 
-/// What `NAME routes` prints, less the methods that go without saying.
+/// The routes that `NAME routes` prints, without HEAD and OPTIONS.
 fn served(name: &str) -> BTreeSet<Operation> {
     let output = Command::new(binary(name, name)).arg("routes").output().expect("it can be started");
     let text = String::from_utf8(output.stdout).expect("routes are text");
@@ -52,7 +52,7 @@ fn served(name: &str) -> BTreeSet<Operation> {
     text.lines().flat_map(line).collect()
 }
 
-/// spawn-proxy's own list of routes, as it has always printed it.
+/// The routes in spawn-proxy's legacy `/list`.
 async fn listed(api: SocketAddr) -> BTreeSet<Operation> {
     let text = get(api, "/list").await.text();
     let line = |line: &str| {
@@ -84,7 +84,7 @@ async fn every_route_is_documented_and_answers_as_it_says() {
         problems.extend(
             known.difference(&own).map(|(method, path)| format!("{name}: there is no {method} {path}")),
         );
-        // What adds goes before what takes away, and one thing before all of its kind.
+        // Create before deleting, and call a single item's route before its collection's.
         let both: Vec<&Operation> = known.intersection(&own).collect();
         for order in ["PUT", "GET", "POST", "DELETE"] {
             for (method, path) in both.iter().rev().filter(|(method, _)| method == order) {
@@ -100,11 +100,11 @@ struct Caller {
     name: &'static str,
     api: SocketAddr,
     document: Value,
-    /// What logs in, where that is done, and what came of it.
+    /// The login request body, for daemons that have logins. `token` and `session` hold the result.
     login: String,
     token: Option<String>,
     session: String,
-    /// A node whose data can be copied.
+    /// A node to clone from.
     source: String,
 }
 
@@ -135,7 +135,7 @@ impl Caller {
             let login = ask("POST", "/login").header("Content-Type", "application/json");
             let answer = login.body(caller.login.clone()).of(api).await.json();
             caller.session = answer["token"].as_str().unwrap_or("none").to_owned();
-            // Something to be shown: a write, which every node has.
+            // Give the routes something to show: a write delivered to every node.
             let proxy = demo.address("spawn-proxy", "proxy");
             assert_eq!(ask("PUT", "/kv/a").body("1").of(proxy).await.status, 201);
             eventually("a write to be delivered", Duration::from_secs(30), async || {
@@ -146,7 +146,7 @@ impl Caller {
         caller
     }
 
-    /// Calls it once and says what is not as documented.
+    /// Calls a route once and returns how the response differs from the document.
     async fn problems(&self, method: &str, path: &str) -> Vec<String> {
         let operation = &self.document["paths"][path][method.to_lowercase()];
         let Some(target) = self.target(path) else {
@@ -177,7 +177,7 @@ impl Caller {
         if [405, 501].contains(&answer.status) || refused.iter().any(|words| answer.text().contains(words)) {
             found.push(format!("{what}: {}", answer.text()));
         }
-        // Nothing is given up here, so there is nothing to be tried again; and no nodes are held.
+        // These may fail: there are no dead letters to retry, and `--hold-empty` holds no nodes.
         let has_nothing = path.contains("{sequence}") || path.starts_with("/confirm-empty/");
         if answer.status >= 400 && !has_nothing {
             found.push(format!("{what}: {}", answer.text()));
@@ -207,7 +207,7 @@ impl Caller {
                 ("{action}", _) => "hello",
                 ("{id}", _) => "test",
                 ("{host}", _) => "127.0.0.1",
-                // What is filled is no active node; one is to the end, the other is given up.
+                // A clone's target must not be active. One clone is completed, the other cancelled.
                 ("{port}", _) if path.ends_with("/clone/done") => "10",
                 ("{port}", _) if path.ends_with("/clone") => "11",
                 ("{port}", _) => "9",
@@ -231,7 +231,7 @@ impl Caller {
         asked.of(self.api).await
     }
 
-    /// The head of a stream that does not end.
+    /// The response head of an endless event stream.
     async fn head_of(&self, target: &str) -> Response {
         let mut raw = Raw::connect(self.api).await;
         raw.send(format!("GET {target} HTTP/1.1\r\nHost: {}\r\n\r\n", self.api)).await;
@@ -243,7 +243,7 @@ impl Caller {
     }
 }
 
-/// A body that this path takes.
+/// A valid request body for this path.
 fn body(path: &str) -> &'static str {
     match path {
         "/nodes" => r#"[{"host":"127.0.0.1","port":9,"active":true,"maintenance":true}]"#,

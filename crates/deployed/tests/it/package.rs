@@ -1,4 +1,4 @@
-//! What goes into the Debian package.
+//! The contents of the Debian package.
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
@@ -15,11 +15,11 @@ fn text(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// What `scripts/package` reads, without the secrets that `deploy` may have here.
+/// Copies the inputs of `scripts/package` to `$0`, without any local secrets in `deploy`.
 const SOURCES: &str = "tar -c --exclude=deploy/secrets --exclude=deploy/.env \
                        bins crates deploy docs scripts *.md Cargo.* LICENSE | tar -x -C \"$0\"";
 
-/// The Debian package, made in a tree of its own whose `deploy` has secrets, in a target folder relative to it.
+/// Builds the package in a copy of the tree that has secrets in `deploy`, with a relative target directory.
 fn package_beside_secrets(tree: &TempDir) -> PathBuf {
     let copied = Command::new("bash").args(["-c", SOURCES]).arg(&**tree).current_dir(root()).status();
     assert!(copied.unwrap().success());
@@ -64,7 +64,7 @@ fn the_package_has_programs_pages_and_completions_but_no_secrets() {
     let earlier = sources.write("made/package/muster_0.0.1-1_amd64.deb", "for a rollback");
     let made = package_beside_secrets(&sources);
     assert!(earlier.exists() && made.exists());
-    // It looks for slips of spelling in all that is in the programs, which takes longer than all else together.
+    // Skip the spell check of the binaries, which takes longer than all other checks together.
     let mut lintian = Command::new("lintian");
     lintian.args(["--allow-root", "--fail-on", "error,warning", "--dont-check-part", "binaries/spelling"]);
     let output = lintian.arg(made).output().expect("lintian, which scripts/test installs");
@@ -122,14 +122,14 @@ fn the_example_configurations_are_good() {
     folder.write("keyrouter/services.toml", read("deploy/etc/services.toml"));
     for name in DAEMONS {
         let example = read(format!("deploy/etc/{name}.toml"));
-        // The unit's user can read no other secrets.
+        // The unit's user can read only the secrets that systemd passes as credentials.
         let handed_over = format!("-file = \"/run/credentials/{name}.service/{name}.");
         assert_eq!(example.matches("-file = ").count(), example.matches(&handed_over).count(), "{name}");
         let own = format!("{}/", folder.display());
-        // A job that this host has.
+        // Substitute a job that exists on this host.
         let adapted = example.replace("/etc/", &own).replace("/usr/local/bin/nightly-job", "/bin/true");
         let config = folder.write(format!("{name}/{name}.toml"), adapted);
-        // The page tells how it is checked; that is what is done here.
+        // Run the check command that the example itself gives.
         let check = example.lines().find_map(|line| line.strip_prefix("# Check it:  ")).expect("it says how");
         let mut command = Command::new(binary(name, name));
         command.args(check.split_whitespace().skip(1).map(|word| word.replace("/etc/", &own)));

@@ -1,7 +1,7 @@
-//! The commands of the README and the guides.
+//! Tests the commands in the README and the guides.
 //!
-//! Each command that calls one of our programs is understood by it, flag by flag. Those of the guides are also run, in
-//! order, in a [`Session`], and say what the page says; a block that is not says why.
+//! Our programs must accept every flag of every command that calls them. The guides' commands are also run in
+//! order in a [`Session`] and must print what the page shows. A block that is not run must say why.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ fn shell(block: &Block) -> bool {
     ["sh", "console"].contains(&block.language.as_str())
 }
 
-/// Programs that only look whether they are called rightly: what follows `--` is another program's.
+/// Writes shims that only validate their arguments up to `--`. Returns their directory, for `PATH`.
 fn shims(folder: &TempDir) -> String {
     std::fs::create_dir(folder.join("bin")).unwrap();
     for name in DAEMONS {
@@ -48,13 +48,13 @@ fn every_command_of_ours_is_understood() {
         let shown =
             blocks(&read(page)).into_iter().filter(|block| shell(block) && block.mark != Mark::Prepare);
         for (command, _) in shown.flat_map(|block| commands(&block)) {
-            // Only the shims can be called: a page's `rm` or `cp` is not found.
+            // Only the shims are on `PATH`, so a page's `rm` or `cp` is not found.
             assert!(!command.contains("> /"), "{}: writes to the system: {command}", page.display());
             asked += DAEMONS.iter().map(|name| command.matches(&format!("{name} ")).count()).sum::<usize>();
             let mut bash = Command::new("/usr/bin/timeout");
             bash.args(["60", "/bin/bash", "-c", &command]).env("PATH", &path).current_dir(&*folder);
             bash.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-            // That other programs are not found is no fault of the page.
+            // Ignore the exit status: other programs are missing on purpose.
             bash.status().expect("bash can be run");
         }
     }
@@ -64,7 +64,7 @@ fn every_command_of_ours_is_understood() {
     assert!(called * 2 > asked && called > 15, "of about {asked} calls only {called} were tried");
 }
 
-/// The guides that are gone through below, and those that have a test of their own.
+/// The guides that are run, either below or by a test of their own.
 const RUN: [&str; 9] = [
     "cluster-node",
     "compose",
@@ -93,7 +93,7 @@ fn every_command_of_the_guides_is_run_or_says_why_not() {
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
-/// Goes through a guide, which uses these ports.
+/// Runs a guide's commands, replacing these ports with free ones.
 fn go_through(name: &str, ports: &[u16]) {
     let page: PathBuf = Path::new("docs/guide").join(name).with_extension("md");
     let folder = TempDir::new();

@@ -1,7 +1,7 @@
-//! What the programs of commit defec78 stored, in `tests/data/release`: everything is there, and goes on.
+//! Upgrade test: the state that commit defec78 stored, in `tests/data/release`, is complete and still usable.
 //!
-//! Its spawn-proxy had two nodes, and a third, which never answered, by the API. Then came writes to /kv/a, /kv/poison
-//! (refused by the second node), /kv/b, /kv/large and a DELETE of /kv/b.
+//! Its spawn-proxy had two configured nodes, and a third, added through the API, that never answered. It got
+//! writes to /kv/a, /kv/poison (refused by the second node), /kv/b and /kv/large, and a DELETE of /kv/b.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -13,7 +13,7 @@ use testkit::{Process, Program, RedisServer, TempDir, binary, eventually};
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// A copy of a part of it.
+/// A temporary copy of one directory of the stored state.
 fn stored(part: &str) -> TempDir {
     let (folder, from) = (TempDir::new(), root().join("crates/deployed/tests/data/release").join(part));
     let copied = Command::new("cp").arg("-rT").arg(from).arg(&*folder).status().unwrap();
@@ -21,7 +21,7 @@ fn stored(part: &str) -> TempDir {
     folder
 }
 
-/// Starts spawn-proxy with its old data, and its nodes at `host`, which was theirs.
+/// Starts spawn-proxy on its old data, with its nodes at their original `host`, and checks that it resumes.
 async fn goes_on(host: &str, data: &TempDir, log: Option<&str>) {
     let nodes = [9101, 9102, 9103].map(|port| SocketAddr::new(host.parse().unwrap(), port));
     let demo = |addr: &SocketAddr| {
@@ -36,7 +36,7 @@ async fn goes_on(host: &str, data: &TempDir, log: Option<&str>) {
         .start();
     let (clients, api) = (proxy.listening("proxy").await, proxy.listening("api").await);
 
-    // The node of the API gets what waited for it, in order; the others had it.
+    // The third node gets its backlog in order. The others had those writes already.
     eventually("the last write to reach the third node", SOON, async || {
         (get(nodes[2], "/kv/large").await.body == [b'l'; 70_000]).then_some(())
     })
@@ -63,11 +63,11 @@ async fn goes_on(host: &str, data: &TempDir, log: Option<&str>) {
     }
 }
 
-/// The token of the last holder: greater than what the clock gives, so that only the old record can lead to the next.
+/// The last holder's fencing token. It is ahead of the clock, so only the old record can yield its successor.
 const LAST_TOKEN: u64 = 4_102_444_800_001;
 
-/// The command of the job gets a token that follows the old one. On a busy machine, the lease may end before the command
-/// begins, and the next one has another token.
+/// Asserts that the job gets a fencing token just above the old one. It need not be the very next: on a busy
+/// machine, a lease may expire before the command starts.
 async fn token_grows(lock: &str) {
     let job = ["--id", "job", "--lock", lock, "--expiry", "1s", "--on-exit", "exit"];
     let mut runner = Program::new(binary("gone-runner", "gone-runner"))

@@ -1,8 +1,8 @@
-//! Whether an answer is what an OpenAPI document says: the words of a schema that our documents use.
+//! Validates a response against an OpenAPI schema. Supports only the keywords that our documents use.
 
 use serde_json::Value;
 
-/// Everything in which `value` differs from `schema`, each with its place. `document` holds what is referred to.
+/// Every mismatch between `value` and `schema`, with its location. `$ref` is resolved in `document`.
 pub(crate) fn differences(document: &Value, schema: &Value, value: &Value) -> Vec<String> {
     let mut found = Vec::new();
     look(document, schema, value, "answer", &mut found);

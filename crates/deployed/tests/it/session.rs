@@ -1,4 +1,4 @@
-//! A shell that does what a page says, one command after the other, with ports, hosts and programs of its own.
+//! A shell session that runs a page's commands in order, with its own ports, hosts and programs.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
@@ -10,16 +10,16 @@ use deployed::{Block, DAEMONS, Mark};
 use rustix::process::{Pid, Signal, kill_process_group};
 use testkit::{TempDir, binary, free_port, scaled};
 
-/// How long an answer may take to become what the page shows.
+/// How long to wait for a command's output to match the page.
 const SOON: Duration = Duration::from_secs(60);
 
-/// What only looks, so that it can be tried until it says what the page shows.
+/// Read-only commands, which can be retried until their output matches the page.
 const LOOKS: [&str; 4] = ["curl ", "gone-runner status ", "reception-agent list ", "reception-agent leader "];
 
-/// The commands of a block with what is to be printed after each: lines behind `$ ` in a console, all lines else.
+/// A block's commands with their expected output: the `$ ` lines of a console block, or a whole `sh` block.
 pub(crate) fn commands(block: &Block) -> Vec<(String, Vec<String>)> {
     if block.language == "sh" {
-        // In a shell of its own, so that the first command that fails is seen.
+        // A subshell with `set -e`, so that the first failing command is noticed.
         return vec![(format!("(set -e\n{})", block.text), Vec::new())];
     }
     let mut found: Vec<(String, Vec<String>)> = Vec::new();
@@ -41,19 +41,19 @@ pub(crate) struct Session {
     to: ChildStdin,
     from: BufReader<ChildStdout>,
     folder: PathBuf,
-    /// What stands on the page, and what it is here.
+    /// Substitutions: text on the page, and its replacement in this session.
     names: Vec<(String, String)>,
     started: usize,
 }
 
 impl Session {
-    /// With a port of its own for each of the page's, and the page's hosts `10.0.0.N` on this machine.
+    /// Starts a shell that maps each of `ports` to a free port, and the hosts `10.0.0.N` to loopback.
     pub(crate) fn new(folder: &TempDir, ports: &[u16]) -> Self {
         let bin = binary("demo", "demo").parent().unwrap().to_owned();
         for name in DAEMONS {
             binary(name, name);
         }
-        // A page's reader waits until a program listens; curl does it here.
+        // A reader would wait until a program listens; here curl retries instead.
         folder.write(
             ".curlrc",
             "silent\nfail-with-body\nretry = 60\nretry-connrefused\nretry-delay = 1\nmax-time = 120\n",
@@ -71,7 +71,7 @@ impl Session {
                 bash.env(name, address);
             }
         }
-        // Each address of 127.0.0.0/8 is this machine's; a port that nobody else has makes a network that nobody has.
+        // All of 127.0.0.0/8 is loopback, so a unique port number yields a unique subnet.
         let [high, low] = free_port().to_be_bytes();
         names.push(("10.0.0.".to_owned(), format!("127.{high}.{low}.")));
         names.push(("/usr/local/bin/".to_owned(), format!("{}/", own_bin.display())));
@@ -98,7 +98,7 @@ impl Session {
         own
     }
 
-    /// Does what a block says, and panics unless that is what the page shows.
+    /// Runs a block according to its mark. Panics unless the output matches the page.
     pub(crate) fn go_through(&mut self, page: &Path, block: &Block) {
         let block = Block { text: self.own(&block.text), ..block.clone() };
         match &block.mark {
@@ -126,7 +126,7 @@ impl Session {
                 for (command, wanted) in all {
                     self.started += 1;
                     let log = format!("background-{}.log", self.started);
-                    // What it started itself ends with it.
+                    // `wait` keeps the job alive, so that its own children are killed with it.
                     self.run(&format!("{{ {command}\nwait\n}} >{log} 2>&1 &"));
                     self.expect(page, &format!("cat {log}"), &wanted, true);
                 }
@@ -134,7 +134,7 @@ impl Session {
         }
     }
 
-    /// What it prints, and in a last line how it ended.
+    /// Runs a command and returns its output, followed by a line with its exit status.
     fn run(&mut self, command: &str) -> String {
         writeln!(self.to, "{}\nended=$?; echo; echo ended with $ended; echo @@@", command.trim_end())
             .unwrap();
@@ -149,14 +149,14 @@ impl Session {
         }
     }
 
-    /// Runs it until it says what it should; only what changes nothing is run again.
+    /// Runs a command and checks its output. Only read-only commands (`looks`) are retried.
     fn expect(&mut self, page: &Path, command: &str, wanted: &[String], looks: bool) {
         let limit = Instant::now() + scaled(SOON);
         let both = if command.ends_with('&') { command.to_owned() } else { format!("{{ {command}\n}} 2>&1") };
         loop {
             let said = self.run(&both);
             let missing: Vec<&String> = wanted.iter().filter(|line| !says(&said, line)).collect();
-            // Where the page shows an answer, that counts: it may be a refusal.
+            // If the page shows output, the exit status is ignored: the page may show an error.
             if missing.is_empty() && (!wanted.is_empty() || said.ends_with("ended with 0\n")) {
                 return;
             }
@@ -172,7 +172,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // With `set -m` each job is a group of its own, and the shell knows them.
+        // With `set -m` each job has its own process group, and `jobs -p` lists them.
         let all = "for job in $(jobs -p); do kill -CONT -- -$job; kill -- -$job; done; wait; exit";
         let _ = writeln!(self.to, "{all}");
         let limit = Instant::now() + Duration::from_secs(20);
@@ -184,14 +184,14 @@ impl Drop for Session {
     }
 }
 
-/// Whether a line of the page was said: numbers and ids differ from run to run, `...` stands for anything, and dates are
-/// passed over.
+/// Whether the output contains a line of the page. Numbers, UUIDs and `date:` lines are not compared, and
+/// `...` matches anything.
 fn says(said: &str, line: &str) -> bool {
     let plain = |text: &str| {
         let text = without_ids(text);
         let (mut found, mut before, mut name) = (String::new(), ' ', false);
         for sign in text.chars() {
-            // `cache1` is a name, and no number; `21T17` is none.
+            // Digits in a name such as `cache1` are compared; those in `21T17` are not.
             if !before.is_ascii_alphanumeric() {
                 name = sign.is_ascii_alphabetic();
             }

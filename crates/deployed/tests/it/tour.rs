@@ -1,4 +1,4 @@
-//! The tour of the README, word for word, and the start and end of what it goes through.
+//! Runs the README's tour verbatim, and tests starting and stopping the demo.
 
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -10,15 +10,15 @@ use testkit::scaled;
 
 use crate::demo::Demo;
 
-/// Long enough for whatever is not stuck.
+/// Long enough for anything that is not stuck.
 const SOON: Duration = Duration::from_secs(60);
 
-/// Killed on drop.
+/// A process unrelated to the demo. Killed on drop.
 struct Stranger(Child);
 
 impl Drop for Stranger {
     fn drop(&mut self) {
-        // It may have ended; either way it is gone after this.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -36,7 +36,7 @@ fn the_tour_shows_what_the_readme_says() {
     let (put, dumps) = write.rsplit_once('\n').expect("two commands");
     assert_eq!(run(put), "created\n");
     let (all, limit) = ("{\"greeting\":\"hello\"}\n".repeat(3), Instant::now() + scaled(SOON));
-    // One of the three has answered; the others may have it a moment later.
+    // One of the three nodes has answered; the others may get the write a moment later.
     while run(dumps) != all {
         assert!(Instant::now() < limit, "said {} and not\n{all}", run(dumps));
     }
@@ -77,7 +77,7 @@ fn the_tour_shows_what_the_readme_says() {
     let running = demo.processes();
     // All but the runner that was killed: Redis, the three services, and seven processes of the five daemons.
     assert_eq!(running.len(), 11, "{running:?}");
-    // Its line is that of an earlier process which had its id.
+    // Simulate pid reuse: record its pid as that of an earlier process.
     let mut pids = std::fs::read_to_string(demo.path("pids")).unwrap();
     pids.push_str(&format!("stranger {} 1\n", stranger.0.id()));
     std::fs::write(demo.path("pids"), pids).unwrap();
@@ -105,13 +105,13 @@ fn endpoints_are_in_the_promised_shape() {
     assert!(demos.len() == 3 && demos.iter().all(http), "{all}");
     assert_eq!(all.as_object().map(serde_json::Map::len), Some(10), "nothing else: {all}");
 
-    // A second start tells that it runs, and ends nothing.
+    // A second start reports that the demo is running, and stops nothing.
     let again = demo.sh("! scripts/run --detach 2>&1");
     assert!(again.contains("it runs already"), "{again}");
     assert!(demo.processes().iter().all(|(_, pid)| lives(*pid)));
 }
 
-/// Whether it runs: it may have ended without that its parent asked about it yet.
+/// Whether a process is running. A zombie does not count.
 fn lives(pid: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with('Z'))
@@ -119,7 +119,7 @@ fn lives(pid: u32) -> bool {
 
 #[test]
 fn in_the_foreground_it_runs_until_ended_whatever_is_killed() {
-    // How it ends, and with which code.
+    // The way it is stopped, and the expected exit code.
     for (how, code) in [("Ctrl-C", 130), ("--stop", 0)] {
         let (demo, mut script) = Demo::start_in_the_foreground();
         demo.sh("scripts/run --kill cluster-node-2");
@@ -147,7 +147,7 @@ fn send(pid: u32, signal: Signal) {
     kill_process(pid, signal).unwrap();
 }
 
-/// Key and owner of each, in order, out of an answer to a batch.
+/// The keys and their owners in a batch response, in order.
 fn owner_of(answer: &str) -> Vec<(String, String)> {
     let answer: serde_json::Map<String, Value> = serde_json::from_str(answer).expect("an object");
     let one = |(key, nodes): (String, Value)| (key, nodes[0].as_str().expect("an owner").to_owned());
@@ -167,7 +167,7 @@ fn beat(line: &str) -> (&str, u64) {
     (host, token.unwrap_or_else(|| panic!("a token in {line}")))
 }
 
-/// Each token is one runner's, and what has a smaller one comes before what has a larger one.
+/// Asserts that each token belongs to one runner and that tokens never decrease.
 fn assert_never_both(log: &str) {
     let beats: Vec<(&str, u64)> = log.lines().map(beat).collect();
     for pair in beats.windows(2) {

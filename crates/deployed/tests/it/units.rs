@@ -6,7 +6,7 @@ use std::process::Command;
 use deployed::{DAEMONS, read};
 use testkit::{TempDir, binary};
 
-/// How exposed a unit may be at most, of 100, as `systemd-analyze security` counts it.
+/// The highest allowed exposure score of `systemd-analyze security`, out of 100.
 const EXPOSED: &str = "20";
 
 #[test]
@@ -38,7 +38,7 @@ fn the_units_are_what_service_install_writes() {
     assert!(different.is_empty(), "deploy/systemd differs for {different:?}: scripts/units writes it anew");
 }
 
-/// The unit of a daemon, without the line of which systemd before 260 warns.
+/// A daemon's unit, without the line that systemd before 260 warns about.
 pub(crate) fn known_to_any_systemd(name: &str) -> String {
     read(format!("deploy/systemd/{name}.service")).replace("RefreshOnReload=credentials\n", "")
 }
@@ -48,7 +48,7 @@ fn systemd_finds_no_fault_and_little_exposed() {
     let folder = TempDir::new();
     for name in DAEMONS {
         let unit = known_to_any_systemd(name);
-        // systemd looks whether the program is there.
+        // systemd checks that the executable exists.
         let unit = unit.replace(&format!("ExecStart=/usr/bin/{name}"), "ExecStart=/bin/true");
         assert!(unit.contains("ExecStart=/bin/true"), "{unit}");
         let path = folder.write(format!("{name}.service"), unit);
@@ -61,7 +61,7 @@ fn systemd_finds_no_fault_and_little_exposed() {
     }
 }
 
-/// They end their commands themselves.
+/// These daemons stop their child commands themselves.
 #[test]
 fn commands_of_a_daemon_get_no_sigterm_from_systemd() {
     for name in ["spawn-proxy", "gone-runner", "reception-agent"] {
@@ -70,7 +70,7 @@ fn commands_of_a_daemon_get_no_sigterm_from_systemd() {
     }
 }
 
-/// systemd may hand a secret over by an access list, which stands where the group's rights do.
+/// systemd may grant access to a credential with an ACL, which shows up in the group permission bits.
 #[test]
 fn a_credential_is_taken_as_systemd_gives_it() {
     let folder = TempDir::new();
@@ -80,7 +80,7 @@ fn a_credential_is_taken_as_systemd_gives_it() {
     for path in [&secret, &key] {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o440)).unwrap();
         if rustix::process::geteuid().is_root() {
-            // What root gives to the group of a process is taken in any case.
+            // A file that root shares with the process's group is always accepted, so change the owner.
             std::os::unix::fs::chown(path, Some(65534), None).unwrap();
         }
     }

@@ -1,4 +1,4 @@
-//! Flags, keys, variables and routes: every one that a page names exists, and every one that exists is in the reference.
+//! Every flag, key, variable and route in the docs exists, and every existing one is in the reference.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -27,7 +27,7 @@ fn settings(text: &str) -> BTreeSet<[String; 3]> {
     text.lines().filter_map(setting).collect()
 }
 
-/// Those of subcommands, which are in no table.
+/// This covers the flags of subcommands, which are in no settings table.
 #[test]
 fn the_reference_has_every_flag() {
     let common = read("docs/reference/daemon.md");
@@ -60,7 +60,7 @@ fn the_reference_has_the_settings_of_the_programs_and_no_others() {
     }
 }
 
-/// Flags that pages name of other programs, an old name of `--check-config`, and two that stand for any.
+/// Other programs' flags that the pages mention, an old name of `--check-config`, and two placeholders.
 const OTHERS: [&str; 8] = [
     "--data-urlencode",
     "--force-recreate",
@@ -80,7 +80,7 @@ fn flags(code: &str) -> impl Iterator<Item = &str> {
 
 const METHODS: [&str; 4] = ["GET", "PUT", "POST", "DELETE"];
 
-/// Whether a daemon has this route. `...` leaves out how the path begins, capitals stand for any part.
+/// Whether any daemon has this route. A leading `...` matches any prefix; route parameters match any segment.
 fn is_route(all: &BTreeSet<(String, String)>, method: &str, path: &str) -> bool {
     let path = path.split(['?', ' ']).next().unwrap_or_default();
     let parts: Vec<&str> =
@@ -94,7 +94,7 @@ fn is_route(all: &BTreeSet<(String, String)>, method: &str, path: &str) -> bool 
     all.iter().any(|route| fits(&route))
 }
 
-/// What a user reads: not how the code is made, or why.
+/// The user-facing pages, which exclude the design docs.
 fn pages() -> Vec<PathBuf> {
     let folders = ["docs/guide", "docs/operations", "docs/reference"];
     let mut pages: Vec<PathBuf> = folders.iter().flat_map(|folder| files(folder, ".md")).collect();
@@ -102,7 +102,7 @@ fn pages() -> Vec<PathBuf> {
     pages
 }
 
-/// The page without its blocks, whose commands are tried elsewhere.
+/// The page without its code blocks, whose commands are tested elsewhere.
 fn inline(page: &str) -> String {
     page.split("```").step_by(2).collect()
 }
@@ -111,7 +111,7 @@ fn inline(page: &str) -> String {
 struct Known {
     flags: BTreeSet<String>,
     keys: BTreeSet<String>,
-    /// What stands before the first dot of a key.
+    /// Key prefixes up to the first dot.
     groups: BTreeSet<String>,
     variables: BTreeSet<String>,
     routes: BTreeSet<(String, String)>,
@@ -123,11 +123,11 @@ impl Known {
             DAEMONS.iter().flat_map(|name| settings(&printed(name, &["reference"]))).collect();
         let keys: BTreeSet<String> = rows.iter().map(|row| row[0].clone()).collect();
         let mut variables: BTreeSet<String> = rows.iter().map(|row| row[2].clone()).collect();
-        // The compose file has some of its own, for ports.
+        // The compose file has its own variables for ports.
         let compose = read("deploy/docker-compose.yml");
         variables
             .extend(compose.split("${").skip(1).filter_map(|rest| Some(rest.split_once(':')?.0.to_owned())));
-        // Flags of subcommands, too; and of our scripts.
+        // Include the flags of subcommands and of our scripts.
         let mut text: String = DAEMONS.iter().map(|name| printed(name, &["completions", "bash"])).collect();
         for script in std::fs::read_dir(root().join("scripts")).unwrap().flatten() {
             text.push_str(&std::fs::read_to_string(script.path()).unwrap_or_default());
@@ -142,7 +142,7 @@ impl Known {
         }
     }
 
-    /// The words in a piece of code that look like ours and are not.
+    /// The flags, keys, variables and routes in a code span that look like ours but do not exist.
     fn strangers<'a>(&self, code: &'a str) -> Vec<&'a str> {
         let mut found: Vec<&str> = flags(code).filter(|flag| !self.flags.contains(*flag)).collect();
         let made_of = |signs: fn(&u8) -> bool| code.bytes().all(|byte| signs(&byte));
@@ -182,7 +182,7 @@ fn what_pages_name_exists() {
     assert!(problems.is_empty(), "{}", problems.into_iter().collect::<Vec<_>>().join("\n"));
     assert!(seen > 1000, "only {seen} pieces of code were found");
 
-    // What would be found.
+    // Check that unknown names are detected.
     for wrong in ["--no-such-flag", "updates.no-such", "KEYROUTER_NO_SUCH", "GET /no/such", "PUT /no/such"] {
         assert_eq!(known.strangers(wrong), [wrong]);
     }

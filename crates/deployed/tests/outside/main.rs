@@ -1,4 +1,4 @@
-//! Our crates build elsewhere as they do here: by `cargo install --git`, or as dependencies of somebody's program.
+//! Our crates build outside this tree: with `cargo install --git`, or as dependencies of another program.
 
 #![expect(clippy::unwrap_used, reason = "a test that meets what it did not expect has failed")]
 
@@ -46,13 +46,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 #[test]
 fn no_cargo_configuration_changes_the_build() {
-    // Cargo reads it here only. What a build needs from it would be missing everywhere else.
+    // Cargo reads it only inside this tree, so builds elsewhere would lack its settings.
     for name in [".cargo/config.toml", ".cargo/config"] {
         assert!(!root().join(name).exists(), "{name}: say it in a manifest or a build script");
     }
 }
 
-/// A repository with what a build needs, as it stands in the tree: a checkout may be shallow, or somebody else's.
+/// Commits the build inputs to a new repository, since this checkout may be shallow or another user's.
+/// Returns its URL.
 fn repository(folder: &TempDir) -> String {
     let sources = folder.join("sources");
     std::fs::create_dir(&sources).expect("a new folder");
@@ -70,7 +71,7 @@ fn repository(folder: &TempDir) -> String {
     format!("file://{}", sources.display())
 }
 
-/// Installs the daemons, has them start and find each other, and runs the program.
+/// Installs the daemons, checks that they start and find each other, and runs `PROGRAM`.
 const SCRIPT: &str = r#"set -euo pipefail
 # What was built of others' crates is used again. Ours are not: cargo takes a checkout for the same as an earlier one.
 rm -rf "$CARGO_TARGET_DIR"
@@ -91,8 +92,8 @@ scripts/run --stop
 cargo run --quiet -- "$PWD"
 "#;
 
-/// A shell on a bare Debian with the packages that the page names, without a network; or here, where no Docker engine
-/// answers. It has this Rust, and the crates of others that the tests were built with, as sources and as built.
+/// A shell in a bare Debian container with only the documented packages and no network, or on this host
+/// without Docker. It has this Rust toolchain and the tests' third-party crates, as sources and prebuilt.
 fn shell(folder: &TempDir) -> Command {
     let rustc = Command::new("rustc").args(["--print", "sysroot"]).output().unwrap().stdout;
     let sysroot = PathBuf::from(String::from_utf8(rustc).unwrap().trim());
@@ -118,7 +119,7 @@ fn shell(folder: &TempDir) -> Command {
     };
     let mut docker = Command::new("docker");
     let user = format!("{}:{}", rustix::process::getuid(), rustix::process::getgid());
-    // The other tests go first.
+    // Low CPU priority, so that other tests go first.
     docker.args(["run", "--rm", "--init", "--network", "none", "--cpu-shares", "2", "--user", &user]);
     docker.arg("--workdir").arg(&**folder);
     for path in [&**folder, &cargo_home, target] {
@@ -134,7 +135,7 @@ fn shell(folder: &TempDir) -> Command {
     docker
 }
 
-/// Made of the line of the page. `None` where no Docker engine answers.
+/// Builds an image from the documented `apt install` line. `None` if Docker is unavailable.
 fn image() -> Option<&'static str> {
     let info = Command::new("docker").arg("info").stdout(Stdio::null()).stderr(Stdio::null()).status();
     if !info.is_ok_and(|status| status.success()) {
@@ -156,14 +157,14 @@ fn image() -> Option<&'static str> {
 fn daemons_and_libraries_build_from_the_sources_alone_and_work() {
     let folder = TempDir::new();
     let url = repository(&folder);
-    // With our profiles, what was built for the tests is good for it, too.
+    // With our profiles, the build can reuse the tests' artifacts.
     let workspace = read("Cargo.toml");
     let (_, profiles) = workspace.split_once("\n[profile.dev]").unwrap();
     folder.write("Cargo.toml", MANIFEST.replace("URL", &url) + "\n[profile.dev]" + profiles);
     std::fs::create_dir(folder.join("src")).unwrap();
     folder.write("src/main.rs", PROGRAM);
     std::fs::copy(root().join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();
-    // All that comes from elsewhere, the repository included.
+    // Fetch all dependencies now, including our repository: the build runs offline.
     assert!(
         Command::new("cargo").args(["fetch", "--quiet"]).current_dir(&*folder).status().unwrap().success()
     );

@@ -1,4 +1,4 @@
-//! A host of its own: a container without a network, whose first process is systemd.
+//! A test host: a container without a network that runs systemd as PID 1.
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use testkit::{TempDir, eventually};
 
-/// Secrets come from mounts that systemd makes for itself, so they have to be seen in all of the container.
+/// systemd provides credentials through its own mounts, which must propagate to the whole container.
 const START: &str = "mount --make-rshared / && exec /lib/systemd/systemd";
 const OPTIONS: [&str; 14] = [
     "--detach",
@@ -29,11 +29,11 @@ const DOCKERFILE: &str = "FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends curl libzmq5 systemd && rm -rf /var/lib/apt/lists/*
 ";
 
-/// A container that ends with this.
+/// A running container, removed on drop.
 pub(crate) struct Host(String);
 
 impl Host {
-    /// `None` where no Docker engine answers.
+    /// Starts the container. `None` if Docker is unavailable.
     pub(crate) fn start(folder: &TempDir) -> Option<Self> {
         let info = Command::new("docker").arg("info").stdout(Stdio::null()).stderr(Stdio::null()).status();
         if !info.is_ok_and(|status| status.success()) {
@@ -56,7 +56,7 @@ impl Host {
         Command::new("docker").args(bounded).output().unwrap()
     }
 
-    /// What it prints; it has to work.
+    /// Runs a command and returns its stdout. Panics on failure.
     pub(crate) fn sh(&self, command: &str) -> String {
         let output = self.run(command);
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -74,7 +74,7 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        // Nothing is left to do where it has gone already.
+        // The container may be gone already.
         let _ = Command::new("docker").args(["rm", "--force", &self.0]).output();
     }
 }

@@ -10,7 +10,7 @@ use deployed::{DAEMONS, package, root};
 use host::Host;
 use testkit::{TempDir, binary};
 
-/// The least that each daemon starts with.
+/// A minimal configuration for each daemon.
 const SETTINGS: [(&str, &str); 5] = [
     (
         "spawn-proxy",
@@ -34,7 +34,7 @@ const SETTINGS: [(&str, &str); 5] = [
     ),
 ];
 
-/// What a package may add to a host.
+/// Lists the files in the places where a package may leave some.
 const FILES: &str = "find /etc /opt /srv /usr /var -path /var/lib/dpkg -prune -o -path /var/log -prune -o \
                      -path /var/lib/systemd -prune -o -path /var/cache -prune -o -path /var/lib/apt -prune -o -print";
 
@@ -62,7 +62,7 @@ async fn the_package_installs_runs_and_leaves_nothing() {
         let version = host.sh(&format!("{name} --version"));
         assert!(version.starts_with(name), "{version}");
         host.sh(&format!("! systemctl is-active {name} && ! systemctl is-enabled {name}"));
-        // The example has no setting that counts.
+        // Every setting in the example is commented out.
         host.sh(&format!("test -s /etc/{name}/{name}.toml && ! grep '^[^#]' /etc/{name}/{name}.toml"));
         host.sh(&format!("install -m 644 /given/{name}.toml /etc/{name}/{name}.toml"));
     }
@@ -78,11 +78,11 @@ async fn the_package_installs_runs_and_leaves_nothing() {
         host.sh(&format!("{name} service status && {name} service stop && {name} service remove"));
         host.sh(&format!("! test -e /etc/systemd/system/{name}.service"));
     }
-    // The bare words that spawnctl knew.
+    // The legacy spawnctl verbs, without `service`.
     host.sh("spawn-proxy install --config /etc/spawn-proxy/spawn-proxy.toml && spawn-proxy start && spawn-proxy status");
     host.sh("spawn-proxy stop && spawn-proxy remove && ! test -e /etc/systemd/system/spawn-proxy.service");
 
-    // Another job has a unit of its own, which is not the package's.
+    // A second job gets its own unit, which the package does not own.
     host.sh("install -m 644 /given/gone-runner.toml /etc/gone-runner/mailer.toml &&
         gone-runner service install --name mailer --config /etc/gone-runner/mailer.toml --lock file:/var/lib/gone-runner-mailer/locks &&
         gone-runner service start --name mailer && systemctl is-active gone-runner-mailer");
@@ -96,15 +96,15 @@ async fn the_package_installs_runs_and_leaves_nothing() {
     assert!(left.is_empty(), "purged, the package leaves {left:?}");
 }
 
-/// Installs the package of commit defec78, but for its programs, which take 100 MB: these are today's.
+/// Installs the package of commit defec78, but with today's binaries: the old ones would take 100 MB.
 const RELEASE: &str = "cp -r /given/package/muster /tmp/old && cd /tmp && rm -r old/usr/share &&
     cp -r /given/release/package/. old && sed -i 's/^Version: .*/Version: 0.1.0-1/' old/DEBIAN/control &&
     dpkg-deb -Zgzip -z1 --root-owner-group --build old && apt-get install -y ./old.deb";
-/// Two nodes that the release knew, and what it had stored for a third one.
+/// Installs the old release's two configured nodes, and its stored backlog for a third.
 const STATE: &str = "printf '[[nodes]]\nhost = \"127.0.78.1\"\nport = %s\n' 9101 9102 >/tmp/nodes &&
     install -D -m 644 /tmp/nodes /etc/spawn-proxy/spawn-proxy.toml && cp -r /given/release/spawn-proxy /var/lib/";
 
-/// An upgrade leaves daemons and configurations as they are; the restart goes on with what was stored.
+/// An upgrade leaves running daemons and configurations alone, and a restart resumes from the stored state.
 async fn replaces_the_release(host: &Host) {
     host.sh(RELEASE);
     host.sh(STATE);
@@ -134,7 +134,7 @@ async fn starts_reloads_and_comes_back(host: &Host, name: &str) {
     assert!(status.status.code() == Some(3) && said.contains("inactive (dead)"), "{name}: {said}");
 }
 
-/// The signal ends their processes, or stops them for good, and others take their places.
+/// Kills or freezes the daemons with `signal`, and waits until systemd has replaced them.
 async fn come_back_after(host: &Host, names: &[&str], signal: &str) {
     let mut pids = Vec::new();
     for name in names {
@@ -150,7 +150,7 @@ async fn come_back_after(host: &Host, names: &[&str], signal: &str) {
 
 async fn all_that_hang_are_started_anew_with_new_credentials(host: &Host) {
     for name in DAEMONS {
-        // Sooner than the unit's 30 s.
+        // Shorten the unit's 30 s watchdog.
         host.sh(&format!(
             "mkdir /run/systemd/system/{name}.service.d &&
             printf '[Service]\nWatchdogSec=2s\nTimeoutAbortSec=1s\n' >/run/systemd/system/{name}.service.d/soon.conf"
@@ -168,7 +168,7 @@ async fn all_that_hang_are_started_anew_with_new_credentials(host: &Host) {
     host.sh(&format!("systemctl stop {all}"));
 }
 
-/// Another node of the cluster, and a message to it.
+/// Starts a second cluster node, the recipient of `MESSAGE`.
 const SECOND_NODE: &str = "systemd-run cluster-node --name n2 --listen tcp://127.0.0.1:9655 --no-api \
                            --peer n1=tcp://127.0.0.1:9654 --secret-file /etc/credstore/cluster-node.secret";
 const MESSAGE: &str = r#"api=127.0.0.1:9480/api/v1
@@ -176,8 +176,8 @@ login='{"username":"me","password":"a secret of more than sixteen bytes"}'
 token=$(curl -sS $api/login -d "$login" | sed 's/.*"token":"\([^"]*\).*/\1/')
 curl -sS $api/cluster/n1/broadcast -H "Authorization: Bearer $token" -d hello"#;
 
-/// keyrouter finds a node, what spawn-proxy takes is on both of its nodes, others read what reception-agent writes, the job
-/// of gone-runner runs, and cluster-node has a message for its peer.
+/// Smoke test: keyrouter finds a node, spawn-proxy writes to both of its nodes, other users can read
+/// reception-agent's file, gone-runner runs its job, and cluster-node accepts a message for its peer.
 async fn they_do_their_work(host: &Host) {
     for port in [9001, 9002] {
         host.sh(&format!("systemd-run /given/demo --address 127.0.0.1:{port}"));
