@@ -41,7 +41,7 @@ pub fn dial(url: &str, options: Options) -> Result<Client, Error> {
         _ => {
             let what = format!("unknown kind of store: use {KINDS}");
             // The URL may contain a password.
-            let url = url.split_once('@').map_or(url, |(_, host)| host).to_owned();
+            let url = url.rsplit_once('@').map_or(url, |(_, host)| host).to_owned();
             return Err(Error::Url { url, what });
         }
     };
@@ -155,5 +155,22 @@ impl Client {
         let within = self.options.timeout;
         let silent = || Error::Silent { backend: self.backend.address(), within };
         tokio::time::timeout(within, read).await.map_err(|_| silent())?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_scheme_is_reported_without_the_password() {
+        let Err(error) = dial("etdc://user:first@second@host:2379", Options::default()) else {
+            panic!("the scheme is unknown");
+        };
+        let error = error.to_string();
+        assert!(
+            error.contains("host:2379") && !error.contains("first") && !error.contains("second"),
+            "{error}"
+        );
     }
 }

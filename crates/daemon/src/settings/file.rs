@@ -236,9 +236,7 @@ mod tests {
 
     #[test]
     fn json_is_strict() {
-        assert!(
-            problems_of("{\"a\": 1,\n}")[0].starts_with("f:1: ")
-        );
+        assert!(problems_of("{\"a\": 1,\n}")[0].starts_with("f:1: "));
         assert!(!problems_of("{// no\n}").is_empty());
         assert_eq!(problems_of("{\"a\": 1,\n\"a\": 2}"), ["f:2: duplicate key 'a'"]);
     }
