@@ -32,9 +32,8 @@ async fn everything_goes_through_tls(address: &str, pki: &Pki) {
     elector.cancel().await;
     registration.leave().await;
     let nobody = format!("{address}?tls=1&ca={ca}");
-    let stranger = Pki::new(&TempDir::new());
-    let other = TempDir::new();
-    let other = other.write("ca.pem", std::fs::read(&stranger.authority).unwrap_or_default());
+    let other_dir = TempDir::new();
+    let other = Pki::new(&other_dir).authority;
     let distrustful = format!("{address}?tls=1&ca={}&cert={certificate}&key={key}", other.display());
     for url in [nobody, distrustful, address.to_owned()] {
         let answer = match reception::dial(&url, Options::default()) {
