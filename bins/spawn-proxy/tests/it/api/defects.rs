@@ -26,7 +26,7 @@ async fn with_backlog() -> (Proxy, RecorderNode, RecorderNode) {
 }
 
 #[tokio::test]
-async fn a1_a_failed_rename_changes_nothing_later_either() {
+async fn a_failed_rename_changes_nothing_later_either() {
     let proxy = Flags::new().and(&["--node", "h1:80,inactive", "--node", "h2:80,inactive"]).start().await;
     let before = proxy.results("/nodes").await;
     for body in [
@@ -47,7 +47,7 @@ async fn a1_a_failed_rename_changes_nothing_later_either() {
 }
 
 #[tokio::test]
-async fn a2_records_of_an_array_take_nothing_from_each_other() {
+async fn records_of_an_array_take_nothing_from_each_other() {
     let proxy = Flags::new()
         .and(&["--node", "h:9102,priority=3,inactive", "--node", "h:9103,maintenance,priority=4"])
         .start()
@@ -65,7 +65,7 @@ async fn a2_records_of_an_array_take_nothing_from_each_other() {
 }
 
 #[tokio::test]
-async fn a3_nothing_locks_up_when_a_node_with_a_backlog_is_changed_and_sigterm_ends() {
+async fn nothing_locks_up_when_a_node_with_a_backlog_is_changed_and_sigterm_ends() {
     let (mut proxy, _well, unreachable) = with_backlog().await;
     let route = node(unreachable.addr());
     let started = Instant::now();
@@ -92,7 +92,7 @@ async fn a3_nothing_locks_up_when_a_node_with_a_backlog_is_changed_and_sigterm_e
 }
 
 #[tokio::test]
-async fn a4_no_change_of_a_node_holds_up_traffic_or_the_api() {
+async fn no_change_of_a_node_holds_up_traffic_or_the_api() {
     let nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).start().await;
     // A delivery that never ends keeps this node busy.
@@ -111,7 +111,7 @@ async fn a4_no_change_of_a_node_holds_up_traffic_or_the_api() {
 }
 
 #[tokio::test]
-async fn a5_repeating_a_change_of_a_busy_node_starts_no_second_delivery() {
+async fn repeating_a_change_of_a_busy_node_starts_no_second_delivery() {
     let nodes = RecorderNode::start_many(1);
     let proxy = Flags::new().nodes(&nodes).and(&["--ack", "queued"]).start().await;
     nodes[0].rule(Rule::new(Act::Delay(Duration::from_millis(20))).writes());
@@ -126,7 +126,7 @@ async fn a5_repeating_a_change_of_a_busy_node_starts_no_second_delivery() {
 }
 
 #[tokio::test]
-async fn a6_many_logins_at_once_do_no_harm() {
+async fn many_logins_at_once_do_no_harm() {
     let mut proxy = Flags::new().start().await;
     let api = proxy.api;
     let mut logins = tokio::task::JoinSet::new();
@@ -142,7 +142,7 @@ async fn a6_many_logins_at_once_do_no_harm() {
 }
 
 #[tokio::test]
-async fn a7_no_read_goes_to_a_node_that_was_removed_or_deactivated() {
+async fn no_read_goes_to_a_node_that_was_removed_or_deactivated() {
     let nodes = RecorderNode::start_many(3);
     let proxy = Flags::new().nodes(&nodes).and(&["--round-robin"]).start().await;
     let served = async || {
@@ -163,7 +163,7 @@ async fn a7_no_read_goes_to_a_node_that_was_removed_or_deactivated() {
 }
 
 #[tokio::test]
-async fn a8_nothing_is_discarded_silently_and_nothing_is_shown_of_it_afterwards() {
+async fn nothing_is_discarded_silently_and_nothing_is_shown_of_it_afterwards() {
     let (proxy, _well, unreachable) = with_backlog().await;
     let (route, name) = (node(unreachable.addr()), unreachable.addr().to_string());
     let waiting = json!([{ "node": name, "pending": 3 }]);
@@ -194,7 +194,7 @@ async fn a8_nothing_is_discarded_silently_and_nothing_is_shown_of_it_afterwards(
 }
 
 #[tokio::test]
-async fn a9_an_empty_list_is_an_empty_list() {
+async fn an_empty_list_is_an_empty_list() {
     let proxy = Flags::new().start().await;
     for target in ["/nodes", "/queues", "/updates", "/dead-letters"] {
         let empty = json!({ "results": [], "success": true, "total": 0 });
@@ -209,7 +209,7 @@ async fn a9_an_empty_list_is_an_empty_list() {
 }
 
 #[tokio::test]
-async fn a9_a_change_is_in_force_when_it_is_answered_and_outlives_kill_9() {
+async fn a_change_is_in_force_when_it_is_answered_and_outlives_kill_9() {
     let mut proxy = Flags::new().and(&["--node", "configured:80,inactive"]).start().await;
     for port in 1..=20_u16 {
         let route = format!("/nodes/h/{port}");
@@ -228,7 +228,7 @@ async fn a9_a_change_is_in_force_when_it_is_answered_and_outlives_kill_9() {
 }
 
 #[tokio::test]
-async fn a9_lists_keep_their_order() {
+async fn lists_keep_their_order() {
     let specs = [
         "h:1,inactive,priority=-1",
         "h:2,inactive",
