@@ -116,9 +116,9 @@ impl StreamState {
     /// The events since the last poll. The first poll reports all nodes, with their health and queues.
     async fn collect_changes(&mut self, nodes: &Nodes) -> String {
         let (shared, mut text) = (&nodes.shared, String::new());
-        self.look_at_nodes(nodes, &mut text);
-        self.look_at_log(shared, &mut text).await;
-        self.look_at_reads(shared, &mut text);
+        self.poll_nodes(nodes, &mut text);
+        self.poll_log(shared, &mut text).await;
+        self.poll_reads(shared, &mut text);
         self.rates(shared, &mut text);
         if !self.begun {
             event(&mut text, "begin", &json!({ "at": time(unix_ms(SystemTime::now())) }));
@@ -127,7 +127,7 @@ impl StreamState {
         text
     }
 
-    fn look_at_nodes(&mut self, nodes: &Nodes, text: &mut String) {
+    fn poll_nodes(&mut self, nodes: &Nodes, text: &mut String) {
         let table = nodes.shared.table.load();
         let mut nodes_now = HashMap::new();
         for entry in table.entries() {
@@ -144,7 +144,7 @@ impl StreamState {
             }
         }
         self.nodes = nodes_now;
-        self.look_at_health(&table, text);
+        self.poll_health(&table, text);
         let mut queues_now = HashMap::new();
         for queue in queues(&nodes.shared) {
             let (node, value) = (queue.node().to_owned(), value(&queue));
@@ -157,7 +157,7 @@ impl StreamState {
     }
 
     /// Inactive nodes are not checked, so they get no health events.
-    fn look_at_health(&mut self, table: &NodeTable, text: &mut String) {
+    fn poll_health(&mut self, table: &NodeTable, text: &mut String) {
         let active = table.entries().iter().filter(|entry| entry.node.active);
         let health = |entry: &NodeEntry| {
             let (id, up) = (&entry.node.id, entry.live.is_healthy());
@@ -174,7 +174,7 @@ impl StreamState {
     }
 
     /// If reading the log fails now, the next poll tries again.
-    async fn look_at_log(&mut self, shared: &Shared, text: &mut String) {
+    async fn poll_log(&mut self, shared: &Shared, text: &mut String) {
         let filter = UpdateFilter { limit: LISTED_UPDATES, ..UpdateFilter::default() };
         if let Ok(found) = shared.log.list(filter).await {
             let found: BTreeMap<u64, UpdateStatus> =
@@ -212,7 +212,7 @@ impl StreamState {
         }
     }
 
-    fn look_at_reads(&mut self, shared: &Shared, text: &mut String) {
+    fn poll_reads(&mut self, shared: &Shared, text: &mut String) {
         let found = shared.comparisons.found();
         let same = |a: &ReadDivergence, b: &ReadDivergence| a.method == b.method && a.path == b.path;
         for one in found.iter().filter(|one| self.begun && !self.read_divergences.contains(one)) {

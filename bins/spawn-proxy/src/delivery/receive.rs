@@ -132,7 +132,7 @@ impl AnswerReceiver {
 
     /// The answer for the log: without a body if the client is getting it, else with one that can still be
     /// read.
-    fn rest_for_log(&mut self) -> UpdateResponse {
+    fn answer_for_log(&mut self) -> UpdateResponse {
         if self.relay.is_some() {
             self.answer(ResponseBody::Streamed(Mutex::new(None)))
         } else {
@@ -146,7 +146,7 @@ impl AnswerReceiver {
 
     /// The delivery has finished, but the answer has not: streams the rest as fast as the client reads.
     fn relay_rest(mut self, silence: Duration) -> UpdateResponse {
-        let answer = self.rest_for_log();
+        let answer = self.answer_for_log();
         let (relay, mut body) = (self.relay, self.body);
         tokio::task::spawn_local(async move {
             let Some(relay) = relay else { return };

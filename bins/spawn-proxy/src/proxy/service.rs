@@ -132,7 +132,7 @@ async fn read(
         let info = "Add it to reads.methods or to updates.methods in the configuration";
         return Err(Refusal::new(StatusCode::NOT_IMPLEMENTED, message, info).closing());
     }
-    if let Some(own) = goes_no_further(head) {
+    if let Some(own) = count_max_forwards(head) {
         return Ok(own);
     }
     let min_sequence = min_sequence::requested(&head.fields)?;
@@ -142,7 +142,7 @@ async fn read(
 }
 
 /// Decrements `Max-Forwards` of OPTIONS and TRACE (RFC 9110, 7.6.2). At 0, the proxy answers itself.
-fn goes_no_further(head: &mut RequestHead) -> Option<Answer> {
+fn count_max_forwards(head: &mut RequestHead) -> Option<Answer> {
     if ![Method::OPTIONS, Method::TRACE].contains(&head.method) {
         return None;
     }
