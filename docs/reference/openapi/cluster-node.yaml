@@ -2,7 +2,7 @@
 openapi: 3.0.3
 info:
   title: cluster-node
-  description: Members, quorum, messages. Every answer is `{success, error, data}`. Callers on the same host may look without a login.
+  description: Members, quorum and messages. Every response is `{success, error, data}`. Local callers can read without logging in.
   version: 0.1.0
   license:
     name: MIT
@@ -13,7 +13,7 @@ paths:
   /api/v1/login:
     post:
       operationId: login
-      summary: A token for what changes something
+      summary: Logs in and returns a token for making changes
       requestBody:
         required: true
         content:
@@ -56,19 +56,19 @@ paths:
                         type: string
                         format: date-time
         '400':
-          description: The body is wrong
+          description: Invalid body
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The password is wrong
+          description: Wrong password
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '403':
-          description: The token does not hold, or something has to be set first
+          description: The token is invalid, or a required setting is missing
           content:
             application/json:
               schema:
@@ -104,13 +104,13 @@ paths:
                     items:
                       type: string
         '401':
-          description: Nobody has logged in
+          description: Not logged in
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '403':
-          description: The token does not hold, or something has to be set first
+          description: The token is invalid, or a required setting is missing
           content:
             application/json:
               schema:
@@ -155,13 +155,13 @@ paths:
                         additionalProperties:
                           $ref: '#/components/schemas/Node'
         '401':
-          description: Nobody has logged in
+          description: Not logged in
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '403':
-          description: The token does not hold, or something has to be set first
+          description: The token is invalid, or a required setting is missing
           content:
             application/json:
               schema:
@@ -175,7 +175,7 @@ paths:
   /api/v1/cluster/{name}/events:
     get:
       operationId: events
-      summary: 'What happens, as server-sent events: message, join, leave, quorum, undelivered, api, log, gap'
+      summary: 'Streams server-sent events: message, join, leave, quorum, undelivered, api, log, gap'
       parameters:
         - name: name
           in: path
@@ -185,24 +185,24 @@ paths:
             type: string
         - name: Last-Event-ID
           in: header
-          description: Go on after this event
+          description: Resume after this event
           schema:
             type: string
       responses:
         '200':
-          description: A stream
+          description: The event stream
           content:
             text/event-stream:
               schema:
                 type: string
         '401':
-          description: Nobody has logged in
+          description: Not logged in
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '403':
-          description: The token does not hold, or something has to be set first
+          description: The token is invalid, or a required setting is missing
           content:
             application/json:
               schema:
@@ -222,7 +222,7 @@ paths:
   /api/v1/cluster/{name}/broadcast:
     post:
       operationId: broadcast
-      summary: A message to all nodes
+      summary: Sends a message to all nodes
       parameters:
         - name: name
           in: path
@@ -237,14 +237,14 @@ paths:
             schema:
               type: string
               format: binary
-        description: The message; its Content-Type travels along
+        description: The message; its Content-Type is forwarded
       security:
         - token: []
         - session: []
         - {}
       responses:
         '200':
-          description: Taken
+          description: Accepted
           content:
             application/json:
               schema:
@@ -277,13 +277,13 @@ paths:
                         items:
                           type: string
         '401':
-          description: Nobody has logged in
+          description: Not logged in
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '403':
-          description: The token does not hold, or something has to be set first
+          description: The token is invalid, or a required setting is missing
           content:
             application/json:
               schema:
@@ -295,13 +295,13 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '503':
-          description: A window is full, a node has been unreachable for too long, or the end has begun
+          description: A window is full, a node has been unreachable for too long, or this node is shutting down
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '413':
-          description: The message is too long
+          description: The message is too large
           content:
             application/json:
               schema:
@@ -309,7 +309,7 @@ paths:
   /api/v1/cluster/{name}/send/{node}:
     post:
       operationId: send
-      summary: A message to one node
+      summary: Sends a message to one node
       parameters:
         - name: name
           in: path
@@ -330,14 +330,14 @@ paths:
             schema:
               type: string
               format: binary
-        description: The message; its Content-Type travels along
+        description: The message; its Content-Type is forwarded
       security:
         - token: []
         - session: []
         - {}
       responses:
         '200':
-          description: Taken
+          description: Accepted
           content:
             application/json:
               schema:
@@ -370,13 +370,13 @@ paths:
                         items:
                           type: string
         '401':
-          description: Nobody has logged in
+          description: Not logged in
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '403':
-          description: The token does not hold, or something has to be set first
+          description: The token is invalid, or a required setting is missing
           content:
             application/json:
               schema:
@@ -388,13 +388,13 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '503':
-          description: A window is full, a node has been unreachable for too long, or the end has begun
+          description: A window is full, a node has been unreachable for too long, or this node is shutting down
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '413':
-          description: The message is too long
+          description: The message is too large
           content:
             application/json:
               schema:
@@ -420,7 +420,7 @@ paths:
         - name: action
           in: path
           required: true
-          description: What to do
+          description: The action
           schema:
             type: string
       requestBody:
@@ -452,13 +452,13 @@ paths:
                     type: string
                   data: {}
         '401':
-          description: Nobody has logged in
+          description: Not logged in
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '403':
-          description: The token does not hold, or something has to be set first
+          description: The token is invalid, or a required setting is missing
           content:
             application/json:
               schema:
@@ -470,7 +470,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '503':
-          description: A window is full, a node has been unreachable for too long, or the end has begun
+          description: A window is full, a node has been unreachable for too long, or this node is shutting down
           content:
             application/json:
               schema:
@@ -537,30 +537,30 @@ paths:
                         type: string
                       kept:
                         type: boolean
-                        description: Whether this holds after a restart
+                        description: Whether the change survives a restart
                       warning:
                         type: string
-                        description: Why it does not
+                        description: Why the change was not saved
         '400':
-          description: The address or key is wrong
+          description: Invalid address or key
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: This node itself
+          description: A node cannot be its own peer
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: Nobody has logged in
+          description: Not logged in
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '403':
-          description: The token does not hold, or something has to be set first
+          description: The token is invalid, or a required setting is missing
           content:
             application/json:
               schema:
@@ -573,7 +573,7 @@ paths:
                 $ref: '#/components/schemas/Failure'
     delete:
       operationId: deleteNode
-      summary: Forgets a peer
+      summary: Removes a peer
       parameters:
         - name: name
           in: path
@@ -619,18 +619,18 @@ paths:
                         type: string
                       kept:
                         type: boolean
-                        description: Whether this holds after a restart
+                        description: Whether the change survives a restart
                       warning:
                         type: string
-                        description: Why it does not
+                        description: Why the change was not saved
         '401':
-          description: Nobody has logged in
+          description: Not logged in
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '403':
-          description: The token does not hold, or something has to be set first
+          description: The token is invalid, or a required setting is missing
           content:
             application/json:
               schema:
@@ -644,7 +644,7 @@ paths:
   /api/v1/cluster/{name}/settings:
     get:
       operationId: settings
-      summary: The settings in force, by the names of their flags
+      summary: The current settings, by flag name
       parameters:
         - name: name
           in: path
@@ -672,13 +672,13 @@ paths:
                     type: object
                     additionalProperties: {}
         '401':
-          description: Nobody has logged in
+          description: Not logged in
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '403':
-          description: The token does not hold, or something has to be set first
+          description: The token is invalid, or a required setting is missing
           content:
             application/json:
               schema:
@@ -691,7 +691,7 @@ paths:
                 $ref: '#/components/schemas/Failure'
     put:
       operationId: putSettings
-      summary: 'Changes some of them: all or none'
+      summary: 'Changes settings: all or none are applied'
       parameters:
         - name: name
           in: path
@@ -712,7 +712,7 @@ paths:
         - {}
       responses:
         '200':
-          description: The settings in force
+          description: The current settings
           content:
             application/json:
               schema:
@@ -730,19 +730,19 @@ paths:
                     type: object
                     additionalProperties: {}
         '400':
-          description: One cannot be
+          description: A setting is invalid
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: Nobody has logged in
+          description: Not logged in
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '403':
-          description: The token does not hold, or something has to be set first
+          description: The token is invalid, or a required setting is missing
           content:
             application/json:
               schema:
@@ -756,7 +756,7 @@ paths:
   /api/v1/cluster/{name}/statedump:
     post:
       operationId: statedump
-      summary: Everything that the node knows of itself, also written to its log
+      summary: Returns and logs the node's full state
       parameters:
         - name: name
           in: path
@@ -786,13 +786,13 @@ paths:
                     type: string
                   data: {}
         '401':
-          description: Nobody has logged in
+          description: Not logged in
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '403':
-          description: The token does not hold, or something has to be set first
+          description: The token is invalid, or a required setting is missing
           content:
             application/json:
               schema:
@@ -806,10 +806,10 @@ paths:
   /livez:
     get:
       operationId: livez
-      summary: Whether the process answers
+      summary: Liveness check
       responses:
         '200':
-          description: It does
+          description: The process is alive
           content:
             text/plain:
               schema:
@@ -820,7 +820,7 @@ paths:
       summary: The same as /livez
       responses:
         '200':
-          description: It does
+          description: The process is alive
           content:
             text/plain:
               schema:
@@ -828,7 +828,7 @@ paths:
   /readyz:
     get:
       operationId: readyz
-      summary: Whether it can do its work, condition by condition
+      summary: Readiness check, with each condition
       responses:
         '200':
           description: Ready
@@ -848,7 +848,7 @@ paths:
       summary: Counters and gauges
       responses:
         '200':
-          description: In Prometheus' text form
+          description: Prometheus text format
           content:
             text/plain:
               schema:
@@ -856,7 +856,7 @@ paths:
   /version:
     get:
       operationId: version
-      summary: Which program this is
+      summary: Program name and version
       responses:
         '200':
           description: Name and version
@@ -954,7 +954,7 @@ components:
     token:
       type: http
       scheme: bearer
-      description: The token of a login, or that of --api-token-file.
+      description: A login token, or the token in --api-token-file.
     session:
       type: apiKey
       in: cookie

@@ -2,7 +2,7 @@
 openapi: 3.0.3
 info:
   title: gone-runner
-  description: What a runner tells of itself (`gone-runner run --api`). It changes nothing.
+  description: A runner's read-only status API (`gone-runner run --api`).
   version: 0.1.0
   license:
     name: MIT
@@ -13,7 +13,7 @@ paths:
   /status:
     get:
       operationId: status
-      summary: Whether this runner holds the lease, and how its command fares
+      summary: Whether this runner holds the lease, and the state of its command
       security:
         - token: []
         - {}
@@ -25,13 +25,13 @@ paths:
               schema:
                 $ref: '#/components/schemas/Status'
         '401':
-          description: The bearer token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '403':
-          description: A client certificate is needed
+          description: A client certificate is required
           content:
             application/json:
               schema:
@@ -39,10 +39,10 @@ paths:
   /livez:
     get:
       operationId: livez
-      summary: Whether the process answers
+      summary: Liveness check
       responses:
         '200':
-          description: It does
+          description: The process is alive
           content:
             text/plain:
               schema:
@@ -53,7 +53,7 @@ paths:
       summary: The same as /livez
       responses:
         '200':
-          description: It does
+          description: The process is alive
           content:
             text/plain:
               schema:
@@ -61,7 +61,7 @@ paths:
   /readyz:
     get:
       operationId: readyz
-      summary: Whether it can do its work, condition by condition
+      summary: Readiness check, with each condition
       responses:
         '200':
           description: Ready
@@ -81,7 +81,7 @@ paths:
       summary: Counters and gauges
       responses:
         '200':
-          description: In Prometheus' text form
+          description: Prometheus text format
           content:
             text/plain:
               schema:
@@ -89,7 +89,7 @@ paths:
   /version:
     get:
       operationId: version
-      summary: Which program this is
+      summary: Program name and version
       responses:
         '200':
           description: Name and version
@@ -238,4 +238,4 @@ components:
     token:
       type: http
       scheme: bearer
-      description: The token of --api-token-file, where it is given.
+      description: The token in --api-token-file, if that is set.

@@ -2,7 +2,7 @@
 openapi: 3.0.3
 info:
   title: keyrouter
-  description: Which nodes own a key. `Keyrouter-Generation` on an answer changes when the nodes of its service do.
+  description: Looks up which nodes own a key. The `Keyrouter-Generation` response header changes when the service's nodes change.
   version: 0.1.0
   license:
     name: MIT
@@ -16,7 +16,7 @@ paths:
       summary: The names of all services
       responses:
         '200':
-          description: In the file's order
+          description: The names, in file order
           content:
             application/json:
               schema:
@@ -31,10 +31,10 @@ paths:
                 $ref: '#/components/schemas/Error'
     post:
       operationId: servicesByPost
-      summary: The same
+      summary: The same as GET
       responses:
         '200':
-          description: In the file's order
+          description: The names, in file order
           content:
             application/json:
               schema:
@@ -50,12 +50,12 @@ paths:
   /service/{name}:
     get:
       operationId: lookup
-      summary: The nodes of a key, its owner first
+      summary: The nodes for a key, owner first
       parameters:
         - name: name
           in: path
           required: true
-          description: The service's name, percent-encoded; everything behind the route is the name
+          description: The service name, percent-encoded; the whole rest of the path is the name
           schema:
             type: string
         - name: key
@@ -65,13 +65,13 @@ paths:
             type: string
         - name: min
           in: query
-          description: Fewer nodes than this are an error
+          description: Minimum number of nodes; fewer is an error
           schema:
             type: integer
             format: int64
         - name: max
           in: query
-          description: No more nodes than this
+          description: Maximum number of nodes to return
           schema:
             type: integer
             format: int64
@@ -85,7 +85,7 @@ paths:
                 items:
                   type: string
         '400':
-          description: The arguments are wrong, or there are not so many nodes
+          description: Invalid arguments, or fewer nodes than `min`
           content:
             application/json:
               schema:
@@ -104,12 +104,12 @@ paths:
                 $ref: '#/components/schemas/Error'
     post:
       operationId: lookupByPost
-      summary: The same, with the arguments in the body
+      summary: The same as GET, with the arguments in the body
       parameters:
         - name: name
           in: path
           required: true
-          description: The service's name, percent-encoded; everything behind the route is the name
+          description: The service name, percent-encoded; the whole rest of the path is the name
           schema:
             type: string
       requestBody:
@@ -134,7 +134,7 @@ paths:
                 items:
                   type: string
         '400':
-          description: The arguments are wrong, or there are not so many nodes
+          description: Invalid arguments, or fewer nodes than `min`
           content:
             application/json:
               schema:
@@ -154,12 +154,12 @@ paths:
   /batch/{name}:
     post:
       operationId: batch
-      summary: The nodes of many keys
+      summary: The nodes for many keys
       parameters:
         - name: name
           in: path
           required: true
-          description: The service's name, percent-encoded; everything behind the route is the name
+          description: The service name, percent-encoded; the whole rest of the path is the name
           schema:
             type: string
       requestBody:
@@ -184,7 +184,7 @@ paths:
                   format: int64
       responses:
         '200':
-          description: The nodes by key, in the order of the request
+          description: The nodes by key, in request order
           content:
             application/json:
               schema:
@@ -194,7 +194,7 @@ paths:
                   items:
                     type: string
         '400':
-          description: The arguments are wrong, or there are not so many nodes
+          description: Invalid arguments, or fewer nodes than `min`
           content:
             application/json:
               schema:
@@ -214,12 +214,12 @@ paths:
   /nodes/{name}:
     get:
       operationId: nodes
-      summary: All nodes of a service, and since when
+      summary: All nodes of a service, and when they were loaded
       parameters:
         - name: name
           in: path
           required: true
-          description: The service's name, percent-encoded; everything behind the route is the name
+          description: The service name, percent-encoded; the whole rest of the path is the name
           schema:
             type: string
       responses:
@@ -244,17 +244,17 @@ paths:
   /confirm-empty/{name}:
     post:
       operationId: confirmEmpty
-      summary: Has a service lose the nodes that are held for it
+      summary: Drops the nodes that --hold-empty keeps for a service
       parameters:
         - name: name
           in: path
           required: true
-          description: The service's name, percent-encoded; everything behind the route is the name
+          description: The service name, percent-encoded; the whole rest of the path is the name
           schema:
             type: string
       responses:
         '200':
-          description: How many nodes it has now
+          description: The service's new node count
           content:
             application/json:
               schema:
@@ -266,13 +266,13 @@ paths:
                   nodes:
                     type: integer
         '403':
-          description: Only this host may do that, or who has the token or a certificate
+          description: Allowed only from this host, or with the token or a client certificate
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '404':
-          description: No nodes are held for it
+          description: No nodes are held for this service
           content:
             application/json:
               schema:
@@ -286,10 +286,10 @@ paths:
   /livez:
     get:
       operationId: livez
-      summary: Whether the process answers
+      summary: Liveness check
       responses:
         '200':
-          description: It does
+          description: The process is alive
           content:
             text/plain:
               schema:
@@ -300,7 +300,7 @@ paths:
       summary: The same as /livez
       responses:
         '200':
-          description: It does
+          description: The process is alive
           content:
             text/plain:
               schema:
@@ -308,7 +308,7 @@ paths:
   /readyz:
     get:
       operationId: readyz
-      summary: Whether it can do its work, condition by condition
+      summary: Readiness check, with each condition
       responses:
         '200':
           description: Ready
@@ -328,7 +328,7 @@ paths:
       summary: Counters and gauges
       responses:
         '200':
-          description: In Prometheus' text form
+          description: Prometheus text format
           content:
             text/plain:
               schema:
@@ -336,7 +336,7 @@ paths:
   /version:
     get:
       operationId: version
-      summary: Which program this is
+      summary: Program name and version
       responses:
         '200':
           description: Name and version
@@ -431,7 +431,7 @@ components:
             properties:
               name:
                 type: string
-                description: Of nodes that have one in the file.
+                description: Present only if the file names the node.
               address:
                 type: string
               weight:
@@ -440,4 +440,4 @@ components:
     token:
       type: http
       scheme: bearer
-      description: The token of --api-token-file, where it is given.
+      description: The token in --api-token-file, if that is set.

@@ -2,7 +2,7 @@
 openapi: 3.0.3
 info:
   title: reception-agent serve
-  description: 'Who is alive, who leads. Lists are long-polled with `wait` and `index`, or streamed with `Accept: text/event-stream`.'
+  description: 'Service discovery and leader election. Lists are long-polled with `wait` and `index`, or streamed with `Accept: text/event-stream`.'
   version: 0.1.0
   license:
     name: MIT
@@ -13,16 +13,16 @@ paths:
   /v1/services:
     get:
       operationId: listNames
-      summary: The names that have instances
+      summary: The names of services that have instances
       parameters:
         - name: wait
           in: query
-          description: How long to wait for another index, as `30s`
+          description: How long to wait for the index to change, such as `30s`
           schema:
             type: string
         - name: index
           in: query
-          description: The index that is known
+          description: The last index that the caller saw
           schema:
             type: integer
             format: int64
@@ -34,13 +34,13 @@ paths:
               schema:
                 $ref: '#/components/schemas/Names'
         '503':
-          description: The store has not answered yet, or a bound is reached; Retry-After says when to ask again
+          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '400':
-          description: A name, id, or body that cannot be used
+          description: Invalid name, id or body
           content:
             application/json:
               schema:
@@ -58,12 +58,12 @@ paths:
             type: string
         - name: wait
           in: query
-          description: How long to wait for another index, as `30s`
+          description: How long to wait for the index to change, such as `30s`
           schema:
             type: string
         - name: index
           in: query
-          description: The index that is known
+          description: The last index that the caller saw
           schema:
             type: integer
             format: int64
@@ -75,13 +75,13 @@ paths:
               schema:
                 $ref: '#/components/schemas/List'
         '503':
-          description: The store has not answered yet, or a bound is reached; Retry-After says when to ask again
+          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '400':
-          description: A name, id, or body that cannot be used
+          description: Invalid name, id or body
           content:
             application/json:
               schema:
@@ -89,7 +89,7 @@ paths:
   /v1/services/{name}/{id}:
     put:
       operationId: putInstance
-      summary: Registers, keeps alive, or changes an instance
+      summary: Registers, renews or updates an instance
       parameters:
         - name: name
           in: path
@@ -120,25 +120,25 @@ paths:
               schema:
                 $ref: '#/components/schemas/Registered'
         '202':
-          description: Held here; the store does not have it yet
+          description: Accepted by this agent, but not yet in the store
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Registered'
         '503':
-          description: The store has not answered yet, or a bound is reached; Retry-After says when to ask again
+          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '400':
-          description: A name, id, or body that cannot be used
+          description: Invalid name, id or body
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -151,7 +151,7 @@ paths:
                 $ref: '#/components/schemas/Error'
     delete:
       operationId: deleteInstance
-      summary: Takes an instance away
+      summary: Deregisters an instance
       parameters:
         - name: name
           in: path
@@ -170,27 +170,27 @@ paths:
         - {}
       responses:
         '204':
-          description: Gone
+          description: Removed
         '404':
-          description: This agent does not hold it
+          description: Not registered with this agent
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '503':
-          description: The store has not answered yet, or a bound is reached; Retry-After says when to ask again
+          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '400':
-          description: A name, id, or body that cannot be used
+          description: Invalid name, id or body
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -204,7 +204,7 @@ paths:
   /v1/services/{name}/{id}/heartbeat:
     post:
       operationId: heartbeat
-      summary: Keeps an instance alive
+      summary: Renews an instance's registration
       parameters:
         - name: name
           in: path
@@ -229,31 +229,31 @@ paths:
               schema:
                 $ref: '#/components/schemas/Registered'
         '202':
-          description: Held here; the store does not have it yet
+          description: Accepted by this agent, but not yet in the store
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Registered'
         '404':
-          description: This agent does not hold it
+          description: Not registered with this agent
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '503':
-          description: The store has not answered yet, or a bound is reached; Retry-After says when to ask again
+          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '400':
-          description: A name, id, or body that cannot be used
+          description: Invalid name, id or body
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -267,7 +267,7 @@ paths:
   /v1/leader/{name}:
     get:
       operationId: leader
-      summary: Who leads
+      summary: The current leader
       parameters:
         - name: name
           in: path
@@ -283,20 +283,20 @@ paths:
               schema:
                 $ref: '#/components/schemas/Leader'
         '503':
-          description: The store has not answered yet, or a bound is reached; Retry-After says when to ask again
+          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '400':
-          description: A name, id, or body that cannot be used
+          description: Invalid name, id or body
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
     post:
       operationId: candidate
-      summary: Stands for leader, or goes on to stand
+      summary: Joins the election, or renews the candidacy
       parameters:
         - name: name
           in: path
@@ -315,7 +315,7 @@ paths:
         - {}
       responses:
         '200':
-          description: Whether it leads
+          description: Whether this candidate is the leader
           content:
             application/json:
               schema:
@@ -330,25 +330,25 @@ paths:
                     type: integer
                     format: int64
         '409':
-          description: It stands with other values
+          description: The candidate has already joined with different values
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '503':
-          description: The store has not answered yet, or a bound is reached; Retry-After says when to ask again
+          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '400':
-          description: A name, id, or body that cannot be used
+          description: Invalid name, id or body
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -381,27 +381,27 @@ paths:
         - {}
       responses:
         '204':
-          description: Gone
+          description: Removed
         '404':
-          description: This agent does not hold it
+          description: Not registered with this agent
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '503':
-          description: The store has not answered yet, or a bound is reached; Retry-After says when to ask again
+          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '400':
-          description: A name, id, or body that cannot be used
+          description: Invalid name, id or body
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Error'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -415,10 +415,10 @@ paths:
   /livez:
     get:
       operationId: livez
-      summary: Whether the process answers
+      summary: Liveness check
       responses:
         '200':
-          description: It does
+          description: The process is alive
           content:
             text/plain:
               schema:
@@ -429,7 +429,7 @@ paths:
       summary: The same as /livez
       responses:
         '200':
-          description: It does
+          description: The process is alive
           content:
             text/plain:
               schema:
@@ -437,7 +437,7 @@ paths:
   /readyz:
     get:
       operationId: readyz
-      summary: Whether it can do its work, condition by condition
+      summary: Readiness check, with each condition
       responses:
         '200':
           description: Ready
@@ -457,7 +457,7 @@ paths:
       summary: Counters and gauges
       responses:
         '200':
-          description: In Prometheus' text form
+          description: Prometheus text format
           content:
             text/plain:
               schema:
@@ -465,7 +465,7 @@ paths:
   /version:
     get:
       operationId: version
-      summary: Which program this is
+      summary: Program name and version
       responses:
         '200':
           description: Name and version
@@ -660,4 +660,4 @@ components:
     token:
       type: http
       scheme: bearer
-      description: The token of --api-token-file, where it is given.
+      description: The token in --api-token-file, if that is set.

@@ -2,7 +2,7 @@
 openapi: 3.0.3
 info:
   title: 'spawn-proxy: the API'
-  description: Nodes, queues, writes. JSON comes in the envelope `{duration, took, data}`; a slash at the end of a path makes no difference;
+  description: Nodes, queues and writes. JSON is wrapped in the envelope `{duration, took, data}`; a trailing slash is ignored;
     `?pretty=true` indents.
   version: 0.1.0
   license:
@@ -17,7 +17,7 @@ paths:
       summary: Release and runtime
       responses:
         '200':
-          description: The program
+          description: Version and runtime information
           content:
             application/json:
               schema:
@@ -28,7 +28,7 @@ paths:
       summary: This list of routes
       responses:
         '200':
-          description: As text
+          description: Plain text
           content:
             text/plain:
               schema:
@@ -36,10 +36,10 @@ paths:
   /list/nodes:
     get:
       operationId: helpNodes
-      summary: The part about nodes
+      summary: Help on the node routes
       responses:
         '200':
-          description: As text
+          description: Plain text
           content:
             text/plain:
               schema:
@@ -50,7 +50,7 @@ paths:
       summary: How to read nodes
       responses:
         '200':
-          description: As text
+          description: Plain text
           content:
             text/plain:
               schema:
@@ -61,7 +61,7 @@ paths:
       summary: How to add and change nodes
       responses:
         '200':
-          description: As text
+          description: Plain text
           content:
             text/plain:
               schema:
@@ -72,7 +72,7 @@ paths:
       summary: How to remove nodes
       responses:
         '200':
-          description: As text
+          description: Plain text
           content:
             text/plain:
               schema:
@@ -80,8 +80,8 @@ paths:
   /login:
     post:
       operationId: login
-      summary: A token for a name and a password
-      description: The same token comes as the cookie `spawn`. With `auth.type` guest everybody gets one, and it opens nothing.
+      summary: Logs in with a username and password
+      description: The token is also set as the cookie `spawn`. With `auth.type` guest, everybody gets a token, which grants no access.
       requestBody:
         required: true
         content:
@@ -107,7 +107,7 @@ paths:
                   token:
                     type: string
         '401':
-          description: Name or password are wrong
+          description: Wrong username or password
           content:
             application/json:
               schema:
@@ -119,7 +119,7 @@ paths:
               schema:
                 type: object
         '503':
-          description: Too many log in at once, or the directory cannot be asked
+          description: Too many concurrent logins, or the LDAP directory is unavailable
           content:
             application/json:
               schema:
@@ -127,7 +127,7 @@ paths:
   /login/{token}:
     get:
       operationId: session
-      summary: Who has logged in with this token
+      summary: The user who is logged in with this token
       parameters:
         - name: token
           in: path
@@ -137,7 +137,7 @@ paths:
             type: string
       responses:
         '200':
-          description: A person
+          description: The user
           content:
             application/json:
               schema:
@@ -151,13 +151,13 @@ paths:
                   success:
                     type: boolean
         '400':
-          description: No token could look so
+          description: Malformed token
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: It is nobody's
+          description: Unknown or expired token
           content:
             application/json:
               schema:
@@ -165,7 +165,7 @@ paths:
   /logout/{token}:
     delete:
       operationId: logout
-      summary: Ends a login
+      summary: Logs out
       parameters:
         - name: token
           in: path
@@ -175,7 +175,7 @@ paths:
             type: string
       responses:
         '200':
-          description: It has ended
+          description: Logged out
           content:
             application/json:
               schema:
@@ -186,13 +186,13 @@ paths:
                   success:
                     type: boolean
         '400':
-          description: No token could look so
+          description: Malformed token
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: It is nobody's
+          description: Unknown or expired token
           content:
             application/json:
               schema:
@@ -240,11 +240,11 @@ paths:
                           type: object
     put:
       operationId: putNodes
-      summary: Adds or changes the nodes of an array; others stay
+      summary: Adds or updates the listed nodes; others are unchanged
       parameters:
         - name: discard
           in: query
-          description: '`true`: drop writes that wait for a node that goes away'
+          description: '`true`: discard the pending writes of a node that is removed, deactivated or replaced'
           schema:
             type: boolean
       requestBody:
@@ -260,7 +260,7 @@ paths:
         - {}
       responses:
         '202':
-          description: Those that were named
+          description: The nodes named in the request
           content:
             application/json:
               schema:
@@ -296,19 +296,19 @@ paths:
                         items:
                           type: object
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Writes would be dropped, or an order broken
+          description: The change would discard or reorder writes
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -320,7 +320,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -331,7 +331,7 @@ paths:
       parameters:
         - name: discard
           in: query
-          description: '`true`: drop writes that wait for a node that goes away'
+          description: '`true`: discard the pending writes of a node that is removed, deactivated or replaced'
           schema:
             type: boolean
       security:
@@ -365,13 +365,13 @@ paths:
                         type: integer
                         format: int64
         '409':
-          description: Writes would be dropped, or an order broken
+          description: The change would discard or reorder writes
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -383,7 +383,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -437,7 +437,7 @@ paths:
                         items:
                           type: object
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -460,7 +460,7 @@ paths:
             type: string
         - name: discard
           in: query
-          description: '`true`: drop writes that wait for a node that goes away'
+          description: '`true`: discard the pending writes of a node that is removed, deactivated or replaced'
           schema:
             type: boolean
       security:
@@ -494,7 +494,7 @@ paths:
                         type: integer
                         format: int64
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -506,13 +506,13 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Writes would be dropped, or an order broken
+          description: The change would discard or reorder writes
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -524,7 +524,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -586,7 +586,7 @@ paths:
                         items:
                           type: object
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -599,7 +599,7 @@ paths:
                 $ref: '#/components/schemas/Failure'
     put:
       operationId: putNode
-      summary: Adds a node, or changes what the body names
+      summary: Adds a node, or updates the fields given in the body
       parameters:
         - name: host
           in: path
@@ -617,7 +617,7 @@ paths:
             maximum: 65535
         - name: discard
           in: query
-          description: '`true`: drop writes that wait for a node that goes away'
+          description: '`true`: discard the pending writes of a node that is removed, deactivated or replaced'
           schema:
             type: boolean
       requestBody:
@@ -631,7 +631,7 @@ paths:
         - {}
       responses:
         '201':
-          description: New
+          description: Created
           content:
             application/json:
               schema:
@@ -667,7 +667,7 @@ paths:
                         items:
                           type: object
         '202':
-          description: Changed
+          description: Updated
           content:
             application/json:
               schema:
@@ -703,19 +703,19 @@ paths:
                         items:
                           type: object
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Writes would be dropped, or an order broken
+          description: The change would discard or reorder writes
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -727,7 +727,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -752,7 +752,7 @@ paths:
             maximum: 65535
         - name: discard
           in: query
-          description: '`true`: drop writes that wait for a node that goes away'
+          description: '`true`: discard the pending writes of a node that is removed, deactivated or replaced'
           schema:
             type: boolean
       security:
@@ -786,7 +786,7 @@ paths:
                         type: integer
                         format: int64
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -798,13 +798,13 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Writes would be dropped, or an order broken
+          description: The change would discard or reorder writes
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -816,7 +816,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -824,7 +824,7 @@ paths:
   /nodes/{host}/{port}/sync:
     post:
       operationId: sync
-      summary: Sends a node again what the log holds
+      summary: Replays writes from the log to a node
       parameters:
         - name: host
           in: path
@@ -842,7 +842,7 @@ paths:
             maximum: 65535
         - name: from
           in: query
-          description: A sequence, or `start`
+          description: A sequence number, or `start`
           schema:
             type: string
           required: true
@@ -887,7 +887,7 @@ paths:
                         items:
                           type: object
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -899,7 +899,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Writes would be dropped, or an order broken
+          description: The change would discard or reorder writes
           content:
             application/json:
               schema:
@@ -911,7 +911,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -923,7 +923,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -931,7 +931,7 @@ paths:
   /nodes/{host}/{port}/drain:
     post:
       operationId: drain
-      summary: No more reads, and maintenance once its queue is empty
+      summary: Stops reads to a node, and puts it into maintenance once its pending writes are delivered
       parameters:
         - name: host
           in: path
@@ -988,7 +988,7 @@ paths:
                         items:
                           type: object
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -1000,13 +1000,13 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Writes would be dropped, or an order broken
+          description: The change would discard or reorder writes
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -1018,7 +1018,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -1026,7 +1026,7 @@ paths:
   /nodes/{host}/{port}/clone:
     post:
       operationId: beginClone
-      summary: Fills this node with another one's data
+      summary: Copies another node's data to this node
       parameters:
         - name: host
           in: path
@@ -1053,7 +1053,7 @@ paths:
         - {}
       responses:
         '202':
-          description: The node, which is being filled
+          description: The target node; the clone has started
           content:
             application/json:
               schema:
@@ -1089,7 +1089,7 @@ paths:
                         items:
                           type: object
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -1101,13 +1101,13 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: The node is active, or one of the two is busy
+          description: The target is active, or one of the nodes is parked or in another clone
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -1119,14 +1119,14 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
     delete:
       operationId: giveUpClone
-      summary: Gives a clone up
+      summary: Cancels a clone
       parameters:
         - name: host
           in: path
@@ -1147,7 +1147,7 @@ paths:
         - {}
       responses:
         '200':
-          description: How many writes waited for the node
+          description: How many pending writes were discarded
           content:
             application/json:
               schema:
@@ -1173,7 +1173,7 @@ paths:
                         type: integer
                         format: int64
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -1185,13 +1185,13 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: No clone to the node is under way
+          description: No clone to this node is in progress
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -1203,7 +1203,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -1211,7 +1211,7 @@ paths:
   /nodes/{host}/{port}/clone/done:
     post:
       operationId: finishClone
-      summary: The data is there, and the node becomes active
+      summary: Confirms that the data was copied, and activates the node
       parameters:
         - name: host
           in: path
@@ -1232,7 +1232,7 @@ paths:
         - {}
       responses:
         '202':
-          description: The node, which is active now
+          description: The node, now active
           content:
             application/json:
               schema:
@@ -1268,7 +1268,7 @@ paths:
                         items:
                           type: object
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -1280,13 +1280,13 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: The data is not ready, or not what it was, or no clone is under way
+          description: The data is not ready or has changed, or no clone is in progress
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -1298,7 +1298,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -1347,7 +1347,7 @@ paths:
   /queues/{node}:
     delete:
       operationId: discardQueue
-      summary: Drops what waits for a node
+      summary: Discards a node's pending writes
       parameters:
         - name: node
           in: path
@@ -1386,7 +1386,7 @@ paths:
                         type: integer
                         format: int64
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -1398,7 +1398,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -1410,7 +1410,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -1422,12 +1422,12 @@ paths:
       parameters:
         - name: node
           in: query
-          description: 'HOST:PORT: only those for this node'
+          description: 'HOST:PORT: filter by this node'
           schema:
             type: string
         - name: state
           in: query
-          description: Only those in this state
+          description: Filter by state
           schema:
             type: string
             enum:
@@ -1438,7 +1438,7 @@ paths:
               - rejected
         - name: limit
           in: query
-          description: At most so many
+          description: Maximum number of results
           schema:
             type: integer
             default: 100
@@ -1481,7 +1481,7 @@ paths:
                         items:
                           type: object
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -1536,7 +1536,7 @@ paths:
                         items:
                           type: object
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -1550,16 +1550,16 @@ paths:
   /dead-letters:
     get:
       operationId: deadLetters
-      summary: Writes that were given up
+      summary: Lists dead letters (writes whose delivery was abandoned)
       parameters:
         - name: node
           in: query
-          description: 'HOST:PORT: only those for this node'
+          description: 'HOST:PORT: filter by this node'
           schema:
             type: string
       responses:
         '200':
-          description: By node and sequence
+          description: The dead letters, by node and sequence
           content:
             application/json:
               schema:
@@ -1595,18 +1595,18 @@ paths:
                         items:
                           type: object
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
     delete:
       operationId: deleteDeadLetters
-      summary: Removes them for good
+      summary: Deletes dead letters permanently
       parameters:
         - name: node
           in: query
-          description: 'HOST:PORT: only those for this node'
+          description: 'HOST:PORT: filter by this node'
           schema:
             type: string
       security:
@@ -1640,13 +1640,13 @@ paths:
                         type: integer
                         format: int64
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -1658,7 +1658,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -1666,16 +1666,16 @@ paths:
   /dead-letters/retry:
     post:
       operationId: retryDeadLetters
-      summary: Puts all back into their queues, in order
+      summary: Requeues all dead letters, in order
       parameters:
         - name: node
           in: query
-          description: 'HOST:PORT: only those for this node'
+          description: 'HOST:PORT: filter by this node'
           schema:
             type: string
         - name: reorder
           in: query
-          description: '`true`: also where a write that has to follow was delivered already'
+          description: '`true`: retry even if a write that must follow it was already delivered'
           schema:
             type: boolean
       security:
@@ -1683,7 +1683,7 @@ paths:
         - {}
       responses:
         '202':
-          description: Those that are back, and in `refused` those that are not
+          description: The requeued dead letters; `refused` lists the others
           content:
             application/json:
               schema:
@@ -1719,13 +1719,13 @@ paths:
                         items:
                           type: object
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -1737,7 +1737,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -1745,7 +1745,7 @@ paths:
   /dead-letters/{node}/{sequence}:
     delete:
       operationId: deleteDeadLetter
-      summary: Removes one for good
+      summary: Deletes one dead letter permanently
       parameters:
         - name: node
           in: path
@@ -1791,7 +1791,7 @@ paths:
                         type: integer
                         format: int64
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -1803,7 +1803,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -1815,7 +1815,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -1823,7 +1823,7 @@ paths:
   /dead-letters/{node}/{sequence}/retry:
     post:
       operationId: retryDeadLetter
-      summary: Puts one back into its queue
+      summary: Requeues one dead letter
       parameters:
         - name: node
           in: path
@@ -1840,7 +1840,7 @@ paths:
             format: int64
         - name: reorder
           in: query
-          description: '`true`: also where a write that has to follow was delivered already'
+          description: '`true`: retry even if a write that must follow it was already delivered'
           schema:
             type: boolean
       security:
@@ -1848,7 +1848,7 @@ paths:
         - {}
       responses:
         '202':
-          description: It is back
+          description: Requeued
           content:
             application/json:
               schema:
@@ -1884,7 +1884,7 @@ paths:
                         items:
                           type: object
         '400':
-          description: A parameter is wrong
+          description: Invalid parameter
           content:
             application/json:
               schema:
@@ -1896,13 +1896,13 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: Writes would be dropped, or an order broken
+          description: The change would discard or reorder writes
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -1914,7 +1914,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '500':
-          description: It could not be written to disk, so it was not made
+          description: The change could not be saved to disk, so it was not applied
           content:
             application/json:
               schema:
@@ -1925,7 +1925,7 @@ paths:
       summary: Writes that nodes answered differently
       responses:
         '200':
-          description: By sequence
+          description: The divergences, by sequence
           content:
             application/json:
               schema:
@@ -1966,7 +1966,7 @@ paths:
       summary: Reads that nodes with the same writes answered differently
       responses:
         '200':
-          description: Those found last come last
+          description: The divergences, newest last
           content:
             application/json:
               schema:
@@ -2000,7 +2000,7 @@ paths:
   /verify:
     post:
       operationId: verify
-      summary: Ask all active nodes for a path, and compare their answers
+      summary: Requests a path from all active nodes and compares their responses
       requestBody:
         required: true
         content:
@@ -2057,13 +2057,13 @@ paths:
                         type: integer
                         format: int64
         '400':
-          description: The body does not say what to ask for
+          description: The body does not specify a valid request
           content:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
         '401':
-          description: The token is needed
+          description: The bearer token is required
           content:
             application/json:
               schema:
@@ -2075,7 +2075,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '503':
-          description: As many reads are being compared as may
+          description: Too many comparisons are in progress
           content:
             application/json:
               schema:
@@ -2083,16 +2083,16 @@ paths:
   /events:
     get:
       operationId: events
-      summary: 'What changes, as server-sent events: begin, node, health, queue, update, dead-letter, divergence, read-divergence, rates'
+      summary: 'Streams changes as server-sent events: begin, node, health, queue, update, dead-letter, divergence, read-divergence, rates'
       responses:
         '200':
-          description: A stream
+          description: The event stream
           content:
             text/event-stream:
               schema:
                 type: string
         '503':
-          description: 16 follow already
+          description: 16 event streams are already open
           content:
             application/json:
               schema:
@@ -2100,10 +2100,10 @@ paths:
   /livez:
     get:
       operationId: livez
-      summary: Whether the process answers
+      summary: Liveness check
       responses:
         '200':
-          description: It does
+          description: The process is alive
           content:
             text/plain:
               schema:
@@ -2114,7 +2114,7 @@ paths:
       summary: The same as /livez
       responses:
         '200':
-          description: It does
+          description: The process is alive
           content:
             text/plain:
               schema:
@@ -2122,7 +2122,7 @@ paths:
   /readyz:
     get:
       operationId: readyz
-      summary: Whether it can do its work, condition by condition
+      summary: Readiness check, with each condition
       responses:
         '200':
           description: Ready
@@ -2143,7 +2143,7 @@ paths:
       parameters:
         - name: format
           in: query
-          description: '`table` for a text table, `json` for a map by node; without it Prometheus'' text form'
+          description: '`table` for a text table, `json` for a map by node; the default is Prometheus text format'
           schema:
             type: string
             enum:
@@ -2151,7 +2151,7 @@ paths:
               - json
       responses:
         '200':
-          description: In Prometheus' text form
+          description: Prometheus text format
           content:
             text/plain:
               schema:
@@ -2159,7 +2159,7 @@ paths:
   /version:
     get:
       operationId: version
-      summary: Which program this is
+      summary: Program name and version
       responses:
         '200':
           description: Name and version
@@ -2559,4 +2559,4 @@ components:
     token:
       type: http
       scheme: bearer
-      description: The token of --api-token-file, where it is given.
+      description: The token in --api-token-file, if that is set.
