@@ -31,7 +31,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: page, node: "n1:80"}
-            exp_annotations: {summary: "n1:80 takes no reads, and its writes wait"}
+            exp_annotations: {summary: "n1:80 is unhealthy: it gets no reads, and its writes are queued"}
       - alertname: SpawnProxyNodeDownInMaintenance
         eval_time: 35m
         exp_alerts:
@@ -54,9 +54,9 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: page, job: spawn-proxy, instance: "a:7118"}
-            exp_annotations: {summary: "a:7118 has no node that takes reads"}
+            exp_annotations: {summary: "a:7118 has no healthy node for reads"}
           - exp_labels: {severity: page, job: spawn-proxy, instance: "b:7118"}
-            exp_annotations: {summary: "b:7118 has no node that takes reads"}
+            exp_annotations: {summary: "b:7118 has no healthy node for reads"}
 "#;
 
 #[test]

@@ -63,7 +63,7 @@ async fn a_node_is_drained_given_a_priority_and_synced() {
     panel.browser.run("document.querySelector('#priority').value = ''").await;
     panel.browser.type_into("#priority", "7").await;
     panel.browser.press("Enter").await;
-    panel.browser.sees("#node .said", "Priority 7").await;
+    panel.browser.sees("#node .said", "Priority set to 7").await;
     let path = format!("/nodes/{}/{}", node.ip(), node.port());
     assert_eq!(proxy.results(&path).await[0]["priority"], 7);
 
