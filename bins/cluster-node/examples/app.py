@@ -10,7 +10,7 @@ import collections, json, sys, time, zmq
 
 class App:
     def __init__(self, endpoint, credit=0, report=lambda outcome: print(outcome, file=sys.stderr)):
-        """`credit`: events that may be on their way. `report` gets each outcome that is not a full success."""
+        """`credit`: the most events in flight. `report` gets each outcome that is not a full success."""
         self.endpoint, self.credit, self.report = endpoint, credit, report
         self.cursor, self.counted, self.complete = "", 0, True  # the last event came `counted` after the cursor
         self.unanswered, self.size, self.most, self.bytes = collections.deque(), 0, 1, 0
@@ -29,14 +29,14 @@ class App:
         room = self.credit - len(self.came)
         self.taken = min(room, 0)
         self.socket.send_multipart([b"hello", b"%d" % max(room, 0) if self.credit else b"", b"", place.encode()])
-        for message in self.unanswered:  # a node that ends has answered all that it took
+        for message in self.unanswered:  # a node that shuts down has answered every message that it accepted
             self.socket.send_multipart(message)
 
     def hear(self, timeout=None):
-        """Takes in what comes; waits `timeout` ms at most."""
+        """Reads what has arrived; waits `timeout` ms at most."""
         ended = self.monitor in dict(self.poller.poll(timeout))
         try:
-            while True:  # also what came before the end
+            while True:  # including what arrived before the connection closed
                 ended |= self.take(*self.socket.recv_multipart(zmq.NOBLOCK)) == "bye"
         except zmq.Again:
             self.heard = time.monotonic()
@@ -72,7 +72,7 @@ class App:
             self.came.append((kind.decode(), rest[0].decode(), rest[1].decode(), rest[2]))
 
     def events(self):
-        """Each event as (kind, node, sequence, payload), for ever; first `quorum`, with all `members`."""
+        """Each event as (kind, node, sequence, payload), forever; first `quorum`, with all `members`."""
         granted = 0
         while True:
             while self.came:
@@ -85,7 +85,7 @@ class App:
             self.hear()
 
     def send(self, payload, to="*"):
-        """Sends to a node, or all; waits while too many have no answer."""
+        """Sends to a node, or all; blocks while too many are unanswered."""
         if len(payload) > 64 << 20:
             raise ValueError("a message has 64 MiB at most")
         if time.monotonic() > self.heard + 0.005:
