@@ -90,7 +90,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new("api.address", Kind::Address, "Address where run serves /status and the admin routes")
         .flag("api")
         .group(API)
-        .default_note("nowhere")
+        .default_note("no API")
         .at_start(),
     Setting::new("api.token-file", Kind::Path, "File with the bearer token that /status requires")
         .flag("api-token-file")
@@ -124,7 +124,7 @@ const GRACE: Setting =
 const FRESH: Setting = Setting::new(
     "fresh",
     Kind::Switch,
-    "Acquire a never-used lock immediately, without waiting one expiry; for demos",
+    "Acquire an empty lock immediately, even if the store may have lost a lease; for demos",
 )
 .flag("fresh")
 .group(LEASE)
@@ -245,7 +245,7 @@ const RUN: Subcommand = Subcommand {
 const ONCE: Subcommand = Subcommand {
     name: "once",
     about: "Run the command on only one of the hosts that call this at the same time, as from cron; the \
-        others print which",
+        others print which host runs it",
     settings: &[
         EXPIRY,
         EXTEND_EVERY,

@@ -113,7 +113,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "deregister-after",
         Kind::WAIT,
-        "Consul deregisters an instance that stays critical for this long; Consul's minimum is one minute",
+        "Consul deregisters an instance that stays critical for this long, but not before one minute",
     )
     .flag("deregister-after")
     .group(CONSUL)
@@ -152,12 +152,13 @@ static SETTINGS: &[Setting] = &[
         .group(API),
 ];
 
-const ID: Setting = Setting::new("id", Kind::Text, "Id of the instance or candidate, the same everywhere")
-    .flag("id")
-    .value_name("ID")
-    .group(INSTANCE)
-    .default_note("a random UUID")
-    .at_start();
+const ID: Setting =
+    Setting::new("id", Kind::Text, "Id of the instance or candidate; the same in every store")
+        .flag("id")
+        .value_name("ID")
+        .group(INSTANCE)
+        .default_note("a random UUID")
+        .at_start();
 const ADDRESS: Setting = Setting::new("address", Kind::Text, "Host name or IP address to advertise")
     .flag("address")
     .value_name("HOST")

@@ -105,7 +105,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         if api_addr.ip().is_unspecified() && config.reloadable.updates.status_url.is_none() {
             tracing::warn!(
                 location = shared.api_url,
-                "202 answers point to this host: set updates.status-url to where clients reach the API"
+                "the Location of a 202 may be unreachable for clients: set updates.status-url to the API's public URL"
             );
         }
         tokio::spawn(watch_pressure(nodes.clone(), config.log.max_pending_bytes));

@@ -95,7 +95,7 @@ impl Password {
             ErrorKind::MissingRequiredClaim(_) | ErrorKind::Json(_) => {
                 "the token lacks a required claim: sub, username, exp or expire"
             }
-            _ => "the token was not signed with the password of this API",
+            _ => "the token is neither from a login to this API nor the one in --api-token-file",
         })?;
         let claims = claims.claims;
         let now = seconds(now);

@@ -222,7 +222,7 @@ impl EventLoop {
                 );
             }
             Action::CountLoss => {
-                tracing::warn!("lost the lease: stopping the child");
+                tracing::warn!("lost the lease: the child must not run");
                 self.runner_status.metrics.losses.inc();
             }
             Action::CountUnhealthy => {

@@ -173,7 +173,7 @@ impl Worker {
         match guard.check(&head.headers, client.has_certificate, client.addr) {
             Err(Forbidden::NoCertificate) => Err(Refusal::no_certificate()),
             Err(Forbidden::NoToken) => {
-                Err(Refusal::unauthorized("a token is required: send Authorization: Bearer TOKEN"))
+                Err(Refusal::unauthorized("a valid token is required: send Authorization: Bearer TOKEN"))
             }
             Err(Forbidden::OpenAddress(_)) if route.changes() => Err(Refusal::forbidden(
                 "only this host may use this route, over loopback or the host in --address, unless \

@@ -34,5 +34,5 @@ pub enum Error {
 }
 
 fn grown(size: Option<u64>) -> String {
-    size.map_or_else(|| "is too long".to_owned(), |size| format!("has {size} bytes"))
+    size.map_or_else(|| "is too large".to_owned(), |size| format!("has {size} bytes"))
 }

@@ -228,7 +228,7 @@ mod tests {
         let dir = TempDir::new();
         let pipe = dir.join("pipe");
         rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RWXU).unwrap();
-        for (limit, expected) in [(5, Ok(b"12345".to_vec())), (4, Err("is too long, more than"))] {
+        for (limit, expected) in [(5, Ok(b"12345".to_vec())), (4, Err("is too large, more than"))] {
             let read = std::thread::scope(|scope| {
                 // Opening a pipe blocks until the other end is opened.
                 scope.spawn(|| std::fs::write(&pipe, "12345").unwrap());

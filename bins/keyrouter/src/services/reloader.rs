@@ -196,7 +196,7 @@ impl ServicesReloader {
         let kept = if self.status.is_loaded() {
             "keeping the current services"
         } else {
-            "there are no services yet"
+            "serving no services until it is fixed"
         };
         match outcome {
             ReloadOutcome::Applied(applied) => {

@@ -77,7 +77,7 @@ fn check_line(row: &Values, problems: &mut Problems) -> Option<Option<Check>> {
         problems.report(
             row,
             key!("check"),
-            "must contain %s for the path of the new file, as in \"haproxy -c -f %s\"",
+            "'check' must contain %s for the path of the new file, as in \"haproxy -c -f %s\"",
         );
         return None;
     }

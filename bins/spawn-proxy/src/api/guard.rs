@@ -54,11 +54,13 @@ fn refused(refusal: Forbidden) -> Fault {
             let info = "Connect with a certificate issued by a CA in tls.client-ca";
             Fault::new(StatusCode::FORBIDDEN, "A client certificate is required", info)
         }
-        Forbidden::NoToken => Fault::Unauthorized("A token is required: send Authorization: Bearer TOKEN"),
+        Forbidden::NoToken => {
+            Fault::Unauthorized("A valid token is required: send Authorization: Bearer TOKEN")
+        }
         Forbidden::ForeignOrigin(origin) => Fault::new(
             StatusCode::FORBIDDEN,
             "Changes are not allowed from pages of another origin",
-            format!("The request comes from {origin}: set --cors-origin to allow that origin"),
+            format!("The request comes from {origin}: only the one origin in --cors-origin is allowed"),
         ),
     }
 }

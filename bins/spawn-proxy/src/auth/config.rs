@@ -98,7 +98,7 @@ fn users(values: &Values, problems: &mut Problems) -> Option<LoginMethod> {
         problems.report_combination(
             values,
             key!("auth.type"),
-            "users needs auth.file: make its entries with `spawn-proxy passwd NAME`",
+            "the type users needs auth.file: make its entries with `spawn-proxy passwd NAME`",
         );
         return None;
     };

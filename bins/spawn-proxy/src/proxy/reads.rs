@@ -111,7 +111,7 @@ pub async fn serve(
     Err(last.unwrap_or_else(|| {
         Refusal::unavailable(
             "No node can serve this read",
-            "Every node is inactive, in maintenance or failing its health check",
+            "There is no node, or every node is inactive, in maintenance or failing its health check",
         )
     }))
 }

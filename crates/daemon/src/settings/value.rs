@@ -147,7 +147,7 @@ fn url(text: &str) -> Result<Value, String> {
     let spaced = !scheme.eq_ignore_ascii_case("file") && text.contains(char::is_whitespace);
     if !starts || !scheme.chars().all(good) || spaced {
         let shown = mask_password(text);
-        return Err(format!("'{shown}' is not a URL; write one with a scheme, as in http://host:port/"));
+        return Err(format!("'{shown}' is not a URL; write it as SCHEME://HOST:PORT"));
     }
     Ok(Value::Text(text.to_owned()))
 }

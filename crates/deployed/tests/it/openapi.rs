@@ -173,7 +173,7 @@ impl Caller {
         };
         let what = format!("{}: {method} {target} answered {}", self.name, answer.status);
         let mut found = Vec::new();
-        let refused = ["there are /", "Method not found", "no route has"];
+        let refused = ["no such route", "Method not found", "no route has"];
         if [405, 501].contains(&answer.status) || refused.iter().any(|words| answer.text().contains(words)) {
             found.push(format!("{what}: {}", answer.text()));
         }

@@ -107,7 +107,7 @@ fn endpoints_are_in_the_promised_shape() {
 
     // A second start reports that the demo is running, and stops nothing.
     let again = demo.sh("! scripts/run --detach 2>&1");
-    assert!(again.contains("it runs already"), "{again}");
+    assert!(again.contains("already running"), "{again}");
     assert!(demo.processes().iter().all(|(_, pid)| lives(*pid)));
 }
 

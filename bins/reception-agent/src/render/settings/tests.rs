@@ -120,7 +120,7 @@ fn input_file_is_refused_as_output() {
 #[test]
 fn a_check_names_the_new_file() {
     let render = "[[render]]\npath = 'HERE/a'\nservices = ['a']\nformat = 'keyrouter'\ncheck = 'nginx -t'\n";
-    assert!(load(render).unwrap_err().contains("HERE/agent.toml:5: must contain %s"));
+    assert!(load(render).unwrap_err().contains("HERE/agent.toml:5: 'check' must contain %s"));
     let specs = load(&render.replace("-t", "-t -c %s'\ncommand_timeout = '2s")).unwrap();
     let check = specs[0].check.clone().unwrap();
     assert_eq!((check.line.as_str(), check.timeout), ("nginx -t -c %s", Duration::from_secs(2)));

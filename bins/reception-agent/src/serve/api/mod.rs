@@ -317,9 +317,9 @@ fn explain(forbidden: &Forbidden) -> Refusal {
              with --insecure-api"
         )),
         Forbidden::NoCertificate => Refusal::no_certificate(),
-        Forbidden::NoToken => {
-            Refusal::unauthorized("a token is required: send Authorization: Bearer TOKEN (--api-token-file)")
-        }
+        Forbidden::NoToken => Refusal::unauthorized(
+            "a valid token is required: send Authorization: Bearer TOKEN (--api-token-file)",
+        ),
         Forbidden::ForeignOrigin(origin) => {
             Refusal::forbidden(format!("cross-origin changes are not allowed (origin: {origin})"))
         }
