@@ -8,7 +8,7 @@ use http::StatusCode;
 use super::complete::finish_detached;
 use super::envelope::{Content, Reply, dropped, listed};
 use super::fault::Fault;
-use super::views::NodeView;
+use super::nodes_json::NodeView;
 use crate::nodes::Nodes;
 use crate::nodes::clone::CloneError;
 

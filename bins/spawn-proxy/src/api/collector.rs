@@ -12,7 +12,8 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use update_log::{LogUsage, NodeQueue};
 
-use super::views::{oldest_seconds, unix_ms};
+use super::nodes_json::oldest_seconds;
+use super::timestamps::unix_ms;
 use crate::shared::Shared;
 use crate::upstream::state::RequestCounts;
 use crate::upstream::table::NodeEntry;

@@ -12,7 +12,7 @@ use update_log::{DeadLetter, RetryResult, UpdateLog};
 use super::complete::finish_detached;
 use super::envelope::{Content, Reply, dropped, listed};
 use super::fault::Fault;
-use super::views::DeadLetterView;
+use super::writes_json::DeadLetterView;
 use crate::nodes::Nodes;
 use crate::shared::Shared;
 

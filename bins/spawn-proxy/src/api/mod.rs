@@ -19,13 +19,15 @@ mod handle;
 mod help;
 mod info;
 mod logins;
+mod nodes_json;
 mod patch;
 mod plan;
 mod query;
 mod queues;
 mod routes;
+mod timestamps;
 mod verify;
-mod views;
+mod writes_json;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -4,7 +4,8 @@ use std::time::SystemTime;
 
 use common::queue::QueueState;
 
-use super::views::{QueueView, unix_ms};
+use super::nodes_json::QueueView;
+use super::timestamps::unix_ms;
 use crate::shared::Shared;
 use crate::upstream::table::{NodeEntry, NodeTable};
 

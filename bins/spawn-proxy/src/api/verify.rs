@@ -9,7 +9,7 @@ use super::Api;
 use super::envelope::{Content, Reply, listed};
 use super::fault::Fault;
 use super::patch::{json, kind};
-use super::views::{time, unix_ms};
+use super::timestamps::{time, unix_ms};
 use crate::shared::Shared;
 use crate::shared::comparisons::{ReadDivergence, Summary};
 use crate::verify::on_demand::{self, ComparisonRow};
