@@ -152,13 +152,12 @@ static SETTINGS: &[Setting] = &[
         .group(API),
 ];
 
-const ID: Setting =
-    Setting::new("id", Kind::Text, "Id of the instance or candidate; the same in every store")
-        .flag("id")
-        .value_name("ID")
-        .group(INSTANCE)
-        .default_note("a random UUID")
-        .at_start();
+const ID: Setting = Setting::new("id", Kind::Text, "Id of the instance or candidate")
+    .flag("id")
+    .value_name("ID")
+    .group(INSTANCE)
+    .default_note("a random UUID")
+    .at_start();
 const ADDRESS: Setting = Setting::new("address", Kind::Text, "Host name or IP address to advertise")
     .flag("address")
     .value_name("HOST")

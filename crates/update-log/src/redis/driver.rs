@@ -101,7 +101,11 @@ impl Driver {
                         let _ = ready.send(Err(error));
                         break;
                     }
-                    ConnectionEnd::Broken(error.to_string())
+                    // Errors that report the outage name the log themselves.
+                    ConnectionEnd::Broken(match error {
+                        RedisOpenError::Unavailable { what, .. } => what,
+                        other => other.to_string(),
+                    })
                 }
             };
             match ended {
