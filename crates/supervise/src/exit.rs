@@ -9,7 +9,7 @@ use crate::protocol::Status;
 pub enum Why {
     /// It exited on its own, or another process killed it.
     Exited,
-    /// [`Child::stop`] or [`Child::kill`].
+    /// [`stop`](crate::Child::stop) or [`kill`](crate::Child::kill).
     Stopped,
     /// The deadline was not moved in time.
     DeadlineReached,
@@ -25,7 +25,7 @@ pub struct Exit {
     /// What ended it.
     pub why: Why,
     /// Number of descendants that were still alive when it exited, and were killed. With
-    /// [`Spec::leave_descendants`], the number left running.
+    /// [`leave_descendants`](crate::Spec::leave_descendants), the number left running.
     pub orphans: u32,
 }
 

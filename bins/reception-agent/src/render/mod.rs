@@ -7,9 +7,9 @@
 //! | [`keyrouter`], [`template`], `address` | the two output formats, and address formatting; pure |
 //! | [`template_newlines`], [`filters`] | whitespace control; escaping of attributes; pure |
 //! | [`template_check`] | tests a template with sample instances |
-//! | [`file`], [`saved_lists`] | atomic file replacement; lists saved for the next start |
-//! | [`check`], [`notify`], [`command`] | the check before a write, the signal or command after it |
-//! | [`run`] | the task that keeps one file up to date |
+//! | [`file`](mod@file), [`saved_lists`] | atomic file replacement; lists saved for the next start |
+//! | [`check`](mod@check), [`notify`], [`command`] | the check before a write, the signal or command after it |
+//! | [`run`](mod@run) | the task that keeps one file up to date |
 //! | [`metrics`] | counters and gauges |
 
 mod address;

@@ -7,7 +7,7 @@
 //! | [`api`] | the proxy's API |
 //! | [`clock`] | the monotonic clock for plans |
 //! | [`owned_nodes`] | persists which nodes this agent added |
-//! | [`run`] | the task that reconciles one service at one proxy |
+//! | [`run`](mod@run) | the task that reconciles one service at one proxy |
 //! | [`metrics`] | counters and gauges |
 
 pub mod api;

@@ -152,8 +152,9 @@ impl RedisLog {
         Some(NodePosition { low, caught_up, known_since: core.arrival(low.0), received_ms: row.oldest_ms })
     }
 
-    /// Re-reads the queues, including all that this process has recorded so far: [`queue`](UpdateLog::queue)
-    /// may otherwise lag briefly. Returns at once while the log is unavailable.
+    /// Re-reads the queues, including all that this process has recorded so far:
+    /// [`queue`](crate::UpdateLog::queue) may otherwise lag briefly. Returns at once while the log is
+    /// unavailable.
     pub async fn refresh(&self) {
         let (notify, refreshed) = oneshot::channel();
         {
@@ -200,7 +201,7 @@ impl RedisLog {
         }
     }
 
-    /// The pending bytes of each node, read from Redis; [`queue`](UpdateLog::queue) may lag briefly.
+    /// The pending bytes of each node, read from Redis; [`queue`](crate::UpdateLog::queue) may lag briefly.
     ///
     /// # Errors
     /// [`LogError`]

@@ -45,7 +45,7 @@ pub struct Delivered {
 /// What the caller must do.
 #[derive(Debug)]
 pub enum Action<T> {
-    /// Look up the holder in the lock, and pass the result to [`Sender::looked_up`].
+    /// Look up the holder in the lock, and pass the result to [`looked_up`](super::Sender::looked_up).
     LookUp,
     /// Drop the current connection, and connect to this address.
     Connect(String),
