@@ -50,7 +50,7 @@ async fn equal_answers_are_counted_and_others_listed_with_both_hashes() {
     nodes[1].rule(Rule::new(Act::Status(404)).path("/odd"));
     nodes[0].rule(Rule::new(body("a")).path("/headers"));
     nodes[1].rule(Rule::new(body("b")).path("/headers"));
-    let proxy =
+    let mut proxy =
         verifying(&nodes, "verify-headers = [\"X-Kind\"]\nverify-except = [\"/odd/but/known\"]").await;
     for target in ["/same", "/odd/but/known"] {
         assert_eq!(proxy.get(target).await.status, 200);
@@ -62,7 +62,9 @@ async fn equal_answers_are_counted_and_others_listed_with_both_hashes() {
         counts(&proxy, "read_divergences", times).await;
     }
     assert_eq!(proxy.get("/headers").await.text(), "same");
-    counts(&proxy, "read_divergences", 3).await;
+    // A read counts as verified only after its divergence is listed.
+    counts(&proxy, "reads_verified", 4).await;
+    assert_eq!(count(&proxy, "read_divergences").await, 3);
     let found = proxy.results("/divergences/reads").await;
     let [odd, headers] = &found[..] else { panic!("{found:?}") };
     assert_eq!((&odd["method"], &odd["path"], &odd["times"]), (&json!("GET"), &json!("/odd?a=b"), &json!(2)));
@@ -71,6 +73,7 @@ async fn equal_answers_are_counted_and_others_listed_with_both_hashes() {
     // The SHA-256 of "status 404\n".
     assert_eq!(second["sha256"], "156e1fdd7cddb83a70512f099b863641efcf35cc9651dd961c772f9df962eb15");
     assert_eq!(headers["answers"][nodes[1].addr().to_string()]["headers"], json!({ "x-kind": "b" }));
+    proxy.process.logs("/headers").await;
     let log = proxy.process.log();
     assert_eq!(log.iter().filter(|line| line.contains("answered this read differently")).count(), 2);
 }
