@@ -142,9 +142,11 @@ async fn bodies_are_compared_as_they_come_and_no_client_waits() {
     let nodes = alike(2);
     let large = Bytes::from("x".repeat(3_000_000));
     let parts = vec![Bytes::from_static(b"one"), Bytes::from_static(b"two")];
+    let endless = vec![Bytes::from_static(b"one"); 2000];
     for node in &nodes {
         node.rule(Rule::new(Act::Answer(200, Vec::new(), large.clone())).path("/large"));
         node.rule(Rule::new(Act::Stream(parts.clone(), Duration::from_millis(50))).path("/stream"));
+        node.rule(Rule::new(Act::Stream(endless.clone(), Duration::from_millis(50))).path("/endless"));
         node.rule(Rule::new(Act::Answer(204, Vec::new(), Bytes::new())).path("/none"));
     }
     let sick = &nodes[1];
@@ -164,7 +166,7 @@ async fn bodies_are_compared_as_they_come_and_no_client_waits() {
     counts(&proxy, "reads_unverified", 2).await;
     // A client that disconnects mid-response.
     let mut raw = Raw::connect(proxy.addr).await;
-    raw.send("GET /stream HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    raw.send("GET /endless HTTP/1.1\r\nHost: h\r\n\r\n").await;
     raw.read_until(b"one").await.unwrap();
     drop(raw);
     counts(&proxy, "reads_unverified", 3).await;
@@ -222,6 +224,12 @@ async fn a_path_is_read_from_all_nodes() {
     // The third node has a pending write.
     nodes[2].rule(Rule::new(Act::Status(503)).writes());
     assert_eq!(proxy.put("/kv/a", "1").await.status, 200);
+    for node in &nodes[..2] {
+        eventually("the others to have it", SOON, async || {
+            (proxy.pending(node.addr()).await == 0).then_some(())
+        })
+        .await;
+    }
     let table = verify(&proxy, path).await.json();
     let behind: Vec<_> =
         table["data"]["results"].as_array().unwrap().iter().map(|row| &row["behind"]).collect();
