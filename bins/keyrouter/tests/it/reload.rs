@@ -246,7 +246,6 @@ async fn settings_are_read_again_whatever_the_services_are_like() {
         std::fs::write(&config, settings).unwrap();
         router.hup_and_loaded().await;
         assert_eq!(router.get("/service").await.status, 401);
-        // A reload is counted a moment before its condition is set.
         eventually("the failure to be reported", SOON, async || {
             (!router.condition("configuration").await.1).then_some(())
         })

@@ -55,7 +55,7 @@ async fn config_condition(proxy: &Proxy) -> (u16, Value) {
     (answer.status, own.unwrap_or_default())
 }
 
-/// Waits until the `config` condition is `ok` or not. A reload sets it last, after its metrics.
+/// Waits until the `config` condition is `ok` or not.
 async fn config_becomes(proxy: &Proxy, ok: bool) -> (u16, Value) {
     eventually(format!("the configuration to be ok: {ok}"), SOON, async || {
         Some(config_condition(proxy).await).filter(|(_, condition)| condition["ok"] == ok)
