@@ -91,10 +91,7 @@ async fn hold_empty_works_with_watch() {
     }
     router.write(&service("s", &["b:1"]));
     has(&router, "b:1").await;
-    eventually("the file to be in effect", SOON, async || {
-        router.condition("services-file").await.1.then_some(())
-    })
-    .await;
+    assert!(router.condition("services-file").await.1);
 }
 
 #[tokio::test]
