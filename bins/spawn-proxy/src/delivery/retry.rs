@@ -137,7 +137,7 @@ impl Attempts {
         self.in_a_row = self.in_a_row.saturating_add(1);
     }
 
-    /// Whether so many attempts have failed in a row that either this write or the node is to blame.
+    /// Whether `max_attempts` consecutive attempts have failed. The cause may be the write or the node.
     pub(super) fn are_suspect(&self, max_attempts: u32) -> bool {
         self.in_a_row >= max_attempts
     }
@@ -229,7 +229,7 @@ impl NodeFailures {
         self.probe_at = Duration::ZERO;
     }
 
-    /// When the next probe is due; `None` unless the node fails so often that it is only probed.
+    /// When the next probe is due; `None` below `PROBE_AFTER` consecutive failures.
     pub(super) fn probe_at(&self) -> Option<Duration> {
         (self.in_a_row >= PROBE_AFTER).then_some(self.probe_at)
     }

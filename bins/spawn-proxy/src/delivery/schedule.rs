@@ -173,7 +173,7 @@ impl Schedule {
         self.instead == Some(sequence)
     }
 
-    /// Whether the node fails so often that it only gets probes, one write at a time.
+    /// Whether repeated failures have limited the node to one write at a time, sent as a probe.
     pub fn is_probing(&self) -> bool {
         self.node_failures.probe_at().is_some()
     }
