@@ -40,8 +40,8 @@ pub fn dial(url: &str, options: Options) -> Result<Client, Error> {
         "file" => file::dial(url, &options)?,
         _ => {
             let what = format!("unknown kind of store: use {KINDS}");
-            // The URL may contain a password.
-            let url = url.rsplit_once('@').map_or(url, |(_, host)| host).to_owned();
+            // `shown` finds a password only after a scheme, which may be missing here.
+            let url = http_fetch::url::shown(url).rsplit('@').next().unwrap_or_default().to_owned();
             return Err(Error::Url { url, what });
         }
     };
@@ -163,14 +163,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_scheme_is_reported_without_the_password() {
-        let Err(error) = dial("etdc://user:first@second@host:2379", Options::default()) else {
-            panic!("the scheme is unknown");
-        };
-        let error = error.to_string();
-        assert!(
-            error.contains("host:2379") && !error.contains("first") && !error.contains("second"),
-            "{error}"
-        );
+    fn an_unknown_scheme_is_reported_without_secrets() {
+        for url in ["etdc://me:SECRET@SECRET@host:1", "me:SECRET@host:1", "etdc://host:1?token=SECRET"] {
+            let Err(error) = dial(url, Options::default()) else { panic!("{url} was accepted") };
+            let error = error.to_string();
+            assert!(error.contains("host:1") && !error.contains("SECRET"), "{error}");
+        }
     }
 }
