@@ -308,8 +308,11 @@ async fn a_daemon_that_a_command_leaves_lives_on() {
     let agent = Agent::start(spec(&path, command(&script, SOON)));
     agent.sees(&[1]);
     agent.counts("render_actions_total", 1.0).await;
+    let pid = eventually("the daemon to run", SOON, async || {
+        std::fs::read_to_string(&pid).ok().filter(|pid| pid.ends_with('\n'))
+    })
+    .await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let pid = std::fs::read_to_string(&pid).expect("its id");
     let lives = Path::new(&format!("/proc/{}/stat", pid.trim())).exists();
     let _ = std::process::Command::new("kill").arg(pid.trim()).status();
     assert!(lives);

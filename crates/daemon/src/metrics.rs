@@ -105,18 +105,19 @@ impl ReloadState {
 
     /// Records a successful reload.
     pub fn succeeded(&self) {
-        self.reloads.inc();
         self.last_ok.set(1);
         self.condition.set(true, "the last reload was applied");
+        // Counted last: a caller that waits for the counter then reads the outcome of this reload.
+        self.reloads.inc();
     }
 
     /// Records a failed reload and its reason.
     pub fn failed(&self, why: &str) {
-        self.reloads.inc();
-        self.failures.inc();
         self.last_ok.set(0);
         self.condition
             .set(false, format!("the last reload failed, keeping the previous configuration: {why}"));
+        self.failures.inc();
+        self.reloads.inc();
     }
 }
 

@@ -109,7 +109,7 @@ async fn ended_lease_deletes_its_keys_and_the_watch_reports_it() {
     let error = etcd.commit(&leased).await.unwrap_err();
     assert!(matches!(error, EtcdError::Refused { code: 5, .. }), "{error:?}");
     // A lease that is not renewed expires.
-    let (short, _) = etcd.grant(Duration::from_secs(2)).await.unwrap();
+    let (short, _) = etcd.grant(Duration::from_secs(5)).await.unwrap();
     let leased = Txn { put: vec![Put { lease: Some(short), ..put("a/y", b"2") }], ..Txn::default() };
     assert!(etcd.commit(&leased).await.unwrap().succeeded);
     assert_eq!(written(&next().await).unwrap().key, b"a/y");

@@ -18,6 +18,13 @@ pub(crate) async fn start(plan: &Plan, nodes: usize) -> Vec<Node> {
         started.push(Node::start(&program, at).await);
     }
     joined(&started).await;
+    // The status shows a join before its event is in the ring, where a new application would still get it.
+    for node in &started {
+        let mut events = node.events(Some("0")).await;
+        for _ in 1..nodes {
+            events.next("join").await;
+        }
+    }
     started
 }
 

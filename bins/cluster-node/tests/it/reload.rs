@@ -28,6 +28,8 @@ async fn peers_and_settings_follow_the_file() {
     nodes[0].process.hup();
     // n2's join may still be in flight.
     while events.next("join").await.data["node"] != "n3" {}
+    // A reload applies the settings after the peers.
+    nodes[0].process.logs("\"reloaded\"").await;
     let settings = nodes[0].done("GET", "/settings", "").await;
     assert_eq!((&settings["expect"], &settings["buffer"]), (&json!(3), &json!(77)), "the API's change stays");
     nodes[0].done("PUT", "/settings", r#"{"expect":2}"#).await;

@@ -162,8 +162,8 @@ async fn as_pid_1_it_reaps_orphaned_processes() {
 #[tokio::test]
 async fn a_planned_stop_may_last_longer_than_the_expiry() {
     let dir = TempDir::new();
-    let flags = ["--expiry", "2s", "--stop-grace", "60s"];
-    let script = "trap 'sleep 4; echo done; exit 0' TERM; echo ready; while :; do sleep 0.02; done";
+    let flags = ["--expiry", "5s", "--stop-grace", "60s"];
+    let script = "trap 'sleep 7; echo done; exit 0' TERM; echo ready; while :; do sleep 0.02; done";
     let mut runner = Setup::in_folder(&dir).flags(&flags).shell(script).start("runner");
     prints(&runner, "ready").await;
     assert!(runner.stop().await.success());
@@ -175,8 +175,9 @@ async fn leftover_processes_are_named_and_a_shell_line_is_not_taken_for_a_comman
     let dir = TempDir::new();
     let lock = folder_lock(&dir);
     let call = ["run", "--id", "job", "--lock", &lock, "--on-exit", "exit", "--"];
-    let output =
-        crate::harness::call(&[&call[..], &["sh", "-c", "sleep 100 >/dev/null 2>&1 &"]].concat(), "").await;
+    // Until its exec, the background process has the shell's name.
+    let script = "sleep 100 >/dev/null 2>&1 & until grep -qx sleep /proc/$!/comm; do :; done";
+    let output = crate::harness::call(&[&call[..], &["sh", "-c", script]].concat(), "").await;
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(said.contains("left this process behind") && said.contains("name=\"sleep\""), "{said}");
     let said = fails(127, &[&call[..], &["echo a | cat"]].concat(), "").await;

@@ -10,11 +10,15 @@ async fn consecutive_failures_of_the_check_command_release_the_lease() {
     let sick = dir.join("sick");
     let check = format!("test ! -e {}", sick.display());
     let setup = Setup::in_folder(&dir.join("lock")).shell("exec sleep 100");
-    let flags = ["--check-cmd", &check, "--check-interval", "50ms", "--check-failures", "2"];
+    // The interval is also the timeout of a check.
+    let flags = ["--check-cmd", &check, "--check-interval", "2s", "--check-failures", "2"];
     let mut checked = setup.clone().flags(&flags).start("checked");
     holds(&mut checked).await;
     let mut other = setup.start("other");
-    other.logs("listening").await;
+    eventually("the other to know who holds it", SOON, async || {
+        status(&mut other).await["holder"].is_string().then_some(())
+    })
+    .await;
     std::fs::write(&sick, "").unwrap();
     holds(&mut other).await;
     let metrics = testkit::http::get(checked.listening("api").await, "/metrics").await.text();
@@ -30,8 +34,12 @@ async fn a_check_command_that_hangs_has_failed_and_leaves_nothing() {
     runner.logs("did not finish within 100ms").await;
     runner.logs("releasing the lease").await;
     runner.stop().await;
-    let left = std::process::Command::new("pgrep").args(["-f", "sleep 98765[4]"]).output().unwrap();
-    assert_eq!(String::from_utf8(left.stdout).unwrap(), "");
+    // The runner does not wait for the guard of a check that it has cancelled.
+    eventually("no check to be left", SOON, async || {
+        let left = std::process::Command::new("pgrep").args(["-f", "sleep 98765[4]"]).output().unwrap();
+        left.stdout.is_empty().then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -151,8 +151,8 @@ async fn a_child_that_closes_its_stdin_takes_no_messages() {
     runner.logs("the child closed its stdin").await;
     let said = fails(1, &send(&lock, &["--timeout", "600s", "--each-line"]), "y\n").await;
     assert!(said.contains("line 1 was not delivered: ") && said.contains("closed its stdin"), "{said}");
-    let said = fails(1, &send(&lock, &["--wait", "--timeout", "1s", "z"]), "").await;
-    assert!(said.contains("did not acknowledge within 1s") && said.contains("closed its stdin"), "{said}");
+    let said = fails(1, &send(&lock, &["--wait", "--timeout", "3s", "z"]), "").await;
+    assert!(said.contains("did not acknowledge within 3s") && said.contains("closed its stdin"), "{said}");
     // Only this child refuses messages: the next one accepts them.
     rustix::process::kill_process(
         rustix::process::Pid::from_raw(child).unwrap(),

@@ -104,12 +104,13 @@ async fn a_signal_after_the_command_has_ended_does_not_let_it_run_again() {
     let dir = TempDir::new();
     let lock = folder_lock(&dir);
     let flags = ["--timeout", "2s", "--at-least", "5s"];
+    let verbose = [&flags[..], &["--log-level", "info"]].concat();
     let mut first = testkit::Program::new(env!("CARGO_BIN_EXE_gone-runner"))
-        .args(crontab(&lock, &flags, "echo first"))
+        .args(crontab(&lock, &verbose, "echo first"))
         .start();
     eventually("the command to end", SOON, async || (first.stdout() == ["first"]).then_some(())).await;
     // Its output may appear before the runner notices its exit.
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    first.logs("holding the lease until").await;
     first.signal(Signal::INT);
     first.logs("holding the lease so").await;
     let elsewhere = done(&crontab(&lock, &flags, "echo second"), "").await;

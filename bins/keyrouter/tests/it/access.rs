@@ -20,6 +20,11 @@ async fn with_a_token_file_lookups_ask_for_it_and_admin_routes_do_not() {
         let allowed = ask("GET", target).header("Authorization", format!("Bearer {TOKEN}"));
         assert_eq!(allowed.of(router.addr).await.status, 200, "{target}");
     }
+    // It listens a moment before it is ready.
+    testkit::eventually("it to be ready", crate::harness::SOON, async || {
+        (router.get("/readyz").await.status == 200).then_some(())
+    })
+    .await;
     for target in ["/livez", "/healthz", "/readyz", "/metrics", "/version"] {
         assert_eq!(router.get(target).await.status, 200, "{target}");
     }
@@ -122,8 +127,11 @@ async fn with_an_authority_lookups_ask_for_a_certificate_and_admin_routes_do_not
     assert_eq!(lookup(&router, &pki, true).await.status, 200);
     let refused = lookup(&router, &pki, false).await;
     assert!(refused.status == 403 && error(&refused).contains("certificate"), "{}", refused.text());
-    let admin = pki.ask(router.addr, ask("GET", "/readyz"), false).await.unwrap().0;
-    assert_eq!(admin.status, 200);
+    testkit::eventually("it to be ready, without a certificate", crate::harness::SOON, async || {
+        let admin = pki.ask(router.addr, ask("GET", "/readyz"), false).await.unwrap().0;
+        (admin.status == 200).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -160,9 +168,10 @@ async fn tls_begins_and_ends_with_a_restart() {
     let tls = format!("tls.cert = {:?}\ntls.key = {:?}\n", pki.certificate, pki.key);
     let file = dir.write("services.toml", service("s", &["a:1"]));
     let config = dir.write("keyrouter.toml", "");
-    let router = Router::start_in(dir, file, &["--config", config.to_str().unwrap()]).await;
+    let mut router = Router::start_in(dir, file, &["--config", config.to_str().unwrap()]).await;
     std::fs::write(&config, format!("{tls}tls.client-ca = {:?}\n", pki.authority)).unwrap();
     router.hup_and_loaded().await;
+    router.process.logs("reload failed").await;
     let (status, ok, detail) = router.condition("configuration").await;
     assert!(status == 200 && !ok && detail.contains("restart"), "{detail}");
     assert_eq!(router.nodes("s", "k", 1).await, ["a:1"]);

@@ -246,7 +246,10 @@ async fn settings_are_read_again_whatever_the_services_are_like() {
         std::fs::write(&config, settings).unwrap();
         router.hup_and_loaded().await;
         assert_eq!(router.get("/service").await.status, 401);
-        assert!(!router.condition("configuration").await.1);
+        eventually("the failure to be reported", SOON, async || {
+            (!router.condition("configuration").await.1).then_some(())
+        })
+        .await;
         assert_eq!(router.metric("keyrouter_services_load").await, load);
     }
 }

@@ -91,7 +91,10 @@ async fn hold_empty_works_with_watch() {
     }
     router.write(&service("s", &["b:1"]));
     has(&router, "b:1").await;
-    assert!(router.condition("services-file").await.1);
+    eventually("the file to be in effect", SOON, async || {
+        router.condition("services-file").await.1.then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -38,6 +38,11 @@ async fn the_last_list_stays_during_an_outage() {
     // The long ttl keeps both instances in their order in the list.
     let first = register(&etcd.url(), &["--ttl", "60s"]).start();
     prints(&first, "the id", |lines| lines.first().cloned()).await;
+    // A first read that takes longer than the timeout is answered with 503.
+    eventually("the first read", SOON, async || {
+        (get(api, "/v1/services/web").await.status == 200).then_some(())
+    })
+    .await;
     let list = async || get(api, "/v1/services/web").await.json();
     eventually("the list", SOON, async || (ids(&list().await) == ["a"]).then_some(())).await;
     prints(&watch, "the list", |lines| lines.contains(&"+ a h:1".to_owned()).then_some(())).await;
@@ -134,6 +139,7 @@ async fn a_hung_store_does_not_keep_a_registered_command_running() {
     let script = "trap 'echo term; exit 0' TERM; echo up; while :; do sleep 0.02; done";
     let mut web = register(&etcd.url(), &[]).args(timeout).args(["--", "/bin/sh", "-c", script]).start();
     prints(&web, "the id", |lines| lines.contains(&"a".to_owned()).then_some(())).await;
+    prints(&web, "up", |lines| lines.contains(&"up".to_owned()).then_some(())).await;
     etcd.process().sigstop();
     let begin = Instant::now();
     web.signal(rustix::process::Signal::TERM);

@@ -126,10 +126,13 @@ async fn a_file_that_fails_its_check_stays_and_readyz_says_why() {
         ready.text().contains("only one will do").then_some(())
     })
     .await;
+    eventually("the file to count as behind", SOON, async || {
+        let metrics = get(api, "/metrics").await.text();
+        let behind = metrics.lines().find(|line| line.starts_with("reception_agent_render_behind{"))?;
+        behind.ends_with(" 1").then_some(())
+    })
+    .await;
     holds().await.expect("the good file stays");
-    let metrics = get(api, "/metrics").await.text();
-    let behind = metrics.lines().find(|line| line.starts_with("reception_agent_render_behind{")).unwrap();
-    assert!(behind.ends_with(" 1"), "{behind}");
     assert!(send(api, "DELETE", "/v1/services/web/b", "").await.status < 300);
     eventually("it to be well", SOON, async || {
         get(api, "/readyz").await.text().contains("all files are up to date").then_some(())

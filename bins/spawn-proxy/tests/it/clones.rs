@@ -106,7 +106,9 @@ async fn a_new_node_is_filled_while_clients_write_and_read() {
 async fn a_clone_goes_on_after_a_kill_in_each_of_its_phases() {
     let nodes = RecorderNode::start_many(3);
     let [a, b, new] = &nodes[..] else { unreachable!() };
-    let mut proxy = Flags::new().nodes([a, b]).and(&["--retry-max", "50ms"]).start().await;
+    // If the refused write became a dead letter, the clone would stop waiting for it.
+    let flags = ["--retry-max", "50ms", "--max-attempts", "1000000"];
+    let mut proxy = Flags::new().nodes([a, b]).and(&flags).start().await;
     b.rule(Rule::new(Act::Status(503)).writes().path("/refused"));
     for target in ["/k", "/refused"] {
         assert_eq!(proxy.put(target, "v").await.status, 200);
@@ -215,7 +217,7 @@ async fn the_command_copies_is_begun_anew_after_a_kill_and_its_failure_is_report
     let (begun, go) = (dir.join("begun"), dir.join("go"));
     let command = format!(
         "echo $$ $SPAWN_CLONE_FROM $SPAWN_CLONE_TO $SPAWN_CLONE_SEQUENCE >>{begun}; printf '40%%\\r'; \
-         while [ ! -e {go} ]; do sleep 0.05; done; read code <{go}; echo the disk is full >&2; exit $code",
+         while [ ! -s {go} ]; do sleep 0.05; done; read code <{go}; echo the disk is full >&2; exit $code",
         begun = begun.display(),
         go = go.display()
     );

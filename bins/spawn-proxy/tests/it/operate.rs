@@ -227,6 +227,7 @@ async fn a_full_log_refuses_with_when_full_refuse_or_when_no_node_keeps_up() {
     let flags = ["--max-pending-bytes", "100KiB", "--when-full", "refuse"];
     let proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
     nodes[1].stop();
+    proxy.healthy(nodes[1].addr(), false).await;
     let taken = fill(&proxy).await;
     assert!(taken < 30, "{taken}");
     assert_eq!(queue(&proxy, &nodes[1]).await["state"], "waiting");

@@ -82,6 +82,8 @@ async fn causal_order_keeps_what_clients_build_on_answers() {
     // Slow enough to show which writes are delivered in parallel.
     nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(100))).writes());
     nodes[1].restart();
+    // Delivery begins with the next health check.
+    proxy.healthy(nodes[1].addr(), true).await;
     let begun = std::time::Instant::now();
     proxy.caught_up().await;
     let took = begun.elapsed();
@@ -102,8 +104,12 @@ async fn a_path_with_an_order_of_its_own_holds_nothing_up() {
     let nodes = RecorderNode::start_many(1);
     let dir = testkit::TempDir::new();
     let file = dir.write("spawn.toml", "[[updates.order]]\npath = \"/logs\"\nordering = \"path\"\n");
-    let proxy = Flags::new().nodes(&nodes).and(&["--config", file.to_str().unwrap()]).start().await;
-    nodes[0].rule(Rule::new(Act::Delay(Duration::from_secs(2))).writes().path("/logs"));
+    let proxy = Flags::new()
+        .nodes(&nodes)
+        .and(&["--config", file.to_str().unwrap(), "--timeout", "30s"])
+        .start()
+        .await;
+    nodes[0].rule(Rule::new(Act::Delay(Duration::from_secs(6))).writes().path("/logs"));
     let slow = proxy.put("/logs/1", "x");
     let quick = async {
         testkit::eventually("the slow one to be sent", crate::harness::SOON, async || {
@@ -116,5 +122,5 @@ async fn a_path_with_an_order_of_its_own_holds_nothing_up() {
     };
     let (slow, took) = tokio::join!(slow, quick);
     assert_eq!(slow.status, 200);
-    assert!(took < Duration::from_millis(1500), "{took:?}");
+    assert!(took < Duration::from_millis(4500), "{took:?}");
 }

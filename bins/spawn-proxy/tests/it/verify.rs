@@ -50,7 +50,7 @@ async fn equal_answers_are_counted_and_others_listed_with_both_hashes() {
     nodes[1].rule(Rule::new(Act::Status(404)).path("/odd"));
     nodes[0].rule(Rule::new(body("a")).path("/headers"));
     nodes[1].rule(Rule::new(body("b")).path("/headers"));
-    let proxy =
+    let mut proxy =
         verifying(&nodes, "verify-headers = [\"X-Kind\"]\nverify-except = [\"/odd/but/known\"]").await;
     for target in ["/same", "/odd/but/known"] {
         assert_eq!(proxy.get(target).await.status, 200);
@@ -62,7 +62,9 @@ async fn equal_answers_are_counted_and_others_listed_with_both_hashes() {
         counts(&proxy, "read_divergences", times).await;
     }
     assert_eq!(proxy.get("/headers").await.text(), "same");
-    counts(&proxy, "read_divergences", 3).await;
+    // A read counts as verified only after its divergence is listed.
+    counts(&proxy, "reads_verified", 4).await;
+    assert_eq!(count(&proxy, "read_divergences").await, 3);
     let found = proxy.results("/divergences/reads").await;
     let [odd, headers] = &found[..] else { panic!("{found:?}") };
     assert_eq!((&odd["method"], &odd["path"], &odd["times"]), (&json!("GET"), &json!("/odd?a=b"), &json!(2)));
@@ -71,6 +73,7 @@ async fn equal_answers_are_counted_and_others_listed_with_both_hashes() {
     // The SHA-256 of "status 404\n".
     assert_eq!(second["sha256"], "156e1fdd7cddb83a70512f099b863641efcf35cc9651dd961c772f9df962eb15");
     assert_eq!(headers["answers"][nodes[1].addr().to_string()]["headers"], json!({ "x-kind": "b" }));
+    proxy.process.logs("/headers").await;
     let log = proxy.process.log();
     assert_eq!(log.iter().filter(|line| line.contains("answered this read differently")).count(), 2);
 }
@@ -139,9 +142,11 @@ async fn bodies_are_compared_as_they_come_and_no_client_waits() {
     let nodes = alike(2);
     let large = Bytes::from("x".repeat(3_000_000));
     let parts = vec![Bytes::from_static(b"one"), Bytes::from_static(b"two")];
+    let endless = vec![Bytes::from_static(b"one"); 2000];
     for node in &nodes {
         node.rule(Rule::new(Act::Answer(200, Vec::new(), large.clone())).path("/large"));
         node.rule(Rule::new(Act::Stream(parts.clone(), Duration::from_millis(50))).path("/stream"));
+        node.rule(Rule::new(Act::Stream(endless.clone(), Duration::from_millis(50))).path("/endless"));
         node.rule(Rule::new(Act::Answer(204, Vec::new(), Bytes::new())).path("/none"));
     }
     let sick = &nodes[1];
@@ -161,7 +166,7 @@ async fn bodies_are_compared_as_they_come_and_no_client_waits() {
     counts(&proxy, "reads_unverified", 2).await;
     // A client that disconnects mid-response.
     let mut raw = Raw::connect(proxy.addr).await;
-    raw.send("GET /stream HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    raw.send("GET /endless HTTP/1.1\r\nHost: h\r\n\r\n").await;
     raw.read_until(b"one").await.unwrap();
     drop(raw);
     counts(&proxy, "reads_unverified", 3).await;
@@ -219,6 +224,12 @@ async fn a_path_is_read_from_all_nodes() {
     // The third node has a pending write.
     nodes[2].rule(Rule::new(Act::Status(503)).writes());
     assert_eq!(proxy.put("/kv/a", "1").await.status, 200);
+    for node in &nodes[..2] {
+        eventually("the others to have it", SOON, async || {
+            (proxy.pending(node.addr()).await == 0).then_some(())
+        })
+        .await;
+    }
     let table = verify(&proxy, path).await.json();
     let behind: Vec<_> =
         table["data"]["results"].as_array().unwrap().iter().map(|row| &row["behind"]).collect();

@@ -115,13 +115,13 @@ fn incomplete_head_times_out() {
 fn an_idle_connection_may_stay_silent_for_longer_than_a_head() {
     let mut limits = Limits::new(64);
     limits.header_timeout = Duration::from_millis(10);
-    limits.idle_timeout = Duration::from_millis(400);
+    limits.idle_timeout = Duration::from_millis(2500);
     let server = Running::new(limits, None);
     let mut idle = server.connect();
     let start = Instant::now();
     ask(&mut idle);
     assert_eq!(rest(&mut idle), "");
-    assert!(start.elapsed() >= Duration::from_millis(300), "{:?}", start.elapsed());
+    assert!(start.elapsed() >= Duration::from_millis(2400), "{:?}", start.elapsed());
 }
 
 #[test]

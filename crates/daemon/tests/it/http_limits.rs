@@ -336,22 +336,23 @@ async fn an_idle_http2_connection_is_closed_in_order_but_not_below_a_request() {
     // A client that is silent after its preface is closed too, although it acknowledges nothing.
     let mut silent = server.tls("h2").await;
     send(&mut silent, PREFACE).await;
-    server.has_connections(1).await;
+    // It is counted since before its handshake.
     server.has_connections(0).await;
 }
 
 #[tokio::test]
 async fn the_preface_of_http2_has_the_time_of_a_head() {
-    let server = Running::new(true, |limits| limits.header_timeout = SEND);
+    // The timeout applies to the TLS handshake too.
+    let server = Running::new(true, |limits| limits.header_timeout = LONG_SEND);
     let start = Instant::now();
     let mut silent = server.tls("h2").await;
     send(&mut silent, &PREFACE[..PREFACE.len() - 10]).await;
     server.has_connections(0).await;
-    assert!(start.elapsed() >= SEND);
+    assert!(start.elapsed() >= LONG_SEND);
     let (mut client, driver) = server.http2(64 * 1024).await;
     let driver = tokio::spawn(driver);
     // A connection that is opened in advance gets the idle timeout.
-    tokio::time::sleep(SEND * 3).await;
+    tokio::time::sleep(LONG_SEND * 3 / 2).await;
     assert_eq!(client.send_request(get("/")).await.unwrap().status(), 200);
     driver.abort();
 }

@@ -307,6 +307,7 @@ fn sighups_during_the_start_are_one_reload() {
     pipe.write_all(b"greeting = \"one\"\n").unwrap();
     drop(pipe);
     eventually("the reload", || daemon.get("app", "/").ends_with("two").then_some(()));
+    daemon.logged("\"reloaded\"");
     let metrics = daemon.get("api", "/metrics");
     assert!(metrics.contains("config_reloads_total 1"), "{metrics}");
 }
@@ -397,7 +398,8 @@ fn systemd_is_notified_of_start_reload_and_end() {
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(LIMIT)).unwrap();
     let next = || received(&socket);
-    let watchdog = Path::new("20000");
+    // Notifications are dropped when the socket is full, and it may hold only ten.
+    let watchdog = Path::new("2000000");
     let mut daemon = Daemon::start(&[], &[("NOTIFY_SOCKET", &path), ("WATCHDOG_USEC", watchdog)]);
     assert_eq!(next(), "READY=1");
     assert_eq!(next(), "WATCHDOG=1");
@@ -418,7 +420,7 @@ fn the_end_comes_before_reloads_that_wait_and_the_watchdog_is_fed_meanwhile() {
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(LIMIT)).unwrap();
     let next = || received(&socket);
-    let environment = [("NOTIFY_SOCKET", path.as_path()), ("WATCHDOG_USEC", Path::new("200000"))];
+    let environment = [("NOTIFY_SOCKET", path.as_path()), ("WATCHDOG_USEC", Path::new("600000"))];
     let mut daemon = Daemon::start(&["--reload-pause", "3s"], &environment);
     let reloading = || while !next().starts_with("RELOADING=1") {};
     let signal_often = || {

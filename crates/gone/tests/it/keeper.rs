@@ -12,7 +12,10 @@ use testkit::{FaultLink, RedisServer, TempDir, eventually, scaled};
 
 use crate::support::{LIMIT, REQUEST_TIMEOUT, Raw};
 
-const EXPIRY: Duration = Duration::from_millis(1200);
+/// Long enough that a pause of this machine loses no lease.
+const EXPIRY: Duration = Duration::from_secs(6);
+/// Short enough that a broken link loses the lease.
+const SHORT_EXPIRY: Duration = Duration::from_millis(1200);
 /// Allowance for a hand-over beyond the expiry. The guaranteed 100 ms assume an idle machine.
 const SLACK: Duration = Duration::from_secs(5);
 
@@ -86,7 +89,7 @@ async fn a_holder_that_stops_hands_over_at_once() {
         // The child of b dies and b pauses: a third takes over, then b contends again.
         let mut c = contend(&url);
         until(&c, "c waits", |state| matches!(state, State::Waiting { standing: Some(_), .. })).await;
-        b.give_up(Duration::from_millis(200));
+        b.give_up(Duration::from_secs(3));
         b.child_dead();
         let third = held(&mut c).await;
         assert!(third > second);
@@ -219,7 +222,7 @@ async fn another_expiry_and_unsafe_times_are_refused() {
     assert_eq!(ended, State::Ended(End::OtherExpiry { recorded: EXPIRY }));
     let timing = Timing::of(EXPIRY).grace(EXPIRY);
     let error = Keeper::new(lock.clone(), "it", Options { timing, ..options(false) }).unwrap_err();
-    assert!(error.to_string().contains("grace 1.2s"), "{error}");
+    assert!(error.to_string().contains("grace 6s"), "{error}");
     assert!(Keeper::new(lock.clone(), "", options(false)).is_err());
     assert!(Keeper::new(lock.clone(), "a\nb", options(false)).is_err());
     let view = gone::keeper::look(&*lock, &Id::new("it").unwrap(), false, REQUEST_TIMEOUT).await.unwrap();
@@ -250,7 +253,8 @@ async fn work_runs_one_at_a_time_while_links_break() {
     for _ in 0..3 {
         let link = FaultLink::to(server.addr());
         let lock: Arc<dyn Lock> = dial(&format!("redis://{}", link.addr())).unwrap();
-        let handle = Keeper::new(lock, "it", options(true)).unwrap().start().unwrap();
+        let short = Options { timing: Timing::of(SHORT_EXPIRY), ..options(true) };
+        let handle = Keeper::new(lock, "it", short).unwrap().start().unwrap();
         let (running, leases) = (running.clone(), leases.clone());
         tasks.push(tokio::spawn(handle.run_while_held(move |lease| {
             let (running, leases) = (running.clone(), leases.clone());

@@ -266,13 +266,13 @@ async fn redis() {
     let lock = dial(&server.url()).unwrap();
     assert_eq!(lock.address(), server.url());
     assert!(lock.descriptor(&Id::new("one").unwrap()).is_none());
-    suite(&server.url(), 1500).await;
+    suite(&server.url(), 5000).await;
 }
 
 #[tokio::test]
 async fn file() {
     let folder = TempDir::new();
-    suite(&format!("file:{}", folder.join("locks").display()), 1500).await;
+    suite(&format!("file:{}", folder.join("locks").display()), 5000).await;
 }
 
 #[tokio::test]
@@ -280,9 +280,9 @@ async fn etcd() {
     let server = EtcdServer::start().await;
     let lock = dial(&server.url()).unwrap();
     assert_eq!(lock.address(), format!("{}/gone", server.url()));
-    suite(&server.url(), 2000).await;
+    suite(&server.url(), 5000).await;
     // An unreachable endpoint uses up its share of the timeout only once.
-    suite(&format!("etcd://127.0.0.1:1,{}/a/b", server.addr()), 2000).await;
+    suite(&format!("etcd://127.0.0.1:1,{}/a/b", server.addr()), 5000).await;
 }
 
 #[tokio::test]

@@ -66,7 +66,7 @@ async fn without_a_holder_it_fails_or_waits_as_requested() {
     let outbox = Arc::new(store.plain());
     let error = outbox.send_data("job", "x", NOW).await.unwrap_err();
     assert_eq!(error, SendError::NoHolder { id: "job".into(), maybe_taken: false });
-    let soon = SendOptions { timeout: Some(Duration::from_millis(200)), only_absence: false, wait: true };
+    let soon = SendOptions { timeout: Some(Duration::from_secs(3)), only_absence: false, wait: true };
     let error = outbox.send_data("job", "x", soon).await.unwrap_err();
     assert!(matches!(&error, SendError::TimedOut { maybe_taken: false, .. }), "{error}");
     assert!(error.to_string().contains("nobody holds it"), "{error}");

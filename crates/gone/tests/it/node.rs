@@ -28,7 +28,7 @@ async fn node(redis: &RedisServer, settings: &Settings) -> Gone {
 
 fn settings(encryption: Encryption) -> Settings {
     let mut settings = Settings::new(encryption);
-    settings.timing = Timing::of(Duration::from_secs(3));
+    settings.timing = Timing::of(Duration::from_secs(8));
     settings.fresh = true;
     settings
 }

@@ -8,7 +8,7 @@ use etcd_gateway::{Etcd, EtcdUrl, LeaseId, Limits, Put, Txn};
 use reception::backend::{Backend, Renewal, etcd};
 use reception::{Attributes, Name, Options, Scope, Service};
 use supervise::Boottime;
-use testkit::{EtcdServer, FaultLink, http};
+use testkit::{EtcdServer, FaultLink, eventually, http};
 use tokio::time::timeout;
 
 use crate::term;
@@ -220,7 +220,11 @@ async fn a_watch_does_not_read_again_after_an_event() {
     write(&etcd, "/p/web/x", "nonsense").await;
     let value = r#"{"address":"h","port":19,"attributes":{}}"#;
     write(&etcd, "/p/web/a", value).await;
-    assert!(timeout(Duration::from_millis(200), watch.next()).await.is_err());
+    eventually("the unreadable key to arrive", LIMIT, async || {
+        assert!(timeout(Duration::from_millis(200), watch.next()).await.is_err());
+        (backend.unreadable() > 0).then_some(())
+    })
+    .await;
     assert!((ranges().await - before).abs() < 10.0, "each change was read");
     assert_eq!(backend.unreadable(), 1);
     drop(watch);

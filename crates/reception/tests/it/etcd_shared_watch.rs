@@ -58,15 +58,17 @@ async fn lists_share_one_stream_and_its_freshness() {
     read_until(&lists[3], "what left", &["b"]).await;
     assert_eq!(names.latest().unwrap().value.names.len(), 2);
     // One for all lists, and one for the alarms of the writer's records.
-    assert_eq!(watches(&server).await, Some(2.0));
+    eventually("two streams", LIMIT, async || (watches(&server).await? - 2.0).abs().lt(&0.1).then_some(()))
+        .await;
 
     link.blackhole();
     let silent = tokio::time::Instant::now();
     let age = eventually("the silence to be found out", LIMIT, async || {
-        lists[3].latest().ok().filter(|view| view.is_stale()).map(|view| view.age())
+        let silence = silent.elapsed();
+        lists[3].latest().ok().filter(|view| view.is_stale()).map(|view| (view.age(), silence))
     });
-    let age = age.await;
-    assert!(age + Duration::from_millis(300) >= silent.elapsed(), "{age:?} of {:?}", silent.elapsed());
+    let (age, silence) = age.await;
+    assert!(age + Duration::from_millis(300) >= silence, "{age:?} of {silence:?}");
     second.leave().await;
     link.heal();
     read_until(&lists[3], "what left meanwhile", &[]).await;

@@ -127,10 +127,11 @@ async fn a_list_is_as_old_as_the_last_response_of_the_server() {
     link.blackhole();
     let silent = tokio::time::Instant::now();
     let age = eventually("the silence to be found out", LIMIT, async || {
-        list.latest().ok().filter(|view| view.is_stale()).map(|view| view.age())
+        let silence = silent.elapsed();
+        list.latest().ok().filter(|view| view.is_stale()).map(|view| (view.age(), silence))
     });
-    let age = age.await;
-    assert!(age + Duration::from_millis(300) >= silent.elapsed(), "{age:?} of {:?}", silent.elapsed());
+    let (age, silence) = age.await;
+    assert!(age + Duration::from_millis(300) >= silence, "{age:?} of {silence:?}");
     link.heal();
     eventually("the list to hold again", LIMIT, async || {
         list.latest().ok().filter(|view| !view.is_stale()).map(drop)
@@ -306,6 +307,15 @@ async fn an_instance_whose_session_was_given_up_is_never_missed() {
     assert_eq!(raw(&server).await.list_children("/web").await.unwrap().len(), 1);
 }
 
+/// Drops `request` after 40 ms. Unlike with `timeout`, the deadline wins if both are ready.
+async fn is_given_up(request: impl Future) -> bool {
+    tokio::select! {
+        biased;
+        () = tokio::time::sleep(Duration::from_millis(40)) => true,
+        _ = request => false,
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_entry_without_an_answer_is_found_again_and_not_doubled() {
     let server = ZooKeeperServer::with_tick(Duration::from_secs(2)).await;
@@ -317,8 +327,7 @@ async fn an_entry_without_an_answer_is_found_again_and_not_doubled() {
         let mut presence = ours.register(&service(&format!("r{round}")));
         // The request is sent, but the caller does not wait for the response.
         link.delay(Duration::from_millis(60));
-        let given_up = tokio::time::timeout(Duration::from_millis(40), presence.enter()).await;
-        assert!(given_up.is_err());
+        assert!(is_given_up(presence.enter()).await);
         link.heal();
         if round % 2 == 0 {
             link.reset();
@@ -332,7 +341,7 @@ async fn an_entry_without_an_answer_is_found_again_and_not_doubled() {
     // If a registration is cancelled and never retried, leaving removes its node.
     let mut presence = ours.register(&service("x"));
     link.delay(Duration::from_millis(60));
-    assert!(tokio::time::timeout(Duration::from_millis(40), presence.enter()).await.is_err());
+    assert!(is_given_up(presence.enter()).await);
     presence.leave().await.unwrap();
     assert!(raw.list_children("/web").await.unwrap().is_empty());
 }

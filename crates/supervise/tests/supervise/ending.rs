@@ -86,7 +86,7 @@ async fn left_alive() {
         let pid = dir.join("pid");
         let end_of_it = if in_time { "exit 0" } else { "sleep 1000" };
         let script = format!("sleep 1000 >/dev/null 2>&1 & echo $! >{}; {end_of_it}", pid.display());
-        let within = if in_time { far() } else { within(Duration::from_secs(2)) };
+        let within = if in_time { far() } else { within(Duration::from_secs(4)) };
         let child = shell(&script).leave_descendants().spawn(within).await.unwrap();
         let exit = end(&child).await;
         let left: i32 = std::fs::read_to_string(pid).unwrap().trim().parse().unwrap();

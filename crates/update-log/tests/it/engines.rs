@@ -144,6 +144,7 @@ async fn nodes_finish_out_of_order_and_queues_say_so(place: Place) {
     let (_, tracker) = append(&*log, update("/1", b"1")).await;
     append(&*log, update("/2", b"2")).await;
     append(&*log, update("/3", b"3")).await;
+    queue_of(&*log, 1, 3).await;
     let pending = open_at(&*log, &node(1)).await;
     for one in [&pending[2], &pending[0]] {
         begin(&*log, &node(1), &one.update).await;
@@ -335,6 +336,8 @@ async fn states_are_listed(place: Place) {
     for number in 1..=5 {
         append(&*log, update(&format!("/{number}"), b"x")).await;
     }
+    // Counts lag, and two were pending between the appends as well.
+    queue_of(&*log, 2, 5).await;
     for one in open_at(&*log, &node(2)).await.iter().take(3) {
         begin(&*log, &node(2), &one.update).await;
         log.record_outcome(&node(2), &one.update, delivered(1));
@@ -395,6 +398,7 @@ async fn unneeded_writes_are_removed(place: Place) {
     for number in 0..1500u32 {
         append(&*log, update(&format!("/{number}"), &[0; 64])).await;
     }
+    queue_of(&*log, 1, 1500).await;
     let full = log.usage().disk_bytes;
     let mut from = Sequence::FIRST;
     while from < Sequence(1500) {

@@ -286,7 +286,12 @@ async fn all_keys_are_in_one_slot_of_a_cluster() {
     log.record_outcome(&node(1), &pending[0].update, delivered(1));
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 500, error: "x".into() };
     log.record_outcome(&node(1), &pending[1].update, dead);
-    eventually("all to be recorded", LIMIT, async || (log.queue(&node(1))?.pending == 0).then_some(())).await;
+    eventually("all to be recorded", LIMIT, async || {
+        // None was pending before the appends either.
+        log.refresh().await;
+        (log.queue(&node(1))?.pending == 0).then_some(())
+    })
+    .await;
     assert_eq!(log.dead_letters(None).await.unwrap().len(), 1);
     let keys: Vec<String> =
         redis::cmd("KEYS").arg("*").query_async(&mut connection).await.unwrap_or_default();

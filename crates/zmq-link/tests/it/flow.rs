@@ -202,7 +202,9 @@ async fn waiting_senders_are_served_in_order_and_a_cancelled_one_sends_nothing()
         assert!(poll_fn(|context| Poll::Ready(wait.as_mut().poll(context).is_pending())).await);
         waits.push(tokio::spawn(wait));
     }
-    waits.remove(1).abort();
+    let cancelled = waits.remove(1);
+    cancelled.abort();
+    assert!(cancelled.await.unwrap_err().is_cancelled());
     let mut options = plain_router();
     options.endpoint = endpoint;
     let mut router = link.router(options).await.unwrap();

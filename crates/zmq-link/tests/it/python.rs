@@ -162,6 +162,11 @@ async fn no_peer_sends_or_receives_under_another_name() {
     }
     // Once n2 is gone, n3 may get that routing id; its name stays n3.
     drop(honest);
+    // With CURVE, a routing ID is free only after libzmq has forgotten its peer.
+    testkit::eventually("n2 to be unknown", LIMIT, async || {
+        router.sender().deliver(&first.from.id, text("x")).await.is_err().then_some(())
+    })
+    .await;
     let other = Python::start(python, router.endpoint(), &forgery);
     within("n3", async {
         loop {

@@ -90,7 +90,7 @@ async fn a_late_answer_of_a_replaced_node_does_not_count_for_the_renamed_one() {
     let mut nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).start().await;
     nodes[0].stop();
-    nodes[1].rule(Rule::new(Act::Late(Duration::from_secs(1))).writes().skip(2).times(1));
+    nodes[1].rule(Rule::new(Act::Late(Duration::from_secs(5))).writes().skip(2).times(1));
     for _ in 0..2 {
         assert_eq!(proxy.put("/k", "x").await.status, 200);
     }

@@ -37,11 +37,13 @@ async fn a_queue_says_what_it_does_and_what_waits() {
         .collect();
     let row = |state: &str, pending: u64, cursor: u64| (json!(state), json!(pending), json!(cursor));
     assert_eq!(states, [row("flowing", 0, 1), row("waiting", 1, 0), row("maintenance", 1, 0)]);
-    let waiting = eventually("the reason to be shown", SOON, async || {
-        Some(queue(&proxy, &nodes[1]).await).filter(|queue| !queue["last_error"].is_null())
+    // A health check that the stop cut short reports another error first.
+    let waiting = eventually("the refused connection to be shown", SOON, async || {
+        let waiting = queue(&proxy, &nodes[1]).await;
+        let refused = waiting["last_error"].as_str().is_some_and(|error| error.contains("refused"));
+        refused.then_some(waiting)
     })
     .await;
-    assert!(waiting["last_error"].as_str().is_some_and(|error| error.contains("refused")), "{waiting}");
     assert!(
         waiting["bytes"].as_u64() >= Some(4) && waiting["oldest_seconds"].as_f64() > Some(0.0),
         "{waiting}"

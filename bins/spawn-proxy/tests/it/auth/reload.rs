@@ -74,13 +74,12 @@ async fn another_token_counts_from_the_reload_on() {
     let proxy = flags.start_in(dir).await;
     let mut events = Raw::connect(proxy.api).await;
     events.send(format!("GET /events HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer {OLD}\r\n\r\n")).await;
+    let mut stream = events.read_until(b"\r\n\r\n").await.unwrap();
     std::fs::write(&file, NEW).unwrap();
     assert_eq!(get_with(&proxy, "/nodes", OLD).await.status, 200, "until then");
     reload(&proxy).await;
     assert_unauthorized(&get_with(&proxy, "/nodes", OLD).await, "the old token");
     assert_eq!(get_with(&proxy, "/nodes", NEW).await.status, 200);
-    assert!(
-        String::from_utf8_lossy(&events.read_to_end().await).starts_with("HTTP/1.1 200"),
-        "and it has ended"
-    );
+    stream.extend(events.read_to_end().await);
+    assert!(String::from_utf8_lossy(&stream).starts_with("HTTP/1.1 200"), "and it has ended");
 }

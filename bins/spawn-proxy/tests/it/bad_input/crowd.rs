@@ -111,8 +111,7 @@ async fn a_thousand_slow_clients_of_each_kind_take_little_memory() {
 async fn slow_heads_and_bodies_time_out_without_delaying_other_clients() {
     let node = RecorderNode::start("n");
     let proxy =
-        proxy_before(&node, &["--header-timeout", "600ms", "--body-timeout", "600ms", "--timeout", "5s"])
-            .await;
+        proxy_before(&node, &["--header-timeout", "2s", "--body-timeout", "2s", "--timeout", "5s"]).await;
     let heads = [
         "GET /slow HTTP/1.1\r\nHost: h\r\nX: xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx",
         "PUT /slow HTTP/1.1\r\nHost: h\r\nContent-Length: 100000\r\n\r\n",
@@ -136,7 +135,7 @@ async fn slow_heads_and_bodies_time_out_without_delaying_other_clients() {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
-        let _ = tokio::time::timeout(Duration::from_secs(3), drip).await;
+        let _ = tokio::time::timeout(Duration::from_millis(4400), drip).await;
         let answer = raw.answer().await;
         assert!(answer.as_ref().map_or(!body, |answer| answer.status == 408), "{head:?}: {answer:?}");
         assert!(

@@ -55,6 +55,14 @@ async fn config_condition(proxy: &Proxy) -> (u16, Value) {
     (answer.status, own.unwrap_or_default())
 }
 
+/// Waits until the `config` condition is `ok` or not.
+async fn config_becomes(proxy: &Proxy, ok: bool) -> (u16, Value) {
+    eventually(format!("the configuration to be ok: {ok}"), SOON, async || {
+        Some(config_condition(proxy).await).filter(|(_, condition)| condition["ok"] == ok)
+    })
+    .await
+}
+
 #[tokio::test]
 async fn reload_applies_changes_without_cutting_connections() {
     let nodes = RecorderNode::start_many(2);
@@ -134,7 +142,7 @@ async fn a_bad_file_changes_nothing_and_the_next_good_one_applies() {
     let mut proxy = start(&[&nodes[0]], "timeout = \"20s\"").await;
     let bad = file(&[&nodes[0], &nodes[1]], "timeuot = \"1s\"");
     reload(&proxy, bad.clone()).await;
-    let (status, condition) = config_condition(&proxy).await;
+    let (status, condition) = config_becomes(&proxy, false).await;
     assert_eq!((status, &condition["ok"]), (200, &Value::Bool(false)), "{condition}");
     assert!(
         condition["detail"].as_str().unwrap().contains("spawn.toml:4: unknown key 'timeuot'"),
@@ -158,7 +166,7 @@ async fn a_bad_file_changes_nothing_and_the_next_good_one_applies() {
     assert_eq!((proxy.get("/x").await.status, proxy.put("/x", "").await.status), (200, 200));
 
     reload(&proxy, file(&[&nodes[0], &nodes[1]], "")).await;
-    let (status, condition) = config_condition(&proxy).await;
+    let (status, condition) = config_becomes(&proxy, true).await;
     assert_eq!((status, &condition["ok"]), (200, &Value::Bool(true)), "{condition}");
     assert_eq!((metric(&proxy, "config_last_reload_ok").await, proxy.results("/nodes").await.len()), (1, 2));
 }

@@ -1,7 +1,5 @@
 //! Managing nodes in the panel.
 
-use std::time::Duration;
-
 use serde_json::json;
 use testkit::http::get;
 use testkit::{Act, RecorderNode, Rule, TempDir, eventually};
@@ -68,8 +66,8 @@ async fn a_node_is_drained_given_a_priority_and_synced() {
     assert_eq!(proxy.results(&path).await[0]["priority"], 7);
 
     nodes[1].forget();
-    // Without the delay, the write would be delivered before the panel gets its response.
-    nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(500))).writes());
+    // Unanswered, the write is still pending when the panel gets its response.
+    nodes[1].rule(Rule::new(Act::Hang).writes());
     panel.browser.click("#node [data-ref=sync-form] button").await;
     panel.browser.sees("#node .said", "1 write will be sent").await;
     eventually("the write to come again", SOON, async || (nodes[1].applied() == 1).then_some(())).await;

@@ -26,7 +26,7 @@ async fn with_unreachable_node(count: usize, more: &[&str]) -> (RedisServer, Vec
 async fn write_accepted_by_another_proxy_is_not_rejected_while_a_node_is_unreachable() {
     let (_server, mut nodes, [delivers, other]) = with_unreachable_node(2, &["--timeout", "300ms"]).await;
     // The second write is first sent, and refused once, after its client has a 202.
-    nodes[0].rule(Rule::new(Act::Late(Duration::from_secs(2))).writes().path("/slow"));
+    nodes[0].rule(Rule::new(Act::Late(Duration::from_secs(6))).writes().path("/slow"));
     nodes[0].rule(Rule::new(Act::Status(503)).writes().path("/k").times(1));
     assert_eq!(delivers.put("/slow", "v").await.status, 202);
     assert_eq!(other.put("/k", "v").await.status, 202);

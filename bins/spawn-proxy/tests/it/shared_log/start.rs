@@ -129,6 +129,10 @@ async fn behind_a_sentinel_the_log_and_the_leases_go_on_at_the_replica() {
         assert!(sequences.is_sorted(), "{sequences:?}");
         sequences.dedup();
         assert!(sequences.len() >= 5 && sequences[..3] == [1, 2, 3], "{sequences:?}");
-        assert!(delivers(&first, node.addr()).await != delivers(&second, node.addr()).await);
+        // The failover may end a lease, which is then acquired again.
+        eventually("exactly one proxy to deliver", SOON, async || {
+            (delivers(&first, node.addr()).await != delivers(&second, node.addr()).await).then_some(())
+        })
+        .await;
     }
 }

@@ -153,6 +153,11 @@ async fn a_certificate_opens_the_api_on_any_address_to_changes() {
     let without = pki.ask(proxy.api, change(), false).await.unwrap().0;
     assert_eq!(without.status, 403);
     assert!(without.text().contains("certificate"), "{}", without.text());
+    // The proxy starts listening shortly before it is ready.
+    eventually("it to be ready", SOON, async || {
+        (pki.ask(proxy.api, ask("GET", "/readyz"), false).await.unwrap().0.status != 503).then_some(())
+    })
+    .await;
     for target in ["/nodes", "/readyz"] {
         assert_eq!(pki.ask(proxy.api, ask("GET", target), false).await.unwrap().0.status, 200, "{target}");
     }

@@ -83,7 +83,11 @@ async fn bad_files_are_reported_and_leave_the_old_ones_in_force() {
     assert_eq!(pki.open(proxy.addr, false, None).await.unwrap().shown, shown);
     assert_eq!(own.open(proxy.api, false, None).await.unwrap().shown, of_api);
     assert_eq!(kept.ask(ask("GET", "/x")).await.unwrap().status, 200);
-    let (ready, _) = own.ask(proxy.api, ask("GET", "/readyz"), false).await.unwrap();
+    let ready = eventually("the readiness to tell", SOON, async || {
+        let (ready, _) = own.ask(proxy.api, ask("GET", "/readyz"), false).await.unwrap();
+        Some(ready).filter(|ready| ready.text().contains("reload failed"))
+    })
+    .await;
     assert!(ready.status == 200 && ready.text().contains("key.pem"), "{}", ready.text());
     let line = proxy.process.logs("reload failed").await;
     assert!(line.contains("key.pem"), "{line}");
