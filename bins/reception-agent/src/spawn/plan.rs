@@ -38,9 +38,6 @@ pub struct ListedNode {
     pub maintenance: bool,
 }
 
-/// Active and not in maintenance.
-const UP: ListedNode = ListedNode { active: true, maintenance: false };
-
 /// Status of one of our nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeStatus {
@@ -93,12 +90,9 @@ impl OwnedNode {
 pub enum Action {
     /// Forget a node that the proxy no longer lists.
     Forget,
-    /// The agent was interrupted while it added or activated a node, and the proxy lists that node as active:
-    /// record the change as done.
-    Adopt,
     /// Add it as an active node.
     Add,
-    /// Its instance is back: end its maintenance.
+    /// Its instance is back, or its last change was interrupted: make it active and end its maintenance.
     Activate,
     /// Update its priority.
     Prioritize,
@@ -119,7 +113,6 @@ impl Action {
     pub const fn word(self) -> &'static str {
         match self {
             Self::Forget => "forget",
-            Self::Adopt => "adopt",
             Self::Add => "add",
             Self::Activate => "activate",
             Self::Prioritize => "prioritize",
@@ -160,7 +153,8 @@ pub fn plan(
             }
             (_, None) => Some(Action::Add),
             (Some(own), Some(listed)) => match own.status {
-                NodeStatus::Changing if *listed == UP => Some(Action::Adopt),
+                // Even if the node is listed as up: an abandoned request may be about to put it into
+                // maintenance, and the proxy applies ours after that one.
                 NodeStatus::Changing | NodeStatus::Left { .. } => Some(Action::Activate),
                 NodeStatus::Here => {
                     (priority.is_some() && *priority != own.priority).then_some(Action::Prioritize)

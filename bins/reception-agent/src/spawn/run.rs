@@ -259,7 +259,6 @@ impl ProxyTask {
         let change = |fixed: Value| with_priority(fixed, priority);
         match action {
             Action::Forget => drop(self.owned.remove(node)),
-            Action::Adopt => self.set_status(node, NodeStatus::Here),
             Action::Add => {
                 let new =
                     self.api.put(node, &change(json!({ "active": true, "maintenance": false }))).await?;
@@ -320,7 +319,7 @@ impl ProxyTask {
 
     fn done(&mut self, node: &NodeId, action: Action) {
         self.unsaved = true;
-        if !matches!(action, Action::Forget | Action::Adopt) {
+        if action != Action::Forget {
             self.metrics.changed(action);
         }
         tracing::info!(service = self.spec.service, api = self.spec.api, %node, change = action.word(), "changed");

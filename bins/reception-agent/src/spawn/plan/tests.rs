@@ -5,6 +5,7 @@ use testkit::Rng;
 use super::*;
 
 const MAINTENANCE: OnLeave = OnLeave::Maintenance;
+const UP: ListedNode = ListedNode { active: true, maintenance: false };
 const RESTING: ListedNode = ListedNode { active: true, maintenance: true };
 
 fn at(seconds: u64) -> Duration {
@@ -79,7 +80,7 @@ fn node_listed_after_a_crash_during_its_add_is_owned() {
     let own = owned(&[1, 2, 3, 4].map(|port| (port, NodeStatus::Changing)));
     let there = listed(&[(1, UP), (3, UP), (4, RESTING)]);
     let plan = plan(&desired(&[1, 2, 4]), &own, &there, MAINTENANCE, at(5));
-    let want = [(1, Action::Adopt), (2, Action::Add), (4, Action::Activate), (3, Action::Rest)];
+    let want = [(1, Action::Activate), (2, Action::Add), (4, Action::Activate), (3, Action::Rest)];
     assert_eq!(plan.actions, want.map(|(port, action)| (id(port), action)));
 }
 
@@ -108,7 +109,8 @@ fn a_priority_that_changes_is_given_and_one_that_goes_stays() {
     assert_eq!((ask(Some(1)), ask(None)), (vec![], vec![]));
 }
 
-/// A proxy with owned and foreign nodes, and an agent that may crash between any two steps.
+/// A proxy with owned and foreign nodes, and an agent that may crash between any two steps. The proxy
+/// may finish the last request before a crash only after the restarted agent has listed the nodes.
 #[test]
 fn proxy_converges_and_foreign_nodes_stay() {
     let seed = testkit::seed();
@@ -120,21 +122,25 @@ fn proxy_converges_and_foreign_nodes_stay() {
         let mut proxy: BTreeMap<NodeId, ListedNode> = theirs.iter().map(|port| (id(*port), UP)).collect();
         let (mut memory, mut disk) = (BTreeMap::new(), BTreeMap::new());
         let (mut here, mut now) = (DesiredNodes::new(), at(0));
+        let mut stale_list = None;
         for step in 0..40 {
             now += at(rng.within(0..5));
             if step < 30 {
                 here = (1..9).filter(|_| rng.percent(50)).map(|port| (id(port), None)).collect();
             }
-            let actions = plan(&here, &memory, &proxy, on_leave, now).actions;
+            let listed = stale_list.take().unwrap_or_else(|| proxy.clone());
+            let actions = plan(&here, &memory, &listed, on_leave, now).actions;
             for (node, _) in actions.iter().filter(|(_, action)| action.is_saved_first()) {
-                memory.insert(node.clone(), OwnedNode::new(NodeStatus::Changing, None));
+                memory.insert(node.clone(), OwnedNode::changing(None, now));
             }
             disk.clone_from(&memory);
             for (node, action) in actions {
+                let before = proxy.clone();
                 apply(&mut proxy, &mut memory, &node, action, now, rng.percent(30) && step < 30);
                 if step < 30 && rng.percent(20) {
                     // Simulate a crash: unsaved state is lost.
                     memory.clone_from(&disk);
+                    stale_list = rng.percent(50).then_some(before);
                     break;
                 }
             }
@@ -155,7 +161,8 @@ fn proxy_converges_and_foreign_nodes_stay() {
         }
         now += at(100);
         let rest = plan(&here, &memory, &proxy, on_leave, now).actions;
-        assert!(rest.iter().all(|(_, action)| delete && *action == Action::Remove), "{rest:?}");
+        let is_cleanup = |action| action == Action::Forget || (delete && action == Action::Remove);
+        assert!(rest.iter().all(|(_, action)| is_cleanup(*action)), "{rest:?}");
     }
 }
 
@@ -175,7 +182,6 @@ fn apply(
             proxy.insert(node.clone(), UP);
             stands(NodeStatus::Here);
         }
-        Action::Adopt => stands(NodeStatus::Here),
         Action::Prioritize => {}
         Action::Rest => {
             proxy.insert(node.clone(), RESTING);
