@@ -156,7 +156,7 @@ fn a_shell_takes_its_variables() {
 }
 
 const NGINX: &str = "\
-daemon off; pid nginx.pid; error_log stderr; events {}
+daemon off; master_process off; pid nginx.pid; error_log stderr; events {}
 http {
     access_log off; client_body_temp_path b; proxy_temp_path p; fastcgi_temp_path f; uwsgi_temp_path u; scgi_temp_path s;
     server {
