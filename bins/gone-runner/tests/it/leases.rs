@@ -9,10 +9,10 @@ use testkit::{Beats, ConsulServer, EtcdServer, Process, RedisServer, TempDir, ev
 use crate::harness::{SHARED, SOON, Setup, call, holds, prints, status};
 
 /// Long enough, with frequent renewals, that a pause of this machine loses no lease.
-const EXPIRY: Duration = Duration::from_secs(3);
+const EXPIRY: Duration = Duration::from_secs(4);
 
 fn beating(lock: &str, beats: &Beats) -> Setup {
-    Setup::over(lock).flags(&["--fresh", "--expiry", "3s", "--extend-every", "500ms"]).beating(beats)
+    Setup::over(lock).flags(&["--fresh", "--expiry", "4s", "--extend-every", "500ms"]).beating(beats)
 }
 
 fn since(earlier: u64, later: u64) -> Duration {
@@ -244,5 +244,6 @@ async fn a_killed_holder_is_followed_by_another_over_consul() {
 #[tokio::test]
 async fn a_killed_holder_is_followed_by_another_over_etcd() {
     let etcd = EtcdServer::start().await;
-    fails_over(&etcd.url(), "2s", Duration::from_secs(5)).await;
+    // Long enough that a stall of 2 s in etcd does not cost the successor its lease.
+    fails_over(&etcd.url(), "6s", Duration::from_secs(5)).await;
 }
