@@ -103,7 +103,7 @@ async fn a_success_before_the_lease_is_acquired_counts_too() {
 async fn a_signal_after_the_command_has_ended_does_not_let_it_run_again() {
     let dir = TempDir::new();
     let lock = folder_lock(&dir);
-    let flags = ["--timeout", "2s", "--at-least", "5s"];
+    let flags = ["--timeout", "4s", "--at-least", "7s"];
     let verbose = [&flags[..], &["--log-level", "info"]].concat();
     let mut first = testkit::Program::new(env!("CARGO_BIN_EXE_gone-runner"))
         .args(crontab(&lock, &verbose, "echo first"))
@@ -133,7 +133,8 @@ async fn a_host_that_died_with_the_job_does_not_stop_it_for_good() {
     let (_dir, file) = record();
     let script = format!("echo >> {}; exec sleep 100", file.display());
     let lock = redis.url();
-    let flags = ["--expiry", "3s", "--at-least", "0s"];
+    // Frequent renewals, so that a stall of 2 s loses no lease.
+    let flags = ["--expiry", "4s", "--extend-every", "500ms", "--at-least", "0s"];
     let mut first = testkit::Program::new(env!("CARGO_BIN_EXE_gone-runner"))
         .args(crontab(&lock, &flags, &script))
         .start();
