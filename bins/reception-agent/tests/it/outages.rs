@@ -172,7 +172,8 @@ async fn what_begins_without_its_store_waits_for_it_and_does_not_fill_the_log() 
 async fn a_caller_learns_that_its_instance_is_not_in_the_store_yet() {
     let mut etcd = EtcdServer::start().await;
     etcd.process().kill9();
-    let (_agent, api) = serve(&etcd.url(), FLAGS).await;
+    // The record must outlast a stall between the heartbeat and the final list.
+    let (_agent, api) = serve(&etcd.url(), &["--ttl", "10s", "--timeout", "500ms"]).await;
     let body = r#"{"address":"h","port":1,"ttl":"60s"}"#;
     let put = send(api, "PUT", "/v1/services/web/a", body).await;
     assert_eq!((put.status, &put.json()["registered"]), (202, &json!(false)), "{}", put.text());
