@@ -282,7 +282,8 @@ async fn of_several_endpoints_a_dead_one_costs_no_record() {
 #[tokio::test]
 async fn a_leader_that_is_cut_off_has_ended_before_the_next_begins_and_comes_back_behind_it() {
     let server = EtcdServer::start().await;
-    let options = Options { timeout: Duration::from_secs(1), ..ttl(3) };
+    // Both outlast a stall of 2 s.
+    let options = Options { timeout: Duration::from_secs(3), ..ttl(4) };
     term::cut_off_and_healed(server.addr(), "etcd", options, LIMIT).await;
 }
 
