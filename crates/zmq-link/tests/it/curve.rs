@@ -86,6 +86,9 @@ async fn unknown_key_is_refused_and_reported_on_both_sides() {
     let (options, _) = curve_router(&server, &[]);
     let router = link.router(options).await.unwrap();
     let mut there = router.events();
+    let begun = std::time::Instant::now();
+    // The throttle lets another line through after five seconds at the earliest.
+    let throttled = |lines: usize| (1..=1 + begun.elapsed().as_secs() / 5).contains(&(lines as u64));
     let dealer = link.dealer(curve_dealer(router.endpoint(), &client, &server)).await.unwrap();
     let mut here = dealer.events();
     dealer.sender().send(text("hello")).await.unwrap();
@@ -104,12 +107,12 @@ async fn unknown_key_is_refused_and_reported_on_both_sides() {
     eventually("their counts", LIMIT, async || (dealer.counters().handshake_failed_auth >= 5).then_some(()))
         .await;
     let there = log.lines("the peer's key is not authorized");
-    assert_eq!(there.len(), 1, "{there:?}");
+    assert!(throttled(there.len()), "{there:?}");
     for part in ["127.0.0.1", &server.public().id().to_string(), &client.public().id().to_string()] {
         assert!(there[0].contains(part), "{there:?} without {part}");
     }
     let here = log.lines("the peer rejected our key");
-    assert_eq!(here.len(), 1, "{here:?}");
+    assert!(throttled(here.len()), "{here:?}");
     for part in [router.endpoint(), &client.public().id().to_string()] {
         assert!(here[0].contains(part), "{here:?} without {part}");
     }
