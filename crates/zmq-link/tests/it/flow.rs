@@ -126,24 +126,31 @@ async fn stopped_reader_causes_back_pressure_without_loss() {
             counted.store(n + 1, SeqCst);
         }
     });
-    let (stuck, grown) = eventually("the sender to wait", LIMIT, async || {
+    let (stuck, grown, full) = eventually("the sender to wait", LIMIT, async || {
         let (before, resident) = (sent.load(SeqCst), resident_bytes());
         tokio::time::sleep(Duration::from_millis(300)).await;
         // Also require a pause at the router: a sender starved of CPU would otherwise look blocked.
         let waits = sent.load(SeqCst) == before && router.counters().inbound_paused > 0;
-        waits.then(|| (before, resident_bytes().saturating_sub(resident)))
+        let grown = waits.then(|| resident_bytes().saturating_sub(resident))?;
+        // If this probe is accepted, the sender was only slow. The reader skips it.
+        let full = dealer.sender().try_send(numbered(total, 8)).err()?;
+        Some((before, grown, full))
     })
     .await;
     // Our queues, libzmq's on both ends, and the kernel's TCP buffers.
     assert!(stuck < 10_000, "{stuck} messages of 4 KiB were taken while nobody read");
     assert!(grown < 8 << 20, "memory grows while nobody reads");
-    let full = dealer.sender().try_send(numbered(0, 8)).unwrap_err();
-    assert_eq!((full.error, number(&full.message)), (SendError::Full, 0));
+    assert_eq!((full.error, number(&full.message)), (SendError::Full, total));
     assert_eq!(dealer.counters().refused_full, 1);
     assert!(dealer.counters().held_back > 0);
 
-    for n in 0..total {
-        assert_eq!(number(&next(&mut router).await.message), n);
+    let mut expected = 0;
+    while expected < total {
+        let n = number(&next(&mut router).await.message);
+        if n != total {
+            assert_eq!(n, expected);
+            expected += 1;
+        }
     }
     sending.await.unwrap();
 }
