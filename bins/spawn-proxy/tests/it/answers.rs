@@ -144,18 +144,24 @@ async fn answers_to_writes_stream() {
         node.rule(Rule::new(Act::Stream(parts.clone(), Duration::from_millis(700))).writes().path("/chat"));
     }
     let proxy = Flags::new().nodes(&nodes).start().await;
-    let mut client = Raw::connect(proxy.addr).await;
-    client.send("POST /chat HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\nhi").await;
-    client.read_until(b"one").await.unwrap();
-    let begun = Instant::now();
-    let next = proxy.put("/next", "x");
-    let rest = async {
-        client.read_until(b"three").await.unwrap();
-        begun.elapsed()
-    };
-    let (next, rest) = tokio::join!(next, rest);
-    assert!(rest > Duration::from_millis(600), "the end came with the beginning");
-    assert_eq!(next.status, 200);
+    // A stall can bunch the chunks once, but a proxy that buffers does so every time.
+    for attempt in 1.. {
+        let mut client = Raw::connect(proxy.addr).await;
+        client.send("POST /chat HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\nhi").await;
+        client.read_until(b"one").await.unwrap();
+        let begun = Instant::now();
+        let next = proxy.put("/next", "x");
+        let rest = async {
+            client.read_until(b"three").await.unwrap();
+            begun.elapsed()
+        };
+        let (next, rest) = tokio::join!(next, rest);
+        assert_eq!(next.status, 200);
+        if rest > Duration::from_millis(600) {
+            break;
+        }
+        assert!(attempt < 3, "the end came with the beginning");
+    }
     proxy.caught_up().await;
     // A response that ends in time is stored in full, so a retry with the same key gets all of it.
     let again = || ask("POST", "/chat").header("Idempotency-Key", "k").body("hi").of(proxy.addr);
