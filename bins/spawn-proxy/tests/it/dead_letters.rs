@@ -203,7 +203,7 @@ async fn all_are_tried_again_although_the_client_leaves() {
     for node in sick {
         dies(&proxy, node, &[1]).await;
         node.heal();
-        node.rule(Rule::new(Act::Late(Duration::from_secs(3))).writes());
+        node.rule(Rule::new(Act::Late(Duration::from_secs(5))).writes());
     }
     // Retries have to wait for this slow delivery.
     assert_eq!(proxy.put("/b", "2").await.status, 200);
@@ -211,7 +211,9 @@ async fn all_are_tried_again_although_the_client_leaves() {
         takes(node, &[2]).await;
     }
     let request = ask("POST", "/dead-letters/retry").try_of(proxy.api);
-    assert!(tokio::time::timeout(Duration::from_millis(100), request).await.is_err(), "it was too quick");
+    // Long enough for a stalled proxy to start on the request before the client leaves.
+    let patience = Duration::from_millis(2200);
+    assert!(tokio::time::timeout(patience, request).await.is_err(), "it was too quick");
     for node in sick {
         takes(node, &[2, 1]).await;
     }
