@@ -215,6 +215,8 @@ async fn node_removed_from_the_file_keeps_its_backlog_in_maintenance() {
 /// Starts two nodes, queues six writes for the slow second one, and reloads without it.
 async fn with_one_that_leaves(more: &str) -> (Vec<RecorderNode>, Proxy) {
     let nodes = RecorderNode::start_many(2);
+    // The first write takes longest, so that the queue outlasts a stall before or during a reload.
+    nodes[1].rule(Rule::new(Act::Delay(Duration::from_secs(3))).path("/k").times(1));
     nodes[1].rule(Rule::new(Act::Delay(Duration::from_millis(500))).path("/k"));
     let proxy = start(&[&nodes[0], &nodes[1]], more).await;
     for number in 0..6 {
