@@ -264,7 +264,7 @@ async fn what_waits_for_a_replica_survives_the_failover() {
     let sentinel_port = free_port().to_string();
     let config = format!(
         "port {sentinel_port}\nbind 127.0.0.1\ndir {}\nsentinel monitor log 127.0.0.1 {port} 1\n\
-         sentinel down-after-milliseconds log 500\nsentinel failover-timeout log 3000\n",
+         sentinel down-after-milliseconds log 30000\nsentinel failover-timeout log 3000\n",
         folder.display()
     );
     let path = folder.write("sentinel.conf", config);
@@ -296,6 +296,15 @@ async fn what_waits_for_a_replica_survives_the_failover() {
     })
     .await;
     drop(master);
+    // Only now may the Sentinel be quick: earlier, it would have replaced a master that merely stalled.
+    eventually("the Sentinel to take the setting", LIMIT, async || {
+        let mut sentinel = client.get_multiplexed_async_connection().await.ok()?;
+        let mut command = redis::cmd("SENTINEL");
+        command.arg("set").arg("log").arg("down-after-milliseconds").arg(500);
+        let reply: redis::Value = command.query_async(&mut sentinel).await.ok()?;
+        matches!(reply, redis::Value::Okay).then_some(())
+    })
+    .await;
     // The new master has no replicas, so its writes are reported as in doubt.
     let missing_replicas = eventually("the new master to take writes", LIMIT * 2, async || {
         match log.append(update("/after", b"x")).await {
