@@ -245,5 +245,5 @@ async fn a_killed_holder_is_followed_by_another_over_consul() {
 async fn a_killed_holder_is_followed_by_another_over_etcd() {
     let etcd = EtcdServer::start().await;
     // Long enough that a stall of 2 s in etcd does not cost the successor its lease.
-    fails_over(&etcd.url(), "6s", Duration::from_secs(5)).await;
+    fails_over(&etcd.url(), "6s", Duration::from_secs(6)).await;
 }
