@@ -152,7 +152,7 @@ pub fn plan(
                 None
             }
             (_, None) => Some(Action::Add),
-            (Some(own), Some(listed)) => match own.status {
+            (Some(own), Some(_)) => match own.status {
                 // Even if the node is listed as up: an abandoned request may be about to put it into
                 // maintenance, and the proxy applies ours after that one.
                 NodeStatus::Changing | NodeStatus::Left { .. } => Some(Action::Activate),
