@@ -113,6 +113,8 @@ impl Driver {
         }
         self.known.next = self.known.next.max(next);
         self.stale_view = true;
+        // First, so that a caller whose append succeeds can also read.
+        self.end_outage();
         super::apply::apply(&self.inner, batch, next, &nodes, &results, missing_replicas.as_deref());
         Ok(())
     }

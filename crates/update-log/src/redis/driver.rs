@@ -283,10 +283,14 @@ impl Driver {
         self.inflight.is_none() && self.deferred.is_none() && self.inner.core().queued_records.is_empty()
     }
 
-    fn online(&mut self, ready: &mut Option<oneshot::Sender<Result<(), RedisOpenError>>>) {
+    pub(super) fn end_outage(&self) {
         if self.inner.outage.send_replace(None).is_some() && self.opened {
             tracing::info!(log = %self.inner.options.address(), "the update log is back");
         }
+    }
+
+    fn online(&mut self, ready: &mut Option<oneshot::Sender<Result<(), RedisOpenError>>>) {
+        self.end_outage();
         self.opened = true;
         if let Some(ready) = ready.take() {
             let _ = ready.send(Ok(()));

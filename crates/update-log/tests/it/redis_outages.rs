@@ -15,11 +15,6 @@ use crate::support::{
     LIMIT, NewUpdate, Tokens, append, begin, delivered, keyed, node, open_at, sequences, update,
 };
 
-/// Waits for the end of an outage: the first append is answered a moment before reads are taken again.
-async fn readable(log: &RedisLog) {
-    eventually("the outage to end", LIMIT, async || log.outage().borrow().is_none().then_some(())).await;
-}
-
 #[tokio::test]
 async fn without_redis_writes_are_refused_at_once_and_all_goes_on_when_it_is_back() {
     let mut server = RedisServer::start().await;
@@ -52,7 +47,6 @@ async fn without_redis_writes_are_refused_at_once_and_all_goes_on_when_it_is_bac
     server.restart().await;
     eventually("the log to be back", LIMIT, async || a.log.append(update("/2", b"x")).await.ok().map(drop))
         .await;
-    readable(&a.log).await;
     assert_eq!(sequences(&open_at(&*a.log, &node(1)).await), [2], "no refused write is there");
     eventually("the finishing to be recorded", LIMIT, async || {
         let status = a.log.status(Sequence(1)).await.ok()??;
@@ -119,7 +113,6 @@ async fn a_write_whose_answer_is_lost_is_there_once_or_never() {
             break;
         }
     }
-    readable(&a.log).await;
     let pending = open_at(&*a.log, &node(1)).await;
     let times = |target: &str| pending.iter().filter(|one| *one.update.target == *target).count();
     for one in pending.iter().filter(|one| &*one.update.target != "/sound") {
@@ -210,7 +203,6 @@ async fn a_process_whose_session_has_expired_has_lost_nothing() {
     eventually("the log to be back", LIMIT, async || a.log.append(update("/2", b"x")).await.ok().map(drop))
         .await;
     assert_eq!(a.log.usage().lost, 0);
-    readable(&a.log).await;
     assert_eq!(sequences(&open_at(&*a.log, &node(1)).await), [1, 2]);
 }
 
@@ -341,7 +333,6 @@ async fn a_redis_without_memory_refuses_writes_and_what_was_delivered_is_recorde
     // With a key, so that an unanswered attempt is deduplicated.
     eventually("the log to be back", LIMIT, async || a.log.append(keyed("/4", b"x", 4)).await.ok().map(drop))
         .await;
-    readable(&a.log).await;
     let pending = open_at(&*a.log, &node(1)).await;
     let targets: Vec<_> = pending.iter().map(|one| &*one.update.target).collect();
     assert_eq!((targets, pending[0].update.sequence), (vec!["/4"], Sequence(2)));
