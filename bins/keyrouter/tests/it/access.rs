@@ -3,6 +3,7 @@
 use testkit::http::{Response, ask};
 use testkit::{Pki, TempDir};
 
+use crate::commands::{keyrouter, text};
 use crate::harness::{Router, error, service};
 
 const TOKEN: &str = "0123456789abcdef";
@@ -113,6 +114,33 @@ async fn within_tls_a_reload_takes_new_certificates() {
     };
     testkit::eventually("the bad key to be refused", crate::harness::SOON, refused).await;
     assert_eq!(shown().await, renewed);
+}
+
+#[tokio::test]
+async fn confirm_empty_sends_the_token_only_to_the_configured_certificate() {
+    let dir = TempDir::new();
+    let token = dir.write("token", TOKEN);
+    let flags = ["--api-token-file", token.to_str().unwrap()];
+    let (router, pki) = with_tls(&flags).await;
+    let address = router.addr.to_string();
+    let tls = ["--tls-cert", pki.certificate.to_str().unwrap(), "--tls-key", pki.key.to_str().unwrap()];
+    let confirm = || {
+        let output = keyrouter(&[&["confirm-empty", "s", "--address", &address], &tls[..], &flags].concat());
+        assert_eq!(output.status.code(), Some(1));
+        text(&output.stderr)
+    };
+    // Only a caller with the token learns this.
+    let said = confirm();
+    assert!(said.contains("no nodes are held"), "{said}");
+    pki.renew();
+    let said = confirm();
+    assert!(said.contains("the token was not sent") && said.contains(tls[1]), "{said}");
+    // A probe has no secret to lose, so it accepts the old certificate.
+    let probe = [&["healthcheck", "--address", &address], &tls[..]].concat();
+    testkit::eventually("it to be ready", crate::harness::SOON, async || {
+        keyrouter(&probe).status.success().then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]

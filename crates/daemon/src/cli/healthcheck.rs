@@ -1,13 +1,12 @@
 //! The `healthcheck` subcommand: queries the running daemon's `/readyz`.
-use super::running::{Answer, api, exchange};
+use super::running::{Answer, OwnApi};
 use crate::error::Failure;
 use crate::settings::{Address, Program, Values};
 
 /// Asks the daemon whether it is ready. Returns a line for stdout if it is, and a failure otherwise.
 pub(super) fn check(program: &Program, values: &Values) -> Result<String, Failure> {
-    let (address, tls) = api(program, values)?;
-    let answer = exchange(&address, tls, &format!("GET /readyz HTTP/1.0\r\nHost: {address}\r\n\r\n"))?;
-    interpret(&address, &answer)
+    let api = OwnApi::of(program, values)?;
+    interpret(&api.address, &api.ask("GET", "/readyz", None)?)
 }
 
 fn interpret(address: &Address, Answer { status, body }: &Answer) -> Result<String, Failure> {

@@ -1,6 +1,7 @@
 //! A minimal HTTP client for the running daemon's API, located through the settings it was started with.
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::error::Failure;
@@ -20,7 +21,7 @@ pub struct Answer {
 }
 
 /// Sends `METHOD /path` without a body to the daemon that runs with these settings. `token` is the bearer
-/// token.
+/// token. Over TLS, it is sent only to a server that presents the configured certificate.
 ///
 /// # Errors
 /// If these settings configure no API, or the daemon does not respond.
@@ -30,42 +31,48 @@ pub fn ask_running(
     path: &str,
     token: Option<&str>,
 ) -> Result<Answer, Failure> {
-    let (address, tls) = api(loaded.program(), loaded.values())?;
-    let token = token.map(|token| format!("Authorization: Bearer {token}\r\n")).unwrap_or_default();
-    exchange(&address, tls, &format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{token}\r\n"))
+    OwnApi::of(loaded.program(), loaded.values())?.ask(method, path, token)
 }
 
-/// The address of the API, and whether it uses TLS.
-pub(super) fn api(program: &Program, values: &Values) -> Result<(Address, bool), Failure> {
-    let (address, certificates) = match program.api {
-        Api::None => return Err(Failure::usage(format!("{} has no API to query", program.name))),
-        Api::Address { address, certificates } => match values.opt_address(Key(address)) {
-            Some(address) => (address, certificates),
-            None => {
-                return Err(Failure::usage(format!("'{address}' is not set, so there is no API to query")));
+/// Where the daemon serves its API.
+pub(super) struct OwnApi {
+    pub(super) address: Address,
+    /// The certificate file, if the API uses TLS.
+    certificate: Option<PathBuf>,
+}
+
+impl OwnApi {
+    pub(super) fn of(program: &Program, values: &Values) -> Result<Self, Failure> {
+        let (address, certificates) = match program.api {
+            Api::None => return Err(Failure::usage(format!("{} has no API to query", program.name))),
+            Api::Address { address: key, certificates } => {
+                let unset = || Failure::usage(format!("'{key}' is not set, so there is no API to query"));
+                (values.opt_address(Key(key)).ok_or_else(unset)?, certificates)
             }
-        },
-        Api::HostPort { host, port, certificates } => {
-            (Address::new(&values.text(Key(host)), values.integer(Key(port))), certificates)
-        }
-    };
-    Ok((address, certificates.iter().any(|key| values.opt_path(Key(key)).is_some())))
-}
-
-/// Sends `request` and reads the response.
-pub(super) fn exchange(address: &Address, tls: bool, request: &str) -> Result<Answer, Failure> {
-    let exchanged = || {
-        let stream = connect(address).map_err(|error| error.to_string())?;
-        let answer = if tls {
-            send_and_read(crate::tls::connect_to_own(stream)?, request)
-        } else {
-            send_and_read(stream, request)
+            Api::HostPort { host, port, certificates } => {
+                (Address::new(&values.text(Key(host)), values.integer(Key(port))), certificates)
+            }
         };
-        answer.map_err(|error| error.to_string())
-    };
-    let text =
-        exchanged().map_err(|error| Failure::running(format!("{address} does not answer: {error}")))?;
-    Ok(Answer::parse(&text))
+        Ok(Self { address, certificate: certificates.iter().find_map(|key| values.opt_path(Key(key))) })
+    }
+
+    pub(super) fn ask(&self, method: &str, path: &str, token: Option<&str>) -> Result<Answer, Failure> {
+        let address = &self.address;
+        let silent = |error| Failure::running(format!("{address} does not answer: {error}"));
+        let authorization =
+            token.map(|token| format!("Authorization: Bearer {token}\r\n")).unwrap_or_default();
+        let request = format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{authorization}\r\n");
+        let stream = connect(address).map_err(silent)?;
+        let text = match self.certificate.as_deref() {
+            None => send_and_read(stream, &request),
+            Some(file) => {
+                let stream = crate::tls::connect_to_own(stream, token.and(Some(file)))
+                    .map_err(|error| Failure::running(format!("no TLS connection to {address}: {error}")))?;
+                send_and_read(stream, &request)
+            }
+        };
+        Ok(Answer::parse(&text.map_err(silent)?))
+    }
 }
 
 impl Answer {

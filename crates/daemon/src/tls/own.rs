@@ -1,6 +1,7 @@
-//! A TLS client that skips certificate verification, for querying our own daemon.
+//! A TLS client for querying our own daemon, whose certificate need not name the address that is dialled.
 use std::io;
 use std::net::TcpStream;
+use std::path::Path;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -8,12 +9,14 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 
-use super::provider;
+use super::{certificates, provider};
 
-/// Opens a TLS connection that accepts any certificate, to query our own daemon. Verification could fail:
-/// after the certificate file is replaced, the daemon presents the old one until it reloads.
+/// Opens a TLS connection to our own daemon. With `pinned`, the daemon must present the certificate in that
+/// file. Without it any certificate is accepted, so send no secret: that suits a probe, which must pass while
+/// the file has been replaced and the daemon has not reloaded yet.
 pub(crate) fn connect_to_own(
-    stream: TcpStream,
+    mut stream: TcpStream,
+    pinned: Option<&Path>,
 ) -> Result<rustls::StreamOwned<rustls::ClientConnection, TcpStream>, String> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
@@ -22,7 +25,21 @@ pub(crate) fn connect_to_own(
         .with_custom_certificate_verifier(Arc::new(Any(provider())))
         .with_no_client_auth();
     let name = ServerName::from(io_peer(&stream).map_err(|error| error.to_string())?);
-    let session = rustls::ClientConnection::new(Arc::new(config), name).map_err(|error| error.to_string())?;
+    let mut session =
+        rustls::ClientConnection::new(Arc::new(config), name).map_err(|error| error.to_string())?;
+    while session.is_handshaking() {
+        session.complete_io(&mut stream).map_err(|error| error.to_string())?;
+    }
+    if let Some(file) = pinned {
+        let chain = certificates(file).map_err(|error| error.to_string())?;
+        if session.peer_certificates().and_then(<[_]>::first) != chain.first() {
+            return Err(format!(
+                "its certificate is not the one in {}, so the token was not sent. If you replaced that file, \
+                 reload the daemon first",
+                file.display()
+            ));
+        }
+    }
     Ok(rustls::StreamOwned::new(session, stream))
 }
 
@@ -30,6 +47,7 @@ fn io_peer(stream: &TcpStream) -> io::Result<std::net::IpAddr> {
     Ok(stream.peer_addr()?.ip())
 }
 
+/// Accepts any certificate whose key the server holds.
 #[derive(Debug)]
 struct Any(Arc<CryptoProvider>);
 
