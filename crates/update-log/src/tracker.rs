@@ -92,11 +92,12 @@ struct Inner {
     interim: Option<Box<(NodeId, Vec<AnswerHead>)>>,
     waiting: usize,
     waited: bool,
+    repeat_expected: bool,
 }
 
 impl Inner {
     fn wants_answers(&self) -> bool {
-        self.waiting > 0 || !self.waited
+        self.waiting > 0 || !self.waited || self.repeat_expected
     }
 }
 
@@ -129,6 +130,11 @@ impl Tracker {
     pub(crate) fn is_answered(&self) -> bool {
         self.answered.load(SeqCst)
             || self.lock().sent.iter().any(|(reads, before)| reads.load(SeqCst) != *before)
+    }
+
+    /// Keeps responses from now on for a repeated request that is about to wait for them.
+    pub(crate) fn expect_repeat(&self) {
+        self.lock().repeat_expected = true;
     }
 
     /// Adds a report and wakes waiting callers.
@@ -214,6 +220,7 @@ impl<'a> Waiting<'a> {
         let mut inner = tracker.lock();
         inner.waiting += 1;
         inner.waited = true;
+        inner.repeat_expected = false;
         Self(tracker)
     }
 }
@@ -222,9 +229,44 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let mut inner = self.0.lock();
         inner.waiting -= 1;
-        if inner.waiting == 0 {
+        if !inner.wants_answers() {
             inner.reports.iter_mut().for_each(|report| report.answer = None);
             inner.interim = None;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_response_is_kept_only_while_a_client_waits_or_is_about_to() {
+        let node = NodeId::new("h", 1).unwrap();
+        let tracker = Tracker::new([node.clone()].into());
+        let answer = UpdateResponse {
+            status: StatusCode::OK,
+            headers: Fields::default(),
+            body: ResponseBody::Whole(Bytes::new()),
+        };
+        let report = Report {
+            node,
+            attempt: 1,
+            finished: true,
+            begun: false,
+            caught_up: true,
+            rejected: false,
+            digest: 0,
+            answer: Some(Arc::new(answer)),
+        };
+        let kept = |reports: &[Report]| Some(reports.iter().filter(|report| report.answer.is_some()).count());
+        tracker.report(report.clone());
+        assert_eq!(tracker.wait_for(kept).await, 1, "for the first client");
+        tracker.report(report.clone());
+        assert_eq!(tracker.look(kept), Some(0));
+        tracker.expect_repeat();
+        tracker.report(report);
+        assert_eq!(tracker.wait_for(kept).await, 1, "for the repeated request");
+        assert_eq!(tracker.look(kept), Some(0));
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::node::NodeId;
-use update_log::{ResponseBody, UpdateResponse};
+use update_log::{Report, ResponseBody, UpdateResponse};
 
 use crate::upstream::table::{NodeEntry, NodeTable};
 
@@ -13,6 +13,12 @@ pub fn may_answer_client(table: &NodeTable, node: &NodeId, max_lag: Duration) ->
     let speaker = table.get(node);
     speaker.is_none_or(|entry| !behind(&entry))
         || table.entries().iter().filter(|entry| entry.serves_reads()).all(|entry| behind(&entry))
+}
+
+/// The node whose answer is streamed to the client. Several may begin one before the client picks.
+pub fn streaming_node(reports: &[Report]) -> Option<&NodeId> {
+    let mut begun = reports.iter().filter(|report| report.begun);
+    begun.clone().find(|report| report.caught_up).or_else(|| begun.next()).map(|report| &report.node)
 }
 
 /// A digest for comparing the nodes' answers to one write. It covers the status class and, on success,
@@ -35,6 +41,25 @@ mod tests {
     use super::*;
     use http::StatusCode;
     use http1::Fields;
+
+    #[test]
+    fn of_several_begun_answers_the_first_of_a_caught_up_node_is_streamed() {
+        let report = |port, begun, caught_up| Report {
+            node: NodeId::new("h", port).unwrap(),
+            attempt: 1,
+            finished: true,
+            begun,
+            caught_up,
+            rejected: false,
+            digest: 0,
+            answer: None,
+        };
+        let port = |reports: &[Report]| streaming_node(reports).map(NodeId::port);
+        assert_eq!(port(&[report(1, false, true)]), None);
+        assert_eq!(port(&[report(1, true, true), report(2, true, true)]), Some(1));
+        assert_eq!(port(&[report(1, true, false), report(2, true, true)]), Some(2));
+        assert_eq!(port(&[report(1, true, false), report(2, true, false)]), Some(1));
+    }
 
     #[test]
     fn answers_differ_by_class_location_etag_and_body() {

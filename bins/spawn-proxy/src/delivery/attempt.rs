@@ -261,7 +261,8 @@ impl Attempt {
     fn record_delivery(&self, answer: UpdateResponse) {
         let Shared { log, metrics, .. } = &*self.worker.shared;
         // If a client is getting another node's answer, the log keeps that one for repeated requests, too.
-        let given = |reports: &[Report]| reports.iter().any(|one| one.begun && one.node != self.live.id);
+        let given =
+            |reports: &[Report]| answers::streaming_node(reports).is_some_and(|node| *node != self.live.id);
         let spoken = self.update.tracker.as_ref().is_some_and(|tracker| tracker.look(given));
         let caught_up = !spoken && self.may_answer_client();
         let digest = if self.number == 1 { answers::digest(&answer) } else { 0 };

@@ -316,7 +316,9 @@ impl Core {
         if rank == Rank::Final || !open {
             return (answer, None);
         }
-        (None, Some(self.tracker(sequence)))
+        let tracker = self.tracker(sequence);
+        tracker.expect_repeat();
+        (None, Some(tracker))
     }
 
     fn tracker(&mut self, sequence: u64) -> Arc<Tracker> {

@@ -175,6 +175,7 @@ pub(super) async fn known(
         return Ok(Appended::Known { sequence: place, answer, tracker: None });
     }
     if let Some(tracker) = inner.core().tracker(sequence) {
+        tracker.expect_repeat();
         return Ok(Appended::Known { sequence: place, answer: None, tracker: Some(tracker) });
     }
     let rows = cells_of(inner, sequence, sequence).await?;
