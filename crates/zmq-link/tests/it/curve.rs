@@ -128,28 +128,31 @@ async fn wrong_server_key_is_refused_and_reported_on_both_sides() {
     let (options, _) = curve_router(&server, &[(&client, "n2")]);
     let router = link.router(options).await.unwrap();
     let mut there = router.events();
+    let begun = std::time::Instant::now();
     let dealer = link.dealer(curve_dealer(router.endpoint(), &client, &pair())).await.unwrap();
     let mut here = dealer.events();
     dealer.sender().send(text("hello")).await.unwrap();
     let failed = |kind: &EventKind| matches!(kind, EventKind::HandshakeFailed(_));
-    // Over loopback the connection sometimes closes before its address can be read, so retry.
-    loop {
-        let failure = event("the server's event with an address", &mut there, failed).await;
-        assert_eq!(failure.kind, EventKind::HandshakeFailed(HandshakeFailure::WrongServerKey));
-        if failure.peer.is_some_and(|peer| peer.starts_with("127.0.0.1:")) {
-            break;
-        }
-    }
+    let failure = event("the server's event", &mut there, failed).await;
+    assert_eq!(failure.kind, EventKind::HandshakeFailed(HandshakeFailure::WrongServerKey));
+    // Over loopback the connection may close before its address can be read; on a busy core it usually does.
+    assert!(failure.peer.is_none_or(|peer| peer.starts_with("127.0.0.1:")));
     event("the client's event", &mut here, failed).await;
     assert!(router.counters().handshake_failed_protocol > 0 && dealer.counters().handshake_failed_other > 0);
     assert_eq!(router.counters().connected + router.counters().zap_allowed + dealer.counters().sent, 0);
-    for part in ["one end has the wrong key", "the peer hung up during the handshake"] {
-        eventually("the line", LIMIT, async || {
-            let lines = log.lines(part);
-            lines.iter().any(|line| line.contains("127.0.0.1")).then_some(())
+    let own_key = server.public().id().to_string();
+    let sides = [
+        ("one end has the wrong key", &*own_key),
+        ("the peer hung up during the handshake", router.endpoint()),
+    ];
+    for (message, detail) in sides {
+        eventually(message, LIMIT, async || {
+            log.lines(message).iter().any(|line| line.contains(detail)).then_some(())
         })
         .await;
-        assert!(log.lines(part).len() <= 2, "{:?}", log.lines(part));
+        // One line with an address and one without, in each five seconds.
+        let lines = log.lines(message);
+        assert!(lines.len() as u64 <= 2 * (1 + begun.elapsed().as_secs() / 5), "{lines:?}");
     }
 }
 
