@@ -305,6 +305,8 @@ mod tests {
             for (place, byte) in damage {
                 *place.get_mut(&mut bytes) = byte;
             }
+            // The reference judges only whole lines, but the decoder may refuse a trailer before its end.
+            bytes.extend_from_slice(b"\r\n\r\n");
             prop_assert_eq!(read(&bytes, &steps).map_err(drop), reference(&bytes));
         }
 
