@@ -17,8 +17,7 @@ pub fn may_answer_client(table: &NodeTable, node: &NodeId, max_lag: Duration) ->
 
 /// The node whose answer is streamed to the client. Several may begin one before the client picks.
 pub fn streaming_node(reports: &[Report]) -> Option<&NodeId> {
-    let mut begun = reports.iter().filter(|report| report.begun);
-    begun.clone().find(|report| report.caught_up).or_else(|| begun.next()).map(|report| &report.node)
+    reports.iter().find(|report| report.begun && report.caught_up).map(|report| &report.node)
 }
 
 /// A digest for comparing the nodes' answers to one write. It covers the status class and, on success,
@@ -58,7 +57,7 @@ mod tests {
         assert_eq!(port(&[report(1, false, true)]), None);
         assert_eq!(port(&[report(1, true, true), report(2, true, true)]), Some(1));
         assert_eq!(port(&[report(1, true, false), report(2, true, true)]), Some(2));
-        assert_eq!(port(&[report(1, true, false), report(2, true, false)]), Some(1));
+        assert_eq!(port(&[report(1, true, false), report(2, true, false)]), None);
     }
 
     #[test]

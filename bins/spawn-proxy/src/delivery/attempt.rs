@@ -260,11 +260,11 @@ impl Attempt {
 
     fn record_delivery(&self, answer: UpdateResponse) {
         let Shared { log, metrics, .. } = &*self.worker.shared;
-        // If a client is getting another node's answer, the log keeps that one for repeated requests, too.
-        let given =
-            |reports: &[Report]| answers::streaming_node(reports).is_some_and(|node| *node != self.live.id);
-        let spoken = self.update.tracker.as_ref().is_some_and(|tracker| tracker.look(given));
-        let caught_up = !spoken && self.may_answer_client();
+        // If a client is getting a streamed answer, the log keeps that one for repeated requests, too, even if
+        // its node has fallen behind meanwhile.
+        let is_ours = |reports: &[Report]| answers::streaming_node(reports).map(|node| *node == self.live.id);
+        let streamed = self.update.tracker.as_ref().and_then(|tracker| tracker.look(is_ours));
+        let caught_up = streamed.unwrap_or_else(|| self.may_answer_client());
         let digest = if self.number == 1 { answers::digest(&answer) } else { 0 };
         if self.number > 1 && answer.status.is_client_error() {
             metrics.maybe_duplicates.inc();

@@ -45,6 +45,18 @@ pub(super) fn decide<'a>(
     if let Some(refusal) = reports.iter().find(|report| report.rejected && report.answer.is_some()) {
         return AckDecision::Answer(refusal);
     }
+    let is_given =
+        |report: &&Report| report.begun && report.answer.as_ref().is_none_or(|answer| answer.is_taken());
+    if let Some(given) = reports.iter().find(|report| report.caught_up && is_given(report)) {
+        // One client is getting this answer as a stream. A repeated request waits until the answer is
+        // complete.
+        let whole = |report: &&Report| report.finished && !report.begun && report.node == given.node;
+        return match reports.iter().find(whole) {
+            None => AckDecision::Wait,
+            Some(report) if report.answer.is_none() => AckDecision::Impossible,
+            Some(report) => AckDecision::Answer(report),
+        };
+    }
     let answered =
         |node: &&NodeId| reports.iter().any(|r| r.finished && r.node == **node && r.answer.is_some());
     let finished = |node: &&NodeId| reports.iter().any(|report| report.finished && report.node == **node);
@@ -57,18 +69,6 @@ pub(super) fn decide<'a>(
         if have < required.count {
             return AckDecision::Wait;
         }
-    }
-    let is_given =
-        |report: &&Report| report.begun && report.answer.as_ref().is_none_or(|answer| answer.is_taken());
-    if let Some(given) = reports.iter().find(|report| report.caught_up && is_given(report)) {
-        // One client is getting this answer as a stream. A repeated request waits until the answer is
-        // complete.
-        let whole = |report: &&Report| report.finished && !report.begun && report.node == given.node;
-        return match reports.iter().find(whole) {
-            None => AckDecision::Wait,
-            Some(report) if report.answer.is_none() => AckDecision::Impossible,
-            Some(report) => AckDecision::Answer(report),
-        };
     }
     let to_give = |report: &&Report| report.finished && report.answer.is_some() && !is_given(report);
     let caught_up = reports.iter().find(|report| to_give(report) && report.caught_up);
@@ -147,6 +147,7 @@ mod tests {
         // The first client has disconnected, so the streamed answer is gone.
         reports[1].answer = None;
         assert_eq!(speaker(&reports, Ack::First, &[1, 2, 3]), Err("wait"));
+        assert_eq!(speaker(&reports, Ack::All, &[1, 2, 3]), Err("wait"));
         reports.push(report(2, true, true, Some(201)));
         assert_eq!(speaker(&reports, Ack::First, &[1, 2, 3]), Ok(2));
     }

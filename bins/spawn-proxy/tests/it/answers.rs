@@ -170,6 +170,21 @@ async fn answers_to_writes_stream() {
     assert_eq!(second.header("idempotency-replayed"), Some("true"));
 }
 
+#[tokio::test]
+async fn a_request_repeated_while_the_answer_streams_gets_all_of_it() {
+    let nodes = RecorderNode::start_many(2);
+    let parts = ["one ", "two ", "three"].map(bytes::Bytes::from).to_vec();
+    for node in &nodes {
+        node.rule(Rule::new(Act::Stream(parts.clone(), Duration::from_millis(700))).writes());
+    }
+    let proxy = Flags::new().nodes(&nodes).and(&["--ack", "all"]).start().await;
+    let mut first = Raw::connect(proxy.addr).await;
+    first.send("POST /chat HTTP/1.1\r\nHost: h\r\nIdempotency-Key: k\r\nContent-Length: 2\r\n\r\nhi").await;
+    first.read_until(b"one").await.unwrap();
+    let again = ask("POST", "/chat").header("Idempotency-Key", "k").body("hi").of(proxy.addr).await;
+    assert_eq!((again.status, again.text()), (200, "one two three".into()));
+}
+
 /// A client that does not read its response blocks no queue.
 #[tokio::test]
 async fn a_slow_client_holds_up_nothing() {
