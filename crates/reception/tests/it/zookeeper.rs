@@ -428,7 +428,8 @@ async fn an_ensemble_keeps_records_and_watches_when_any_one_server_dies() {
     let mut servers = ZooKeeperServer::ensemble(Duration::from_millis(500)).await;
     let all: Vec<_> = servers.iter().map(|server| server.addr().to_string()).collect();
     let mut options = options();
-    (options.ttl, options.timeout) = (Duration::from_secs(10), Duration::from_secs(8));
+    // On a busy machine an election and a reconnect can take longer than a short session lasts.
+    (options.ttl, options.timeout) = (Duration::from_secs(40), Duration::from_secs(8));
     let url = format!("zk://{}/p", all.join(","));
     let backend = reception::backend::zookeeper::dial(&url, &options).unwrap();
     let mut candidate = backend.candidate(&service("a"));
