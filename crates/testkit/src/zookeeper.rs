@@ -82,8 +82,11 @@ impl ZooKeeperServer {
         );
         let configuration = folder.write("zoo.cfg", configuration);
         make_data(&folder, id);
-        let process = Program::new("java")
+        // Among busy tests a starting JVM falls so far behind that sessions expire. Where raising its priority
+        // is not permitted, `nice` warns and starts it anyway.
+        let process = Program::new("nice")
             .name("zookeeper")
+            .args(["-n", "-5", "java"])
             .args(["-Xmx128m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"])
             .args([
                 "-Dorg.slf4j.simpleLogger.showDateTime=true",

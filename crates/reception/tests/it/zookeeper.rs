@@ -202,12 +202,13 @@ async fn a_record_outlives_a_restart_of_the_server_and_watches_go_on() {
     // With its default back-off, the client would wait at least as long again after this outage.
     tokio::time::sleep(Duration::from_secs(13)).await;
     server.restart().await;
+    // A server's first session is slow. That time must not count against the client's back-off.
+    let raw = raw(&server).await;
     let soon = Duration::from_secs(10);
     let kept = eventually("a renewal", soon, async || presence.renew().await.ok()).await;
     assert!(matches!(kept, Renewal::Kept(until) if until > stored.until), "{kept:?}");
     assert_eq!(list(&backend).await[0].created, stored.created);
 
-    let raw = raw(&server).await;
     let value = r#"{"address":"h","port":1}"#;
     put_raw(&raw, "/web", "b", value).await;
     eventually("the watch to go on", LIMIT, async || {
@@ -275,12 +276,14 @@ async fn a_cut_longer_than_the_session_ends_the_record_and_it_is_made_anew() {
 async fn an_instance_whose_session_was_given_up_is_never_missed() {
     let mut server = ZooKeeperServer::with_tick(FAST).await;
     let link = FaultLink::to(server.addr());
-    let backend = dial_for(&format!("zk://{}", link.addr()), Duration::from_secs(10));
+    // After the restart, the old session has to last until the new record is stored.
+    let ttl = Duration::from_secs(20);
+    let backend = dial_for(&format!("zk://{}", link.addr()), ttl);
     let mut presence = backend.register(&service("a"));
     let before = enter(&mut *presence).await;
     // Long enough for the client to abandon the session. A restarted server resets the session's timeout.
     server.process().kill9();
-    tokio::time::sleep(Duration::from_secs(15)).await;
+    tokio::time::sleep(ttl * 3 / 2).await;
     server.restart().await;
     let theirs = dial(&server.url());
     let mut lists = theirs.watch(&name());
