@@ -21,6 +21,17 @@ const LIMIT: Duration = Duration::from_secs(60);
 const START: Duration = Duration::from_secs(90);
 /// The key under which WebDriver refers to an element.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
+/// Swallows the next click unless it hits the element that `selector` matches.
+const GUARD_CLICK: &str = "
+    const guard = (window.clickGuard = new AbortController());
+    addEventListener('click', (event) => {
+        if (document.querySelector(selector)?.contains(event.target)) return;
+        guard.missed = true;
+        event.preventDefault();
+        event.stopImmediatePropagation();
+    }, { capture: true, once: true, signal: guard.signal });";
+/// Removes the guard and returns whether it swallowed a click. After a navigation there is no guard.
+const END_GUARD: &str = "window.clickGuard?.abort(); return window.clickGuard?.missed";
 
 /// A Chromium instance with one page and its own profile. Killed on drop.
 #[derive(Debug)]
@@ -86,11 +97,18 @@ impl Browser {
     }
 
     /// Waits until an element that matches `selector` is clickable, and clicks it.
+    ///
+    /// The page may move the element between the moment it is located and the click. A click that lands
+    /// elsewhere has no effect and is repeated.
     pub async fn click(&self, selector: &str) {
         let what = format!("{selector} to take a click");
+        let guard = format!("const selector = {}; {GUARD_CLICK}", json!(selector));
         eventually(what, LIMIT, async || {
             let element = self.find(selector).await?;
-            self.command("POST", &format!("/element/{element}/click"), json!({})).await.ok().map(drop)
+            self.run(&guard).await;
+            let clicked = self.command("POST", &format!("/element/{element}/click"), json!({})).await;
+            let missed = self.run(END_GUARD).await == true;
+            (clicked.is_ok() && !missed).then_some(())
         })
         .await;
     }
