@@ -136,14 +136,14 @@ impl Session {
 
     /// Runs a command and returns its output, followed by a line with its exit status.
     fn run(&mut self, command: &str) -> String {
-        writeln!(self.to, "{}\nended=$?; echo; echo ended with $ended; echo @@@", command.trim_end())
-            .unwrap();
+        // One line has both the end mark and the status: background programs may print between any two lines.
+        writeln!(self.to, "{}\nprintf '\\n@@@ %s\\n' $?", command.trim_end()).unwrap();
         let mut said = String::new();
         loop {
             let mut line = String::new();
             assert!(self.from.read_line(&mut line).unwrap() > 0, "the shell ended in: {command}\n{said}");
-            if line == "@@@\n" {
-                return said;
+            if let Some((before, status)) = line.split_once("@@@ ") {
+                return format!("{said}{before}ended with {status}");
             }
             said.push_str(&line);
         }
@@ -230,6 +230,17 @@ fn without_ids(text: &str) -> String {
         rest = &rest[end..];
     }
     plain + rest
+}
+
+#[test]
+fn output_of_a_background_program_does_not_hide_the_exit_status() {
+    let folder = TempDir::new();
+    let mut session = Session::new(&folder, &[]);
+    session.run("for _ in {1..5000}; do echo noise; done &");
+    for status in 0..100 {
+        let said = session.run(&format!("(exit {status})"));
+        assert_eq!(said.lines().last(), Some(format!("ended with {status}").as_str()));
+    }
 }
 
 #[test]
