@@ -217,7 +217,7 @@ impl Process {
         line.trim().trim_end_matches(" kB").parse::<u64>().unwrap_or(0) * 1024
     }
 
-    fn assert_alive(&mut self) {
+    pub(crate) fn assert_alive(&mut self) {
         if let Some(status) = self.exit_status() {
             panic!("{} ended early: {status}", self.program.name);
         }

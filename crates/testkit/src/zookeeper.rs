@@ -44,7 +44,7 @@ impl ZooKeeperServer {
 
     /// Starts a server with this tick. Sessions last at least two ticks, and expire up to one tick late.
     pub async fn with_tick(tick: Duration) -> Self {
-        let server = Self::launch(1, free_port(), tick, "");
+        let mut server = Self::launch(1, free_port(), tick, "");
         server.answers().await;
         server
     }
@@ -58,8 +58,8 @@ impl ZooKeeperServer {
             })
             .collect();
         let more = format!("initLimit=20\nsyncLimit=10\n{members}");
-        let servers: Vec<_> = (1..=3).map(|id| Self::launch(id, free_port(), tick, &more)).collect();
-        for server in &servers {
+        let mut servers: Vec<_> = (1..=3).map(|id| Self::launch(id, free_port(), tick, &more)).collect();
+        for server in &mut servers {
             server.answers().await;
         }
         servers
@@ -152,8 +152,9 @@ impl ZooKeeperServer {
         count.and_then(|count| count.parse().ok()).expect("srvr tells what was received")
     }
 
-    async fn answers(&self) {
+    async fn answers(&mut self) {
         eventually("ZooKeeper to serve", Duration::from_secs(120), async || {
+            self.process.assert_alive();
             // A server that is queried before it has loaded its data may never answer any client.
             if self.alone && !self.process.log().iter().any(|line| line.contains(READY)) {
                 return None;
