@@ -1,5 +1,8 @@
 //! Access control: open access, bearer tokens and client certificates.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+
 use testkit::http::{Response, ask};
 use testkit::{Pki, TempDir};
 
@@ -141,6 +144,58 @@ async fn confirm_empty_sends_the_token_only_to_the_configured_certificate() {
         keyrouter(&probe).status.success().then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn commands_without_tls_flags_learn_that_the_daemon_expects_tls() {
+    let (router, _pki) = with_tls(&[]).await;
+    let address = router.addr.to_string();
+    for command in [&["confirm-empty", "s"][..], &["healthcheck"]] {
+        let output = keyrouter(&[command, &["--address", &address]].concat());
+        let said = text(&output.stderr);
+        assert!(output.status.code() == Some(1) && said.contains("expects TLS"), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn confirm_empty_names_the_flag_that_does_not_match_the_daemon() {
+    let (dir, own) = (TempDir::new(), TempDir::new());
+    let (token, wrong) = (dir.write("token", TOKEN), own.write("token", "fedcba9876543210"));
+    let file = dir.write("services.toml", service("s", &["a:1"]));
+    let router = Router::start_in(dir, file, &["--api-token-file", token.to_str().unwrap()]).await;
+    let address = router.addr.to_string();
+    let pki = Pki::new(&own);
+    let tls = ["--tls-cert", pki.certificate.to_str().unwrap(), "--tls-key", pki.key.to_str().unwrap()];
+    for (flags, expected) in [
+        (&[][..], "give its file with --api-token-file"),
+        (&["--api-token-file", wrong.to_str().unwrap()], "is not the daemon's"),
+        (&tls, "without the TLS settings"),
+    ] {
+        let output = keyrouter(&[&["confirm-empty", "s", "--address", &address], flags].concat());
+        let said = text(&output.stderr);
+        assert!(output.status.code() == Some(1) && said.contains(expected), "{said}");
+    }
+}
+
+#[test]
+fn confirm_empty_sends_no_token_in_plain_text_to_a_tls_server() {
+    let dir = TempDir::new();
+    let token = dir.write("token", TOKEN);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let server = std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+        let head: String = lines.take_while(|line| !line.is_empty()).collect();
+        // The alert `decode_error`.
+        stream.write_all(b"\x15\x03\x03\x00\x02\x02\x32").unwrap();
+        head
+    });
+    let flags = ["--address", &address, "--api-token-file", token.to_str().unwrap()];
+    let said = text(&keyrouter(&[&["confirm-empty", "s"], &flags[..]].concat()).stderr);
+    assert!(said.contains("expects TLS"), "{said}");
+    let head = server.join().unwrap();
+    assert!(!head.contains(TOKEN), "{head}");
 }
 
 #[tokio::test]

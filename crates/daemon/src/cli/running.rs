@@ -10,6 +10,8 @@ use crate::settings::{Address, Api, Key, Loaded, Program, Values};
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum response size in bytes; far more than these requests need.
 const MOST: u64 = 1 << 20;
+/// The first byte of a TLS alert, which is how a TLS server answers plain HTTP.
+const TLS_ALERT: char = '\x15';
 
 /// The daemon's response.
 #[derive(Debug)]
@@ -21,7 +23,8 @@ pub struct Answer {
 }
 
 /// Sends `METHOD /path` without a body to the daemon that runs with these settings. `token` is the bearer
-/// token. Over TLS, it is sent only to a server that presents the configured certificate.
+/// token. Over TLS, it is sent only to a server that presents the configured certificate; in plain text, only
+/// after a request without it has drawn no TLS alert.
 ///
 /// # Errors
 /// If these settings configure no API, or the daemon does not respond.
@@ -31,7 +34,12 @@ pub fn ask_running(
     path: &str,
     token: Option<&str>,
 ) -> Result<Answer, Failure> {
-    OwnApi::of(loaded.program(), loaded.values())?.ask(method, path, token)
+    let api = OwnApi::of(loaded.program(), loaded.values())?;
+    if token.is_some() && api.certificate.is_none() {
+        // Fails if the daemon expects TLS.
+        api.ask("GET", "/livez", None)?;
+    }
+    api.ask(method, path, token)
 }
 
 /// Where the daemon serves its API.
@@ -71,7 +79,12 @@ impl OwnApi {
                 send_and_read(stream, &request)
             }
         };
-        Ok(Answer::parse(&text.map_err(silent)?))
+        let text = text.map_err(silent)?;
+        if text.starts_with(TLS_ALERT) {
+            let advice = "run this command with the daemon's TLS settings";
+            return Err(Failure::running(format!("{address} expects TLS: {advice}")));
+        }
+        Ok(Answer::parse(&text))
     }
 }
 

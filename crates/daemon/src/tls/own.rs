@@ -28,7 +28,7 @@ pub(crate) fn connect_to_own(
     let mut session =
         rustls::ClientConnection::new(Arc::new(config), name).map_err(|error| error.to_string())?;
     while session.is_handshaking() {
-        session.complete_io(&mut stream).map_err(|error| error.to_string())?;
+        session.complete_io(&mut stream).map_err(|error| handshake_failure(&error))?;
     }
     if let Some(file) = pinned {
         let chain = certificates(file).map_err(|error| error.to_string())?;
@@ -41,6 +41,15 @@ pub(crate) fn connect_to_own(
         }
     }
     Ok(rustls::StreamOwned::new(session, stream))
+}
+
+fn handshake_failure(error: &io::Error) -> String {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => {
+            "it does not use TLS, so run this command without the TLS settings".to_owned()
+        }
+        _ => error.to_string(),
+    }
 }
 
 fn io_peer(stream: &TcpStream) -> io::Result<std::net::IpAddr> {
