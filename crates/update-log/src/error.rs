@@ -60,6 +60,16 @@ pub enum LogError {
         /// What is wrong there.
         what: String,
     },
+    /// A write in Redis is missing or corrupt.
+    #[error("{log} is damaged at write {sequence}: {what}")]
+    DamagedWrite {
+        /// The log's address, without secrets.
+        log: String,
+        /// The write.
+        sequence: u64,
+        /// What is wrong with it.
+        what: &'static str,
+    },
     /// The node is not subscribed, or the new name of a rename already is.
     #[error("the log has no queue for {0}, or already has one for its new name")]
     Node(NodeId),

@@ -193,7 +193,10 @@ impl Fault {
                 "The update log cannot be written now",
                 error.to_string(),
             ),
-            LogError::Disk { .. } | LogError::Damaged { .. } | LogError::Answer { .. } => {
+            LogError::Disk { .. }
+            | LogError::Damaged { .. }
+            | LogError::DamagedWrite { .. }
+            | LogError::Answer { .. } => {
                 Self::new(StatusCode::INTERNAL_SERVER_ERROR, "The update log failed", error.to_string())
             }
         }

@@ -261,14 +261,14 @@ pub(super) async fn pending(
             None => updates.get(&sequence).cloned(),
             Some(field) => dead_letter_update(inner, sequence, field).await?,
         };
-        let Some(update) = update else {
-            let path = inner.options.address();
-            let what = format!("write {sequence} is missing");
-            return Err(LogError::Damaged { path, offset: sequence, what });
-        };
+        let update = update.ok_or_else(|| damaged(inner, sequence, "it is missing"))?;
         found.push(PendingUpdate { update, progress });
     }
     Ok(found)
+}
+
+fn damaged(inner: &Inner, sequence: u64, what: &'static str) -> LogError {
+    LogError::DamagedWrite { log: inner.options.address(), sequence, what }
 }
 
 /// The write of a dead letter, which the log itself may have removed.
@@ -369,14 +369,14 @@ pub(super) async fn decode(
     record: Vec<u8>,
     nodes: Option<&Arc<[NodeId]>>,
 ) -> Result<Update, LogError> {
-    let whole = whole(record, sequence).map_err(|error| LogError::Damaged {
-        path: inner.options.address(),
-        offset: sequence,
-        what: error.0.to_owned(),
-    })?;
+    let whole = whole(record, sequence).map_err(|error| damaged(inner, sequence, error.0))?;
     let key = whole.key();
     let body = match whole.head.spooled {
-        Some((name, len, crc)) => UpdateBody::Spooled(spooled_body::fetch(inner, &name, len, crc).await?),
+        Some((name, len, crc)) => {
+            let body = spooled_body::fetch(inner, &name, len, crc).await?;
+            let wrong = || damaged(inner, sequence, "its body has the wrong length or checksum");
+            UpdateBody::Spooled(body.ok_or_else(wrong)?)
+        }
         // Copy it, so that the body does not pin the whole record.
         None => UpdateBody::Memory(Bytes::copy_from_slice(&whole.body)),
     };

@@ -138,8 +138,14 @@ async fn write(
     written.map_err(|error| disk_error(&*inner.disk, "write", &format!("{FOLDER}/{name}"), error))
 }
 
-/// Downloads a body to a local file, which is deleted with its last reader.
-pub(super) async fn fetch(inner: &Inner, name: &str, len: u64, crc: u32) -> Result<SpooledBody, LogError> {
+/// Downloads a body to a local file, which is deleted with its last reader. `None` if the stored body does not
+/// match `len` and `crc`.
+pub(super) async fn fetch(
+    inner: &Inner,
+    name: &str,
+    len: u64,
+    crc: u32,
+) -> Result<Option<SpooledBody>, LogError> {
     // Each reader gets its own file, and removes only that.
     let local = format!("{}-{name}", super::random());
     let (file, guard) = create(inner, &local, None).await?;
@@ -156,9 +162,6 @@ pub(super) async fn fetch(inner: &Inner, name: &str, len: u64, crc: u32) -> Resu
         at += part.len() as u64;
         write(inner, &file, &local, part.into(), from).await?;
     }
-    if at != len || found != crc {
-        let what = "a stored body has the wrong length or checksum".to_owned();
-        return Err(LogError::Damaged { path: inner.options.address(), offset: at, what });
-    }
-    Ok(SpooledBody { path: inner.body_path(&local), len, crc, guard: Some(guard) })
+    let body = SpooledBody { path: inner.body_path(&local), len, crc, guard: Some(guard) };
+    Ok((at == len && found == crc).then_some(body))
 }

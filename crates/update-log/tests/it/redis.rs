@@ -390,3 +390,19 @@ async fn leftover_attempts_do_not_block_recording() {
     .await;
     assert!(a.log.is_claimed(&node(2)));
 }
+
+#[tokio::test]
+async fn damage_is_reported_with_the_sequence_of_the_write() {
+    let server = RedisServer::start().await;
+    let writer = Proxy::with_long_timeouts(&server);
+    writer.log.subscribe(&node(1)).await.unwrap();
+    append(&*writer.log, update("/1", b"x")).await;
+    append(&*writer.log, update("/2", b"x")).await;
+    let keys: Vec<String> = ask(&server, &["KEYS", "*:updates"]).await;
+    let _: u64 = ask(&server, &["XDEL", &keys[0], "2-0"]).await;
+    // The writer still has the write in memory.
+    let reader = Proxy::with_long_timeouts(&server);
+    reader.claim(&node(1), 1).await;
+    let error = reader.log.read(&node(1), Sequence::FIRST, 10).await.err().unwrap().to_string();
+    assert!(error.ends_with("is damaged at write 2: it is missing"), "{error}");
+}
