@@ -234,13 +234,11 @@ async fn shared_key_admits_all_nodes_and_no_others() {
     let inbox = Inbox::listen(options(Encryption::Key(key.clone()))).await.unwrap();
     let mut receiver = begin(&inbox, "job", 1, Form::Frames);
     let store = Store::of(inbox.endpoint(), 1);
-    for (encryption, text) in
-        [(Encryption::Key(other), "key"), (Encryption::PlainText, "only one side has a key file")]
-    {
+    for encryption in [Encryption::Key(other), Encryption::PlainText] {
         let soon = SendOptions { timeout: Some(Duration::from_secs(2)), only_absence: false, wait: false };
         let error =
             store.outbox(encryption).send_data("job", "stranger", soon).await.unwrap_err().to_string();
-        assert!(error.contains(text) || error.contains("no answer from its holder"), "{error}");
+        assert!(error.contains("key"), "{error}");
     }
     let friend = store.outbox(Encryption::Key(key));
     let mut receipt = friend.enqueue("job", "friend", NOW).await.unwrap();

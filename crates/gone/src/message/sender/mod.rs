@@ -416,7 +416,12 @@ impl<T> Sender<T> {
                 )
             }
             Some(holder) if !self.halted && self.tried && self.availability.refusing.is_none() => {
-                format!("no answer from its holder at {}", holder.address)
+                // A holder with another key closes the connection without giving a reason.
+                let advice = match self.availability.up {
+                    true => "",
+                    false => "; check that it is reachable and uses the same key",
+                };
+                format!("no answer from its holder at {}{advice}", holder.address)
             }
             _ => self.last_problem.clone(),
         }
