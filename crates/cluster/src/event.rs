@@ -40,7 +40,7 @@ pub struct Message {
     pub sequence: u64,
     /// Number of messages to this node that were lost just before this one. The sender knows of the loss.
     pub missed: u64,
-    /// Whether it was sent to us alone.
+    /// Whether it was sent to us alone. Always false from an [`App`](crate::app::App): its frames do not say.
     pub direct: bool,
     /// The payload's content type, if the sender gave one.
     pub content_type: Option<Arc<str>>,
