@@ -403,7 +403,8 @@ proptest::proptest! {
             // The parser has already rejected everything that `ring` could reject.
             for service in &spec.services {
                 let algorithm = spec.algorithm_of(service, Algorithm::Ring);
-                proptest::prop_assert!(common::ring::Rings::build(algorithm, &service.nodes).is_ok());
+                let nodes: Vec<_> = service.with_keys().collect();
+                proptest::prop_assert!(common::ring::Rings::build(algorithm, &nodes).is_ok());
             }
         }
     }
