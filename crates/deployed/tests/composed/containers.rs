@@ -297,7 +297,11 @@ impl Drop for Containers {
         if std::thread::panicking() {
             eprintln!("{}", self.compose(&["logs", "--no-color", "--tail", "60"]));
         }
-        self.compose(&["down", "--volumes", "--timeout", "1"]);
+        // The engine may refuse to remove the empty network, which says nothing about the daemons.
+        let down = ["down", "--volumes", "--timeout", "1"];
+        if let Err(failure) = try_run(compose().args(down).envs(self.env.iter().cloned())) {
+            eprintln!("not everything was removed: {failure}");
+        }
         for name in DAEMONS.iter().chain(&["demo"]) {
             docker(&["image", "rm", &format!("muster/{name}:{}", self.project)]);
         }
@@ -326,11 +330,18 @@ fn docker(words: &[&str]) -> String {
 
 /// Runs a command and returns its stdout. Panics on failure, or only prints it if already panicking.
 fn run(command: &mut Command) -> String {
-    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    try_run(command).unwrap_or_else(|failure| {
+        assert!(std::thread::panicking(), "{failure}");
+        eprintln!("{failure}");
+        String::new()
+    })
+}
+
+/// Runs a command and returns its stdout, or why it failed.
+fn try_run(command: &mut Command) -> Result<String, String> {
+    let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(std::thread::panicking(), "{command:?}: {}: {said}", output.status);
-        eprintln!("{command:?}: {}: {said}", output.status);
+        return Err(format!("{command:?}: {}: {}", output.status, String::from_utf8_lossy(&output.stderr)));
     }
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
