@@ -291,6 +291,18 @@ mod tests {
     }
 
     #[test]
+    fn failures_of_a_failing_node_make_no_dead_letter() {
+        let after_check = |fine, failed| {
+            let mut attempts = Attempts::new(3, 0);
+            attempts.suspected = Some(SuspectedFailures { before: OutcomeCounts::default(), failures: 3 });
+            let is_dead = attempts.node_passed_check(OutcomeCounts { fine, failed }, true, 3);
+            (is_dead, attempts.failures)
+        };
+        assert_eq!(after_check(0, 4), (false, 0), "the node failed another request too");
+        assert_eq!(after_check(1, 4), (true, 3), "the node answered another request");
+    }
+
+    #[test]
     fn only_a_refusal_by_every_node_that_got_the_write_counts() {
         let node = |counts, state, attempts, first_status| {
             (counts, Progress { state, attempts, first_status, ..Progress::default() })
