@@ -116,7 +116,8 @@ impl RedisLog {
         let (commands, waiting) = mpsc::channel(WAITING);
         let (ready, opened) = std::sync::mpsc::channel();
         let handle = runtime.handle().clone();
-        let inner = Arc::new(Inner::new(options, lease, random(), commands, disk, handle));
+        let instance = format!("{}@{}", random(), options.url.db);
+        let inner = Arc::new(Inner::new(options, lease, instance, commands, disk, handle));
         let driver = driver::Driver::new(inner.clone(), waiting);
         let run = move || {
             runtime.block_on(async move {

@@ -65,7 +65,11 @@ enum Notification {
 pub(super) fn handle(inner: &Arc<Inner>, text: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(text) else { return true };
     let mut lines = text.lines();
-    let own = lines.next() == Some(inner.instance.as_str());
+    let sender = lines.next().unwrap_or_default();
+    if is_of_another_database(sender, inner.options.url.db) {
+        return false;
+    }
+    let own = sender == inner.instance;
     if let Some(next) = lines.next().and_then(|next| next.parse().ok()) {
         inner.advance(next);
     }
@@ -84,6 +88,12 @@ pub(super) fn handle(inner: &Arc<Inner>, text: &[u8]) -> bool {
         }
     }
     true
+}
+
+/// A channel spans all databases, and each may have a log of this name. Senders of the first release do not
+/// name their database.
+fn is_of_another_database(sender: &str, own: i64) -> bool {
+    sender.split_once('@').is_some_and(|(_, database)| database.parse() != Ok(own))
 }
 
 /// Updates the state of the nodes in memory.
@@ -226,6 +236,13 @@ fn parse(line: &str) -> Option<Notification> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sender_that_names_no_database_is_heard() {
+        assert!(!is_of_another_database("5f3a", 2));
+        assert!(!is_of_another_database("5f3a@2", 2));
+        assert!(is_of_another_database("5f3a@0", 2));
+    }
 
     #[test]
     fn lines_are_read_and_unknown_ones_left_out() {

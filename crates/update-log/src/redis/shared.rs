@@ -31,7 +31,7 @@ pub struct SharedText {
 pub(super) struct Inner {
     pub(super) options: RedisLogOptions,
     pub(super) lease: Arc<dyn Lease>,
-    /// Identifies this run of this process.
+    /// Identifies this run of this process: `RANDOM@DATABASE`.
     pub(super) instance: String,
     pub(super) scripts: Scripts,
     core: Mutex<Core>,

@@ -148,6 +148,26 @@ async fn stale_lease_cannot_record_results() {
 }
 
 #[tokio::test]
+async fn logs_of_one_name_in_two_databases_do_not_affect_each_other() {
+    let server = RedisServer::start().await;
+    let [busy, quiet] = [0, 1].map(|database| {
+        Proxy::with(&server, |options| {
+            Proxy::set_long_timeouts(options);
+            options.url.db = database;
+        })
+    });
+    for proxy in [&busy, &quiet] {
+        proxy.log.subscribe(&node(1)).await.unwrap();
+    }
+    for _ in 0..3 {
+        append(&*busy.log, update("/busy", b"x")).await;
+    }
+    // Its answer arrives after the other log's notifications.
+    let (sequence, _) = append(&*quiet.log, update("/quiet", b"x")).await;
+    assert_eq!((sequence.0, quiet.log.tail().borrow().0), (1, 2));
+}
+
+#[tokio::test]
 async fn a_process_whose_new_claim_is_refused_gives_up_the_old_one() {
     let server = RedisServer::start().await;
     let (a, b) = (Proxy::with_long_timeouts(&server), Proxy::with_long_timeouts(&server));
