@@ -3,7 +3,7 @@
 //! | module | concern |
 //! | --- | --- |
 //! | [`settings`] | one table per daemon for flags, environment, file, help and docs |
-//! | [`cli`] | the command line, common subcommands, exit codes; [`main`] |
+//! | [`cli`] | the command line, common subcommands, exit codes; [`main`], or [`cli::Embedded`] in tests |
 //! | [`lifecycle`] | from ready to drained: signals, reloads, graceful shutdown |
 //! | [`log`], [`signals`], [`drain`], [`readiness`] | the building blocks of the lifecycle |
 //! | [`forward`] | signal forwarding to a child process |
@@ -19,6 +19,7 @@ pub mod error;
 pub mod files;
 pub mod forward;
 mod hangup;
+mod host;
 pub mod http;
 pub mod lifecycle;
 pub mod log;

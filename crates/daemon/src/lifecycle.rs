@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::admin::Admin;
 use crate::cli::Start;
 use crate::drain::Drain;
+use crate::host::Host;
 use crate::log::LogControl;
 use crate::metrics::{Metrics, ReloadState};
 use crate::readiness::Readiness;
@@ -31,6 +32,7 @@ pub struct Lifecycle {
     loaded: Loaded,
     log: LogControl,
     reloads: ReloadState,
+    host: Host,
     signals: Signals,
     notifier: Notifier,
     reload_pending: bool,
@@ -46,7 +48,8 @@ impl Lifecycle {
             reloads: ReloadState::new(&metrics, &readiness),
             loaded: start.loaded.clone(),
             log: start.log.clone(),
-            signals: Signals::install()?,
+            host: start.host.clone(),
+            signals: start.host.signals()?,
             notifier: Notifier::from_environment(),
             own_end: Duration::ZERO,
             drain,
@@ -93,6 +96,7 @@ impl Lifecycle {
         let mut reload = |life: &mut Self| life.reload(&mut apply, &mut also);
         self.readiness.started();
         self.notifier.ready();
+        self.host.started();
         let watchdog = self.notifier.watchdog_interval();
         if std::mem::take(&mut self.reload_pending) {
             reload(&mut self);

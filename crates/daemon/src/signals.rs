@@ -26,7 +26,7 @@ pub enum Request {
 #[derive(Debug)]
 pub struct Signals {
     pending: Arc<PendingRequests>,
-    handle: signal_hook::iterator::Handle,
+    handle: Option<signal_hook::iterator::Handle>,
 }
 
 impl Signals {
@@ -53,7 +53,12 @@ impl Signals {
                 }
             }
         })?;
-        Ok(Self { pending, handle })
+        Ok(Self { pending, handle: Some(handle) })
+    }
+
+    /// Receives the requests that are made on `pending`, and leaves the process's signals alone.
+    pub(crate) fn simulated(pending: Arc<PendingRequests>) -> Self {
+        Self { pending, handle: None }
     }
 
     /// The next request. A shutdown comes first, and only once. Several SIGHUPs since the last reload are one request.
@@ -69,7 +74,7 @@ impl Signals {
 
 /// Requests that were not handled yet.
 #[derive(Debug, Default)]
-struct PendingRequests {
+pub(crate) struct PendingRequests {
     reload: AtomicBool,
     drain: AtomicBool,
     /// Whether a shutdown was ever requested.
@@ -88,7 +93,7 @@ impl PendingRequests {
     }
 
     /// Requests a shutdown. Returns whether it was requested before.
-    fn drain(&self) -> bool {
+    pub(crate) fn drain(&self) -> bool {
         let before = self.draining.swap(true, Ordering::AcqRel);
         if !before {
             self.drain.store(true, Ordering::Release);
@@ -107,7 +112,9 @@ impl PendingRequests {
 
 impl Drop for Signals {
     fn drop(&mut self) {
-        self.handle.close();
+        if let Some(handle) = &self.handle {
+            handle.close();
+        }
     }
 }
 

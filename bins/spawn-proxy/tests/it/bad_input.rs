@@ -14,9 +14,13 @@ const SMUGGLED: &str =
     "GET /smuggled HTTP/1.1\r\nHost: h\r\n\r\nPUT /smuggled HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n";
 
 /// Starts a proxy in front of `node` and makes the node record headers.
-async fn proxy_before(node: &RecorderNode, flags: &[&str]) -> Proxy {
+fn before(node: &RecorderNode, flags: &[&str]) -> Flags {
     node.keep_headers();
-    Flags::new().node(node.addr()).and(flags).start().await
+    Flags::new().node(node.addr()).and(flags)
+}
+
+async fn proxy_before(node: &RecorderNode, flags: &[&str]) -> Proxy {
+    before(node, flags).start().await
 }
 
 /// Sends `request` on a new connection and returns all statuses. Panics unless the proxy closes it.

@@ -67,7 +67,7 @@ fn assert_equal(copied: &[u64], new: &RecorderNode, others: &[&RecorderNode]) {
 async fn a_new_node_is_filled_while_clients_write_and_read() {
     let (seed, nodes) = (seed(), RecorderNode::start_many(3));
     let [a, b, new] = &nodes[..] else { unreachable!() };
-    let proxy = Flags::new().nodes([a, b]).and(&["--round-robin"]).start().await;
+    let proxy = Flags::new().nodes([a, b]).and(&["--round-robin"]).spawn().await;
     let load =
         Load::to(proxy.addr, seed).writers(8).requests(u64::MAX).pause(Duration::from_millis(2)).start();
     eventually("some writes", SOON, async || (a.applied() > 200).then_some(())).await;
@@ -108,14 +108,14 @@ async fn a_clone_goes_on_after_a_kill_in_each_of_its_phases() {
     let [a, b, new] = &nodes[..] else { unreachable!() };
     // If the refused write became a dead letter, the clone would stop waiting for it.
     let flags = ["--retry-max", "50ms", "--max-attempts", "1000000"];
-    let mut proxy = Flags::new().nodes([a, b]).and(&flags).start().await;
+    let mut proxy = Flags::new().nodes([a, b]).and(&flags).spawn().await;
     b.rule(Rule::new(Act::Status(503)).writes().path("/refused"));
     for target in ["/k", "/refused"] {
         assert_eq!(proxy.put(target, "v").await.status, 200);
     }
     assert_eq!(clone_from(&proxy, b, new).await.status, 202);
     assert_eq!(proxy.put("/k", "v").await.status, 200);
-    proxy.restart_hard().await;
+    proxy.restart().await;
     assert_eq!(state(&proxy, new, "waiting").await.0, 2);
     let early = done(&proxy, new).await;
     assert_eq!(
@@ -126,12 +126,12 @@ async fn a_clone_goes_on_after_a_kill_in_each_of_its_phases() {
     );
     b.heal();
     state(&proxy, new, "copying").await;
-    proxy.restart_hard().await;
+    proxy.restart().await;
     assert_eq!(state(&proxy, new, "copying").await.0, 2);
     assert_eq!(proxy.put("/k", "v").await.status, 200);
     assert_eq!(sequences(b), [1, 2], "it is left alone");
     assert_eq!(done(&proxy, new).await.status, 202);
-    proxy.restart_hard().await;
+    proxy.restart().await;
     is_filled(&proxy, new).await;
     proxy.caught_up().await;
     assert_eq!((sequences(new), sequences(b)), (vec![3, 4], vec![1, 2, 3, 4]));
@@ -141,7 +141,7 @@ async fn a_clone_goes_on_after_a_kill_in_each_of_its_phases() {
 async fn a_dead_letter_that_is_tried_again_does_not_hold_a_clone_up() {
     let nodes = RecorderNode::start_many(3);
     let [a, b, new] = &nodes[..] else { unreachable!() };
-    let proxy = Flags::new().nodes([a, b]).and(&["--max-attempts", "1"]).start().await;
+    let proxy = Flags::new().nodes([a, b]).and(&["--max-attempts", "1"]).spawn().await;
     // The `Retry-After` makes the clone start between two attempts.
     b.rule(Rule::new(Act::RetryAfter(503, 1)).writes());
     assert_eq!(proxy.put("/refused", "v").await.status, 200);
@@ -160,7 +160,7 @@ async fn a_dead_letter_that_is_tried_again_does_not_hold_a_clone_up() {
 async fn invalid_clone_requests_are_refused_and_change_nothing() {
     let nodes = RecorderNode::start_many(3);
     let [a, b, new] = &nodes[..] else { unreachable!() };
-    let proxy = Flags::new().nodes([a, b]).start().await;
+    let proxy = Flags::new().nodes([a, b]).spawn().await;
     let post = async |target: String| ask("POST", &target).of(proxy.api).await.status;
     assert_eq!(post(format!("{}/clone", path(new.addr()))).await, 400, "from nowhere");
     assert_eq!(post(format!("{}/clone?from=nowhere", path(new.addr()))).await, 400);
@@ -195,7 +195,7 @@ async fn invalid_clone_requests_are_refused_and_change_nothing() {
 async fn a_clone_that_takes_too_long_or_whose_nodes_go_leaves_the_copied_one_as_it_was() {
     let nodes = RecorderNode::start_many(3);
     let [a, b, new] = &nodes[..] else { unreachable!() };
-    let proxy = Flags::new().nodes([a, b]).and(&["--clone-timeout", "1s"]).start().await;
+    let proxy = Flags::new().nodes([a, b]).and(&["--clone-timeout", "1s"]).spawn().await;
     assert_eq!(clone_from(&proxy, b, new).await.status, 202);
     assert_eq!(proxy.put("/k", "v").await.status, 200);
     let (_, why) = state(&proxy, new, "failed").await;
@@ -221,7 +221,7 @@ async fn the_command_copies_is_begun_anew_after_a_kill_and_its_failure_is_report
         begun = begun.display(),
         go = go.display()
     );
-    let mut proxy = Flags::new().nodes([a, b]).and(&["--clone-command", &command]).start_in(dir).await;
+    let mut proxy = Flags::new().nodes([a, b]).and(&["--clone-command", &command]).spawn_in(dir).await;
     assert_eq!(proxy.put("/k", "v").await.status, 200);
     let runs =
         || std::fs::read_to_string(&begun).unwrap_or_default().lines().map(str::to_owned).collect::<Vec<_>>();
@@ -231,7 +231,7 @@ async fn the_command_copies_is_begun_anew_after_a_kill_and_its_failure_is_report
     eventually("its progress", SOON, async || (state(&proxy, new, "copying").await.1 == "40%").then_some(()))
         .await;
     assert!(runs()[0].ends_with(&format!("{} {} 1", b.addr(), new.addr())), "{:?}", runs());
-    proxy.restart_hard().await;
+    proxy.restart().await;
     eventually("the command to run again, alone", SOON, async || {
         let runs = runs();
         (runs.len() == 2 && !alive(&runs[0]) && alive(&runs[1])).then_some(())
@@ -261,7 +261,7 @@ async fn full_log_ends_the_clone_and_parks_no_node() {
         let nodes = RecorderNode::start_many(3);
         let [a, b, new] = &nodes[..] else { unreachable!() };
         let flags = ["--max-pending-bytes", "100KiB", "--when-full", when_full];
-        let proxy = Flags::new().nodes([a, b]).and(&flags).start().await;
+        let proxy = Flags::new().nodes([a, b]).and(&flags).spawn().await;
         assert_eq!(clone_from(&proxy, b, new).await.status, 202);
         for number in 0..60 {
             let put = async || proxy.put(&format!("/k/{number}"), &"x".repeat(4000)).await.status;
@@ -292,7 +292,7 @@ async fn a_log_that_fills_up_ends_the_clone_of_the_only_node() {
     let nodes = RecorderNode::start_many(2);
     let [only, new] = &nodes[..] else { unreachable!() };
     let flags = ["--max-pending-bytes", "100KiB", "--ack", "queued"];
-    let proxy = Flags::new().node(only.addr()).and(&flags).start().await;
+    let proxy = Flags::new().node(only.addr()).and(&flags).spawn().await;
     assert_eq!(clone_from(&proxy, only, new).await.status, 202);
     // One more than the log has space for.
     for number in 0..13 {
@@ -313,7 +313,7 @@ async fn any_of_the_proxies_can_fill_a_node_whichever_is_killed() {
     let command =
         format!("echo begun >>{}; while [ ! -e {} ]; do sleep 0.05; done", begun.display(), go.display());
     let log = format!("{}/0?stream=it", server.url());
-    let start = || Flags::new().nodes([a, b]).and(&["--log", &log, "--clone-command", &command]).start();
+    let start = || Flags::new().nodes([a, b]).and(&["--log", &log, "--clone-command", &command]).spawn();
     let mut proxies = [start().await, start().await];
     let load =
         Load::to(proxies[0].addr, seed).writers(4).requests(u64::MAX).pause(Duration::from_millis(3)).start();

@@ -49,7 +49,7 @@ pub(crate) async fn takes(node: &RecorderNode, sequences: &[u64]) {
 #[tokio::test]
 async fn dead_letter_is_retried_unless_overtaken() {
     let nodes = RecorderNode::start_many(2);
-    let mut proxy = Flags::new().nodes(&nodes).and(&GIVE_UP_SOON).start().await;
+    let mut proxy = Flags::new().nodes(&nodes).and(&GIVE_UP_SOON).spawn().await;
     let sick = &nodes[1];
     sick.rule(Rule::new(Act::Status(503)).writes().path("/a"));
     assert_eq!(proxy.put("/a/1", "1").await.status, 200);
@@ -98,7 +98,7 @@ async fn dead_letter_is_retried_unless_overtaken() {
         assert_eq!(refused.status, 409, "{}", refused.text());
         assert!(refused.text().contains("Write 4"), "{}", refused.text());
         // The overtaken flag survives a kill.
-        proxy.restart_hard().await;
+        proxy.restart().await;
     }
     sick.heal();
     assert_eq!(post(&proxy, &format!("{letter}?reorder=true")).await.status, 202);
@@ -108,7 +108,7 @@ async fn dead_letter_is_retried_unless_overtaken() {
 #[tokio::test]
 async fn dead_letter_is_marked_overtaken_before_the_later_write_is_sent() {
     let nodes = RecorderNode::start_many(2);
-    let mut proxy = Flags::new().nodes(&nodes).and(&GIVE_UP_SOON).start().await;
+    let mut proxy = Flags::new().nodes(&nodes).and(&GIVE_UP_SOON).spawn().await;
     let sick = &nodes[1];
     sick.rule(Rule::new(Act::Status(503)).writes());
     assert_eq!(proxy.put("/a", "1").await.status, 200);
@@ -224,7 +224,7 @@ async fn a_kill_in_the_middle_of_trying_all_again_loses_none() {
     let mut rng = Rng::from_env();
     let nodes = RecorderNode::start_many(2);
     let flags = ["--max-attempts", "1", "--retry-max", "20ms"];
-    let mut proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
+    let mut proxy = Flags::new().nodes(&nodes).and(&flags).spawn().await;
     let sick = &nodes[1];
     sick.rule(Rule::new(Act::Status(503)).writes().path("/a"));
     let all: Vec<u64> = (1..=40).collect();
@@ -245,7 +245,7 @@ async fn a_kill_in_the_middle_of_trying_all_again_loses_none() {
         let request = ask("POST", target).try_of(proxy.api);
         let kill = tokio::time::sleep(Duration::from_millis(rng.within(1..150)));
         let _ = tokio::join!(tokio::time::timeout(SOON, request), kill);
-        proxy.restart_hard().await;
+        proxy.restart().await;
         proxy.healthy(sick.addr(), true).await;
     }
     assert_eq!(post(&proxy, "/dead-letters/retry?reorder=true").await.status, 202);

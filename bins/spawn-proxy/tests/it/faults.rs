@@ -8,7 +8,7 @@ use std::time::Duration;
 use testkit::recorder::{duplicates, inversions_per_path, missing};
 use testkit::{Entry, Load, RecorderProcess, Report, Rng, TempDir, free_port};
 
-use crate::harness::{Flags, Proxy};
+use crate::harness::{Flags, ProxyProcess};
 
 fn kills() -> u64 {
     std::env::var("MUSTER_KILLS").map_or(15, |text| text.parse().unwrap())
@@ -22,13 +22,13 @@ async fn nodes(count: usize) -> Vec<RecorderProcess> {
     nodes
 }
 
-async fn start(nodes: &[RecorderProcess], flags: &[&str]) -> Proxy {
+async fn start(nodes: &[RecorderProcess], flags: &[&str]) -> ProxyProcess {
     let port = free_port().to_string();
     let api = free_port().to_string();
     let flags = nodes.iter().fold(Flags::new(), |flags, node| flags.node(node.addr())).and(flags);
     // Fixed ports, so that clients find the proxy after a restart.
     let flags = flags.and(&["--port", &port, "--api-port", &api]);
-    flags.start_in(TempDir::new()).await
+    flags.spawn_in(TempDir::new()).await
 }
 
 /// The applied writes, keeping only the first arrival of each.

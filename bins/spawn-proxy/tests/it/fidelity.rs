@@ -182,7 +182,7 @@ async fn an_answer_that_breaks_off_is_logged_with_its_cause() {
     let answer = move |_, head: &str| Some(if head.contains(" /x ") { answer.clone() } else { OK.into() });
     let node = PlainNode::answering(Duration::ZERO, answer).await;
     for method in ["GET", "DELETE"] {
-        let mut proxy = Flags::new().node(node.addr).start().await;
+        let mut proxy = Flags::new().node(node.addr).spawn().await;
         whole_answer(proxy.addr, format!("{method} /x HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"))
             .await;
         proxy.process.logs("more than 64 trailers").await;

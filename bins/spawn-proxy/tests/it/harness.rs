@@ -1,23 +1,36 @@
-//! Test harness: a real spawn-proxy process in front of scripted nodes.
+//! Test harness: a real spawn-proxy in front of scripted nodes.
 
-use std::net::SocketAddr;
+use std::borrow::Borrow;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Deref;
 use std::time::Duration;
 
+use daemon::cli::Embedded;
 use serde_json::Value;
+use spawn_proxy::app;
+use spawn_proxy::settings::PROGRAM;
 use testkit::http::{Response, ask, get};
-use testkit::{Process, Program, RecorderNode, TempDir, eventually};
+use testkit::{Process, Program, RecorderNode, TempDir, eventually, free_port};
 
 /// Long enough for anything that is not stuck.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
 
+/// A running proxy.
 pub(crate) struct Proxy {
-    pub(crate) process: Process,
     pub(crate) addr: SocketAddr,
     pub(crate) api: SocketAddr,
     pub(crate) dir: TempDir,
+    embedded: Option<Embedded>,
+}
+
+/// A proxy in a process of its own, for tests of signals, crashes, exit codes, memory, children and the log on stderr.
+pub(crate) struct ProxyProcess {
+    pub(crate) process: Process,
+    proxy: Proxy,
 }
 
 /// Command line for a proxy on free ports, with its own data directory.
+#[derive(Clone)]
 pub(crate) struct Flags(Vec<String>);
 
 impl Flags {
@@ -38,42 +51,87 @@ impl Flags {
         nodes.into_iter().fold(self, |flags, node| flags.node(node.addr()))
     }
 
+    /// Starts the proxy inside the test's process.
     pub(crate) async fn start(self) -> Proxy {
         self.start_in(TempDir::new()).await
     }
 
     pub(crate) async fn start_in(self, dir: TempDir) -> Proxy {
+        let ports = [free_port(), free_port()];
+        let [addr, api] = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        // The end of a test does not wait for the requests that it left open.
+        let flags = self.unless_given("--drain-timeout", "0s").with_defaults(&dir, ports);
+        let start = || Embedded::start(&PROGRAM, flags.0.into_iter().map(Into::into).collect(), app::run);
+        let embedded = tokio::task::spawn_blocking(start).await.unwrap().expect("the proxy starts");
+        Proxy { addr, api, dir, embedded: Some(embedded) }
+    }
+
+    /// Starts the proxy as a process.
+    pub(crate) async fn spawn(self) -> ProxyProcess {
+        self.spawn_in(TempDir::new()).await
+    }
+
+    pub(crate) async fn spawn_in(self, dir: TempDir) -> ProxyProcess {
         let process = self.program(&dir).start();
-        Proxy::of(process, dir).await
+        ProxyProcess::of(process, dir).await
     }
 
     pub(crate) fn program(&self, dir: &TempDir) -> Program {
-        let given = |flag: &&str| self.0.iter().any(|own| own == flag);
-        let free = ["--port", "--api-port"].into_iter().filter(|flag| !given(flag));
-        Program::new(env!("CARGO_BIN_EXE_spawn-proxy"))
-            .args(["--host", "127.0.0.1"])
-            .args(Some("--check-sec=1").filter(|_| !given(&"--check-sec")))
-            .args(free.flat_map(|flag| [flag, "0"]))
-            .arg("--data-dir")
-            .arg(dir.join("data"))
-            .args(&self.0)
+        Program::new(env!("CARGO_BIN_EXE_spawn-proxy")).args(self.clone().with_defaults(dir, [0, 0]).0)
+    }
+
+    fn with_defaults(self, dir: &TempDir, [port, api_port]: [u16; 2]) -> Self {
+        self.unless_given("--host", "127.0.0.1")
+            .unless_given("--check-sec", "1")
+            .unless_given("--port", &port.to_string())
+            .unless_given("--api-port", &api_port.to_string())
+            .and(&["--data-dir", &dir.join("data").to_string_lossy()])
+    }
+
+    fn unless_given(self, flag: &str, value: &str) -> Self {
+        if self.0.iter().any(|own| own == flag) { self } else { self.and(&[flag, value]) }
+    }
+}
+
+impl ProxyProcess {
+    pub(crate) async fn of(mut process: Process, dir: TempDir) -> Self {
+        let addr = process.listening("proxy").await;
+        let api = process.listening("api").await;
+        Self { process, proxy: Proxy { addr, api, dir, embedded: None } }
+    }
+
+    /// Kills the process if it runs, and starts it again with the same arguments. Its ports may change.
+    pub(crate) async fn restart(&mut self) {
+        self.process.restart();
+        self.proxy.addr = self.process.listening("proxy").await;
+        self.proxy.api = self.process.listening("api").await;
+    }
+}
+
+impl Deref for ProxyProcess {
+    type Target = Proxy;
+
+    fn deref(&self) -> &Proxy {
+        &self.proxy
+    }
+}
+
+impl Borrow<Proxy> for ProxyProcess {
+    fn borrow(&self) -> &Proxy {
+        self
+    }
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        // The proxy of a failed test may be stuck.
+        if let Some(embedded) = self.embedded.take().filter(|_| !std::thread::panicking()) {
+            assert_eq!(embedded.stop(), 0, "the proxy's exit code");
+        }
     }
 }
 
 impl Proxy {
-    pub(crate) async fn of(mut process: Process, dir: TempDir) -> Self {
-        let addr = process.listening("proxy").await;
-        let api = process.listening("api").await;
-        Self { process, addr, api, dir }
-    }
-
-    /// Restarts the process with the same arguments. Its ports may change.
-    pub(crate) async fn restart(&mut self) {
-        self.process.restart();
-        self.addr = self.process.listening("proxy").await;
-        self.api = self.process.listening("api").await;
-    }
-
     pub(crate) async fn get(&self, target: &str) -> Response {
         get(self.addr, target).await
     }
@@ -129,13 +187,5 @@ impl Proxy {
             ((value == 1.0) == expected).then_some(())
         })
         .await;
-    }
-}
-
-impl Proxy {
-    /// Kills the proxy with SIGKILL and restarts it.
-    pub(crate) async fn restart_hard(&mut self) {
-        self.process.kill9();
-        self.restart().await;
     }
 }

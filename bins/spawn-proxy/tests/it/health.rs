@@ -42,7 +42,7 @@ async fn a_slow_page_takes_no_node_out() {
     node.keep_headers();
     node.rule(Rule::new(Act::Hang).path("/report"));
     let flags = ["--timeout", "2s", "--check-sec", "3600", "--check-url", "/health"];
-    let proxy = Flags::new().node(node.addr()).and(&flags).start().await;
+    let proxy = Flags::new().node(node.addr()).and(&flags).spawn().await;
     let checks = || node.read_entries().iter().filter(|entry| entry.target == "/health").count();
     eventually("the first check", SOON, async || (checks() == 1).then_some(())).await;
     for _ in 0..3 {

@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use testkit::http::ask;
 use testkit::{Entry, RecorderNode, RedisServer, Rng, TempDir, eventually, free_port, seed};
 
-use crate::harness::{Flags, Proxy, SOON};
+use crate::harness::{Flags, ProxyProcess, SOON};
 use crate::min_sequence::{had, lags};
 use shop::{Shop, first_arrivals, target, too_early};
 
@@ -124,13 +124,13 @@ impl Client<'_> {
 }
 
 /// Stops, freezes and revives nodes, and kills proxies, until the clients are done. One node always stays up.
-async fn faults(world: &World, proxies: &mut [Proxy], mut rng: Rng) {
+async fn faults(world: &World, proxies: &mut [ProxyProcess], mut rng: Rng) {
     let mut unavailable = HashSet::new();
     while world.clients.get() > 0 {
         world.goes_on(rng.within(2..25) as usize).await;
         if rng.percent(15) {
             let victim = rng.within(0..proxies.len() as u64) as usize;
-            proxies[victim].restart_hard().await;
+            proxies[victim].restart().await;
             continue;
         }
         let victim = rng.within(0..3) as usize;
@@ -170,7 +170,7 @@ impl History {
             if let Some(server) = &server {
                 own = own.and(&["--log", &format!("{}/0?stream=it", server.url())]);
             }
-            proxies.push(own.and(&["--round-robin"]).and(flags).start_in(TempDir::new()).await);
+            proxies.push(own.and(&["--round-robin"]).and(flags).spawn_in(TempDir::new()).await);
         }
         let world = World {
             nodes: RefCell::new(nodes),

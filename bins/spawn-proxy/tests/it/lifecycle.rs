@@ -10,7 +10,7 @@ use std::process::{Command, Output};
 use testkit::http::ask;
 use testkit::{Program, RecorderNode, TempDir, eventually};
 
-use crate::harness::{Flags, Proxy, SOON};
+use crate::harness::{Flags, ProxyProcess, SOON};
 
 /// Runs spawn-proxy and waits for it to exit, so `args` must not leave it serving.
 pub(crate) fn call(args: &[&str]) -> Output {
@@ -34,11 +34,11 @@ fn text(path: &Path) -> &str {
 }
 
 /// Starts a proxy from a configuration file. Flags set only ports, log format and data directory.
-async fn start_with(file: &Path, dir: TempDir) -> Proxy {
+async fn start_with(file: &Path, dir: TempDir) -> ProxyProcess {
     let program = Program::new(env!("CARGO_BIN_EXE_spawn-proxy"))
         .args(["--log-format=json", "--port=0", "--api-port=0", "--config", text(file), "--data-dir"])
         .arg(dir.join("data"));
-    Proxy::of(program.start(), dir).await
+    ProxyProcess::of(program.start(), dir).await
 }
 
 #[tokio::test]
@@ -267,7 +267,7 @@ fn helpers_of_the_shell_and_of_the_service_manager() {
 #[tokio::test]
 async fn healthcheck_finds_the_proxy_and_says_how_it_is() {
     let node = RecorderNode::start("n");
-    let mut proxy = Flags::new().node(node.addr()).start().await;
+    let mut proxy = Flags::new().node(node.addr()).spawn().await;
     let port = proxy.api.port().to_string();
     // The proxy starts listening shortly before it is ready.
     eventually("it to be ready", SOON, async || {
@@ -291,7 +291,7 @@ async fn the_log_goes_to_stderr_and_nothing_to_stdout() {
         let mut proxy = Flags::new()
             .node(node.addr())
             .and(&["--log-format", format, "--log-level", "debug"])
-            .start()
+            .spawn()
             .await;
         assert_eq!((proxy.get("/x").await.status, proxy.put("/x", "1").await.status), (200, 200));
         assert!(proxy.process.stop().await.success());

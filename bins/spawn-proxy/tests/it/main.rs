@@ -1,4 +1,4 @@
-//! Integration tests: a spawn-proxy process in front of scripted nodes, with and without faults.
+//! Integration tests: spawn-proxy in front of scripted nodes, with and without faults.
 
 #![expect(clippy::unwrap_used, reason = "a test that meets what it did not expect has failed")]
 

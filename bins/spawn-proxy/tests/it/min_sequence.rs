@@ -104,7 +104,7 @@ async fn a_read_waits_for_a_node_that_has_it_and_then_is_503() {
 async fn dead_lettered_write_does_not_count_as_applied() {
     let nodes = RecorderNode::start_many(2);
     let flags = ["--max-attempts", "1", "--retry-max", "20ms", "--timeout", "5s"];
-    let mut proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
+    let mut proxy = Flags::new().nodes(&nodes).and(&flags).spawn().await;
     nodes[0].rule(Rule::new(Act::Status(503)).writes().path("/poison"));
     assert_eq!(proxy.put("/poison", "1").await.status, 200);
     proxy.caught_up().await;
@@ -114,7 +114,7 @@ async fn dead_lettered_write_does_not_count_as_applied() {
             (answer.status, answer.header("spawn-node")),
             (200, Some(nodes[1].addr().to_string().as_str()))
         );
-        proxy.restart_hard().await;
+        proxy.restart().await;
     }
     nodes[0].heal();
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);

@@ -9,7 +9,7 @@ use testkit::http::{Response, ask, get};
 use testkit::recorder::inversions_per_path;
 use testkit::{Act, Entry, RecorderNode, RedisServer, Rng, Rule, eventually};
 
-use crate::harness::{Flags, Proxy, SOON};
+use crate::harness::{Flags, Proxy, ProxyProcess, SOON};
 
 async fn post(proxy: &Proxy, node: &RecorderNode, what: &str) -> Response {
     let target = format!("/nodes/{}/{}/{what}", node.addr().ip(), node.addr().port());
@@ -42,7 +42,7 @@ async fn a_node_added_later_catches_up_through_kills_while_writes_go_on() {
     let nodes = RecorderNode::start_many(3);
     let ports = [testkit::free_port().to_string(), testkit::free_port().to_string()];
     let flags = Flags::new().nodes(&nodes[..2]).and(&["--port", &ports[0], "--api-port", &ports[1]]);
-    let mut proxy = flags.start().await;
+    let mut proxy = flags.spawn().await;
     for number in 0..150 {
         assert_eq!(proxy.put(&format!("/k/{}", number % 7), &number.to_string()).await.status, 200);
     }
@@ -63,7 +63,7 @@ async fn a_node_added_later_catches_up_through_kills_while_writes_go_on() {
     assert_eq!(synced.json()["data"]["results"][0]["node"], new.addr().to_string());
     for _ in 0..3 {
         tokio::time::sleep(Duration::from_millis(rng.within(30..250))).await;
-        proxy.restart_hard().await;
+        proxy.restart().await;
     }
     eventually("writes to go on", SOON, async || (sequences(&nodes[0]).len() > 170).then_some(())).await;
     load.stop().await;
@@ -108,7 +108,7 @@ async fn sync_from_a_trimmed_sequence_is_refused() {
     let file = dir.join("spawn.toml");
     std::fs::write(&file, "[updates]\nretain = \"0s\"\nretain-bytes = \"0B\"\n").unwrap();
     let file = file.to_str().unwrap().to_owned();
-    let mut proxy = Flags::new().nodes(&nodes).and(&["--config", &file]).start_in(dir).await;
+    let mut proxy = Flags::new().nodes(&nodes).and(&["--config", &file]).spawn_in(dir).await;
     for _ in 0..5 {
         assert_eq!(proxy.put("/k", "x").await.status, 200);
     }
@@ -141,7 +141,7 @@ async fn fill(proxy: &Proxy) -> usize {
 async fn a_node_that_blocks_a_full_log_is_parked_until_a_sync() {
     let mut nodes = RecorderNode::start_many(3);
     let flags = ["--max-pending-bytes", "100KiB", "--round-robin"];
-    let mut proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
+    let mut proxy = Flags::new().nodes(&nodes).and(&flags).spawn().await;
     nodes[2].stop();
     proxy.healthy(nodes[2].addr(), false).await;
     assert_eq!(fill(&proxy).await, 60);
@@ -149,7 +149,7 @@ async fn a_node_that_blocks_a_full_log_is_parked_until_a_sync() {
     assert_eq!(proxy.put("/large", &"x".repeat(80_000)).await.status, 200);
     for restart in [false, true] {
         if restart {
-            proxy.restart_hard().await;
+            proxy.restart().await;
         }
         let blocking = queue(&proxy, &nodes[2]).await;
         assert_eq!(
@@ -269,12 +269,12 @@ async fn drained_node_gets_its_queue_then_maintenance() {
     let nodes = RecorderNode::start_many(2);
     // No write is dead-lettered, however long this takes.
     let flags = ["--round-robin", "--retry-max", "50ms", "--max-attempts", "10000"];
-    let mut proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
+    let mut proxy = Flags::new().nodes(&nodes).and(&flags).spawn().await;
     nodes[1].fail_with(503);
     for number in 0..5 {
         assert_eq!(proxy.put(&format!("/k/{number}"), "x").await.status, 200);
     }
-    let record = async |proxy: &Proxy| {
+    let record = async |proxy: &ProxyProcess| {
         let target = format!("/nodes/{}/{}", nodes[1].addr().ip(), nodes[1].addr().port());
         proxy.results(&target).await.remove(0)
     };
@@ -284,7 +284,7 @@ async fn drained_node_gets_its_queue_then_maintenance() {
     nodes[1].keep_headers();
     for restart in [false, true] {
         if restart {
-            proxy.restart_hard().await;
+            proxy.restart().await;
         }
         let now = record(&proxy).await;
         assert_eq!((&now["draining"], &now["maintenance"]), (&true.into(), &false.into()), "{now}");
@@ -313,7 +313,7 @@ async fn drained_node_gets_its_queue_then_maintenance() {
 #[tokio::test]
 async fn a_drain_ends_although_the_log_was_begun_anew() {
     let nodes = RecorderNode::start_many(2);
-    let mut proxy = Flags::new().nodes(&nodes).and(&["--max-attempts", "10000"]).start().await;
+    let mut proxy = Flags::new().nodes(&nodes).and(&["--max-attempts", "10000"]).spawn().await;
     nodes[1].fail_with(503);
     assert_eq!(proxy.put("/k", "x").await.status, 200);
     assert_eq!(post(&proxy, &nodes[1], "drain").await.status, 202);

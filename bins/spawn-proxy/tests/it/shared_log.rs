@@ -8,6 +8,7 @@ mod faults;
 mod leases;
 mod start;
 
+use std::borrow::Borrow;
 use std::net::SocketAddr;
 
 use testkit::http::{Response, ask, get};
@@ -35,10 +36,10 @@ async fn delivers(proxy: &Proxy, node: SocketAddr) -> bool {
 }
 
 /// Waits until a proxy delivers to `node`, and returns its index.
-async fn holder(proxies: &[Proxy], node: SocketAddr) -> usize {
+async fn holder(proxies: &[impl Borrow<Proxy>], node: SocketAddr) -> usize {
     eventually(format!("somebody to deliver to {node}"), SOON, async || {
         for (index, proxy) in proxies.iter().enumerate() {
-            if delivers(proxy, node).await {
+            if delivers(proxy.borrow(), node).await {
                 return Some(index);
             }
         }

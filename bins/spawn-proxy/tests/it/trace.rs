@@ -4,7 +4,7 @@ use serde_json::Value;
 use testkit::http::{Ask, ask};
 use testkit::{Act, Entry, RecorderNode, Rule, eventually};
 
-use crate::harness::{Flags, Proxy, SOON};
+use crate::harness::{Flags, Proxy, ProxyProcess, SOON};
 
 const GIVEN: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
@@ -33,13 +33,13 @@ async fn traceparents(
 }
 
 /// Starts a proxy with this `traceparent` setting; `None` keeps the default.
-async fn proxy_with(setting: Option<&str>, flags: Flags) -> Proxy {
+async fn proxy_with(setting: Option<&str>, flags: Flags) -> ProxyProcess {
     let dir = testkit::TempDir::new();
     let mut program = flags.program(&dir);
     if let Some(setting) = setting {
         program = program.env("SPAWN_PROXY_TRACEPARENT", setting);
     }
-    Proxy::of(program.start(), dir).await
+    ProxyProcess::of(program.start(), dir).await
 }
 
 fn is_new(value: &str, flags: &str) -> bool {
@@ -106,7 +106,7 @@ async fn retries_and_late_deliveries_carry_the_same_trace() {
     let mut proxy = proxy_with(Some("sampled"), Flags::new().nodes(&nodes).and(&["--ack", "queued"])).await;
     assert_eq!(proxy.put("/kv/a", "v").await.status, 202);
     eventually("the retries", SOON, async || (nodes[0].count() == 3).then_some(())).await;
-    proxy.restart_hard().await;
+    proxy.restart().await;
     nodes[1].restart();
     proxy.caught_up().await;
     let all: Vec<_> = nodes.iter().flat_map(RecorderNode::entries).collect();
@@ -118,7 +118,7 @@ async fn retries_and_late_deliveries_carry_the_same_trace() {
 #[tokio::test]
 async fn at_level_debug_the_log_has_a_span_of_each_request_and_delivery() {
     let node = RecorderNode::start("n");
-    let proxy = Flags::new().node(node.addr()).and(&["--log-level", "debug"]).start().await;
+    let proxy = Flags::new().node(node.addr()).and(&["--log-level", "debug"]).spawn().await;
     let with = |method: &str| ask(method, "/kv/a?q=1").header("traceparent", GIVEN);
     assert_eq!(with("GET").of(proxy.addr).await.status, 200);
     assert_eq!(with("PUT").body("v").of(proxy.addr).await.status, 200);

@@ -149,7 +149,7 @@ async fn a_repeated_key_gets_the_first_answer_also_after_a_restart() {
                 .times(1),
         );
     }
-    let mut proxy = Flags::new().nodes(&nodes).start().await;
+    let mut proxy = Flags::new().nodes(&nodes).spawn().await;
     let first = keyed(&proxy, "k1", "/things", "a").await;
     assert_eq!((first.status, first.header("location")), (201, Some("/things/1")));
     proxy.caught_up().await;
@@ -248,7 +248,7 @@ async fn what_one_node_always_refuses_becomes_its_dead_letter_and_the_rest_flows
     let nodes = RecorderNode::start_many(2);
     nodes[1].rule(Rule::new(Act::Status(500)).path("/poison"));
     let flags = ["--max-attempts", "3", "--retry-max", "100ms"];
-    let mut proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
+    let mut proxy = Flags::new().nodes(&nodes).and(&flags).spawn().await;
     let poison = proxy.put("/poison", "1").await;
     assert_eq!(poison.status, 200);
     assert_eq!(proxy.put("/poison/below", "2").await.status, 200);
@@ -271,7 +271,7 @@ async fn what_one_node_always_refuses_becomes_its_dead_letter_and_the_rest_flows
     })
     .await;
     proxy.caught_up().await;
-    proxy.restart_hard().await;
+    proxy.restart().await;
     assert_eq!(proxy.results("/dead-letters").await.len(), 2, "dead letters outlive a crash");
 }
 

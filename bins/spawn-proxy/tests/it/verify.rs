@@ -22,9 +22,12 @@ async fn verifying(nodes: &[RecorderNode], more: &str) -> Proxy {
 
 async fn verifying_with(flags: Flags, more: &str) -> Proxy {
     let dir = TempDir::new();
-    let file = dir.write("spawn.toml", format!("[reads]\nverify = 1\n{more}"));
-    let file = file.to_str().unwrap().to_owned();
-    flags.and(&["--config", &file]).start_in(dir).await
+    flags.and(&["--config", &config(&dir, more)]).start_in(dir).await
+}
+
+/// Writes the settings of such a proxy, and returns the file's path.
+fn config(dir: &TempDir, more: &str) -> String {
+    dir.write("spawn.toml", format!("[reads]\nverify = 1\n{more}")).to_str().unwrap().to_owned()
 }
 
 async fn count(proxy: &Proxy, name: &str) -> u64 {
@@ -50,8 +53,8 @@ async fn equal_answers_are_counted_and_others_listed_with_both_hashes() {
     nodes[1].rule(Rule::new(Act::Status(404)).path("/odd"));
     nodes[0].rule(Rule::new(body("a")).path("/headers"));
     nodes[1].rule(Rule::new(body("b")).path("/headers"));
-    let mut proxy =
-        verifying(&nodes, "verify-headers = [\"X-Kind\"]\nverify-except = [\"/odd/but/known\"]").await;
+    let (dir, more) = (TempDir::new(), "verify-headers = [\"X-Kind\"]\nverify-except = [\"/odd/but/known\"]");
+    let mut proxy = Flags::new().nodes(&nodes).and(&["--config", &config(&dir, more)]).spawn_in(dir).await;
     for target in ["/same", "/odd/but/known"] {
         assert_eq!(proxy.get(target).await.status, 200);
     }

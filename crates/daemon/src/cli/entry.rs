@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use super::command::{command, completed, parse, sentence};
 use super::{Action, Arguments, Call, healthcheck, service};
 use crate::error::{Failure, exit, exit_code};
+use crate::host::Host;
 use crate::log::LogControl;
 use crate::printable::printable;
 use crate::settings::{Config, Environment, Loaded, Problems, Program, print_config, reference_table};
@@ -23,6 +24,7 @@ pub struct Start<C> {
     pub arguments: Arguments,
     /// Changes the log level.
     pub log: LogControl,
+    pub(crate) host: Host,
 }
 
 impl<C> Start<C> {
@@ -41,15 +43,16 @@ pub fn main<C: Config>(program: &'static Program, run: fn(Start<C>) -> anyhow::R
     let environment = std::env::vars_os()
         .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
         .collect();
-    let code = main_with(program, std::env::args_os(), environment, run);
+    let code = main_with(program, std::env::args_os(), environment, Host::System, run);
     ExitCode::from(code)
 }
 
-/// Like [`main`], with explicit arguments and environment.
-pub fn main_with<C: Config>(
+/// Like [`main`], with explicit arguments, environment and host.
+pub(super) fn main_with<C: Config>(
     program: &'static Program,
     arguments: impl IntoIterator<Item = OsString>,
     environment: Environment,
+    host: Host,
     run: fn(Start<C>) -> anyhow::Result<()>,
 ) -> u8 {
     let call = match parse(program, arguments) {
@@ -64,7 +67,7 @@ pub fn main_with<C: Config>(
             return exit::USAGE;
         }
     };
-    match act(program, call, environment, run) {
+    match act(program, call, environment, host, run) {
         Ok(()) => exit::DONE,
         Err(error) => {
             let code = exit_code(&error);
@@ -108,6 +111,7 @@ fn act<C: Config>(
     program: &'static Program,
     call: Call,
     environment: Environment,
+    host: Host,
     run: fn(Start<C>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     match call.action {
@@ -144,7 +148,7 @@ fn act<C: Config>(
             }
             crate::signals::ignore_sigpipe();
             let Call { subcommand, arguments, .. } = call;
-            let ended = run(Start { config, loaded, subcommand, arguments, log });
+            let ended = run(Start { config, loaded, subcommand, arguments, log, host });
             crate::log::flush();
             ended
         }

@@ -1,6 +1,7 @@
 //! The command line: flags generated from the settings table, the common subcommands, exit codes, and the
 //! entry point that a daemon's `main` calls.
 mod command;
+mod embedded;
 mod entry;
 mod healthcheck;
 mod running;
@@ -10,7 +11,8 @@ mod written;
 use std::collections::BTreeMap;
 
 pub use command::{command, parse};
-pub use entry::{Start, main, main_with};
+pub use embedded::Embedded;
+pub use entry::{Start, main};
 pub use running::{Answer, ask_running};
 
 /// A parsed command line.

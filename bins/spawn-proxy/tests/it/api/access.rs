@@ -55,7 +55,7 @@ async fn a_page_of_another_origin_changes_nothing() {
 #[tokio::test]
 async fn a_preflight_of_an_allowed_origin_lists_what_it_may_do() {
     const PANEL: &str = "https://panel.example";
-    let proxy = Flags::new().and(&["--cors-origin", PANEL]).start().await;
+    let proxy = Flags::new().and(&["--cors-origin", PANEL]).spawn().await;
     let preflight = |method| {
         ask("OPTIONS", "/nodes/h/1").header("Origin", PANEL).header("Access-Control-Request-Method", method)
     };
@@ -80,12 +80,12 @@ async fn a_preflight_of_an_allowed_origin_lists_what_it_may_do() {
         (other.status, other.header("access-control-allow-origin"), varies(&other)),
         (403, None, true)
     );
-    let any = Flags::new().and(&["--cors-origin", "*"]).start().await;
+    let any = Flags::new().and(&["--cors-origin", "*"]).spawn().await;
     let answer = change().header("Origin", "https://other.example").of(any.api).await;
     assert_eq!(
         (answer.status, answer.header("access-control-allow-origin"), varies(&answer)),
         (201, Some("*"), false)
     );
-    let mut useless = Flags::new().and(&["--cors-origin", "panel.example"]).start().await;
+    let mut useless = Flags::new().and(&["--cors-origin", "panel.example"]).spawn().await;
     useless.process.logs("is not an origin: write").await;
 }

@@ -7,15 +7,15 @@ use testkit::http::{ask, get};
 use testkit::{Act, RecorderNode, Rule, eventually};
 
 use super::{call, data, node, ports, record};
-use crate::harness::{Flags, Proxy, SOON};
+use crate::harness::{Flags, ProxyProcess, SOON};
 
 /// Time limit for operations that froze the legacy proxy for ten seconds or forever.
 const AT_ONCE: Duration = Duration::from_secs(5);
 
 /// A proxy with a healthy node and an unreachable node that has three pending writes.
-async fn with_backlog() -> (Proxy, RecorderNode, RecorderNode) {
+async fn with_backlog() -> (ProxyProcess, RecorderNode, RecorderNode) {
     let mut nodes = RecorderNode::start_many(2);
-    let proxy = Flags::new().nodes(&nodes).start().await;
+    let proxy = Flags::new().nodes(&nodes).spawn().await;
     nodes[1].stop();
     for number in 0..3 {
         assert_eq!(proxy.put(&format!("/k/{number}"), "x").await.status, 200);
@@ -127,7 +127,7 @@ async fn repeating_a_change_of_a_busy_node_starts_no_second_delivery() {
 
 #[tokio::test]
 async fn many_logins_at_once_do_no_harm() {
-    let mut proxy = Flags::new().start().await;
+    let mut proxy = Flags::new().spawn().await;
     let api = proxy.api;
     let mut logins = tokio::task::JoinSet::new();
     for number in 0..64 {
@@ -210,7 +210,7 @@ async fn an_empty_list_is_an_empty_list() {
 
 #[tokio::test]
 async fn a_change_is_in_force_when_it_is_answered_and_outlives_kill_9() {
-    let mut proxy = Flags::new().and(&["--node", "configured:80,inactive"]).start().await;
+    let mut proxy = Flags::new().and(&["--node", "configured:80,inactive"]).spawn().await;
     for port in 1..=20_u16 {
         let route = format!("/nodes/h/{port}");
         assert_eq!(call(&proxy, "PUT", &route, r#"{"priority":1}"#).await.status, 201);
@@ -222,7 +222,7 @@ async fn a_change_is_in_force_when_it_is_answered_and_outlives_kill_9() {
     assert_eq!(call(&proxy, "DELETE", "/nodes/configured", "").await.status, 200);
     assert_eq!(call(&proxy, "PUT", "/nodes/h/3", r#"{"port":33,"maintenance":true}"#).await.status, 202);
     let before = proxy.results("/nodes").await;
-    proxy.restart_hard().await;
+    proxy.restart().await;
     assert_eq!(proxy.results("/nodes").await, before);
     assert!(before.len() == 20 && before[2] == record("h", 33, 1, false, true));
 }

@@ -112,7 +112,7 @@ async fn changes_are_sent_as_events() {
 #[tokio::test]
 async fn different_answers_are_listed_also_when_a_node_catches_up_and_after_restarts() {
     let mut nodes = RecorderNode::start_many(3);
-    let mut proxy = Flags::new().nodes(&nodes).start().await;
+    let mut proxy = Flags::new().nodes(&nodes).spawn().await;
     nodes[2].rule(Rule::new(Act::Status(404)).writes().path("/odd"));
     nodes[2].stop();
     assert_eq!(proxy.put("/same", "x").await.status, 200);

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use testkit::{RecorderNode, eventually};
 
 use super::{call, data, node, ports};
-use crate::harness::{Flags, Proxy, SOON};
+use crate::harness::{Flags, Proxy, ProxyProcess, SOON};
 
 /// Replaces `nodes.json` with a directory so that it cannot be written. Returns its old content.
 fn block(proxy: &Proxy) -> String {
@@ -46,7 +46,7 @@ async fn a_change_that_cannot_be_kept_is_not_made() {
 }
 
 /// Kills the proxy, edits `nodes.json` to simulate a half-finished change, and restarts it.
-async fn cut_short(proxy: &mut Proxy, change: impl FnOnce(&mut Value)) {
+async fn cut_short(proxy: &mut ProxyProcess, change: impl FnOnce(&mut Value)) {
     proxy.process.kill9();
     let file = proxy.dir.join("data/nodes.json");
     let content = fs::read(&file).expect("the nodes are kept in a file");
@@ -57,9 +57,9 @@ async fn cut_short(proxy: &mut Proxy, change: impl FnOnce(&mut Value)) {
 }
 
 /// A proxy with a healthy node and an unreachable node that has two pending writes.
-async fn with_backlog() -> (Proxy, Vec<RecorderNode>) {
+async fn with_backlog() -> (ProxyProcess, Vec<RecorderNode>) {
     let mut nodes = RecorderNode::start_many(2);
-    let proxy = Flags::new().nodes(&nodes).start().await;
+    let proxy = Flags::new().nodes(&nodes).spawn().await;
     nodes[1].stop();
     for _ in 0..2 {
         assert_eq!(proxy.put("/k", "x").await.status, 200);
@@ -84,7 +84,7 @@ async fn a_rename_cut_short_by_kill_9_is_finished_at_the_start() {
     assert_eq!(proxy.change(old, r#"{"active":true}"#).await, 201);
     assert_eq!(proxy.put("/k", "x").await.status, 200);
     assert_eq!(proxy.pending(old).await, 1);
-    proxy.restart_hard().await;
+    proxy.restart().await;
     assert_eq!((proxy.pending(old).await, ports(&proxy).await.len()), (1, 3));
 }
 

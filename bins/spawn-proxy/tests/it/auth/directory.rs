@@ -6,7 +6,7 @@ use testkit::http::{ask, get};
 use testkit::{Pki, SlapdServer, TempDir, eventually};
 
 use super::{assert_unauthorized, bearer, configured, get_with, login, try_login};
-use crate::harness::{Proxy, SOON};
+use crate::harness::{ProxyProcess, SOON};
 
 const PEOPLE: &str = "
 dn: dc=example,dc=org
@@ -89,9 +89,9 @@ fn searched(dir: &TempDir, base: &str) -> String {
 
 const MADE: &str = "auth.ldap.bind-dn = \"uid={user},ou=people,dc=example,dc=org\"\n";
 
-async fn proxy(url: &str, dir: TempDir, lines: &str) -> Proxy {
+async fn proxy(url: &str, dir: TempDir, lines: &str) -> ProxyProcess {
     let lines = format!("auth.type = \"ldap\"\nauth.attempts = 100\nauth.ldap.url = \"{url}\"\n{lines}\n");
-    configured(&dir, &lines).start_in(dir).await
+    configured(&dir, &lines).spawn_in(dir).await
 }
 
 const PLAIN: &str = "auth.ldap.starttls = false\n";

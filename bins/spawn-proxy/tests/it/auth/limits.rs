@@ -36,7 +36,7 @@ async fn thousands_of_guesses_are_refused_while_clients_are_served() {
     const GUESSERS: usize = 8;
     let node = RecorderNode::start("n1");
     let dir = TempDir::new();
-    let proxy = with_users(&dir, "auth.attempts = 20").node(node.addr()).start_in(dir).await;
+    let proxy = with_users(&dir, "auth.attempts = 20").node(node.addr()).spawn_in(dir).await;
     let before = proxy.process.rss();
     let guessers = (0..GUESSERS).map(|number| {
         let addr = proxy.api;

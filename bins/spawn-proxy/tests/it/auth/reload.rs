@@ -7,10 +7,10 @@ use testkit::http::get;
 use testkit::{Raw, TempDir, eventually};
 
 use super::{ALICE, BOB, assert_unauthorized, get_with, login, try_login, with_users, write_users};
-use crate::harness::{Proxy, SOON};
+use crate::harness::{ProxyProcess, SOON};
 
 /// Sends SIGHUP and waits for the reload.
-async fn reload(proxy: &Proxy) {
+async fn reload(proxy: &ProxyProcess) {
     let count = async || {
         let text = get(proxy.api, "/metrics").await.text();
         let line = text.lines().find(|line| line.starts_with("config_reloads_total ")).expect("a counter");
@@ -27,7 +27,7 @@ async fn a_user_that_is_gone_or_has_another_password_is_out_at_once() {
     let dir = TempDir::new();
     let flags = with_users(&dir, "");
     write_users(&dir, &[ALICE, BOB, CAROL]);
-    let proxy = flags.start_in(dir).await;
+    let proxy = flags.spawn_in(dir).await;
     let [alice, bob, carol] =
         [login(&proxy, ALICE).await, login(&proxy, BOB).await, login(&proxy, CAROL).await];
     // Carol's entry is copied: a fresh hash of the same password would end her session too.
@@ -47,7 +47,7 @@ async fn a_user_that_is_gone_or_has_another_password_is_out_at_once() {
 #[tokio::test]
 async fn a_bad_file_leaves_everybody_where_they_are() {
     let dir = TempDir::new();
-    let mut proxy = with_users(&dir, "").start_in(dir).await;
+    let mut proxy = with_users(&dir, "").spawn_in(dir).await;
     let token = login(&proxy, ALICE).await;
     let users = proxy.dir.join("users.toml");
     let good = std::fs::read_to_string(&users).unwrap();
@@ -71,7 +71,7 @@ async fn another_token_counts_from_the_reload_on() {
     let dir = TempDir::new();
     let file = dir.write("token", OLD);
     let flags = with_users(&dir, "").and(&["--api-token-file", &file.to_string_lossy()]);
-    let proxy = flags.start_in(dir).await;
+    let proxy = flags.spawn_in(dir).await;
     let mut events = Raw::connect(proxy.api).await;
     events.send(format!("GET /events HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer {OLD}\r\n\r\n")).await;
     let mut stream = events.read_until(b"\r\n\r\n").await.unwrap();

@@ -10,7 +10,7 @@ use crate::harness::{Flags, SOON};
 #[tokio::test]
 async fn a_token_is_given_shown_and_ended() {
     let dir = TempDir::new();
-    let mut proxy = with_users(&dir, "log-level = \"debug\"\nauth.expiration = 5").start_in(dir).await;
+    let mut proxy = with_users(&dir, "log-level = \"debug\"\nauth.expiration = 5").spawn_in(dir).await;
     let answer = try_login(&proxy, ALICE).await;
     let body = answer.text();
     let token = answer.json()["token"].as_str().unwrap().to_owned();

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use testkit::http::ask;
 use testkit::{Act, Program, Raw, RecorderNode, Rule, TempDir, eventually};
 
-use super::proxy_before;
-use crate::harness::{Flags, Proxy, SOON};
+use super::{before, proxy_before};
+use crate::harness::{Flags, Proxy, ProxyProcess, SOON};
 
 #[expect(clippy::print_stderr, reason = "what was not tested has to be in the output")]
 /// Raises the open file limit and returns how many of the `requested` connections it allows.
@@ -56,7 +56,7 @@ async fn prompt(proxy: &Proxy) {
 async fn ten_thousand_idle_connections_are_no_burden() {
     let count = connections(10_000);
     let node = RecorderNode::start("n");
-    let proxy = Flags::new().node(node.addr()).start().await;
+    let proxy = Flags::new().node(node.addr()).spawn().await;
     prompt(&proxy).await;
     let before = proxy.process.rss();
     let each = |now: u64| now.saturating_sub(before) / count as u64;
@@ -83,7 +83,7 @@ async fn a_thousand_slow_clients_of_each_kind_take_little_memory() {
     let node = RecorderNode::start("n");
     node.rule(Rule::new(Act::Answer(200, Vec::new(), vec![b'x'; 300_000].into())).path("/large"));
     // On a busy machine a health check could time out.
-    let proxy = Flags::new().node(node.addr()).and(&["--check-sec", "1h"]).start().await;
+    let proxy = Flags::new().node(node.addr()).and(&["--check-sec", "1h"]).spawn().await;
     assert_eq!(proxy.put("/x", "1").await.status, 200);
     let half = "x".repeat(30_000);
     let mut slow = Vec::with_capacity(3 * count);
@@ -110,8 +110,8 @@ async fn a_thousand_slow_clients_of_each_kind_take_little_memory() {
 #[tokio::test]
 async fn slow_heads_and_bodies_time_out_without_delaying_other_clients() {
     let node = RecorderNode::start("n");
-    let proxy =
-        proxy_before(&node, &["--header-timeout", "2s", "--body-timeout", "2s", "--timeout", "5s"]).await;
+    let timeouts = ["--header-timeout", "2s", "--body-timeout", "2s", "--timeout", "5s"];
+    let proxy = before(&node, &timeouts).spawn().await;
     let heads = [
         "GET /slow HTTP/1.1\r\nHost: h\r\nX: xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx",
         "PUT /slow HTTP/1.1\r\nHost: h\r\nContent-Length: 100000\r\n\r\n",
@@ -273,7 +273,7 @@ async fn clients_cannot_take_the_files_that_requests_need() {
             "--data-dir",
             &dir.join("data").display().to_string(),
         ]);
-    let proxy = Proxy::of(program.start(), dir).await;
+    let proxy = ProxyProcess::of(program.start(), dir).await;
     let mut crowd = Vec::new();
     for _ in 0..300 {
         crowd.push(Raw::connect(proxy.addr).await);

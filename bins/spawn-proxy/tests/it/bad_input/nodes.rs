@@ -7,7 +7,7 @@ use testkit::Raw;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::harness::{Flags, Proxy, SOON};
+use crate::harness::{Flags, ProxyProcess, SOON};
 
 /// Starts a server that answers `GET /bad...` with these bytes and other requests normally.
 async fn raw_node(bad: Vec<u8>, then_close: bool) -> SocketAddr {
@@ -35,13 +35,13 @@ async fn serve(mut stream: TcpStream, bad: Vec<u8>, then_close: bool) {
     }
 }
 
-async fn proxy_before(bad: &[u8], then_close: bool) -> Proxy {
+async fn proxy_before(bad: &[u8], then_close: bool) -> ProxyProcess {
     proxy_that_waits("5s", bad, then_close).await
 }
 
-async fn proxy_that_waits(timeout: &str, bad: &[u8], then_close: bool) -> Proxy {
+async fn proxy_that_waits(timeout: &str, bad: &[u8], then_close: bool) -> ProxyProcess {
     let node = raw_node(bad.to_vec(), then_close).await;
-    Flags::new().node(node).and(&["--timeout", timeout, "--workers", "1"]).start().await
+    Flags::new().node(node).and(&["--timeout", timeout, "--workers", "1"]).spawn().await
 }
 
 #[tokio::test]

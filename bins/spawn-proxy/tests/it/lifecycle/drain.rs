@@ -31,7 +31,7 @@ async fn requests_in_flight_are_finished_and_new_ones_refused() {
     let node = RecorderNode::start("n");
     node.rule(Rule::new(Act::Late(Duration::from_secs(7))).path("/slow"));
     // Health checks would count as reads.
-    let mut proxy = Flags::new().node(node.addr()).and(&["--check-sec", "3600"]).start().await;
+    let mut proxy = Flags::new().node(node.addr()).and(&["--check-sec", "3600"]).spawn().await;
     checked(&node).await;
     let mut idle = Raw::connect(proxy.addr).await;
     idle.send("GET /x HTTP/1.1\r\nHost: h\r\n\r\n").await;
@@ -68,7 +68,7 @@ async fn requests_are_cut_at_the_drain_timeout_and_writes_delivered_after_restar
     let node = RecorderNode::start("n");
     node.rule(Rule::new(Act::Hang).path("/hangs").times(2));
     let flags = ["--drain-timeout", "500ms", "--timeout", "20s", "--check-sec", "3600"];
-    let mut proxy = Flags::new().node(node.addr()).and(&flags).start().await;
+    let mut proxy = Flags::new().node(node.addr()).and(&flags).spawn().await;
     checked(&node).await;
     let mut read = under_way(&proxy, &node, "GET /hangs HTTP/1.1\r\nHost: h\r\n\r\n").await;
     let mut update =
@@ -93,7 +93,7 @@ async fn a_second_signal_ends_it_at_once() {
         let node = RecorderNode::start("n");
         node.rule(Rule::new(Act::Hang).path("/hangs"));
         let flags = ["--drain-timeout", "60s", "--timeout", "60s", "--check-sec", "3600"];
-        let mut proxy = Flags::new().node(node.addr()).and(&flags).start().await;
+        let mut proxy = Flags::new().node(node.addr()).and(&flags).spawn().await;
         checked(&node).await;
         let _read = under_way(&proxy, &node, "GET /hangs HTTP/1.1\r\nHost: h\r\n\r\n").await;
         proxy.process.signal(first);
@@ -111,7 +111,7 @@ async fn a_second_signal_ends_it_at_once() {
 #[tokio::test]
 async fn an_idle_proxy_ends_promptly() {
     let nodes = RecorderNode::start_many(2);
-    let mut proxy = Flags::new().nodes(&nodes).start().await;
+    let mut proxy = Flags::new().nodes(&nodes).spawn().await;
     assert_eq!(proxy.put("/k", "1").await.status, 200);
     let begun = Instant::now();
     assert_eq!(proxy.process.stop().await.code(), Some(0));

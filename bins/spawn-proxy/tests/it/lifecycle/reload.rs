@@ -10,21 +10,21 @@ use testkit::http::get;
 use testkit::{Act, Raw, RecorderNode, RedisServer, Rule, TempDir, eventually};
 
 use super::start_with;
-use crate::harness::{Proxy, SOON};
+use crate::harness::{Proxy, ProxyProcess, SOON};
 
 fn file(nodes: &[&RecorderNode], more: &str) -> String {
     let nodes: Vec<String> = nodes.iter().map(|node| format!("{:?}", node.addr().to_string())).collect();
     format!("host = \"127.0.0.1\"\nnodes = [{}]\nhealth-check.seconds = 1\n{more}\n", nodes.join(", "))
 }
 
-async fn start(nodes: &[&RecorderNode], more: &str) -> Proxy {
+async fn start(nodes: &[&RecorderNode], more: &str) -> ProxyProcess {
     let dir = TempDir::new();
     let path = dir.write("spawn.toml", file(nodes, more));
     start_with(&path, dir).await
 }
 
 /// Reloads with this file content and waits until it is applied or rejected.
-async fn reload(proxy: &Proxy, content: String) {
+async fn reload(proxy: &ProxyProcess, content: String) {
     let before = reloads(proxy).await;
     proxy.dir.write("spawn.toml", content);
     proxy.process.hup();
@@ -213,7 +213,7 @@ async fn node_removed_from_the_file_keeps_its_backlog_in_maintenance() {
 }
 
 /// Starts two nodes, queues six writes for the slow second one, and reloads without it.
-async fn with_one_that_leaves(more: &str) -> (Vec<RecorderNode>, Proxy) {
+async fn with_one_that_leaves(more: &str) -> (Vec<RecorderNode>, ProxyProcess) {
     let nodes = RecorderNode::start_many(2);
     // The first write takes longest, so that the queue outlasts a stall before or during a reload.
     nodes[1].rule(Rule::new(Act::Delay(Duration::from_secs(3))).path("/k").times(1));
@@ -236,7 +236,7 @@ fn targets(node: &RecorderNode) -> BTreeSet<String> {
 
 async fn gets_what_waits_and_nothing_new(more: &str) {
     let (nodes, mut proxy) = with_one_that_leaves(more).await;
-    proxy.restart_hard().await;
+    proxy.restart().await;
     eventually("the node to be gone", SOON * 2, async || {
         (proxy.results("/nodes").await.len() == 1).then_some(())
     })
@@ -300,6 +300,6 @@ async fn what_the_api_changed_stays_until_the_file_says_otherwise() {
     assert!(proxy.process.stop().await.success());
     proxy.restart().await;
     assert_eq!(proxy.results("/nodes").await, expected);
-    proxy.restart_hard().await;
+    proxy.restart().await;
     assert_eq!(proxy.results("/nodes").await, expected);
 }

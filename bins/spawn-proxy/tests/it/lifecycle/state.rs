@@ -12,7 +12,7 @@ fn start_in(data: &std::path::Path) -> std::process::Output {
 #[tokio::test]
 async fn a_second_instance_names_the_first() {
     let node = RecorderNode::start("n");
-    let proxy = Flags::new().node(node.addr()).start().await;
+    let proxy = Flags::new().node(node.addr()).spawn().await;
     let data = proxy.dir.join("data");
     let second = start_in(&data);
     let message = stderr(&second);
@@ -36,7 +36,7 @@ async fn a_second_instance_names_the_first() {
 #[tokio::test]
 async fn a_newer_format_is_refused_and_left_alone() {
     let node = RecorderNode::start("n");
-    let mut proxy = Flags::new().node(node.addr()).start().await;
+    let mut proxy = Flags::new().node(node.addr()).spawn().await;
     assert_eq!(proxy.put("/k", "1").await.status, 200);
     assert!(proxy.process.stop().await.success());
     let data = proxy.dir.join("data");
@@ -82,7 +82,7 @@ fn a_data_directory_that_cannot_be_written_is_named() {
 #[tokio::test]
 async fn a_damaged_file_of_nodes_is_named() {
     let node = RecorderNode::start("n");
-    let mut proxy = Flags::new().node(node.addr()).start().await;
+    let mut proxy = Flags::new().node(node.addr()).spawn().await;
     assert!(proxy.process.stop().await.success());
     let data = proxy.dir.join("data");
     std::fs::write(data.join("nodes.json"), "{\"nodes\":").unwrap();
@@ -108,7 +108,7 @@ async fn a_taken_port_is_named() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_waits_for_a_dead_node_takes_disk_and_not_memory() {
     let mut nodes = RecorderNode::start_many(2);
-    let proxy = Flags::new().nodes(&nodes).and(&["--ordering", "path"]).start().await;
+    let proxy = Flags::new().nodes(&nodes).and(&["--ordering", "path"]).spawn().await;
     let warm = Load::to(proxy.addr, seed()).writers(16).requests(100).body(64 << 10).run().await;
     assert_eq!(warm.answered(200), 100);
     proxy.caught_up().await;

@@ -82,7 +82,7 @@ async fn panel_asks_before_syncing_from_a_trimmed_sequence() {
     let dir = TempDir::new();
     let file = dir.write("spawn.toml", "[updates]\nretain = \"0s\"\nretain-bytes = \"0B\"\n");
     let file = file.to_str().unwrap().to_owned();
-    let mut proxy = Flags::new().nodes(&nodes).and(&["--config", &file]).start_in(dir).await;
+    let mut proxy = Flags::new().nodes(&nodes).and(&["--config", &file]).spawn_in(dir).await;
     for _ in 0..5 {
         assert_eq!(proxy.put("/k", "x").await.status, 200);
     }

@@ -8,7 +8,7 @@ use testkit::{Load, Program, Raw, RecorderNode, RedisServer, TempDir, eventually
 
 use super::flags;
 use crate::faults::first_of_each;
-use crate::harness::{Proxy, SOON};
+use crate::harness::{ProxyProcess, SOON};
 
 const CONFIGURATION: &str =
     include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/haproxy/haproxy.cfg"));
@@ -19,10 +19,10 @@ async fn clients_of_haproxy_survive_the_death_of_any_proxy() {
     let nodes = RecorderNode::start_many(3);
     let (folder, port) = (TempDir::new(), free_port());
     let mut configuration = CONFIGURATION.replace("bind :7117", &format!("bind 127.0.0.1:{port}"));
-    let mut proxies: Vec<Proxy> = Vec::new();
+    let mut proxies: Vec<ProxyProcess> = Vec::new();
     for name in ["spawn-proxy", "spawn-proxy-2", "spawn-proxy-3"] {
         let (own, api) = (free_port().to_string(), free_port().to_string());
-        let proxy = flags(&server).and(&["--port", &own, "--api-port", &api]).nodes(&nodes).start().await;
+        let proxy = flags(&server).and(&["--port", &own, "--api-port", &api]).nodes(&nodes).spawn().await;
         let line = format!("server {name} {name}:7117");
         assert!(configuration.contains(&line), "no {line}");
         configuration = configuration.replace(

@@ -1,5 +1,6 @@
 //! Node changes made through one proxy apply to all proxies.
 
+use std::borrow::Borrow;
 use std::net::SocketAddr;
 
 use serde_json::Value;
@@ -14,11 +15,11 @@ async fn nodes_of(proxy: &Proxy) -> Vec<Value> {
 }
 
 /// Waits until all proxies list the same nodes and the list satisfies `fits`.
-async fn agree(proxies: &[Proxy], what: &str, fits: impl Fn(&[Value]) -> bool) {
+async fn agree(proxies: &[impl Borrow<Proxy>], what: &str, fits: impl Fn(&[Value]) -> bool) {
     eventually(format!("both to agree: {what}"), SOON, async || {
         let mut lists = Vec::new();
         for proxy in proxies {
-            lists.push(nodes_of(proxy).await);
+            lists.push(nodes_of(proxy.borrow()).await);
         }
         (lists.windows(2).all(|pair| pair[0] == pair[1]) && fits(&lists[0])).then_some(())
     })
@@ -33,7 +34,8 @@ fn named(nodes: &[Value], addr: SocketAddr) -> Option<&Value> {
 async fn a_change_at_one_reaches_the_other_and_outlives_both() {
     let server = RedisServer::start().await;
     let mut nodes = RecorderNode::start_many(3);
-    let mut proxies = two(&server, &nodes[..2], &[]).await;
+    let spawn = || flags(&server).nodes(&nodes[..2]).spawn();
+    let mut proxies = [spawn().await, spawn().await];
     let added = nodes.pop().unwrap();
     assert_eq!(proxies[0].change(nodes[0].addr(), r#"{"maintenance":true,"priority":7}"#).await, 202);
     let rests = |listed: &[Value]| {
@@ -61,8 +63,8 @@ async fn a_change_at_one_reaches_the_other_and_outlives_both() {
     agree(&proxies, "a node less", |listed| listed.len() == 2 && named(listed, nodes[1].addr()).is_none())
         .await;
     // A restarted proxy, and one that joins with other flags, adopt the shared node list.
-    proxies[1].restart_hard().await;
-    let third = flags(&server).nodes(&nodes[..2]).start().await;
+    proxies[1].restart().await;
+    let third = flags(&server).nodes(&nodes[..2]).spawn().await;
     let [first, second] = proxies;
     agree(&[first, second, third], "after a restart", |listed| {
         listed.len() == 2 && named(listed, nodes[1].addr()).is_none() && named(listed, added.addr()).is_some()
@@ -109,8 +111,8 @@ async fn a_reload_at_one_changes_nodes_at_both() {
     let dir = TempDir::new();
     let config = dir.write("spawn.toml", file(&nodes[..2]));
     let with_file = ["--config", config.to_str().unwrap()];
-    let first = flags(&server).and(&with_file).start_in(dir).await;
-    let proxies = [first, flags(&server).start().await];
+    let first = flags(&server).and(&with_file).spawn_in(dir).await;
+    let proxies = [first, flags(&server).spawn().await];
     agree(&proxies, "those of the file", |listed| listed.len() == 2).await;
     std::fs::write(&config, file(&nodes[1..])).unwrap();
     proxies[0].process.hup();
@@ -129,7 +131,7 @@ async fn the_first_nodes_may_come_with_a_reload() {
     let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(1));
     let dir = TempDir::new();
     let config = dir.write("spawn.toml", "");
-    let proxy = flags(&server).and(&["--config", config.to_str().unwrap()]).start_in(dir).await;
+    let proxy = flags(&server).and(&["--config", config.to_str().unwrap()]).spawn_in(dir).await;
     assert_eq!(nodes_of(&proxy).await, [] as [Value; 0]);
     std::fs::write(&config, format!("[[nodes]]\nhost = \"127.0.0.1\"\nport = {}\n", nodes[0].addr().port()))
         .unwrap();

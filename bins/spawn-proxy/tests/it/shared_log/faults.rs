@@ -10,7 +10,7 @@ use testkit::{Load, RecorderNode, RecorderProcess, RedisServer, Rng, eventually,
 
 use super::{flags, holder, two};
 use crate::faults::{check_records, first_of_each};
-use crate::harness::{Proxy, SOON};
+use crate::harness::{ProxyProcess, SOON};
 
 fn kills() -> u64 {
     std::env::var("MUSTER_KILLS").map_or(5, |text| text.parse().unwrap())
@@ -27,12 +27,12 @@ const TAKEOVER: Duration = Duration::from_secs(5);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_deliveries_of_a_dead_proxy_move_within_the_takeover_and_of_one_that_ends_at_once() {
     let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
-    let mut first = flags(&server).nodes(&nodes).start().await;
+    let mut first = flags(&server).nodes(&nodes).spawn().await;
     // Start the second proxy only after the first holds all leases.
     for node in &nodes {
         holder(std::slice::from_ref(&first), node.addr()).await;
     }
-    let second = flags(&server).nodes(&nodes).start().await;
+    let second = flags(&server).nodes(&nodes).spawn().await;
     assert_eq!(first.put("/k", "v").await.status, 200);
     first.process.kill9();
     let begun = Instant::now();
@@ -114,7 +114,7 @@ async fn whatever_is_killed_nothing_is_lost_or_reordered_and_deliveries_move() {
     for number in 0..3 {
         nodes.push(RecorderProcess::start(&format!("node-{number}")).await);
     }
-    let mut proxies: Vec<Proxy> = Vec::new();
+    let mut proxies: Vec<ProxyProcess> = Vec::new();
     for _ in 0..2 {
         let (port, api) = (free_port().to_string(), free_port().to_string());
         let flags = flags(&server).and(&[
@@ -127,7 +127,7 @@ async fn whatever_is_killed_nothing_is_lost_or_reordered_and_deliveries_move() {
             "--retry-max",
             "200ms",
         ]);
-        proxies.push(nodes.iter().fold(flags, |flags, node| flags.node(node.addr())).start().await);
+        proxies.push(nodes.iter().fold(flags, |flags, node| flags.node(node.addr())).spawn().await);
     }
     let paths = || (0..40).map(|n| format!("/kv/{}/{n}", n % 4)).chain(["/kv/1".to_owned()]);
     let loads = [0, 1].map(|index: usize| {

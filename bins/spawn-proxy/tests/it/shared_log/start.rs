@@ -3,7 +3,7 @@
 use testkit::{Process, Program, RecorderNode, RedisServer, TempDir, eventually, free_port};
 
 use super::{delivers, flags};
-use crate::harness::{Flags, Proxy, SOON};
+use crate::harness::{Flags, ProxyProcess, SOON};
 
 async fn ends(flags: Flags) -> (i32, String) {
     let dir = TempDir::new();
@@ -58,12 +58,12 @@ async fn a_password_comes_by_file_or_environment() {
     let dir = TempDir::new();
     let secret = dir.write("secret", "geheim\n");
     let url = format!("{}/0?stream=it&password-file={}", server.url(), secret.display());
-    let by_file = Flags::new().and(&["--log", &url]).nodes(&nodes).start_in(dir).await;
+    let by_file = Flags::new().and(&["--log", &url]).nodes(&nodes).spawn_in(dir).await;
     assert_eq!(by_file.put("/k", "v").await.status, 200);
     let dir = TempDir::new();
     let url = format!("redis://:geheim@{}/0?stream=it", server.addr());
     let process = Flags::new().nodes(&nodes).program(&dir).env("SPAWN_PROXY_LOG", url).start();
-    let by_environment = Proxy::of(process, dir).await;
+    let by_environment = ProxyProcess::of(process, dir).await;
     assert_eq!(by_environment.put("/k", "v").await.status, 200);
     assert!(!by_environment.process.log().join("\n").contains("geheim"));
 }

@@ -6,7 +6,7 @@ use testkit::{Act, Load, Pki, RecorderNode, Rule, TempDir, eventually, seed};
 
 use super::clients::upgrade;
 use super::{foreign, text};
-use crate::harness::{Flags, Proxy, SOON};
+use crate::harness::{Flags, Proxy, ProxyProcess, SOON};
 
 const HOST: &[&str] = &["127.0.0.1"];
 
@@ -78,7 +78,7 @@ async fn a_node_whose_certificate_is_wrong_is_out_until_it_is_right() {
         node.set_tls(tls.clone());
         flags = flags.and(&["--node", &https(node)]);
     }
-    let mut proxy = flags.start_in(dir).await;
+    let mut proxy = flags.spawn_in(dir).await;
     for node in &nodes {
         proxy.healthy(node.addr(), false).await;
     }
@@ -142,7 +142,7 @@ async fn reload_changes_node_ca_and_client_certificate() {
     };
     let path = dir.write("spawn.toml", file(&others, ""));
     let flags = Flags::new().and(&["--config", text(&path), "--check-sec", "1h"]);
-    let proxy = flags.start_in(dir).await;
+    let proxy = flags.spawn_in(dir).await;
     let up = async |expected: [bool; 2]| {
         for (node, expected) in nodes.iter().zip(expected) {
             proxy.healthy(node.addr(), expected).await;
@@ -176,7 +176,7 @@ async fn api_shows_and_changes_tls_of_a_node() {
     let dir = TempDir::new();
     let pki = Pki::new(&dir);
     let flags = Flags::new().node(node.addr()).and(&["--nodes-tls-ca", text(&pki.authority)]);
-    let mut proxy = flags.start_in(dir).await;
+    let mut proxy = flags.spawn_in(dir).await;
     assert_eq!(proxy.put("/kv/a", "1").await.status, 200);
     assert!(!get(proxy.api, "/nodes").await.text().contains("tls"));
     // The node switches to TLS and keeps its identity and its queue.
@@ -185,7 +185,7 @@ async fn api_shows_and_changes_tls_of_a_node() {
     assert_eq!(proxy.results("/nodes").await[0]["tls"], true);
     assert_eq!(proxy.put("/kv/a", "2").await.status, 200);
     proxy.caught_up().await;
-    proxy.restart_hard().await;
+    proxy.restart().await;
     assert_eq!(proxy.results("/nodes").await[0]["tls"], true);
     assert_eq!(proxy.put("/kv/a", "3").await.status, 200);
     let mut sequences: Vec<_> = node.entries().iter().map(|entry| entry.sequence.unwrap()).collect();
@@ -205,7 +205,7 @@ async fn without_an_authority_of_its_own_the_systems_are_trusted() {
     // OpenSSL and others find the system's CAs through these variables.
     let program = Flags::new().and(&["--node", &https(&node)]).program(&dir);
     let process = program.env("SSL_CERT_FILE", &pki.authority).env("SSL_CERT_DIR", dir.join("none")).start();
-    let proxy = Proxy::of(process, dir).await;
+    let proxy = ProxyProcess::of(process, dir).await;
     proxy.healthy(node.addr(), true).await;
     assert_eq!(proxy.get("/x").await.status, 200);
 }

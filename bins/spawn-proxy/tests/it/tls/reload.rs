@@ -7,7 +7,7 @@ use testkit::http::ask;
 use testkit::{Pki, RecorderNode, TempDir, eventually};
 
 use super::{foreign, text};
-use crate::harness::{Flags, Proxy, SOON};
+use crate::harness::{Flags, Proxy, ProxyProcess, SOON};
 
 /// Reads a metric from an API that uses TLS.
 async fn metric(proxy: &Proxy, pki: &Pki, name: &str) -> String {
@@ -17,7 +17,7 @@ async fn metric(proxy: &Proxy, pki: &Pki, name: &str) -> String {
     line.rsplit(' ').next().unwrap().to_owned()
 }
 
-async fn hup(proxy: &Proxy, pki: &Pki, counted: &str) {
+async fn hup(proxy: &ProxyProcess, pki: &Pki, counted: &str) {
     let before = metric(proxy, pki, counted).await;
     proxy.process.hup();
     eventually(format!("{counted} to grow"), SOON, async || {
@@ -31,7 +31,7 @@ async fn under_load_new_connections_show_the_new_certificate_and_old_ones_live_o
     let nodes = RecorderNode::start_many(2);
     let dir = TempDir::new();
     let pki = Arc::new(Pki::new(&dir));
-    let proxy = Flags::new().nodes(&nodes).tls(&pki).start_in(dir).await;
+    let proxy = Flags::new().nodes(&nodes).tls(&pki).spawn_in(dir).await;
     let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let load: Vec<_> = (0..4)
         .map(|writer| {
@@ -71,7 +71,7 @@ async fn bad_files_are_reported_and_leave_the_old_ones_in_force() {
     let dir = TempDir::new();
     let (pki, (own, _dir)) = (Pki::new(&dir), foreign());
     let api = ["--api-tls-cert", text(&own.certificate), "--api-tls-key", text(&own.key)];
-    let mut proxy = Flags::new().node(node.addr()).tls(&pki).and(&api).start_in(dir).await;
+    let mut proxy = Flags::new().node(node.addr()).tls(&pki).and(&api).spawn_in(dir).await;
     let mut kept = pki.open(proxy.addr, false, None).await.unwrap();
     assert_eq!(kept.ask(ask("GET", "/x")).await.unwrap().status, 200);
     let shown = kept.shown.clone();
@@ -105,7 +105,7 @@ async fn tls_begins_and_ends_with_a_restart() {
     let pki = Pki::new(&dir);
     let path = dir.write("spawn.toml", "");
     let flags = Flags::new().node(node.addr()).and(&["--config", text(&path)]);
-    let mut proxy = flags.start_in(dir).await;
+    let mut proxy = flags.spawn_in(dir).await;
     std::fs::write(&path, format!("tls.cert = {:?}\ntls.key = {:?}\n", pki.certificate, pki.key)).unwrap();
     proxy.process.hup();
     let line = proxy.process.logs("reload failed").await;
