@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -15,6 +15,8 @@ use crate::raw::Raw;
 use crate::temp::TempDir;
 use crate::wait::eventually;
 
+/// Chromium without its user interface: it starts in a fraction of the time.
+const PROGRAM: &str = "chromium-headless-shell";
 /// Timeout for anything to appear on a page.
 const LIMIT: Duration = Duration::from_secs(60);
 /// Timeout for starting the browser.
@@ -50,14 +52,13 @@ struct Driver {
 }
 
 impl Browser {
-    /// Starts a browser with a 1280 by 900 window. Panics if Chromium is not installed (Debian: chromium and
-    /// chromium-driver).
+    /// Starts a browser with a 1280 by 900 window. Panics if Chromium is not installed (Debian:
+    /// chromium-headless-shell and chromium-driver).
     pub async fn start() -> Self {
         let profile = TempDir::new();
         let driver = Driver::start(&profile).await;
         // As root, Chromium runs only without its sandbox; a container's /dev/shm is too small for it.
         let arguments = [
-            "--headless=new".to_owned(),
             "--no-sandbox".to_owned(),
             "--disable-dev-shm-usage".to_owned(),
             "--disable-crash-reporter".to_owned(),
@@ -67,10 +68,10 @@ impl Browser {
             format!("--user-data-dir={}", profile.display()),
         ];
         let capabilities = json!({ "capabilities": { "alwaysMatch": {
-            "browserName": "chrome",
+            "browserName": "chrome-headless-shell",
             // Test certificates come from private CAs.
             "acceptInsecureCerts": true,
-            "goog:chromeOptions": { "args": arguments },
+            "goog:chromeOptions": { "binary": program(), "args": arguments },
             "goog:loggingPrefs": { "browser": "ALL", "performance": "ALL" },
         }}});
         let started = driver.session(&capabilities.to_string()).await;
@@ -258,6 +259,14 @@ impl Drop for Driver {
             let _ = kill_process(process, Signal::KILL);
         }
     }
+}
+
+/// The browser's path. Debian's command is a script, which chromedriver would kill in place of the browser.
+fn program() -> PathBuf {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let folders = std::iter::once("/usr/lib/chromium".into()).chain(std::env::split_paths(&path));
+    let found = folders.map(|folder: PathBuf| folder.join(PROGRAM)).find(|path| path.is_file());
+    found.unwrap_or_else(|| panic!("there is no {PROGRAM} here; scripts/test installs it"))
 }
 
 /// All descendants of `pid`, parents before their children.
