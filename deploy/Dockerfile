@@ -1,5 +1,6 @@
 # The images of the daemons, one target each, from prebuilt programs. scripts/images builds programs and images.
-# Each is in a folder that has the layout of the image. They are copied last, so that the other layers stay cached.
+# Each is in a folder that has the layout of the image. COPY ends each target: the other layers stay cached, and
+# scripts/images finds the end by it.
 ARG BASE=debian:bookworm-slim
 
 FROM ${BASE} AS base
