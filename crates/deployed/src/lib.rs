@@ -27,7 +27,7 @@ pub fn package(programs: &Path, target: &Path) -> PathBuf {
     let mut command = Command::new(root().join("scripts/package"));
     command.env("MUSTER_BIN", programs).env("CARGO_TARGET_DIR", target);
     // Tests need a fast build, not a small package.
-    command.env("DPKG_DEB_COMPRESSOR_TYPE", "gzip").env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
+    command.env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     let output = command.output().expect("scripts/package can be started");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())

@@ -99,7 +99,7 @@ async fn the_package_installs_runs_and_leaves_nothing() {
 /// Installs the package of commit defec78, but with today's binaries: the old ones would take 100 MB.
 const RELEASE: &str = "cp -r /given/package/muster /tmp/old && cd /tmp && rm -r old/usr/share &&
     cp -r /given/release/package/. old && sed -i 's/^Version: .*/Version: 0.1.0-1/' old/DEBIAN/control &&
-    dpkg-deb -Zgzip -z1 --root-owner-group --build old && apt-get install -y ./old.deb";
+    dpkg-deb -Znone --root-owner-group --build old && apt-get install -y ./old.deb";
 /// Installs the old release's two configured nodes, and its stored backlog for a third.
 const STATE: &str = "printf '[[nodes]]\nhost = \"127.0.78.1\"\nport = %s\n' 9101 9102 >/tmp/nodes &&
     install -D -m 644 /tmp/nodes /etc/spawn-proxy/spawn-proxy.toml && cp -r /given/release/spawn-proxy /var/lib/";
