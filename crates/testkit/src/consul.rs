@@ -111,10 +111,9 @@ impl ConsulServer {
 /// Finds `consul` in PATH or `target/tools`.
 fn program() -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let fetched = std::env::current_exe().ok().and_then(|own| {
-        // A test binary is target/PROFILE/deps/NAME.
-        Some(own.ancestors().nth(3)?.join("tools"))
-    });
+    let own = std::env::current_exe().unwrap_or_default();
+    // Programs are in target/PROFILE, tests in target/PROFILE/deps.
+    let fetched = own.ancestors().skip(2).take(2).map(|target| target.join("tools"));
     let found = std::env::split_paths(&path)
         .chain(fetched)
         .map(|folder| folder.join("consul"))

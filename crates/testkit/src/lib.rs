@@ -26,6 +26,7 @@ pub mod recorder;
 mod redis;
 mod reference;
 mod seed;
+mod share;
 mod slapd;
 mod temp;
 mod thread;
@@ -51,6 +52,7 @@ pub use recorder::{Act, Entry, IncomingRequest, RecorderNode, RecorderProcess, R
 pub use redis::RedisServer;
 pub use reference::assert_documents;
 pub use seed::{Rng, seed};
+pub use share::{Server, Share, Store};
 pub use slapd::SlapdServer;
 pub use temp::TempDir;
 pub use wait::{eventually, scaled};

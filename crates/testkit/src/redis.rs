@@ -10,6 +10,9 @@ use crate::raw::Raw;
 use crate::temp::TempDir;
 use crate::wait::eventually;
 
+/// Enough for each test that shares a server to have one.
+pub(crate) const DATABASES: u32 = 256;
+
 /// A durable `redis-server` on a free port: append-only, fsync on every write, no eviction.
 #[derive(Debug)]
 pub struct RedisServer {
@@ -31,6 +34,7 @@ impl RedisServer {
         let process = Program::new("redis-server")
             .args(["--bind", "127.0.0.1", "--port", &port, "--save", "", "--daemonize", "no"])
             .args(["--appendonly", "yes", "--appendfsync", "always", "--maxmemory-policy", "noeviction"])
+            .args(["--databases", &DATABASES.to_string()])
             .arg("--dir")
             .arg(folder.as_os_str())
             .start();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::beats::now;
-use testkit::{Beats, ConsulServer, EtcdServer, Process, RedisServer, TempDir, eventually};
+use testkit::{Beats, Process, RedisServer, Store, TempDir, eventually};
 
 use crate::harness::{SHARED, SOON, Setup, call, holds, prints, status};
 
@@ -236,14 +236,14 @@ async fn fails_over(lock: &str, expiry: &str, within: Duration) {
 
 #[tokio::test]
 async fn a_killed_holder_is_followed_by_another_over_consul() {
-    let consul = ConsulServer::start().await;
+    let consul = Store::Consul.share().await;
     // A generous bound: the guarantee is the expiry plus 100 ms.
     fails_over(&consul.url(), "10s", Duration::from_secs(35)).await;
 }
 
 #[tokio::test]
 async fn a_killed_holder_is_followed_by_another_over_etcd() {
-    let etcd = EtcdServer::start().await;
+    let etcd = Store::Etcd.share().await;
     // Long enough that a stall of 2 s in etcd does not cost the successor its lease.
     fails_over(&etcd.url(), "6s", Duration::from_secs(6)).await;
 }

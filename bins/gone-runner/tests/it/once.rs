@@ -4,7 +4,7 @@ use std::process::Output;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::process::Signal;
-use testkit::{ConsulServer, EtcdServer, FaultLink, RedisServer, Rng, TempDir, eventually};
+use testkit::{FaultLink, RedisServer, Rng, Store, TempDir, eventually};
 
 use crate::harness::{SOON, call, done, fails, folder_lock, lines, record, tell_redis};
 
@@ -63,7 +63,7 @@ async fn ten_hosts_with_one_crontab_line_run_the_job_once_each_time() {
 #[tokio::test]
 async fn a_success_counts_for_its_time_in_every_store_and_a_failure_does_not() {
     let (redis, consul, etcd) =
-        (RedisServer::start().await, ConsulServer::start().await, EtcdServer::start().await);
+        (RedisServer::start().await, Store::Consul.share().await, Store::Etcd.share().await);
     let dir = TempDir::new();
     for lock in [redis.url(), consul.url(), etcd.url(), folder_lock(&dir)] {
         let flags = ["--expiry", "10s", "--at-least", "0s", "--every", "1h"];

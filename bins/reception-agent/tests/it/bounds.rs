@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use testkit::http::{Response, ask, get};
-use testkit::{ConsulServer, EtcdServer, Program, Raw, ZooKeeperServer, eventually};
+use testkit::{ConsulServer, EtcdServer, Program, Raw, Store, eventually};
 
-use crate::harness::{EXE, Folder, SOON, TICK, fails, ids, send, serve};
+use crate::harness::{EXE, Folder, SOON, fails, ids, send, serve};
 
 const A: &str = r#"{"address":"10.0.0.7","port":80,"attributes":{"k":"v"},"ttl":"60s"}"#;
 
@@ -141,7 +141,7 @@ async fn register_then_list_directory() {
 
 #[tokio::test]
 async fn register_then_list_etcd() {
-    register_then_list(&EtcdServer::start().await.url()).await;
+    register_then_list(&Store::Etcd.share().await.url()).await;
 }
 
 #[tokio::test]
@@ -151,7 +151,7 @@ async fn register_then_list_consul() {
 
 #[tokio::test]
 async fn register_then_list_zookeeper() {
-    register_then_list(&ZooKeeperServer::with_tick(TICK).await.url()).await;
+    register_then_list(&Store::ZooKeeper.share().await.url()).await;
 }
 
 #[tokio::test]

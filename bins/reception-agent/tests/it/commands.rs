@@ -2,9 +2,9 @@
 
 use rustix::process::Signal;
 use serde_json::json;
-use testkit::{ConsulServer, EtcdServer, ZooKeeperServer, eventually};
+use testkit::{ConsulServer, Store, eventually};
 
-use crate::harness::{EXE, Folder, SOON, TICK, agent, call, done, fails, ids, is_gone, json, prints};
+use crate::harness::{EXE, Folder, SOON, agent, call, done, fails, ids, is_gone, json, prints};
 
 const WEB: &[&str] =
     &["register", "web", "--id", "a", "--address", "10.0.0.7", "--port", "80", "--attr", "k=v=w"];
@@ -59,7 +59,7 @@ async fn a_registration_in_a_folder() {
 
 #[tokio::test]
 async fn a_registration_in_etcd() {
-    let etcd = EtcdServer::start().await;
+    let etcd = Store::Etcd.share().await;
     what_is_registered_is_listed_watched_and_gone_again(&etcd.url()).await;
 }
 
@@ -71,7 +71,7 @@ async fn a_registration_in_consul() {
 
 #[tokio::test]
 async fn a_registration_in_zookeeper() {
-    let zookeeper = ZooKeeperServer::with_tick(TICK).await;
+    let zookeeper = Store::ZooKeeper.share().await;
     what_is_registered_is_listed_watched_and_gone_again(&zookeeper.url()).await;
 }
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use testkit::beats::now;
-use testkit::{Beats, ConsulServer, EtcdServer, ZooKeeperServer, eventually};
+use testkit::{Beats, ConsulServer, EtcdServer, Store, eventually};
 
-use crate::harness::{Folder, SOON, TICK, agent, beating, done, fails, is_gone, json, prints, signal};
+use crate::harness::{Folder, SOON, agent, beating, done, fails, is_gone, json, prints, signal};
 
 fn assert_tokens_grow(beats: &Beats) {
     for pair in beats.lives().windows(2) {
@@ -17,9 +17,9 @@ fn assert_tokens_grow(beats: &Beats) {
 /// Runs the test on each store that accepts a short ttl.
 async fn each_store(test: impl AsyncFn(&str, &[&str]), flags: &[&str]) {
     test(&Folder::new().url(), flags).await;
-    let etcd = EtcdServer::start().await;
+    let etcd = Store::Etcd.share().await;
     test(&etcd.url(), flags).await;
-    let zookeeper = ZooKeeperServer::with_tick(TICK).await;
+    let zookeeper = Store::ZooKeeper.share().await;
     test(&zookeeper.url(), flags).await;
 }
 
@@ -101,7 +101,7 @@ async fn a_killed_leader_is_replaced_in_consul() {
 
 #[tokio::test]
 async fn a_stopped_leaders_command_dies_at_its_deadline() {
-    let etcd = EtcdServer::start().await;
+    let etcd = Store::Etcd.share().await;
     let beats = Beats::new();
     // SIGTERM comes early enough that a guard that wakes up late is still in time.
     let flags = ["--ttl", "7s", "--grace", "2200ms"];
@@ -133,7 +133,7 @@ async fn a_command_is_not_ended_between_two_renewals_however_long_its_grace() {
         fails(78, "zk://127.0.0.1:1", &["elect", "job", "--ttl", "10s", "--grace", "4s", "--check-config"]);
     assert!(said.await.contains("2.89s is the longest grace"));
     // This server caps sessions at a minute, less than the requested grace period.
-    let zookeeper = ZooKeeperServer::with_tick(TICK).await;
+    let zookeeper = Store::ZooKeeper.share().await;
     let beats = Beats::new();
     let mut only = beating(&zookeeper.url(), "a", &["--ttl", "400s", "--grace", "90s"], &beats).start();
     let led = beats.after(0, SOON).await;

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use testkit::http::get;
-use testkit::{ConsulServer, EtcdServer, ZooKeeperServer, eventually};
+use testkit::{ConsulServer, Store, eventually};
 
-use crate::harness::{Folder, SOON, TICK, agent, done, ids, json as cli, prints, send, serve};
+use crate::harness::{Folder, SOON, agent, done, ids, json as cli, prints, send, serve};
 
 fn instance(port: u16, ttl: &str) -> String {
     json!({"address": "10.0.0.7", "port": port, "ttl": ttl}).to_string()
@@ -73,7 +73,7 @@ async fn values_change_and_no_list_is_without(store: &str) {
 
 #[tokio::test]
 async fn instance_stays_listed_while_its_values_change_in_etcd() {
-    values_change_and_no_list_is_without(&EtcdServer::start().await.url()).await;
+    values_change_and_no_list_is_without(&Store::Etcd.share().await.url()).await;
 }
 
 #[tokio::test]
@@ -142,13 +142,13 @@ async fn leadership_for_callers_in_a_folder() {
 
 #[tokio::test]
 async fn leadership_for_callers_in_etcd() {
-    let etcd = EtcdServer::start().await;
+    let etcd = Store::Etcd.share().await;
     leadership_goes_from_one_to_the_other(&etcd.url()).await;
 }
 
 #[tokio::test]
 async fn leadership_for_callers_in_zookeeper() {
-    let zookeeper = ZooKeeperServer::with_tick(TICK).await;
+    let zookeeper = Store::ZooKeeper.share().await;
     leadership_goes_from_one_to_the_other(&zookeeper.url()).await;
 }
 

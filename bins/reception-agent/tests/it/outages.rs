@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use testkit::http::get;
-use testkit::{ConsulServer, EtcdServer, FaultLink, Process, TempDir, ZooKeeperServer, eventually};
+use testkit::{ConsulServer, EtcdServer, FaultLink, Process, Store, TempDir, ZooKeeperServer, eventually};
 
 use crate::harness::{SOON, TICK, agent, done, ids, is_gone, prints, send, serve};
 
@@ -30,11 +30,10 @@ async fn is_ready_with_stale_lists(api: SocketAddr) {
 
 #[tokio::test]
 async fn the_last_list_stays_during_an_outage() {
-    let etcd = EtcdServer::start().await;
+    let etcd = Store::Etcd.share().await;
     let link = FaultLink::to(etcd.addr());
-    let (mut serving, api) = serve(&format!("etcd://{}", link.addr()), FLAGS).await;
-    let watch =
-        agent(&format!("etcd://{}", link.addr()), &["watch", "web"]).args(FLAGS).name("watch").start();
+    let (mut serving, api) = serve(&etcd.url_at(link.addr()), FLAGS).await;
+    let watch = agent(&etcd.url_at(link.addr()), &["watch", "web"]).args(FLAGS).name("watch").start();
     // The long ttl keeps both instances in their order in the list.
     let first = register(&etcd.url(), &["--ttl", "60s"]).start();
     prints(&first, "the id", |lines| lines.first().cloned()).await;
@@ -84,14 +83,14 @@ async fn the_last_list_stays_during_an_outage() {
 
 #[tokio::test]
 async fn a_lost_registration_is_logged_and_restored() {
-    let etcd = EtcdServer::start().await;
+    let etcd = Store::Etcd.share().await;
     let link = FaultLink::to(etcd.addr());
     let dir = testkit::TempDir::new();
     let line = format!(
         "echo \"$RECEPTION_NAME $RECEPTION_ID: $RECEPTION_REASON\" >> {}",
         dir.join("lost").display()
     );
-    let mut web = register(&format!("etcd://{}", link.addr()), &["--on-disconnect", &line]).start();
+    let mut web = register(&etcd.url_at(link.addr()), &["--on-disconnect", &line]).start();
     prints(&web, "the id", |lines| lines.first().cloned()).await;
     link.cut();
     eventually("it to be gone from the list", SOON, async || {
@@ -115,9 +114,9 @@ async fn a_lost_registration_is_logged_and_restored() {
 
 #[tokio::test]
 async fn a_lost_registration_can_end_the_agent_and_its_command() {
-    let etcd = EtcdServer::start().await;
+    let etcd = Store::Etcd.share().await;
     let link = FaultLink::to(etcd.addr());
-    let mut web = register(&format!("etcd://{}", link.addr()), &["--on-disconnect", "exit"])
+    let mut web = register(&etcd.url_at(link.addr()), &["--on-disconnect", "exit"])
         .args(["--", "/bin/sh", "-c", "echo pid $$; exec sleep 100"])
         .start();
     let pid = prints(&web, "the pid", |lines| {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use testkit::http::get;
-use testkit::{EtcdServer, TempDir, ZooKeeperServer, eventually};
+use testkit::{Store, TempDir, eventually};
 
-use crate::harness::{Folder, SOON, TICK, agent, send, serve};
+use crate::harness::{Folder, SOON, agent, send, serve};
 
 #[tokio::test]
 async fn files_follow_services_and_the_configuration() {
@@ -53,7 +53,7 @@ async fn files_follow_services_and_the_configuration() {
 #[tokio::test]
 async fn a_file_of_all_services_has_more_of_them_than_are_read_at_once() {
     const SERVICES: usize = 100;
-    let (etcd, dir) = (EtcdServer::start().await, TempDir::new());
+    let (etcd, dir) = (Store::Etcd.share().await, TempDir::new());
     let (_holds, api) = serve(&etcd.url(), &[]).await;
     for number in 0..SERVICES {
         let body = format!(r#"{{"address":"10.0.0.7","port":{},"ttl":"10m"}}"#, 1000 + number);
@@ -82,7 +82,7 @@ async fn a_file_of_all_services_has_more_of_them_than_are_read_at_once() {
 
 #[tokio::test]
 async fn a_candidate_in_zookeeper_is_no_node() {
-    let (zookeeper, dir) = (ZooKeeperServer::with_tick(TICK).await, TempDir::new());
+    let (zookeeper, dir) = (Store::ZooKeeper.share().await, TempDir::new());
     let file = dir.join("all.toml");
     let config = dir.write(
         "agent.toml",

@@ -249,18 +249,21 @@ async fn a_consul_token_needs_no_more_than_the_docs_say() {
 }
 
 macro_rules! on_both {
-    ($($test:ident),* $(,)?) => {
-        mod etcd { $(#[tokio::test] async fn $test() { super::$test(super::Server::etcd().await).await; })* }
-        mod consul { $(#[tokio::test] async fn $test() { super::$test(super::Server::consul().await).await; })* }
+    (shared: $($shared:ident),*; own: $($own:ident),*;) => {
+        on_both!(etcd, Etcd, $($shared)*, $($own)*);
+        on_both!(consul, Consul, $($shared)*, $($own)*);
+    };
+    ($kind:ident, $store:ident, $($shared:ident)*, $($own:ident)*) => {
+        mod $kind {
+            use super::Server;
+            $(#[tokio::test] async fn $shared() { super::$shared(Server::shared(testkit::Store::$store).await).await; })*
+            $(#[tokio::test] async fn $own() { super::$own(Server::$kind().await).await; })*
+        }
     };
 }
 
-on_both!(
-    hands_over_at_once,
-    replaces_the_dead,
-    an_ended_ttl_session_is_no_overlap,
-    a_restart_is_no_loss,
-    lost_data_is_waited_out,
-    a_dead_link_ends_it_in_time,
-    what_is_no_record_is_an_error,
-);
+on_both! {
+    shared: hands_over_at_once, replaces_the_dead, an_ended_ttl_session_is_no_overlap, a_dead_link_ends_it_in_time,
+        what_is_no_record_is_an_error;
+    own: a_restart_is_no_loss, lost_data_is_waited_out;
+}

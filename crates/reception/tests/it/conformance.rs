@@ -11,9 +11,9 @@ mod lists;
 mod losses;
 mod stores;
 
-/// Instantiates the suite for a store. Each test gets its own server.
+/// Instantiates the suite for a store. Only the test of restarts needs the second type.
 macro_rules! suite {
-    ($module:ident, $store:ty) => {
+    ($module:ident, $store:ty, $own:ty) => {
         mod $module {
             type Store = $store;
 
@@ -64,14 +64,14 @@ macro_rules! suite {
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn recovers_from_lost_records_and_server_restarts() {
-                super::losses::recovers_from_lost_records_and_server_restarts::<Store>().await;
+                super::losses::recovers_from_lost_records_and_server_restarts::<$own>().await;
             }
         }
     };
 }
 
-suite!(file, super::stores::FileDirectory);
-suite!(etcd, testkit::EtcdServer);
-suite!(consul, testkit::ConsulServer);
-suite!(zookeeper, testkit::ZooKeeperServer);
-suite!(exhibitor, super::stores::BehindExhibitor);
+suite!(file, super::stores::FileDirectory, super::stores::FileDirectory);
+suite!(etcd, super::stores::SharedEtcd, testkit::EtcdServer);
+suite!(consul, testkit::ConsulServer, testkit::ConsulServer);
+suite!(zookeeper, super::stores::SharedZooKeeper<false>, testkit::ZooKeeperServer);
+suite!(exhibitor, super::stores::SharedZooKeeper<true>, super::stores::BehindExhibitor);

@@ -4,11 +4,15 @@ use std::sync::Arc;
 
 use reception::backend::{Backend, Renewal};
 use reception::{Error, Scope};
-use testkit::{Exhibitor, FaultLink, ZooKeeperServer, eventually};
+use testkit::{Exhibitor, FaultLink, Share, Store, eventually};
 
 use crate::zookeeper_harness::{
-    self, FAST, LIMIT, SHORT, dial, dial_for, enter, ids, list, name, raw, read_until, service,
+    self, LIMIT, SHORT, dial, dial_for, enter, ids, list, name, raw, read_until, service,
 };
+
+fn url(exhibitor: &Exhibitor, server: &Share) -> String {
+    format!("{}?path=/{}", exhibitor.url(), server.prefix())
+}
 
 async fn refusal(backend: &Arc<dyn Backend>) -> Error {
     backend.list(&name(), Scope::Passing).await.unwrap_err()
@@ -16,21 +20,21 @@ async fn refusal(backend: &Arc<dyn Backend>) -> Error {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_are_taken_from_exhibitor() {
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     let exhibitor = Exhibitor::start(&["127.0.0.1"], server.addr().port());
-    let backend = dial(&format!("{}?path=/a/b", exhibitor.url()));
+    let backend = dial(&format!("{}/a/b", url(&exhibitor, &server)));
     let mut presence = backend.register(&service("x"));
     presence.enter().await.unwrap();
     assert_eq!(ids(&list(&backend).await), ["x"]);
-    assert_eq!(raw(&server).await.list_children("/a/b/web").await.unwrap().len(), 1);
+    assert_eq!(raw(&server.url()).await.list_children("/a/b/web").await.unwrap().len(), 1);
     assert_eq!(exhibitor.request_count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_lists_are_reported_and_requested_again() {
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     let exhibitor = Exhibitor::start(&[], server.addr().port());
-    let backend = dial(&exhibitor.url());
+    let backend = dial(&url(&exhibitor, &server));
     let error = refusal(&backend).await;
     assert!(matches!(&error, Error::NoServers { .. }), "{error}");
     let port = server.addr().port();
@@ -60,11 +64,11 @@ async fn invalid_lists_are_reported_and_requested_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn when_a_server_is_unreachable_the_session_moves_to_one_that_is_named_now() {
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     let (old, new) = (FaultLink::to(server.addr()), FaultLink::to(server.addr()));
     let exhibitor = Exhibitor::start(&["127.0.0.1"], old.addr().port());
     let options = reception::Options { ttl: LIMIT, ..zookeeper_harness::options() };
-    let backend = reception::backend::zookeeper::dial(&exhibitor.url(), &options).unwrap();
+    let backend = reception::backend::zookeeper::dial(&url(&exhibitor, &server), &options).unwrap();
     let mut presence = backend.register(&service("x"));
     let stored = enter(&mut *presence).await;
     let mut lists = backend.watch(&name());
@@ -77,7 +81,7 @@ async fn when_a_server_is_unreachable_the_session_moves_to_one_that_is_named_now
     assert_eq!(list(&backend).await[0].created, stored.created, "the same session");
 
     // Watches keep working, and so does the record's alarm.
-    let raw = raw(&server).await;
+    let raw = raw(&server.url()).await;
     zookeeper_harness::put_raw(&raw, "/web", "y", r#"{"address":"h","port":1}"#).await;
     eventually("the watch to go on", LIMIT, async || {
         let list = lists.next().await.ok()?;
@@ -96,10 +100,10 @@ async fn when_a_server_is_unreachable_the_session_moves_to_one_that_is_named_now
 
 #[tokio::test(flavor = "multi_thread")]
 async fn last_known_servers_are_used_when_exhibitor_fails() {
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     let link = FaultLink::to(server.addr());
     let exhibitor = Exhibitor::start(&["127.0.0.1"], link.addr().port());
-    let backend = dial_for(&exhibitor.url(), SHORT);
+    let backend = dial_for(&url(&exhibitor, &server), SHORT);
     let mut presence = backend.register(&service("x"));
     enter(&mut *presence).await;
     exhibitor.say(503, "");

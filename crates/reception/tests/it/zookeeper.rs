@@ -5,7 +5,7 @@ use std::time::Duration;
 use reception::backend::{Renewal, Standing};
 use reception::{Error, Options};
 use supervise::Boottime;
-use testkit::{FaultLink, ZooKeeperServer, eventually};
+use testkit::{FaultLink, Store, ZooKeeperServer, eventually};
 use zookeeper_client::{Acl, Acls, CreateMode, Permission};
 
 use crate::zookeeper_harness::{
@@ -14,10 +14,10 @@ use crate::zookeeper_harness::{
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_have_the_legacy_format() {
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     let backend = dial(&format!("{}/apps/prod", server.url()));
     assert!(list(&backend).await.is_empty(), "a name that nobody registered");
-    let raw = raw(&server).await;
+    let raw = raw(&server.url()).await;
     let own = service("new").with_attributes([("k".to_owned(), "v".to_owned())].into()).unwrap();
     let mut presence = backend.register(&own);
     let stored = presence.enter().await.unwrap();
@@ -80,7 +80,7 @@ async fn records_have_the_legacy_format() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_sees_every_change_once_the_name_is_there() {
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     let backend = dial(&server.url());
     let mut lists = backend.watch(&name());
     let mut names = backend.watch_names();
@@ -93,7 +93,7 @@ async fn a_watch_sees_every_change_once_the_name_is_there() {
     read_until(&mut *names, |names| names.names == [name()]).await;
 
     // A write to the record by another client is seen too.
-    let raw = raw(&server).await;
+    let raw = raw(&server.url()).await;
     let node = raw.list_children("/web").await.unwrap().remove(0);
     raw.set_data(&format!("/web/{node}"), br#"{"address":"moved","port":1}"#, None).await.unwrap();
     let second = read_until(&mut *lists, |list| list.instances[0].service.address == "moved").await;
@@ -117,11 +117,11 @@ async fn a_watch_sees_every_change_once_the_name_is_there() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_is_as_old_as_the_last_response_of_the_server() {
-    let server = ZooKeeperServer::start().await;
+    let server = Store::ZooKeeper.share().await;
     let link = FaultLink::to(server.addr());
     let options =
         Options { ttl: Duration::from_secs(10), timeout: Duration::from_secs(4), ..Options::default() };
-    let reader = reception::dial(&format!("zk://{}/p", link.addr()), options).unwrap();
+    let reader = reception::dial(&server.url_at(link.addr()), options).unwrap();
     let list = reader.watcher(&name());
     eventually("a list", LIMIT, async || list.latest().ok()).await;
     link.blackhole();
@@ -143,7 +143,7 @@ async fn a_list_is_as_old_as_the_last_response_of_the_server() {
 async fn a_change_costs_the_same_however_long_the_list_is() {
     let server = ZooKeeperServer::with_tick(Duration::from_secs(2)).await;
     let backend = dial(&server.url());
-    let raw = raw(&server).await;
+    let raw = raw(&server.url()).await;
     let value = r#"{"address":"h","port":1,"attributes":{}}"#;
     let mut lists = backend.watch(&name());
     let mut costs = Vec::new();
@@ -168,7 +168,7 @@ async fn a_change_costs_the_same_however_long_the_list_is() {
 async fn a_node_that_may_not_be_read_is_counted_and_requested_once() {
     let server = ZooKeeperServer::with_tick(Duration::from_secs(2)).await;
     let backend = dial(&server.url());
-    let raw = raw(&server).await;
+    let raw = raw(&server.url()).await;
     let value = r#"{"address":"h","port":1,"attributes":{}}"#;
     put_raw(&raw, "/web", "a", value).await;
     let write_only = [Acl::new_const(Permission::WRITE, "world", "anyone")];
@@ -203,7 +203,7 @@ async fn a_record_outlives_a_restart_of_the_server_and_watches_go_on() {
     tokio::time::sleep(Duration::from_secs(13)).await;
     server.restart().await;
     // A server's first session is slow. That time must not count against the client's back-off.
-    let raw = raw(&server).await;
+    let raw = raw(&server.url()).await;
     let soon = Duration::from_secs(10);
     let kept = eventually("a renewal", soon, async || presence.renew().await.ok()).await;
     assert!(matches!(kept, Renewal::Kept(until) if until > stored.until), "{kept:?}");
@@ -242,9 +242,9 @@ async fn a_server_that_lost_its_data_gets_the_record_anew() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cut_longer_than_the_session_ends_the_record_and_it_is_made_anew() {
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     let link = FaultLink::to(server.addr());
-    let ours = dial_for(&format!("zk://{}", link.addr()), SHORT);
+    let ours = dial_for(&server.url_at(link.addr()), SHORT);
     let theirs = dial(&server.url());
     let mut presence = ours.register(&service("a"));
     let before = enter(&mut *presence).await;
@@ -307,7 +307,7 @@ async fn an_instance_whose_session_was_given_up_is_never_missed() {
         enter(&mut *presence).await;
     };
     tokio::join!(watching, entering);
-    assert_eq!(raw(&server).await.list_children("/web").await.unwrap().len(), 1);
+    assert_eq!(raw(&server.url()).await.list_children("/web").await.unwrap().len(), 1);
 }
 
 /// Drops `request` after 40 ms. Unlike with `timeout`, the deadline wins if both are ready.
@@ -321,10 +321,10 @@ async fn is_given_up(request: impl Future) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_entry_without_an_answer_is_found_again_and_not_doubled() {
-    let server = ZooKeeperServer::with_tick(Duration::from_secs(2)).await;
+    let server = Store::ZooKeeper.share().await;
     let link = FaultLink::to(server.addr());
-    let ours = dial(&format!("zk://{}", link.addr()));
-    let raw = raw(&server).await;
+    let ours = dial(&server.url_at(link.addr()));
+    let raw = raw(&server.url()).await;
     list(&ours).await;
     for round in 1..=5 {
         let mut presence = ours.register(&service(&format!("r{round}")));
@@ -351,9 +351,9 @@ async fn an_entry_without_an_answer_is_found_again_and_not_doubled() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_somebody_deletes_alarms_its_owner() {
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     let backend = dial(&server.url());
-    let raw = raw(&server).await;
+    let raw = raw(&server.url()).await;
     let mut presence = backend.register(&service("a"));
     for _ in 0..2 {
         let stored = presence.enter().await.unwrap();
@@ -368,7 +368,7 @@ async fn a_record_that_somebody_deletes_alarms_its_owner() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_record_ends_but_not_before_the_instant_that_its_owner_relies_on() {
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     let ttl = Duration::from_millis(1500);
     let ours = dial_for(&server.url(), ttl);
     let mut presence = ours.register(&service("a"));
@@ -396,7 +396,7 @@ async fn a_dropped_record_ends_but_not_before_the_instant_that_its_owner_relies_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_id_in_two_processes_is_listed_once_and_its_oldest_leads() {
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     let (one, two) = (dial(&server.url()), dial(&server.url()));
     let (mut first, mut second) = (one.candidate(&service("a")), two.candidate(&service("a")));
     let (old, new) = (first.enter().await.unwrap(), second.enter().await.unwrap());
@@ -412,12 +412,12 @@ async fn one_id_in_two_processes_is_listed_once_and_its_oldest_leads() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_server_among_others_and_a_dead_one_alone() {
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     let dead = testkit::free_port();
     for order in
         [format!("127.0.0.1:{dead},{}", server.addr()), format!("{},127.0.0.1:{dead}", server.addr())]
     {
-        let backend = dial(&format!("zk://{order}"));
+        let backend = dial(&format!("zk://{order}/{}", server.prefix()));
         assert!(list(&backend).await.is_empty());
     }
     let backend = dial(&format!("zk://127.0.0.1:{dead}"));
@@ -485,9 +485,9 @@ async fn one_server_without_the_others_renews_no_candidate() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_server_forbids_is_refused_for_good() {
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     let readable = CreateMode::Persistent.with_acls(Acls::anyone_read());
-    raw(&server).await.create("/web", b"", &readable).await.unwrap();
+    raw(&server.url()).await.create("/web", b"", &readable).await.unwrap();
     let backend = dial(&server.url());
     let error = backend.register(&service("a")).enter().await.unwrap_err();
     assert!(error.is_permanent(), "{error}");

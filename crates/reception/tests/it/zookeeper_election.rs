@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use reception::{Elector, Options};
 use supervise::Boottime;
-use testkit::{FaultLink, ZooKeeperServer, eventually};
+use testkit::{FaultLink, Share, Store, eventually};
 
-use crate::zookeeper_harness::{FAST, LIMIT, options, service};
+use crate::zookeeper_harness::{LIMIT, options, service};
 
 struct Candidate {
     link: FaultLink,
     elector: Elector,
 }
 
-fn stand(server: &ZooKeeperServer, id: &str, options: &Options) -> Candidate {
+fn stand(server: &Share, id: &str, options: &Options) -> Candidate {
     let link = FaultLink::to(server.addr());
-    let client = reception::dial(&format!("zk://{}", link.addr()), options.clone()).unwrap();
+    let client = reception::dial(&server.url_at(link.addr()), options.clone()).unwrap();
     Candidate { link, elector: client.elector(service(id)) }
 }
 
@@ -37,7 +37,7 @@ fn leader(candidates: &[Candidate]) -> Option<(usize, u64)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_cut_off_steps_down_before_the_next_one_leads() {
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     // A short session, because each round waits for it to expire. A candidate that loses it on a busy machine
     // rejoins the queue.
     let options = Options { ttl: Duration::from_millis(1500), timeout: Duration::from_secs(2), ..options() };

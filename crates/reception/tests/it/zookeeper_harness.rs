@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use reception::backend::{Backend, Presence, Source, StoredRecord, zookeeper};
 use reception::{Instance, Name, Options, Scope, Service};
-use testkit::{ZooKeeperServer, eventually};
+use testkit::eventually;
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 /// A tick for short sessions.
@@ -46,10 +46,17 @@ pub(crate) fn ids(instances: &[Instance]) -> Vec<&str> {
     instances.iter().map(|instance| instance.service.id.as_str()).collect()
 }
 
-/// A plain ZooKeeper client that bypasses this crate.
-pub(crate) async fn raw(server: &ZooKeeperServer) -> Client {
+/// A plain ZooKeeper client that bypasses this crate, rooted at the URL's prefix.
+pub(crate) async fn raw(url: &str) -> Client {
+    let rest = url.strip_prefix("zk://").unwrap();
+    let (addr, root) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let connector = Client::connector().with_session_timeout(Duration::from_secs(30));
-    connector.connect(&server.addr().to_string()).await.unwrap()
+    let client = connector.connect(addr).await.unwrap();
+    if root.is_empty() {
+        return client;
+    }
+    client.mkdir(root, &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
+    client.chroot(root).unwrap()
 }
 
 /// A record as the legacy library writes it.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::queue::Sequence;
-use testkit::{RedisServer, TempDir, eventually};
+use testkit::{Store, TempDir, eventually};
 use update_log::{
     AppendError, Appended, DeliveryOutcome, DeliveryState, FailedAttempt, UnsubscribeError, UpdateBody,
     UpdateFilter, UpdateLog,
@@ -52,7 +52,7 @@ macro_rules! on_each_engine {
         mod redis {
             $(#[tokio::test]
             async fn $name() {
-                let server = Box::new(super::RedisServer::start().await);
+                let server = super::Store::Redis.share().await;
                 super::$name(super::Place::Redis(server, super::TempDir::new())).await;
             })*
         }

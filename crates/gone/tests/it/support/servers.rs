@@ -6,12 +6,14 @@ use std::time::Duration;
 use consul_client::kv::Put;
 use consul_client::{Consul, Query};
 use etcd_gateway::{Etcd, LeaseId, Txn};
-use testkit::{ConsulServer, EtcdServer};
+use testkit::{ConsulServer, EtcdServer, Share, Store};
 
 /// A real server of either kind.
 pub(crate) enum Server {
     Etcd(EtcdServer),
     Consul(ConsulServer),
+    /// Cannot be restarted.
+    Shared(Share),
 }
 
 impl Server {
@@ -23,10 +25,27 @@ impl Server {
         Self::Consul(ConsulServer::start().await)
     }
 
+    pub(crate) async fn shared(store: Store) -> Self {
+        Self::Shared(store.share().await)
+    }
+
+    fn is_etcd(&self) -> bool {
+        match self {
+            Self::Shared(share) => share.store() == Store::Etcd,
+            own => matches!(own, Self::Etcd(_)),
+        }
+    }
+
+    /// The root of the leases' keys.
+    fn root(&self) -> String {
+        if let Self::Shared(share) = self { format!("{}/jobs", share.prefix()) } else { "jobs".to_owned() }
+    }
+
     pub(crate) fn addr(&self) -> SocketAddr {
         match self {
             Self::Etcd(server) => server.addr(),
             Self::Consul(server) => server.addr(),
+            Self::Shared(share) => share.addr(),
         }
     }
 
@@ -35,13 +54,13 @@ impl Server {
     }
 
     pub(crate) fn url_at(&self, addr: SocketAddr) -> String {
-        let kind = if matches!(self, Self::Etcd(_)) { "etcd" } else { "consul" };
-        format!("{kind}://{addr}/jobs")
+        let kind = if self.is_etcd() { "etcd" } else { "consul" };
+        format!("{kind}://{addr}/{}", self.root())
     }
 
     /// The shortest supported expiry that outlasts a restart of the server.
     pub(crate) fn expiry(&self) -> Duration {
-        Duration::from_secs(if matches!(self, Self::Etcd(_)) { 4 } else { 10 })
+        Duration::from_secs(if self.is_etcd() { 4 } else { 10 })
     }
 
     pub(crate) async fn restart(&mut self, empty: bool) {
@@ -50,6 +69,7 @@ impl Server {
             (Self::Etcd(server), true) => server.restart_empty().await,
             (Self::Consul(server), false) => server.restart().await,
             (Self::Consul(server), true) => server.restart_empty().await,
+            (Self::Shared(_), _) => panic!("other tests use this server"),
         }
     }
 
@@ -65,34 +85,30 @@ impl Server {
 
     /// Ends the holder's session or lease, if there is one, as an operator can.
     pub(crate) async fn end_the_holders_ttl_session(&self) {
-        match self {
-            Self::Etcd(_) => {
-                let etcd = self.etcd_client();
-                let found = etcd.range(b"jobs/it/holder").await.unwrap();
-                if let Some(holder) = found.entries.first() {
-                    etcd.revoke(LeaseId(holder.lease)).await.unwrap();
-                }
+        let key = format!("{}/it", self.root());
+        if self.is_etcd() {
+            let etcd = self.etcd_client();
+            let found = etcd.range(format!("{key}/holder").as_bytes()).await.unwrap();
+            if let Some(holder) = found.entries.first() {
+                etcd.revoke(LeaseId(holder.lease)).await.unwrap();
             }
-            Self::Consul(_) => {
-                let consul = self.consul_client();
-                let entry = consul.kv_get("jobs/it", Query::consistent()).await.unwrap().value;
-                if let Some(session) = entry.and_then(|entry| entry.session) {
-                    consul.destroy_session(&session).await.unwrap();
-                }
+        } else {
+            let consul = self.consul_client();
+            let entry = consul.kv_get(&key, Query::consistent()).await.unwrap().value;
+            if let Some(session) = entry.and_then(|entry| entry.session) {
+                consul.destroy_session(&session).await.unwrap();
             }
         }
     }
 
     pub(crate) async fn write_nonsense(&self, text: &str) {
-        match self {
-            Self::Etcd(_) => {
-                let (key, value) = (b"jobs/it/record".to_vec(), text.as_bytes().to_vec());
-                let put = vec![etcd_gateway::Put { key, value, lease: None }];
-                self.etcd_client().commit(&Txn { put, ..Txn::default() }).await.unwrap();
-            }
-            Self::Consul(_) => {
-                assert!(self.consul_client().kv_put("jobs/it", text.to_owned(), Put::Always).await.unwrap());
-            }
+        let key = format!("{}/it", self.root());
+        if self.is_etcd() {
+            let (key, value) = (format!("{key}/record").into_bytes(), text.as_bytes().to_vec());
+            let put = vec![etcd_gateway::Put { key, value, lease: None }];
+            self.etcd_client().commit(&Txn { put, ..Txn::default() }).await.unwrap();
+        } else {
+            assert!(self.consul_client().kv_put(&key, text.to_owned(), Put::Always).await.unwrap());
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use reception::Scope;
 
 use super::drive::{HeldRecord, Observed, Runner, ids, name, service};
-use super::stores::{LIMIT, Store};
+use super::stores::{LIMIT, OwnStore, Store};
 
 /// Allowance on top of a bound, for a busy machine.
 pub(crate) const NOISE: Duration = Duration::from_secs(5);
@@ -45,7 +45,7 @@ pub(crate) async fn dead_instances_are_removed_within_the_bounds<S: Store>() {
     lives.leave().await;
 }
 
-pub(crate) async fn recovers_from_lost_records_and_server_restarts<S: Store>() {
+pub(crate) async fn recovers_from_lost_records_and_server_restarts<S: OwnStore>() {
     let mut store = S::start().await;
     let (own, other) = (store.dial(), store.dial());
     let web = name("web");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use reception::backend::Backend;
 use reception::{Options, Service};
-use testkit::{ConsulServer, EtcdServer, Exhibitor, TempDir, ZooKeeperServer, http};
+use testkit::{ConsulServer, EtcdServer, Exhibitor, Share, TempDir, ZooKeeperServer, http};
 
 /// Default timeout for waits. Generous, so that only events that never happen fail a test.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
@@ -13,10 +13,8 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 /// A ttl far longer than any stall of a busy machine, so no record expires by accident.
 const LONG: Duration = Duration::from_secs(20);
 
-/// A store into which tests can inject faults.
+/// An empty store.
 pub(crate) trait Store: Send + Sync + Sized {
-    /// Whether records survive a restart, as long as their sessions last.
-    const KEEPS: bool;
     /// A short ttl, for tests that wait for expiry or renewals.
     const TTL: Duration;
 
@@ -29,6 +27,12 @@ pub(crate) trait Store: Send + Sync + Sized {
 
     /// A client whose records outlive their process by `ttl`.
     fn dial_for(&self, ttl: Duration) -> Arc<dyn Backend>;
+}
+
+/// A store that the test has for itself, and may break.
+pub(crate) trait OwnStore: Store {
+    /// Whether records survive a restart, as long as their sessions last.
+    const KEEPS: bool;
 
     /// Removes a record behind its owner's back.
     async fn lose(&self, service: &Service);
@@ -47,7 +51,6 @@ pub(crate) struct FileDirectory {
 }
 
 impl Store for FileDirectory {
-    const KEEPS: bool = false;
     const TTL: Duration = Duration::from_secs(1);
 
     async fn start() -> Self {
@@ -58,6 +61,10 @@ impl Store for FileDirectory {
         let url = format!("file:{}", self.folder.join("services").display());
         reception::backend::file::dial(&url, &options(ttl)).unwrap()
     }
+}
+
+impl OwnStore for FileDirectory {
+    const KEEPS: bool = false;
 
     async fn lose(&self, service: &Service) {
         let folder = self.folder.join(format!("services/test/suite/{}", service.name));
@@ -76,7 +83,6 @@ impl Store for FileDirectory {
 }
 
 impl Store for EtcdServer {
-    const KEEPS: bool = true;
     const TTL: Duration = Duration::from_secs(4);
 
     async fn start() -> Self {
@@ -86,6 +92,10 @@ impl Store for EtcdServer {
     fn dial_for(&self, ttl: Duration) -> Arc<dyn Backend> {
         reception::backend::etcd::dial(&self.url(), &options(ttl)).unwrap()
     }
+}
+
+impl OwnStore for EtcdServer {
+    const KEEPS: bool = true;
 
     async fn lose(&self, service: &Service) {
         let endpoints = vec![self.addr().to_string()];
@@ -111,7 +121,6 @@ impl Store for EtcdServer {
 }
 
 impl Store for ConsulServer {
-    const KEEPS: bool = true;
     /// Consul's minimum.
     const TTL: Duration = Duration::from_secs(10);
 
@@ -122,6 +131,10 @@ impl Store for ConsulServer {
     fn dial_for(&self, ttl: Duration) -> Arc<dyn Backend> {
         reception::backend::consul::dial(&self.url(), &options(ttl)).unwrap()
     }
+}
+
+impl OwnStore for ConsulServer {
+    const KEEPS: bool = true;
 
     async fn lose(&self, service: &Service) {
         let target = format!("/v1/agent/service/deregister/{}", service.id);
@@ -136,7 +149,6 @@ impl Store for ConsulServer {
 }
 
 impl Store for ZooKeeperServer {
-    const KEEPS: bool = true;
     const TTL: Duration = Duration::from_secs(4);
 
     async fn start() -> Self {
@@ -146,6 +158,10 @@ impl Store for ZooKeeperServer {
     fn dial_for(&self, ttl: Duration) -> Arc<dyn Backend> {
         reception::backend::zookeeper::dial(&self.url(), &options(ttl)).unwrap()
     }
+}
+
+impl OwnStore for ZooKeeperServer {
+    const KEEPS: bool = true;
 
     async fn lose(&self, service: &Service) {
         let client = zookeeper_client::Client::connect(&self.addr().to_string()).await.unwrap();
@@ -171,7 +187,6 @@ pub(crate) struct BehindExhibitor {
 }
 
 impl Store for BehindExhibitor {
-    const KEEPS: bool = true;
     const TTL: Duration = ZooKeeperServer::TTL;
 
     async fn start() -> Self {
@@ -183,12 +198,53 @@ impl Store for BehindExhibitor {
     fn dial_for(&self, ttl: Duration) -> Arc<dyn Backend> {
         reception::backend::zookeeper::dial(&self.exhibitor.url(), &options(ttl)).unwrap()
     }
+}
+
+impl OwnStore for BehindExhibitor {
+    const KEEPS: bool = true;
 
     async fn lose(&self, service: &Service) {
         self.server.lose(service).await;
     }
 
     async fn restart(&mut self, while_down: impl AsyncFnOnce()) {
-        Store::restart(&mut self.server, while_down).await;
+        OwnStore::restart(&mut self.server, while_down).await;
     }
+}
+
+/// A part of the run's etcd.
+pub(crate) struct SharedEtcd(Share);
+
+impl Store for SharedEtcd {
+    const TTL: Duration = EtcdServer::TTL;
+
+    async fn start() -> Self {
+        Self(testkit::Store::Etcd.share().await)
+    }
+
+    fn dial_for(&self, ttl: Duration) -> Arc<dyn Backend> {
+        reception::backend::etcd::dial(&self.0.url(), &options_in(&self.0, ttl)).unwrap()
+    }
+}
+
+/// A part of the run's ZooKeeper, which clients may discover through Exhibitor.
+pub(crate) struct SharedZooKeeper<const BEHIND_EXHIBITOR: bool>(Share, Option<Exhibitor>);
+
+impl<const BEHIND_EXHIBITOR: bool> Store for SharedZooKeeper<BEHIND_EXHIBITOR> {
+    const TTL: Duration = ZooKeeperServer::TTL;
+
+    async fn start() -> Self {
+        let share = testkit::Store::ZooKeeper.share().await;
+        let exhibitor = BEHIND_EXHIBITOR.then(|| Exhibitor::start(&["127.0.0.1"], share.addr().port()));
+        Self(share, exhibitor)
+    }
+
+    fn dial_for(&self, ttl: Duration) -> Arc<dyn Backend> {
+        let url = self.1.as_ref().map_or_else(|| self.0.url(), Exhibitor::url);
+        reception::backend::zookeeper::dial(&url, &options_in(&self.0, ttl)).unwrap()
+    }
+}
+
+fn options_in(share: &Share, ttl: Duration) -> Options {
+    Options { prefix: Some(format!("{}/suite", share.prefix())), ..options(ttl) }
 }

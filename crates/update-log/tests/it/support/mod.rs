@@ -11,7 +11,7 @@ use common::node::NodeId;
 use common::queue::Sequence;
 use http::{Method, StatusCode};
 use http1::Fields;
-use testkit::{RedisServer, TempDir};
+use testkit::{Share, TempDir};
 pub(crate) use update_log::NewUpdate;
 use update_log::{
     Appended, ClientKey, DeliveryOutcome, FileLog, FileLogOptions, Lease, PendingUpdate, RedisLog,
@@ -115,7 +115,7 @@ pub(crate) async fn begin(log: &dyn UpdateLog, node: &NodeId, update: &Arc<Updat
 /// Storage for a log that can be reopened.
 pub(crate) enum Place {
     Files(TempDir),
-    Redis(Box<RedisServer>, TempDir),
+    Redis(Share, TempDir),
 }
 
 impl Place {

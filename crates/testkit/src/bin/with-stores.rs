@@ -1,0 +1,56 @@
+//! `with-stores COMMAND...`: runs a command beside one server of each store, for its tests to share.
+
+use std::process::{Command, ExitCode};
+
+use rustix::process::{Pid, Signal, kill_process};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+use testkit::{Server, Store};
+
+#[expect(clippy::print_stderr, reason = "a test program says on stderr why it cannot start")]
+fn main() -> ExitCode {
+    let mut words = std::env::args_os().skip(1);
+    let Some(program) = words.next() else {
+        eprintln!("usage: with-stores COMMAND...");
+        return ExitCode::from(2);
+    };
+    // With handlers, this process outlives the command and cleans up.
+    let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM]).expect("signals can be caught");
+    let mut servers = start_all();
+    if signals.pending().next().is_some() {
+        return ExitCode::FAILURE;
+    }
+    let addresses = servers.iter().map(|(store, server)| (store.variable(), server.addr().to_string()));
+    let mut child = match Command::new(&program).args(words).envs(addresses).spawn() {
+        Ok(child) => child,
+        Err(error) => {
+            eprintln!("with-stores: cannot run {}: {error}", program.display());
+            return ExitCode::from(127);
+        }
+    };
+    let pid = Pid::from_child(&child);
+    // A terminal sends the other two to the command itself.
+    std::thread::spawn(move || {
+        for _ in signals.forever().filter(|signal| *signal == SIGTERM) {
+            let _ = kill_process(pid, Signal::TERM);
+        }
+    });
+    let status = child.wait().expect("an own child can be waited for");
+    for (store, server) in &mut servers {
+        if let Some(ended) = server.process().exit_status() {
+            eprintln!("with-stores: the shared {store:?} ended early: {ended}");
+        }
+    }
+    status.code().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
+}
+
+/// Leaves out a server that is not installed: only the tests that need it should fail.
+fn start_all() -> Vec<(Store, Box<dyn Server>)> {
+    let starting = Store::ALL.map(|store| {
+        std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            (store, runtime.expect("a runtime can be made").block_on(store.start()))
+        })
+    });
+    starting.into_iter().filter_map(|thread| thread.join().ok()).collect()
+}
