@@ -13,16 +13,6 @@ RUN apt-get update \
     && apt-get install -y --no-install-recommends libzmq5 \
     && rm -rf /var/lib/apt/lists/* /var/cache/apt/* /var/log/* /usr/share/doc/* /usr/share/man/*
 
-FROM base AS demo
-ENV DEMO_ADDRESS=:8080 DEMO_DATA=/var/lib/demo/values
-EXPOSE 8080
-VOLUME /var/lib/demo
-HEALTHCHECK --interval=10s --timeout=6s --start-period=10s --retries=3 CMD ["demo", "healthcheck"]
-ENTRYPOINT ["demo"]
-USER 10001:10001
-# Includes reception-agent, which can register the demo and run it as its command.
-COPY demo reception-agent /
-
 FROM base AS keyrouter
 ENV KEYROUTER_SERVICES=/var/lib/services/services.toml KEYROUTER_ADDRESS=:8080
 EXPOSE 8080
@@ -49,6 +39,16 @@ ENTRYPOINT ["reception-agent"]
 CMD ["serve"]
 USER 10001:10001
 COPY reception-agent /
+
+FROM base AS demo
+ENV DEMO_ADDRESS=:8080 DEMO_DATA=/var/lib/demo/values
+EXPOSE 8080
+VOLUME /var/lib/demo
+HEALTHCHECK --interval=10s --timeout=6s --start-period=10s --retries=3 CMD ["demo", "healthcheck"]
+ENTRYPOINT ["demo"]
+USER 10001:10001
+# Includes reception-agent, which can register the demo and run it as its command.
+COPY demo reception-agent /
 
 FROM zmq AS gone-runner
 ENV GONE_RUNNER_API=:7140

@@ -64,7 +64,7 @@ impl ConsulServer {
             .arg("-data-dir")
             .arg(folder.join("data"))
             .start();
-        let server = Self { addr, process, folder, hidden: configuration.contains("acl") };
+        let mut server = Self { addr, process, folder, hidden: configuration.contains("acl") };
         server.answers().await;
         server
     }
@@ -97,9 +97,10 @@ impl ConsulServer {
         self.restart().await;
     }
 
-    async fn answers(&self) {
+    async fn answers(&mut self) {
         // After the election, also wait for the node to be registered: sessions need it.
         eventually("Consul to have a leader and its node", Duration::from_secs(30), async || {
+            self.process.assert_alive();
             let answer = http::ask("GET", "/v1/health/node/one").try_of(self.addr).await.ok()?;
             let led = answer.header("x-consul-knownleader") == Some("true");
             (led && (self.hidden || answer.text().contains("serfHealth"))).then_some(())

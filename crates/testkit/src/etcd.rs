@@ -30,7 +30,7 @@ impl EtcdServer {
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             .start();
-        let server = Self { addr, process, folder };
+        let mut server = Self { addr, process, folder };
         server.answers().await;
         server
     }
@@ -63,8 +63,9 @@ impl EtcdServer {
         self.restart().await;
     }
 
-    async fn answers(&self) {
+    async fn answers(&mut self) {
         eventually("etcd to have a leader", Duration::from_secs(20), async || {
+            self.process.assert_alive();
             let answer = http::ask("GET", "/health").try_of(self.addr).await.ok()?;
             answer.text().contains("true").then_some(())
         })

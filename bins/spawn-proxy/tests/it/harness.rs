@@ -57,6 +57,7 @@ impl Flags {
     }
 
     pub(crate) async fn start_in(self, dir: TempDir) -> Proxy {
+        assert!(!self.has("--port") && !self.has("--api-port"), "only a process takes the test's ports");
         let ports = [free_port(), free_port()];
         let [addr, api] = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
         // The end of a test does not wait for the requests that it left open.
@@ -89,7 +90,11 @@ impl Flags {
     }
 
     fn unless_given(self, flag: &str, value: &str) -> Self {
-        if self.0.iter().any(|own| own == flag) { self } else { self.and(&[flag, value]) }
+        if self.has(flag) { self } else { self.and(&[flag, value]) }
+    }
+
+    fn has(&self, flag: &str) -> bool {
+        self.0.iter().any(|own| own == flag)
     }
 }
 

@@ -80,7 +80,8 @@ async fn records_have_the_legacy_format() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_sees_every_change_once_the_name_is_there() {
-    let server = Store::ZooKeeper.share().await;
+    // Without a prefix: the names are beside ZooKeeper's own node.
+    let server = ZooKeeperServer::with_tick(FAST).await;
     let backend = dial(&server.url());
     let mut lists = backend.watch(&name());
     let mut names = backend.watch_names();

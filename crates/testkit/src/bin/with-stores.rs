@@ -3,7 +3,7 @@
 use std::process::{Command, ExitCode};
 
 use rustix::process::{Pid, Signal, kill_process};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::Signals;
 use testkit::{Server, Store};
 
@@ -15,7 +15,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     // With handlers, this process outlives the command and cleans up.
-    let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM]).expect("signals can be caught");
+    let mut signals = Signals::new([SIGHUP, SIGINT, SIGQUIT, SIGTERM]).expect("signals can be caught");
     let mut servers = start_all();
     if signals.pending().next().is_some() {
         return ExitCode::FAILURE;
@@ -29,16 +29,26 @@ fn main() -> ExitCode {
         }
     };
     let pid = Pid::from_child(&child);
-    // A terminal sends the other two to the command itself.
-    std::thread::spawn(move || {
-        for _ in signals.forever().filter(|signal| *signal == SIGTERM) {
-            let _ = kill_process(pid, Signal::TERM);
+    let handle = signals.handle();
+    let signalled = std::thread::spawn(move || {
+        let mut signalled = false;
+        for signal in signals.forever() {
+            signalled = true;
+            // A terminal sends the others to the command itself, and to the servers.
+            if signal == SIGTERM {
+                let _ = kill_process(pid, Signal::TERM);
+            }
         }
+        signalled
     });
     let status = child.wait().expect("an own child can be waited for");
-    for (store, server) in &mut servers {
-        if let Some(ended) = server.process().exit_status() {
-            eprintln!("with-stores: the shared {store:?} ended early: {ended}");
+    handle.close();
+    if !signalled.join().unwrap_or(true) {
+        for (store, server) in &mut servers {
+            if let Some(ended) = server.process().exit_status() {
+                eprintln!("with-stores: the shared {store:?} ended early: {ended}");
+                eprintln!("{}", server.process().log().join("\n"));
+            }
         }
     }
     status.code().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
