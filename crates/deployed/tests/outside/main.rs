@@ -71,7 +71,12 @@ fn repository(folder: &TempDir) -> String {
     format!("file://{}", sources.display())
 }
 
-/// Installs the daemons, checks that they start and find each other, and runs `PROGRAM`.
+/// The daemon to install: it needs libzmq and the TLS library's C code. Each daemon enables other features, so
+/// each installation builds most dependencies again; `MUSTER_INSTALL` names more.
+const INSTALL: &str = "cluster-node";
+
+/// Installs daemons, checks that the others compile with only their own features, starts them all, and runs
+/// `PROGRAM`.
 const SCRIPT: &str = r#"set -euo pipefail
 # What was built of others' crates is used again. Ours are not: cargo takes a checkout for the same as an earlier one.
 rm -rf "$CARGO_TARGET_DIR"
@@ -81,15 +86,22 @@ rm -rf "$CARGO_TARGET_DIR"/debug/{.cargo-lock,incremental}
 for part in "$ROOT"/{bins,crates}/*; do
     rm -rf "$CARGO_TARGET_DIR/debug/.fingerprint/${part##*/}"-*
 done
-cargo install --quiet --locked --debug --git "$URL" --root installed demo $DAEMONS
+cargo() { command cargo "$1" --quiet --config profile.dev.package.tokio.opt-level=0 "${@:2}"; }
+cargo install --locked --debug --git "$URL" --root installed $INSTALL
 export MUSTER_BIN=$PWD/installed/bin
+cp "$BUILT/demo" "$MUSTER_BIN"
+for name in $DAEMONS; do
+    [ ! -e "$MUSTER_BIN/$name" ] || continue
+    cargo check --locked --manifest-path sources/Cargo.toml --package "$name"
+    cp "$BUILT/$name" "$MUSTER_BIN"
+done
 cp -r "$ROOT"/{scripts,README.md} .
 scripts/run --detach >run.log
 . target/demo/env
 curl -fsS -X PUT -d hello "$proxy/kv/greeting"
 curl -fsS "$keyrouter/batch/demo" -d "$keys"
 scripts/run --stop
-cargo run --quiet -- "$PWD"
+cargo run -- "$PWD"
 "#;
 
 /// A shell in a bare Debian container with only the documented packages and no network, or on this host
@@ -99,6 +111,9 @@ fn shell(folder: &TempDir) -> Command {
     let sysroot = PathBuf::from(String::from_utf8(rustc).unwrap().trim());
     let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
     let cargo_home = std::env::var_os("CARGO_HOME").map_or_else(|| home.join(".cargo"), PathBuf::from);
+    for name in DAEMONS {
+        binary(name, name);
+    }
     let demo = binary("demo", "demo");
     let (built, target) = (demo.parent().unwrap(), demo.ancestors().nth(2).unwrap());
     let variables = [
@@ -107,9 +122,11 @@ fn shell(folder: &TempDir) -> Command {
         ("CARGO_TARGET_DIR", target.join("outside").display().to_string()),
         ("BUILT", built.display().to_string()),
         ("CARGO_INCREMENTAL", "0".to_owned()),
+        ("CARGO_PROFILE_DEV_DEBUG", "false".to_owned()),
         ("CARGO_NET_OFFLINE", "true".to_owned()),
         ("ROOT", root().display().to_string()),
         ("DAEMONS", DAEMONS.join(" ")),
+        ("INSTALL", std::env::var("MUSTER_INSTALL").unwrap_or_else(|_| INSTALL.to_owned())),
         ("MUSTER_RUN_PORTS", (0..18).map(|_| format!("{} ", free_port())).collect()),
     ];
     let Some(image) = image() else {
