@@ -32,6 +32,8 @@ pub async fn keep_ready(shared: Arc<Shared>, readiness: Readiness) {
 pub async fn follow_peers(nodes: Arc<Nodes>) {
     let Some(shared_log) = &nodes.shared.shared_log else { return };
     let mut changes = shared_log.log.shared();
+    // A change may have arrived since the nodes were loaded.
+    changes.mark_changed();
     let mut differed = None;
     let mut look = tokio::time::interval(INTERRUPTED_CHANGE_INTERVAL);
     loop {
