@@ -1,5 +1,6 @@
 //! `with-stores COMMAND...`: runs a command beside one server of each store, for its tests to share.
 
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitCode};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -10,7 +11,7 @@ use testkit::{Server, Store};
 #[expect(clippy::print_stderr, reason = "a test program says on stderr why it cannot start")]
 fn main() -> ExitCode {
     let mut words = std::env::args_os().skip(1);
-    let Some(program) = words.next() else {
+    let Some(program) = words.next().filter(|word| !word.as_encoded_bytes().starts_with(b"-")) else {
         eprintln!("usage: with-stores COMMAND...");
         return ExitCode::from(2);
     };
@@ -51,7 +52,9 @@ fn main() -> ExitCode {
             }
         }
     }
-    status.code().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
+    // As a shell reports it.
+    let code = status.code().or(status.signal().map(|signal| 128 + signal));
+    code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
 }
 
 /// Leaves out a server that is not installed: only the tests that need it should fail.

@@ -38,3 +38,9 @@ async fn the_command_runs_although_servers_are_not_installed() {
     let mut command = with_stores("exit 3").env("PATH", "/nowhere").start();
     assert_eq!(command.ended(Duration::from_secs(60)).await.code(), Some(3));
 }
+
+#[tokio::test]
+async fn a_killed_command_gives_128_plus_its_signal() {
+    let mut command = with_stores("kill -KILL $$").env("PATH", "/nowhere").start();
+    assert_eq!(command.ended(Duration::from_secs(60)).await.code(), Some(137));
+}
