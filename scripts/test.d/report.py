@@ -16,7 +16,8 @@ def main():
         (float(case.get("time", 0)), f"{case.get('classname')} {case.get('name')}", case.find("flakyFailure") is not None)
         for case in tree.parse(path).getroot().iter("testcase")
     ]
-    print(f"\nslowest of {len(tests)} tests:")
+    if tests:
+        print(f"\nslowest of {len(tests)} tests:")
     for seconds, name, _ in sorted(tests, reverse=True)[:SLOWEST]:
         print(f"  {seconds:6.1f} s  {name}")
     print("time: " + ", ".join(f"{name} {seconds} s" for name, seconds in (part.split("=") for part in parts)))
