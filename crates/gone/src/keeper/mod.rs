@@ -16,20 +16,27 @@
 //! # }
 //! ```
 
+#[cfg(test)]
+mod paused_clock;
 mod renewer;
 mod run_while_held;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-use crate::clock::{self, Timer};
+#[cfg(not(test))]
+use crate::clock;
 use crate::error::LockError;
 use crate::lease::rules::{Contender, Reply, Request, View};
 use crate::lease::{Input, Lease, State, Terms, Timing, Unsafe};
 use crate::lock::{Id, Lock};
 
+#[cfg(test)]
+use paused_clock as clock;
 pub use run_while_held::Turn;
 
 /// The latest orders for the child. They overwrite undelivered ones, so nothing queues up.
@@ -149,7 +156,7 @@ impl Keeper {
     /// # Errors
     /// [`KeeperError::Timer`].
     pub fn start(self) -> Result<Handle, KeeperError> {
-        let timer = Timer::new().map_err(KeeperError::Timer)?;
+        let timer = clock::Timer::new().map_err(KeeperError::Timer)?;
         let Self { lock, id, options, owner, once, stop_grace } = self;
         let from = Contender {
             owner: owner.clone(),

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-use crate::clock::{self, Timer};
 use crate::error::LockError;
 use crate::lease::rules::{Contender, Reply, Request, Standing};
 use crate::lease::{Command, End, Input, Lease, RequestId, State};
 use crate::lock::{Id, Listener, Lock, News, Session};
 
 use super::DesiredChild;
+use super::clock::{self, Timer};
 
 /// Minimum interval between log lines about one outage.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::clock::{self, Timer};
 use crate::lease::State;
 
+use super::clock::{self, Timer};
 use super::{Handle, Order};
 
 /// One lease term: from acquisition until release or loss.

@@ -6,6 +6,8 @@ mod cas_store;
 mod consul;
 mod etcd;
 mod file;
+#[cfg(test)]
+pub(crate) mod memory;
 mod redis;
 mod url;
 

@@ -1,55 +1,21 @@
-//! Faults with Consul and etcd: dead holders, killed sessions and leases, restarts, lost data, dead links.
+//! Faults with Consul and etcd: dead holders, killed sessions and leases, restarts, lost data, dead links. What
+//! follows an expiry after such a fault is tested in `src/keeper/tests.rs`.
 
 use std::time::{Duration, Instant};
 
 use gone::lease::rules::Standing;
 use gone::lease::{End, State, Timing};
-use gone::lock::{Id, dial};
-use gone::{Handle, Keeper, Options, Order, clock};
+use gone::{Handle, clock};
 use testkit::{ConsulServer, FaultLink, TempDir, eventually, http, scaled};
 
+use crate::support::LIMIT;
+use crate::support::contenders::{
+    SLACK, contend_apart, contend_for, held, id, look, stopping, until, waits, waits_out,
+};
 use crate::support::servers::Server;
-use crate::support::{LIMIT, REQUEST_TIMEOUT};
-
-/// Allowance for a hand-over beyond the expiry. The guaranteed 100 ms assume an idle machine.
-const SLACK: Duration = Duration::from_secs(5);
 
 fn contend(url: &str, expiry: Duration) -> Handle {
-    let timing = Timing::of(expiry);
-    let options = Options { timing, address: "tcp://here:1".into(), fresh: true, compat: false };
-    Keeper::new(dial(url).unwrap(), "it", options).unwrap().start().unwrap()
-}
-
-/// Waits until the lease is held, and returns its token.
-async fn held(handle: &mut Handle) -> u64 {
-    let orders = async {
-        loop {
-            if let Order::Start { token } = handle.order().await.unwrap() {
-                return token;
-            }
-        }
-    };
-    tokio::time::timeout(scaled(LIMIT * 3), orders).await.expect("the lease is held at last")
-}
-
-async fn until(handle: &Handle, what: &str, condition: impl Fn(&State) -> bool) -> State {
-    let mut states = handle.watch();
-    let state = tokio::time::timeout(scaled(LIMIT * 3), states.wait_for(condition)).await;
-    state.unwrap_or_else(|_| panic!("in vain: {what}")).unwrap().clone()
-}
-
-fn waits(state: &State) -> bool {
-    matches!(state, State::Waiting { standing: Some(Standing::Held), .. })
-}
-
-/// A holder on its own runtime. Dropping the runtime simulates a killed runner.
-fn contend_apart(url: &str, expiry: Duration) -> (tokio::runtime::Runtime, Handle) {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let handle = {
-        let _inside = runtime.enter();
-        contend(url, expiry)
-    };
-    (runtime, handle)
+    contend_for(url, Timing::of(expiry))
 }
 
 async fn hands_over_at_once(server: Server) {
@@ -62,7 +28,7 @@ async fn hands_over_at_once(server: Server) {
         let mut b = contend(&url, expiry);
         until(&b, "b waits", waits).await;
         a.stop();
-        until(&a, "a stops", |state| matches!(state, State::Stopping { .. })).await;
+        until(&a, "a stops", stopping).await;
         let dead = Instant::now();
         a.child_dead();
         let token = held(&mut b).await;
@@ -75,8 +41,16 @@ async fn hands_over_at_once(server: Server) {
     assert!(slowest < scaled(SLACK * 4), "{slowest:?}");
 }
 
+/// The one test of this crate that waits for an expiry in these stores, apart from the kill loop.
 async fn replaces_the_dead(server: Server) {
     let (url, expiry) = (server.url(), server.expiry());
+    let other_expiry = expiry + Duration::from_secs(1);
+    // Nobody waits for this lease, so only the store can end its TTL session.
+    let unwanted = format!("{url}/unwanted");
+    let (lone_runtime, mut lone) = contend_apart(&unwanted, expiry);
+    held(&mut lone).await;
+    lone_runtime.shutdown_background();
+
     let (runtime, mut a) = contend_apart(&url, expiry);
     let first = held(&mut a).await;
     let mut b = contend(&url, expiry);
@@ -90,49 +64,32 @@ async fn replaces_the_dead(server: Server) {
     eprintln!("{url}: replaced {:?} after the death, expiry {expiry:?}", died.elapsed());
     assert!(died.elapsed() < scaled(expiry + SLACK), "{:?}", died.elapsed());
 
-    // No runner was waiting, and the next one uses a different expiry. It is rejected only while the holder's
-    // TTL session lives.
-    let look = async || {
-        gone::keeper::look(&*dial(&url).unwrap(), &Id::new("it").unwrap(), false, REQUEST_TIMEOUT).await
-    };
-    let view = look().await.unwrap();
+    // Another expiry is refused only while the holder's TTL session lives.
+    let view = look(&url).await.unwrap();
     assert_eq!((view.standing, view.token, view.address.as_str()), (Standing::Held, second, "tcp://here:1"));
-    let other = contend(&url, expiry + Duration::from_secs(1));
-    until(&other, "another expiry is refused", |state| {
-        *state == State::Ended(End::OtherExpiry { recorded: expiry })
-    })
-    .await;
-    b.stop();
-    b.child_dead();
-    let (runtime, mut c) = contend_apart(&url, expiry);
-    let third = held(&mut c).await;
-    runtime.shutdown_background();
+    let refused = State::Ended(End::OtherExpiry { recorded: expiry });
+    until(&contend(&url, other_expiry), "another expiry is refused", |state| *state == refused).await;
     eventually("the dead one's TTL session to end", LIMIT * 3, async || {
-        (look().await.unwrap().standing == Standing::Quarantine).then_some(())
+        (look(&unwanted).await.unwrap().standing == Standing::Quarantine).then_some(())
     })
     .await;
-    let mut d = contend(&url, expiry + Duration::from_secs(1));
-    assert!(held(&mut d).await > third);
+    until(&contend(&unwanted, other_expiry), "another expiry waits", waits_out).await;
 }
 
-async fn an_ended_ttl_session_is_no_overlap(server: Server) {
-    let (url, expiry) = (server.url(), SLACK * 2);
-    let mut a = contend(&url, expiry);
-    let first = held(&mut a).await;
-    let mut b = contend(&url, expiry);
+async fn an_ended_ttl_session_ends_the_lease_and_frees_nothing(server: Server) {
+    let (url, timing) = (server.url(), renewed_often());
+    let mut a = contend_for(&url, timing);
+    held(&mut a).await;
+    let b = contend_for(&url, timing);
     until(&b, "b waits", waits).await;
-    let killed = clock::now();
     server.end_the_holders_ttl_session().await;
-    until(&a, "a loses it at its next renewal", |state| matches!(state, State::Stopping { .. })).await;
-    let stopped = clock::now();
-    assert!(stopped - killed < scaled(expiry / 2), "{:?}", stopped - killed);
-    assert!(matches!(*b.watch().borrow(), State::Waiting { .. }), "b began before a had to stop");
-    // a's child is slow to exit and is killed at the deadline; b must not start before that.
-    let second = held(&mut b).await;
-    assert!(clock::now() - killed > expiry - Timing::of(expiry).extend_every, "b began at once");
-    assert!(second > first);
-    a.child_dead();
-    until(&a, "a waits again", waits).await;
+    until(&a, "a loses it at a renewal", stopping).await;
+    until(&b, "b waits for a's child", waits_out).await;
+}
+
+/// No test waits for this expiry, so a holder that loses its lease was told so by the store.
+fn renewed_often() -> Timing {
+    Timing::of(Duration::from_secs(600)).extend_every(Duration::from_secs(4))
 }
 
 async fn a_restart_is_no_loss(mut server: Server) {
@@ -156,62 +113,54 @@ async fn a_restart_is_no_loss(mut server: Server) {
 }
 
 async fn lost_data_is_waited_out(mut server: Server) {
-    let (url, expiry) = (server.url(), server.expiry());
-    let mut a = contend(&url, expiry);
+    let (url, timing) = (server.url(), renewed_often());
+    let mut a = contend_for(&url, timing);
     let first = held(&mut a).await;
-    let mut b = contend(&url, expiry);
+    // The server tells its time in whole seconds.
+    let clock_has_moved = tokio::time::sleep(Duration::from_secs(1));
+    let b = contend_for(&url, timing);
     until(&b, "b waits", waits).await;
-    let lost = clock::now();
     server.restart(true).await;
-    until(&a, "a loses it", |state| matches!(state, State::Stopping { .. })).await;
-    a.stop();
-    let second = held(&mut b).await;
-    assert!(clock::now() - lost > expiry - Duration::from_secs(1), "an empty store was trusted");
-    assert!(second > first, "{second} after {first}: the store forgot, the waiter did not");
+    until(&a, "a loses it", stopping).await;
+    until(&b, "b does not trust an empty store", waits_out).await;
+    assert_eq!(look(&url).await.unwrap().token, first, "the store forgot, the waiter did not");
     // No runner remembers a token, so the server's clock is the lower bound.
-    b.stop();
-    b.child_dead();
-    drop(a);
+    for gone in [a, b] {
+        gone.stop();
+        gone.child_dead();
+        until(&gone, "it has ended", |state| matches!(state, State::Ended(_))).await;
+    }
     server.restart(true).await;
-    let mut c = contend(&url, expiry);
-    let third = held(&mut c).await;
-    assert!(third > first, "{third} after {first}");
+    clock_has_moved.await;
+    let next = held(&mut contend_for(&url, timing)).await;
+    assert!(next > first, "{next} after {first}");
 }
 
-async fn a_dead_link_ends_it_in_time(server: Server) {
-    let expiry = server.expiry();
-    let link = FaultLink::to(server.addr());
-    let mut a = contend(&server.url_at(link.addr()), expiry);
+async fn a_dead_link_is_noticed_and_replaced(server: Server) {
+    let (link, timing) = (FaultLink::to(server.addr()), renewed_often());
+    let mut a = contend_for(&server.url_at(link.addr()), timing);
     let first = held(&mut a).await;
-    let mut b = contend(&server.url(), expiry);
+    let mut b = contend_for(&server.url_at(link.addr()), timing);
     until(&b, "b waits", waits).await;
     link.blackhole();
-    let State::Stopping { deadline, .. } =
-        until(&a, "a stops by itself", |state| matches!(state, State::Stopping { .. })).await
-    else {
-        panic!()
-    };
-    let second = held(&mut b).await;
-    assert!(clock::now() > deadline, "b holds it before a's deadline");
-    assert!(second > first);
-    a.child_dead();
+    eventually("a to notice", LIMIT, async || a.outages().borrow().clone()).await;
+    let (_, before) = a.held().unwrap();
     link.heal();
-    until(&a, "a waits again", waits).await;
+    until(&a, "a renews", |state| matches!(state, State::Held { deadline, .. } if *deadline > before)).await;
     // A connection that is reset and comes back immediately does no harm.
-    let (token, _) = b.held().unwrap();
     link.reset();
-    b.stop();
-    b.child_dead();
-    assert!(held(&mut a).await > token);
+    until(&b, "b waits again", waits).await;
+    let (_, before) = a.held().unwrap();
+    until(&a, "a renews", |state| matches!(state, State::Held { deadline, .. } if *deadline > before)).await;
+    drop(a);
+    assert!(held(&mut b).await > first);
 }
 
 async fn what_is_no_record_is_an_error(server: Server) {
     server.write_nonsense("{\"format\":9}").await;
-    let lock = dial(&server.url()).unwrap();
-    let error =
-        gone::keeper::look(&*lock, &Id::new("it").unwrap(), false, REQUEST_TIMEOUT).await.unwrap_err();
+    let error = look(&server.url()).await.unwrap_err().to_string();
     assert!(
-        error.to_string().contains("jobs/it") && error.to_string().contains("move or delete that key"),
+        error.contains(&format!("jobs/{}", id())) && error.contains("move or delete that key"),
         "{error}"
     );
 }
@@ -242,10 +191,7 @@ async fn a_consul_token_needs_no_more_than_the_docs_say() {
     a.child_dead();
     assert!(held(&mut contend(&url, Duration::from_secs(10))).await > first);
     let elsewhere = url.replace('?', "/elsewhere?");
-    let look =
-        gone::keeper::look(&*dial(&elsewhere).unwrap(), &Id::new("it").unwrap(), false, REQUEST_TIMEOUT)
-            .await;
-    assert!(look.unwrap_err().to_string().contains("not allowed"));
+    assert!(look(&elsewhere).await.unwrap_err().to_string().contains("not allowed"));
 }
 
 macro_rules! on_both {
@@ -263,7 +209,7 @@ macro_rules! on_both {
 }
 
 on_both! {
-    shared: hands_over_at_once, replaces_the_dead, an_ended_ttl_session_is_no_overlap, a_dead_link_ends_it_in_time,
-        what_is_no_record_is_an_error;
+    shared: hands_over_at_once, replaces_the_dead, an_ended_ttl_session_ends_the_lease_and_frees_nothing,
+        a_dead_link_is_noticed_and_replaced, what_is_no_record_is_an_error;
     own: a_restart_is_no_loss, lost_data_is_waited_out;
 }

@@ -12,6 +12,7 @@ use testkit::{FaultLink, Rng, eventually, scaled, seed};
 
 use crate::support::Raw;
 use crate::support::clock::{ClockedLink, ClockedRedis};
+use crate::support::contenders::id;
 use crate::support::servers::Server;
 
 /// A heartbeat: time, token and contender.
@@ -30,7 +31,7 @@ impl Runner {
         let _inside = runtime.enter();
         let timing = Timing::of(expiry);
         let options = Options { timing, address: format!("tcp://runner:{who}"), ..Options::default() };
-        let handle = Keeper::new(dial(url).unwrap(), "it", options).unwrap().start().unwrap();
+        let handle = Keeper::new(dial(url).unwrap(), &id(), options).unwrap().start().unwrap();
         let beats = beats.clone();
         runtime.spawn(handle.run_while_held(move |lease| {
             let beats = beats.clone();
@@ -104,7 +105,7 @@ impl Store {
         match self {
             Self::Redis(server) => {
                 let mut raw = Raw::connect(&self.url_at(server.addr())).await;
-                let _: i64 = raw.ask(&["DEL", "gone:{it}"]).await;
+                let _: i64 = raw.ask(&["DEL", &format!("gone:{{{}}}", id())]).await;
             }
             Self::WithTtlSessions(server, _) => server.end_the_holders_ttl_session().await,
         }

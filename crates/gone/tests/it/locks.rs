@@ -6,9 +6,7 @@ use std::time::Duration;
 use gone::lease::rules::{Contender, Reply, Request, Seen, Standing, View};
 use gone::lease::{Timing, Unsafe};
 use gone::lock::{Id, Lock, Session, dial};
-use std::time::Instant;
-
-use testkit::{ConsulServer, EtcdServer, NewerConsul, RedisServer, TempDir, eventually, scaled};
+use testkit::{NewerConsul, Store, TempDir, scaled};
 
 use crate::support::{LIMIT, REQUEST_TIMEOUT, listener};
 
@@ -45,28 +43,19 @@ impl TestContender {
         }
     }
 
-    /// Requests the lease as a waiter does, until it has it: a record that was unchanged for an expiry on its own clock
-    /// may be taken over.
-    async fn wait_for_it(&mut self, expiry: Duration) -> (u64, u64) {
-        let mut unchanged: Option<(Seen, Instant)> = None;
-        eventually("the lease of one who is gone", LIMIT, async || {
-            let observed = unchanged.as_ref().filter(|(_, since)| since.elapsed() >= expiry);
-            let request = Request::Acquire {
-                observed: observed.map(|(state, _)| state.clone()),
-                floor: 0,
-                fresh: true,
-            };
-            let view = match self.ask(request).await {
-                Reply::Acquired { token, end_us } => return Some((token, end_us)),
-                Reply::Busy(view) => view,
-                other => panic!("{other:?}"),
-            };
-            if unchanged.as_ref().is_none_or(|(state, _)| *state != view.seen) {
-                unchanged = Some((view.seen, Instant::now()));
+    /// Requests the lease as a waiter does that has seen the record unchanged for an expiry.
+    async fn take_over(&mut self) -> (u64, u64) {
+        match self.try_acquire(0).await {
+            // A lock file is free at once.
+            Ok(lease) => lease,
+            Err(Reply::Busy(view)) => {
+                match self.ask(Request::Acquire { observed: Some(view.seen), floor: 0, fresh: true }).await {
+                    Reply::Acquired { token, end_us } => (token, end_us),
+                    other => panic!("{other:?}"),
+                }
             }
-            None
-        })
-        .await
+            Err(other) => panic!("{other:?}"),
+        }
     }
 
     async fn show(&mut self) -> View {
@@ -77,8 +66,9 @@ impl TestContender {
     }
 }
 
-/// `expiry` is in milliseconds, and the lock must support it.
-async fn suite(url: &str, expiry: u64) {
+async fn suite(url: &str) {
+    // In milliseconds. No lease expires during the test.
+    let expiry = 60_000;
     one_holds_and_the_token_grows(url, expiry).await;
     a_renewal_goes_on_and_one_of_another_does_not(url, expiry).await;
     another_expiry_is_refused_while_the_lease_is_held(url, expiry).await;
@@ -219,7 +209,7 @@ async fn a_holder_that_goes_is_replaced(url: &str, expiry: u64) {
     );
     let (first, _) = a.try_acquire(0).await.unwrap();
     drop(a);
-    let (second, _) = b.wait_for_it(Duration::from_millis(expiry)).await;
+    let (second, _) = b.take_over().await;
     assert!(second > first);
 }
 
@@ -262,38 +252,36 @@ async fn a_lease_outlives_the_session_it_was_taken_on(url: &str) {
 
 #[tokio::test]
 async fn redis() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let lock = dial(&server.url()).unwrap();
     assert_eq!(lock.address(), server.url());
     assert!(lock.descriptor(&Id::new("one").unwrap()).is_none());
-    suite(&server.url(), 5000).await;
+    suite(&server.url()).await;
 }
 
 #[tokio::test]
 async fn file() {
     let folder = TempDir::new();
-    suite(&format!("file:{}", folder.join("locks").display()), 5000).await;
+    suite(&format!("file:{}", folder.join("locks").display())).await;
 }
 
 #[tokio::test]
 async fn etcd() {
-    let server = EtcdServer::start().await;
-    let lock = dial(&server.url()).unwrap();
-    assert_eq!(lock.address(), format!("{}/gone", server.url()));
-    suite(&server.url(), 5000).await;
+    let server = Store::Etcd.share().await;
+    assert_eq!(dial("etcd://h:2379").unwrap().address(), "etcd://h:2379/gone");
+    suite(&server.url()).await;
     // An unreachable endpoint uses up its share of the timeout only once.
-    suite(&format!("etcd://127.0.0.1:1,{}/a/b", server.addr()), 5000).await;
+    suite(&format!("etcd://127.0.0.1:1,{}/{}/a/b", server.addr(), server.prefix())).await;
 }
 
 #[tokio::test]
 async fn consul() {
-    let server = ConsulServer::start().await;
-    let lock = dial(&server.url()).unwrap();
-    assert_eq!(lock.address(), format!("{}/gone", server.url()));
-    suite(&server.url(), 10_000).await;
+    let server = Store::Consul.share().await;
+    assert_eq!(dial("consul://h:8500").unwrap().address(), "consul://h:8500/gone");
+    suite(&server.url()).await;
     // A Consul that rejects percent signs in keys, next to one that accepts them.
     let newer = NewerConsul::before(server.addr());
-    let url = format!("consul://{}", newer.addr());
+    let url = server.url_at(newer.addr());
     let mut old = TestContender::new(&server.url(), "nightly-report", "old", 10_000).await;
     let mut new = TestContender::new(&url, "nightly-report", "new", 10_000).await;
     let (token, _) = old.try_acquire(0).await.unwrap();

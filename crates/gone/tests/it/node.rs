@@ -7,8 +7,10 @@ use std::time::Duration;
 use gone::lease::Timing;
 use gone::message::{Encryption, SendOptions};
 use gone::node::{Gone, RunError, Runner, Running, Settings};
-use testkit::{RedisServer, eventually};
+use testkit::{Share, Store, eventually};
 use zmq_link::KeyPair;
+
+use crate::support::Raw;
 
 const SOON: Duration = Duration::from_secs(30);
 const ID: &str = "job";
@@ -21,7 +23,7 @@ struct Record {
     running: AtomicUsize,
 }
 
-async fn node(redis: &RedisServer, settings: &Settings) -> Gone {
+async fn node(redis: &Share, settings: &Settings) -> Gone {
     let lock = gone::lock::dial(&redis.url()).unwrap();
     Gone::with("tcp://127.0.0.1:0", lock, settings.clone()).await.unwrap()
 }
@@ -71,7 +73,7 @@ async fn leases(record: &Record, count: usize) -> Vec<(usize, u64)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_runs_the_handler_and_messages_find_it() {
-    let redis = RedisServer::start().await;
+    let redis = Store::Redis.share().await;
     let settings = settings(Encryption::Key(KeyPair::generate().unwrap()));
     let record = Arc::new(Record::default());
     let (first, second) = (node(&redis, &settings).await, node(&redis, &settings).await);
@@ -101,7 +103,7 @@ async fn one_node_runs_the_handler_and_messages_find_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handler_that_ends_is_run_again_under_a_higher_token() {
-    let redis = RedisServer::start().await;
+    let redis = Store::Redis.share().await;
     let settings = settings(Encryption::PlainText);
     let record = Arc::new(Record::default());
     let gone = node(&redis, &settings).await;
@@ -118,8 +120,8 @@ async fn a_handler_that_ends_is_run_again_under_a_higher_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_that_does_not_end_is_dropped_before_the_lease_can_be_anothers() {
-    let redis = RedisServer::start().await;
+async fn a_handler_that_does_not_end_is_dropped_when_the_lease_is_anothers() {
+    let redis = Store::Redis.share().await;
     let settings = settings(Encryption::PlainText);
     let gone = node(&redis, &settings).await;
     let (ran, lost) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
@@ -142,7 +144,7 @@ async fn a_handler_that_does_not_end_is_dropped_before_the_lease_can_be_anothers
         })
         .unwrap();
     eventually("a lease", SOON, async || (ran.load(Ordering::SeqCst) == 1).then_some(())).await;
-    drop(redis);
+    let _: i64 = Raw::connect(&redis.url()).await.ask(&["HSET", "gone:{job}", "owner", "another"]).await;
     eventually("the end of it", SOON, async || (lost.load(Ordering::SeqCst) == 1).then_some(())).await;
     assert_eq!(ran.load(Ordering::SeqCst), 1);
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gone::lease::rules::{Contender, Reply, Request, Standing};
 use gone::lock::{Id, Session, dial};
-use testkit::{FaultLink, Program, RecorderNode, RedisServer, TempDir, eventually, free_port};
+use testkit::{FaultLink, Program, RecorderNode, RedisServer, Store, TempDir, eventually, free_port};
 
 use crate::support::{LIMIT, REQUEST_TIMEOUT, Raw, listener};
 
@@ -95,7 +95,7 @@ async fn a_store_that_lost_its_memory_is_waited_out_by_all_but_the_holder() {
 
 #[tokio::test]
 async fn legacy_nodes_and_ours_exclude_each_other() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let mut raw = Raw::connect(&server.url()).await;
     let mut ours = session(&server.url(), "a", true).await;
     let fresh = Request::Acquire { observed: None, floor: 0, fresh: true };
@@ -122,9 +122,9 @@ async fn legacy_nodes_and_ours_exclude_each_other() {
 
 #[tokio::test]
 async fn a_link_that_died_in_silence_is_given_up_within_the_timeout() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let link = FaultLink::to(server.addr());
-    let url = format!("redis://{}", link.addr());
+    let url = server.url_at(link.addr());
     let (lock, id) = (dial(&url).unwrap(), Id::new("it").unwrap());
     let timeout = Duration::from_secs(2);
     let mut session = lock.open(&id, &contender("a", false), timeout, listener().0).await.unwrap();

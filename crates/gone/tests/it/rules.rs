@@ -3,8 +3,7 @@
 
 use gone::lease::rules::{Contender, Kept, LegacyKey, Record, Reply, Request, Scene, Seen, decide};
 use gone::lock::{Id, dial};
-use testkit::RedisServer;
-use testkit::Rng;
+use testkit::{Rng, Store};
 
 use crate::support::{REQUEST_TIMEOUT, Raw, listener};
 
@@ -123,7 +122,7 @@ fn without_times(mut kept: Kept, reply: Reply, before: u64) -> (Kept, String) {
 
 #[tokio::test]
 async fn the_scripts_follow_the_rules() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let mut raw = Raw::connect(&server.url()).await;
     let run = raw.run_id().await;
     let mut rng = Rng::from_env();

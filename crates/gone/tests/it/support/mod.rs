@@ -1,6 +1,7 @@
 //! Helpers for the lock tests.
 
 pub(crate) mod clock;
+pub(crate) mod contenders;
 pub(crate) mod message;
 pub(crate) mod servers;
 

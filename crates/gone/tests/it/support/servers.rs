@@ -8,6 +8,8 @@ use consul_client::{Consul, Query};
 use etcd_gateway::{Etcd, LeaseId, Txn};
 use testkit::{ConsulServer, EtcdServer, Share, Store};
 
+use super::contenders::id;
+
 /// A real server of either kind.
 pub(crate) enum Server {
     Etcd(EtcdServer),
@@ -85,7 +87,7 @@ impl Server {
 
     /// Ends the holder's session or lease, if there is one, as an operator can.
     pub(crate) async fn end_the_holders_ttl_session(&self) {
-        let key = format!("{}/it", self.root());
+        let key = format!("{}/{}", self.root(), id());
         if self.is_etcd() {
             let etcd = self.etcd_client();
             let found = etcd.range(format!("{key}/holder").as_bytes()).await.unwrap();
@@ -102,7 +104,7 @@ impl Server {
     }
 
     pub(crate) async fn write_nonsense(&self, text: &str) {
-        let key = format!("{}/it", self.root());
+        let key = format!("{}/{}", self.root(), id());
         if self.is_etcd() {
             let (key, value) = (format!("{key}/record").into_bytes(), text.as_bytes().to_vec());
             let put = vec![etcd_gateway::Put { key, value, lease: None }];
