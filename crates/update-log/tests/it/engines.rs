@@ -20,7 +20,7 @@ use clones::{
     a_clone_that_is_given_up_or_too_late_leaves_the_copied_node_as_it_was,
 };
 use refusals::{
-    a_key_makes_another_write_when_a_synced_one_is_refused_again,
+    a_key_is_forgotten_after_its_time, a_key_makes_another_write_when_a_synced_one_is_refused_again,
     a_key_makes_another_write_when_no_node_carried_the_first_out, a_key_makes_one_write,
     a_refused_write_is_not_sent_both_by_a_sync_and_by_its_key,
     a_rejection_covers_nodes_that_it_was_never_sent_to, sync_skips_a_refused_write_that_was_resubmitted,
@@ -63,6 +63,7 @@ on_each_engine! {
     writes_come_back_whole_and_in_order
     nodes_finish_out_of_order_and_queues_say_so
     a_key_makes_one_write
+    a_key_is_forgotten_after_its_time
     a_key_makes_another_write_when_no_node_carried_the_first_out
     a_key_makes_another_write_when_a_synced_one_is_refused_again
     a_refused_write_is_not_sent_both_by_a_sync_and_by_its_key

@@ -1,7 +1,7 @@
 //! Idempotency keys, and writes that nodes refuse.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use common::queue::Sequence;
@@ -14,7 +14,7 @@ use crate::support::{
 };
 
 pub(crate) async fn a_key_makes_one_write(place: Place) {
-    let log = place.open(|limits| (limits.max_keys, limits.remember) = (2, Duration::from_secs(10)));
+    let log = place.open(|limits| limits.max_keys = 2);
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
     let racing: Vec<_> = (0..16)
@@ -67,10 +67,21 @@ pub(crate) async fn a_key_makes_one_write(place: Place) {
         }
     })
     .await;
+}
+
+pub(crate) async fn a_key_is_forgotten_after_its_time(place: Place) {
+    let log = place.open(|limits| (limits.max_keys, limits.remember) = (1, Duration::from_millis(500)));
+    log.subscribe(&node(1)).await.unwrap();
+    log.claim(&node(1)).await.unwrap();
+    let begun = Instant::now();
+    let (sequence, _) = append(&*log, keyed("/k", b"same", 1)).await;
+    answers(&*log, 1, sequence, 1, 200).await;
     eventually("the key to be forgotten", LIMIT, async || {
         matches!(log.append(keyed("/k", b"same", 1)).await, Ok(Appended::New { .. })).then_some(())
     })
     .await;
+    // The log rounds its times to milliseconds.
+    assert!(begun.elapsed() > Duration::from_millis(490), "forgotten after {:?}", begun.elapsed());
 }
 
 /// A node gives its final response to a write.
