@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::queue::Sequence;
-use testkit::{Program, RedisServer, TempDir, eventually, free_port};
+use testkit::{Program, RedisServer, Store, TempDir, eventually, free_port};
 use update_log::{
     Appended, DeliveryOutcome, DeliveryState, LogError, RedisLog, RedisLogOptions, ResponseBody, ShareError,
     Tracker, UpdateBody, UpdateLog,
@@ -17,7 +17,7 @@ use crate::support::{
 
 #[tokio::test]
 async fn client_gets_the_answer_received_by_another_process() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let (a, b) = (Proxy::with_long_timeouts(&server), Proxy::with_long_timeouts(&server));
     for port in [1, 2] {
         a.log.subscribe(&node(port)).await.unwrap();
@@ -67,7 +67,7 @@ async fn client_gets_the_answer_received_by_another_process() {
 
 #[tokio::test]
 async fn processes_that_race_for_a_key_make_one_write() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let proxies: Vec<_> = (0..3).map(|_| Proxy::with_long_timeouts(&server)).collect();
     proxies[0].log.subscribe(&node(1)).await.unwrap();
     for round in 1..=20u8 {
@@ -108,7 +108,7 @@ async fn processes_that_race_for_a_key_make_one_write() {
 
 #[tokio::test]
 async fn stale_lease_cannot_record_results() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let (a, b) = (Proxy::with_long_timeouts(&server), Proxy::with_long_timeouts(&server));
     a.log.subscribe(&node(1)).await.unwrap();
     assert!(matches!(a.log.claim(&node(1)).await, Err(LogError::Stale(_))), "there is no lease");
@@ -149,6 +149,7 @@ async fn stale_lease_cannot_record_results() {
 
 #[tokio::test]
 async fn logs_of_one_name_in_two_databases_do_not_affect_each_other() {
+    // Its own: it needs two databases of one server.
     let server = RedisServer::start().await;
     let [busy, quiet] = [0, 1].map(|database| {
         Proxy::with(&server, |options| {
@@ -169,7 +170,7 @@ async fn logs_of_one_name_in_two_databases_do_not_affect_each_other() {
 
 #[tokio::test]
 async fn a_process_whose_new_claim_is_refused_gives_up_the_old_one() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let (a, b) = (Proxy::with_long_timeouts(&server), Proxy::with_long_timeouts(&server));
     a.log.subscribe(&node(1)).await.unwrap();
     a.claim(&node(1), 5).await;
@@ -180,7 +181,7 @@ async fn a_process_whose_new_claim_is_refused_gives_up_the_old_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_is_rejected_or_sent_and_never_both() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let (a, b) = (Proxy::with_long_timeouts(&server), Proxy::with_long_timeouts(&server));
     for port in [1, 2] {
         a.log.subscribe(&node(port)).await.unwrap();
@@ -216,7 +217,7 @@ async fn a_write_is_rejected_or_sent_and_never_both() {
 
 #[tokio::test]
 async fn what_is_shared_reaches_everybody_once() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let (a, b) = (Proxy::with_long_timeouts(&server), Proxy::with_long_timeouts(&server));
     assert_eq!(a.log.shared().borrow().version, 0);
     assert_eq!(a.log.share(0, b"one").await.unwrap(), 1);
@@ -320,6 +321,7 @@ async fn all_keys_are_in_one_slot_of_a_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_node_has_is_not_sent_again_while_others_change_its_queue() {
+    // Its own: it keeps the server busy with thousands of synced writes.
     let server = RedisServer::start().await;
     let (a, b) = (Proxy::with_long_timeouts(&server), Proxy::with_long_timeouts(&server));
     a.log.subscribe(&node(1)).await.unwrap();
@@ -349,7 +351,7 @@ async fn what_a_node_has_is_not_sent_again_while_others_change_its_queue() {
 
 #[tokio::test]
 async fn deliverer_rereads_when_another_process_reopens_its_queue() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let (a, b) = (Proxy::with_long_timeouts(&server), Proxy::with_long_timeouts(&server));
     a.log.subscribe(&node(1)).await.unwrap();
     a.log.subscribe(&node(2)).await.unwrap();
@@ -373,7 +375,7 @@ async fn deliverer_rereads_when_another_process_reopens_its_queue() {
 
 #[tokio::test]
 async fn leftover_attempts_do_not_block_recording() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let (a, b) = (Proxy::with_long_timeouts(&server), Proxy::with_long_timeouts(&server));
     for port in [1, 2] {
         a.log.subscribe(&node(port)).await.unwrap();
@@ -413,7 +415,7 @@ async fn leftover_attempts_do_not_block_recording() {
 
 #[tokio::test]
 async fn damage_is_reported_with_the_sequence_of_the_write() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let writer = Proxy::with_long_timeouts(&server);
     writer.log.subscribe(&node(1)).await.unwrap();
     append(&*writer.log, update("/1", b"x")).await;

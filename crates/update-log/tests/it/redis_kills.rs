@@ -93,6 +93,7 @@ fn start(url: &str, token: u64) -> Run {
 async fn kills_lose_nothing_that_was_acknowledged_and_deliveries_move_on() {
     let mut rng = Rng::from_env();
     let kills: u64 = std::env::var("MUSTER_KILLS").ok().and_then(|text| text.parse().ok()).unwrap_or(8);
+    // Its own: three processes write to it without a pause.
     let server = RedisServer::start().await;
     let dir = TempDir::new();
     let log = open(&server.url(), &dir.join("spool"), None);

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use common::queue::Sequence;
-use testkit::{Program, RedisServer, TempDir, eventually, free_port};
+use testkit::{Program, RedisServer, Share, Store, TempDir, eventually, free_port};
 use update_log::{
     AppendError, Appended, DeliveryState, Durability, LogError, RedisLog, RedisLogOptions, RedisOpenError,
     UpdateBody, UpdateLog,
 };
 
-use crate::support::proxy::{Proxy, ask, failure};
+use crate::support::proxy::{Database, Proxy, ask, failure};
 use crate::support::{
     LIMIT, NewUpdate, Tokens, append, begin, delivered, keyed, node, open_at, sequences, update,
 };
@@ -58,7 +58,7 @@ async fn without_redis_writes_are_refused_at_once_and_all_goes_on_when_it_is_bac
 
 #[tokio::test]
 async fn a_write_whose_answer_is_lost_is_there_once_or_never() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let a = Proxy::new(&server);
     a.log.subscribe(&node(1)).await.unwrap();
     append(&*a.log, update("/1", b"x")).await;
@@ -175,12 +175,12 @@ async fn a_redis_that_lost_its_end_is_noticed_and_no_sequence_is_given_twice() {
 
 #[tokio::test]
 async fn a_clock_that_is_set_back_after_a_failover_keeps_nobody_waiting() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let a = Proxy::with_long_timeouts(&server);
     a.log.subscribe(&node(1)).await.unwrap();
     let time: Vec<u64> = ask(&server, &["TIME"]).await;
     let in_a_minute = ((time[0] + 60) * 1000).to_string();
-    let _: u64 = ask(&server, &["HSET", "{muster:spawn}:meta", "gather_until", &in_a_minute]).await;
+    let _: u64 = ask(&server, &["HSET", &server.key("meta"), "gather_until", &in_a_minute]).await;
     tokio::time::timeout(LIMIT, append(&*a.log, update("/1", b"x"))).await.unwrap();
 }
 
@@ -191,14 +191,14 @@ fn copy(from: &std::path::Path, to: &std::path::Path) {
 
 #[tokio::test]
 async fn a_process_whose_session_has_expired_has_lost_nothing() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let a = Proxy::with_long_timeouts(&server);
     a.log.subscribe(&node(1)).await.unwrap();
     append(&*a.log, update("/1", b"x")).await;
     a.link.cut();
-    let sessions: Vec<String> = ask(&server, &["KEYS", "{muster:spawn}:s:*"]).await;
+    let sessions: Vec<String> = ask(&server, &["KEYS", &server.key("s:*")]).await;
     assert_eq!(sessions.len(), 1);
-    let _: u64 = ask(&server, &["DEL", &sessions[0], "{muster:spawn}:sessions"]).await;
+    let _: u64 = ask(&server, &["DEL", &sessions[0], &server.key("sessions")]).await;
     a.link.heal();
     eventually("the log to be back", LIMIT, async || a.log.append(update("/2", b"x")).await.ok().map(drop))
         .await;
@@ -408,7 +408,7 @@ async fn full_redis_recovers_once_pending_writes_are_delivered() {
     .await;
 }
 
-async fn bodies(server: &RedisServer) -> usize {
+async fn bodies(server: &Share) -> usize {
     ask::<Vec<String>>(server, &["KEYS", "*:b:*"]).await.len()
 }
 
@@ -420,7 +420,7 @@ async fn spooled(log: &RedisLog) -> UpdateBody {
 
 #[tokio::test]
 async fn a_large_body_that_no_write_has_takes_no_space() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let a = Proxy::with_long_timeouts(&server);
     a.log.subscribe(&node(1)).await.unwrap();
     let taken = append(&*a.log, NewUpdate { body: spooled(&a.log).await, ..keyed("/1", b"x", 1) }).await;
@@ -438,6 +438,7 @@ async fn a_large_body_that_no_write_has_takes_no_space() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_delivered_is_recorded_however_much_is_written() {
+    // Its own: 250 writers saturate it.
     let server = RedisServer::start().await;
     let a = Proxy::with(&server, |options| {
         Proxy::set_long_timeouts(options);

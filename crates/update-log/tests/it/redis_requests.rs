@@ -4,15 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::queue::Sequence;
-use testkit::{RedisServer, eventually};
+use testkit::{RedisServer, Store, eventually};
 use tokio::task::JoinSet;
 use update_log::{DeliveryState, LogError, PendingUpdate, RedisLog, RewindError, UpdateLog};
 
-use crate::support::proxy::{Proxy, ask};
+use crate::support::proxy::{Database, Proxy, ask};
 use crate::support::{LIMIT, append, delivered, node, sequences, update};
 
+/// Scripts over thousands of writes would stall the other clients of a shared server.
+async fn server_for_bulk() -> RedisServer {
+    RedisServer::start().await
+}
+
 /// A process that delivers to node 1 and records nothing before its next request.
-async fn lazy(server: &RedisServer) -> Proxy {
+async fn lazy(server: &impl Database) -> Proxy {
     let proxy = Proxy::with(server, |options| {
         Proxy::set_long_timeouts(options);
         options.outcome_delay = LIMIT;
@@ -23,7 +28,7 @@ async fn lazy(server: &RedisServer) -> Proxy {
 }
 
 /// A process that retains nothing.
-fn lets_go(server: &RedisServer) -> Proxy {
+fn lets_go(server: &impl Database) -> Proxy {
     Proxy::with(server, |options| {
         Proxy::set_long_timeouts(options);
         (options.retain, options.retain_bytes) = (Duration::ZERO, 0);
@@ -69,14 +74,14 @@ async fn all_recorded(log: &RedisLog) {
 }
 
 /// Stores an admin request for node 1 as another process would; `words` are the items of its Lua table.
-async fn request(server: &RedisServer, id: &str, words: &str) {
+async fn request(server: &impl Database, id: &str, words: &str) {
     let script = format!("return redis.call('HSET', KEYS[1], '{id}', cmsgpack.pack({{ {words} }}))");
-    let _: u64 = ask(server, &["EVAL", &script, "1", "{muster:spawn}:q:0"]).await;
+    let _: u64 = ask(server, &["EVAL", &script, "1", &server.key("q:0")]).await;
 }
 
 #[tokio::test]
 async fn a_sync_covers_what_was_delivered_a_moment_before() {
-    let server = RedisServer::start().await;
+    let server = server_for_bulk().await;
     let a = lazy(&server).await;
     // More than one batch can record.
     deliver(&a.log, 5000).await;
@@ -88,7 +93,7 @@ async fn a_sync_covers_what_was_delivered_a_moment_before() {
 
 #[tokio::test]
 async fn a_batch_records_more_deliveries_than_it_appends() {
-    let server = RedisServer::start().await;
+    let server = server_for_bulk().await;
     let a = lazy(&server).await;
     deliver(&a.log, 1000).await;
     append(&*a.log, update("/a", b"x")).await;
@@ -98,7 +103,7 @@ async fn a_batch_records_more_deliveries_than_it_appends() {
 
 #[tokio::test]
 async fn the_cursor_passes_all_that_was_delivered_behind_an_open_write() {
-    let server = RedisServer::start().await;
+    let server = server_for_bulk().await;
     let a = lazy(&server).await;
     fill(&a.log, 2500).await;
     let pending = pending(&a.log, 2500).await;
@@ -108,7 +113,7 @@ async fn the_cursor_passes_all_that_was_delivered_behind_an_open_write() {
     }
     eventually("the cursor to follow", LIMIT, async || {
         a.log.refresh().await;
-        let low: u64 = ask(&server, &["HGET", "{muster:spawn}:slot:0", "low"]).await;
+        let low: u64 = ask(&server, &["HGET", &server.key("slot:0"), "low"]).await;
         (low == 2500).then_some(())
     })
     .await;
@@ -117,7 +122,7 @@ async fn the_cursor_passes_all_that_was_delivered_behind_an_open_write() {
 /// The node had more writes than fit in one key.
 #[tokio::test]
 async fn nothing_is_left_of_a_removed_node() {
-    let server = RedisServer::start().await;
+    let server = server_for_bulk().await;
     let a = lazy(&server).await;
     deliver(&a.log, 2500).await;
     all_recorded(&a.log).await;
@@ -125,7 +130,7 @@ async fn nothing_is_left_of_a_removed_node() {
     let _b = lets_go(&server);
     eventually("all of the node to go", LIMIT, async || {
         let mut left = Vec::new();
-        for keys in ["{muster:spawn}:c:0:*", "{muster:spawn}:slot:0"] {
+        for keys in [&server.key("c:0:*"), &server.key("slot:0")] {
             left.extend(ask::<Vec<String>>(&server, &["KEYS", keys]).await);
         }
         left.is_empty().then_some(())
@@ -135,7 +140,7 @@ async fn nothing_is_left_of_a_removed_node() {
 
 #[tokio::test]
 async fn what_a_sync_has_not_come_to_yet_is_kept() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let a = lazy(&server).await;
     deliver(&a.log, 4).await;
     all_recorded(&a.log).await;
@@ -151,25 +156,25 @@ async fn what_a_sync_has_not_come_to_yet_is_kept() {
     // A rewind whose writes are gone anyway reports that.
     request(&server, "late", "'rewind', '1', '0', '5', '1'").await;
     a.log.run_admin_requests(&node(1)).await.unwrap();
-    assert_eq!(ask::<String>(&server, &["GET", "{muster:spawn}:a:late"]).await, "trimmed 3");
+    assert_eq!(ask::<String>(&server, &["GET", &server.key("a:late")]).await, "trimmed 3");
 }
 
 #[tokio::test]
 async fn a_clone_does_not_end_a_sync_that_has_begun() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let a = lazy(&server).await;
     deliver(&a.log, 4).await;
     all_recorded(&a.log).await;
     // The rewind has yet to make 1 and 2 pending.
     request(&server, "begun", "'rewind', '1', '0', '3', '1'").await;
     a.log.begin_clone(&node(1), &node(2)).await.unwrap();
-    assert_eq!(ask::<String>(&server, &["GET", "{muster:spawn}:a:begun"]).await, "ok 2");
+    assert_eq!(ask::<String>(&server, &["GET", &server.key("a:begun")]).await, "ok 2");
     assert_eq!(sequences(&a.log.read(&node(1), Sequence::FIRST, 9).await.unwrap()), [1, 2]);
 }
 
 #[tokio::test]
 async fn a_sync_is_finished_after_an_outage_while_the_lease_is_held() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let a = lazy(&server).await;
     deliver(&a.log, 4).await;
     all_recorded(&a.log).await;
@@ -191,11 +196,11 @@ async fn a_sync_is_finished_after_an_outage_while_the_lease_is_held() {
 
 #[tokio::test]
 async fn a_sync_of_a_node_that_is_being_suspended_counts_every_write_once() {
-    let server = RedisServer::start().await;
+    let server = server_for_bulk().await;
     let a = lazy(&server).await;
     fill(&a.log, 2500).await;
     // Another process has begun to suspend it, and has dropped nothing yet.
-    let _: u64 = ask(&server, &["HSET", "{muster:spawn}:slot:0", "parked", "2501"]).await;
+    let _: u64 = ask(&server, &["HSET", &server.key("slot:0"), "parked", "2501"]).await;
     assert_eq!(a.log.rewind(&node(1), None).await.unwrap(), 2500);
     for one in pending(&a.log, 2500).await {
         a.log.record_outcome(&node(1), &one.update, delivered(one.progress.attempts + 1));
@@ -206,7 +211,7 @@ async fn a_sync_of_a_node_that_is_being_suspended_counts_every_write_once() {
 
 #[tokio::test]
 async fn a_node_that_is_synced_while_it_is_being_suspended_is_not_suspended_again() {
-    let server = RedisServer::start().await;
+    let server = server_for_bulk().await;
     let (a, b) = (lazy(&server).await, Proxy::with_long_timeouts(&server));
     // More than one step can drop.
     fill(&a.log, 2500).await;
@@ -226,11 +231,11 @@ async fn a_node_that_is_synced_while_it_is_being_suspended_is_not_suspended_agai
 
 #[tokio::test]
 async fn nobody_waits_for_a_result_that_is_gone() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let (a, b) = (lazy(&server).await, Proxy::with_long_timeouts(&server));
     let syncing = tokio::spawn(async move { b.log.rewind(&node(1), None).await });
     eventually("the request", LIMIT, async || a.log.take_admin_request(&node(1)).then_some(())).await;
-    let _: u64 = ask(&server, &["DEL", "{muster:spawn}:q:0"]).await;
+    let _: u64 = ask(&server, &["DEL", &server.key("q:0")]).await;
     let gone = tokio::time::timeout(LIMIT, syncing).await.unwrap().unwrap();
     assert!(matches!(gone, Err(RewindError::Log(LogError::Unanswered { .. }))), "{gone:?}");
 }

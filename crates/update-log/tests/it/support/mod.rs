@@ -18,6 +18,8 @@ use update_log::{
     RedisLogOptions, ResponseBody, Tracker, Update, UpdateBody, UpdateLog, UpdateResponse,
 };
 
+use proxy::Database;
+
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 
 /// Leases that a test hands out.
@@ -142,7 +144,7 @@ impl Place {
                     retain: limits.retain,
                     retain_bytes: limits.retain_bytes,
                     remember: limits.remember,
-                    ..RedisLogOptions::new(&server.url(), dir.join("spool")).unwrap()
+                    ..RedisLogOptions::new(&server.log_url(server.addr()), dir.join("spool")).unwrap()
                 };
                 RedisLog::open(options, Arc::new(All)).unwrap()
             }
