@@ -1,12 +1,11 @@
 //! Legacy (go-one) nodes: their requests reach our child, our messages reach them, and both contend for
 //! one lock.
 
-use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 
-use testkit::{RedisServer, eventually};
+use testkit::{Store, eventually};
 
-use crate::harness::{SOON, Setup, done, fails, holds, lines, record, tell_redis};
+use crate::harness::{SOON, Setup, done, fails, holds, lines, record, tell_share};
 
 /// The document `{data: binary, id: string}` of legacy nodes, with only the standard library and pyzmq.
 const CLIENT: &str = r#"
@@ -69,24 +68,14 @@ impl Drop for Python {
     }
 }
 
-async fn key(redis: SocketAddr) -> String {
-    let mut raw = testkit::Raw::try_connect(redis).await.unwrap();
-    raw.send("GET job\r\n").await;
-    let head = String::from_utf8(raw.read_until(b"\r\n").await.unwrap()).unwrap();
-    if head.starts_with("$-1") {
-        return String::new();
-    }
-    String::from_utf8(raw.read_until(b"\r\n").await.unwrap()).unwrap().trim_end().to_owned()
-}
-
 #[tokio::test]
 async fn a_request_of_a_go_one_client_reaches_the_child() {
-    let redis = RedisServer::start().await;
+    let redis = Store::Redis.share().await;
     let (_dir, file) = record();
     let setup = Setup::over(&redis.url()).flags(&["--fresh", "--compat", "go-one"]);
     let mut runner = setup.env("OUT", &file).shell("exec cat > \"$OUT\"").start("runner");
     holds(&mut runner).await;
-    let address = key(redis.addr()).await;
+    let address = tell_share(&redis, "GET job").await;
     assert_eq!(address, crate::harness::status(&mut runner).await["address"].as_str().unwrap());
     let mut client = Python::start(CLIENT, &[&address]);
     for _ in 0..3 {
@@ -98,16 +87,16 @@ async fn a_request_of_a_go_one_client_reaches_the_child() {
     done(&["send", "--id", "job", "--lock", &redis.url(), "--compat", "go-one", "ours"], "").await;
     eventually("ours at the child", SOON, async || (lines(&file).len() == 4).then_some(())).await;
     runner.stop().await;
-    assert_eq!(key(redis.addr()).await, "", "the legacy key is free");
+    assert_eq!(tell_share(&redis, "GET job").await, "$-1", "the legacy key is free");
 }
 
 #[tokio::test]
 async fn our_messages_reach_a_go_one_node_and_its_lock_is_respected() {
-    let redis = RedisServer::start().await;
+    let redis = Store::Redis.share().await;
     let mut holder = Python::start(HOLDER, &[]);
     let address = holder.line().await;
-    let set = tell_redis(redis.addr(), &format!("SET job {address} NX PX 60000")).await;
-    assert_eq!(set.trim_end(), "+OK");
+    let set = tell_share(&redis, &format!("SET job {address} NX PX 60000")).await;
+    assert_eq!(set, "+OK");
     let setup = Setup::over(&redis.url()).flags(&["--fresh", "--compat", "go-one"]).shell("exec sleep 100");
     let mut runner = setup.start("runner");
     let waiting = eventually("the runner to know the go-one node", SOON, async || {
@@ -124,7 +113,7 @@ async fn our_messages_reach_a_go_one_node_and_its_lock_is_respected() {
     assert_eq!(holder.line().await, format!("{expected}02{}0004000000{}00", hex("id"), hex("job\0")));
     assert!(fails(1, &["send", "--id", "job", "--lock", &url, "x"], "").await.contains("nobody holds job"));
     // The legacy key expires, and the runner takes over.
-    tell_redis(redis.addr(), "PEXPIRE job 1").await;
+    tell_share(&redis, "PEXPIRE job 1").await;
     holds(&mut runner).await;
 }
 

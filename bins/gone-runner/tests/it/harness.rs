@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use testkit::http::get;
-use testkit::{Beats, Process, Program, Raw, TempDir, eventually};
+use testkit::{Beats, Process, Program, Raw, Share, TempDir, eventually};
 
 use crate::role;
 
@@ -148,6 +148,23 @@ pub(crate) async fn tell_redis(addr: SocketAddr, command: &str) -> String {
     let mut raw = Raw::try_connect(addr).await.unwrap();
     raw.send(format!("{command}\r\n")).await;
     String::from_utf8(raw.read_until(b"\r\n").await.unwrap()).unwrap()
+}
+
+/// Sends one inline command to a test's database. Returns the first line of the response, or the value of a
+/// bulk string.
+pub(crate) async fn tell_share(redis: &Share, command: &str) -> String {
+    let mut raw = Raw::connect(redis.addr()).await;
+    raw.send(format!("SELECT {}\r\n{command}\r\n", redis.prefix())).await;
+    let mut line = async || String::from_utf8(raw.read_until(b"\r\n").await.unwrap()).unwrap();
+    assert_eq!(line().await, "+OK\r\n");
+    let head = line().await;
+    let is_bulk = head.starts_with('$') && head != "$-1\r\n";
+    if is_bulk { line().await } else { head }.trim_end().to_owned()
+}
+
+/// Ends the lease `job` in the store, so that nobody has to wait for its expiry.
+pub(crate) async fn end_lease(redis: &Share) {
+    assert_eq!(tell_share(redis, "HSET gone:{job} released 1").await, ":0", "the record has that field");
 }
 
 /// The lines of a file that may not exist yet.

@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use testkit::beats::now;
 use testkit::{Beats, Process, RedisServer, Store, TempDir, eventually};
 
-use crate::harness::{SHARED, SOON, Setup, call, holds, prints, status};
+use crate::harness::{SHARED, SOON, Setup, call, folder_lock, holds, prints, status};
 
 /// Long enough, with frequent renewals, that a pause of this machine loses no lease.
 const EXPIRY: Duration = Duration::from_secs(4);
@@ -41,10 +41,12 @@ async fn holds_and_beats(runner: &mut Process, beats: &Beats) -> i32 {
 
 #[tokio::test]
 async fn one_of_two_runs_and_a_stop_hands_over_at_once() {
-    let redis = RedisServer::start().await;
+    let redis = Store::Redis.share().await;
     let beats = Beats::new();
     // Long enough that a waiter without a notification of the release comes too late.
     let setup = Setup::over(&redis.url()).flags(&["--fresh", "--expiry", "60s"]).beating(&beats);
+    // Notifications span databases: those of another test's lease must not wake the waiter.
+    let setup = setup.flags(&["--id", &format!("job-{}", redis.prefix())]);
     let mut first = setup.start("first");
     holds_and_beats(&mut first, &beats).await;
     let mut second = setup.start("second");
@@ -68,11 +70,10 @@ async fn one_of_two_runs_and_a_stop_hands_over_at_once() {
 
 #[tokio::test]
 async fn a_killed_runners_child_is_dead_before_the_next_starts() {
-    for lock in ["redis", "file"] {
-        let (redis, dir) = (RedisServer::start().await, TempDir::new());
-        let url = if lock == "redis" { redis.url() } else { crate::harness::folder_lock(&dir) };
+    let (redis, dir) = (Store::Redis.share().await, TempDir::new());
+    for lock in [redis.url(), folder_lock(&dir)] {
         let beats = Beats::new();
-        let setup = beating(&url, &beats);
+        let setup = beating(&lock, &beats);
         let mut first = setup.start("first");
         let child = holds_and_beats(&mut first, &beats).await;
         let mut second = setup.start("second");
@@ -90,11 +91,10 @@ async fn a_killed_runners_child_is_dead_before_the_next_starts() {
 
 #[tokio::test]
 async fn a_stopped_runners_child_dies_at_its_deadline_also_where_the_kernel_keeps_the_lock() {
-    for lock in ["redis", "file"] {
-        let (redis, dir) = (RedisServer::start().await, TempDir::new());
-        let url = if lock == "redis" { redis.url() } else { crate::harness::folder_lock(&dir) };
+    let (redis, dir) = (Store::Redis.share().await, TempDir::new());
+    for lock in [redis.url(), folder_lock(&dir)] {
         let beats = Beats::new();
-        let setup = beating(&url, &beats);
+        let setup = beating(&lock, &beats);
         let mut first = setup.start("first");
         holds_and_beats(&mut first, &beats).await;
         let mut second = setup.start("second");
@@ -122,9 +122,10 @@ async fn a_stopped_runners_child_dies_at_its_deadline_also_where_the_kernel_keep
 
 #[tokio::test]
 async fn a_killed_guard_takes_the_child_along_and_the_lease_goes_on_to_another() {
-    let redis = RedisServer::start().await;
+    let redis = Store::Redis.share().await;
     let beats = Beats::new();
-    let setup = beating(&redis.url(), &beats);
+    // Too long to wait for: the lease has to be released.
+    let setup = Setup::over(&redis.url()).flags(&["--fresh", "--expiry", "60s"]).beating(&beats);
     let mut first = setup.start("first");
     let child = holds_and_beats(&mut first, &beats).await;
     let mut second = setup.start("second");
@@ -142,7 +143,7 @@ async fn a_killed_guard_takes_the_child_along_and_the_lease_goes_on_to_another()
 #[tokio::test]
 async fn a_stopped_guard_releases_the_lease_whether_its_child_lives_or_not() {
     for ends in [false, true] {
-        let redis = RedisServer::start().await;
+        let redis = Store::Redis.share().await;
         let beats = Beats::new();
         let setup = beating(&redis.url(), &beats);
         let mut first = setup.start("first");
@@ -198,7 +199,7 @@ async fn an_unreachable_lock_does_not_delay_the_end() {
 
 #[tokio::test]
 async fn another_expiry_for_the_same_id_is_refused() {
-    let redis = RedisServer::start().await;
+    let redis = Store::Redis.share().await;
     let setup = Setup::over(&redis.url()).flags(&["--fresh"]).shell("exec sleep 100");
     let mut first = setup.start("first");
     holds(&mut first).await;

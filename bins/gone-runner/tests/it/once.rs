@@ -1,17 +1,17 @@
 //! `once`: the same line in the crontab of every host.
 
 use std::process::Output;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use rustix::process::Signal;
-use testkit::{FaultLink, RedisServer, Rng, Store, TempDir, eventually};
+use testkit::{FaultLink, Rng, Store, TempDir, eventually};
+use tokio::task::JoinSet;
 
-use crate::harness::{SOON, call, done, fails, folder_lock, lines, record, tell_redis};
+use crate::harness::{SOON, call, done, end_lease, fails, folder_lock, lines, record, tell_share};
 
 const HOSTS: usize = 10;
-/// The clock skew between hosts, and how long the lease is held.
-const APART_MS: u64 = 5000;
-const AT_LEAST: &str = "12s";
+/// The clock skew between hosts.
+const APART_MS: u64 = 1000;
 
 /// The call of every host, with a command that appends a line to this file.
 fn crontab<'a>(lock: &'a str, flags: &[&'a str], script: &'a str) -> Vec<&'a str> {
@@ -26,44 +26,46 @@ fn said(output: &Output) -> String {
 /// `MUSTER_ROUNDS=200` turns this into a soak test.
 #[tokio::test]
 async fn ten_hosts_with_one_crontab_line_run_the_job_once_each_time() {
-    let redis = RedisServer::start().await;
+    let redis = Store::Redis.share().await;
     let (_dir, file) = record();
-    let script = format!("echo $GONE_FENCING_TOKEN at $(date +%s.%N) >> {}", file.display());
+    let script = format!("echo $GONE_FENCING_TOKEN >> {}", file.display());
     let (lock, mut rng) = (redis.url(), Rng::from_env());
     let rounds = std::env::var("MUSTER_ROUNDS").map_or(2, |rounds| rounds.parse().unwrap());
+    // The lease outlasts the job until the test ends it, however late a host starts.
+    let args = crontab(&lock, &["--expiry", "60s", "--extend-every", "2s", "--at-least", "2m"], &script);
     for round in 1..=rounds {
-        let args = crontab(&lock, &["--expiry", "12s", "--at-least", AT_LEAST], &script);
-        let hosts = (0..HOSTS).map(|_| {
+        let mut hosts = JoinSet::new();
+        for _ in 0..HOSTS {
             let (args, late) =
                 (args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>(), rng.within(0..APART_MS));
-            tokio::spawn(async move {
+            hosts.spawn(async move {
                 tokio::time::sleep(Duration::from_millis(late)).await;
-                let called = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-                (called, call(&args.iter().map(String::as_str).collect::<Vec<_>>(), "").await)
-            })
-        });
-        let mut called = Vec::new();
-        for host in hosts.collect::<Vec<_>>() {
-            let (at, output) = host.await.unwrap();
-            assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
-            let said = said(&output);
-            assert!(
-                said.is_empty() || said.starts_with("job runs on ") || said.starts_with("job ran on "),
-                "{said}"
-            );
-            called.extend(said.is_empty().then_some(at));
+                call(&args.iter().map(String::as_str).collect::<Vec<_>>(), "").await
+            });
         }
-        let runs = lines(&file);
-        let last = &runs[runs.len().saturating_sub(2)..];
-        // If the machine takes seconds to start a program, a host can arrive after the lease was released.
-        assert_eq!((called.len(), runs.len()), (1, round), "one ran it: {last:?}, called at {called:?}");
+        let mut next_host = async || {
+            let output = hosts.join_next().await.unwrap().unwrap();
+            assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+            said(&output)
+        };
+        for _ in 1..HOSTS {
+            let said = next_host().await;
+            assert!(said.starts_with("job runs on "), "{said:?} after {:?}", lines(&file));
+        }
+        // A lease that ends before the guard has reported the job's exit would make the call fail.
+        eventually("the job to run", SOON, async || (lines(&file).len() >= round).then_some(())).await;
+        let renewal = async || tell_share(&redis, "HGET gone:{job} written_us").await;
+        let before = renewal().await;
+        eventually("a renewal after the job", SOON, async || (renewal().await != before).then_some(())).await;
+        end_lease(&redis).await;
+        assert_eq!((next_host().await.as_str(), lines(&file).len()), ("", round), "one ran it");
     }
 }
 
 #[tokio::test]
 async fn a_success_counts_for_its_time_in_every_store_and_a_failure_does_not() {
     let (redis, consul, etcd) =
-        (RedisServer::start().await, Store::Consul.share().await, Store::Etcd.share().await);
+        (Store::Redis.share().await, Store::Consul.share().await, Store::Etcd.share().await);
     let dir = TempDir::new();
     for lock in [redis.url(), consul.url(), etcd.url(), folder_lock(&dir)] {
         let flags = ["--expiry", "10s", "--at-least", "0s", "--every", "1h"];
@@ -82,19 +84,20 @@ async fn a_success_counts_for_its_time_in_every_store_and_a_failure_does_not() {
 
 #[tokio::test]
 async fn a_success_before_the_lease_is_acquired_counts_too() {
-    let redis = RedisServer::start().await;
+    let redis = Store::Redis.share().await;
     let lock = redis.url();
-    let flags = ["--lock", &lock, "--expiry", "5s", "--at-least", "0s", "--every", "1h"];
+    let flags = ["--lock", &lock, "--expiry", "60s", "--at-least", "0s", "--every", "1h"];
     let other = [&["once", "--id", "other", "--fresh"], &flags[..], &["--", "true"]].concat();
     done(&other, "").await;
     // Without --fresh, it waits for one expiry after it has read the last success.
     let job = [&["once", "--id", "job"], &flags[..], &["--", "echo", "mine"]].concat();
     let (printed, ()) = tokio::join!(done(&job, ""), async {
         eventually("the call to wait for the lease", SOON, async || {
-            (tell_redis(redis.addr(), "EXISTS gone:{job}").await == ":1\r\n").then_some(())
+            (tell_share(&redis, "EXISTS gone:{job}").await == ":1").then_some(())
         })
         .await;
-        tell_redis(redis.addr(), "RENAME gone:{other:last} gone:{job:last}").await;
+        tell_share(&redis, "RENAME gone:{other:last} gone:{job:last}").await;
+        end_lease(&redis).await;
     });
     assert!(printed.starts_with("job succeeded on "), "{printed}");
 }
@@ -129,12 +132,11 @@ async fn background_work_that_is_killed_is_an_error() {
 
 #[tokio::test]
 async fn a_host_that_died_with_the_job_does_not_stop_it_for_good() {
-    let redis = RedisServer::start().await;
+    let redis = Store::Redis.share().await;
     let (_dir, file) = record();
     let script = format!("echo >> {}; exec sleep 100", file.display());
     let lock = redis.url();
-    // Frequent renewals, so that a stall of 2 s loses no lease.
-    let flags = ["--expiry", "4s", "--extend-every", "500ms", "--at-least", "0s"];
+    let flags = ["--expiry", "60s", "--extend-every", "2s", "--at-least", "0s"];
     let mut first = testkit::Program::new(env!("CARGO_BIN_EXE_gone-runner"))
         .args(crontab(&lock, &flags, &script))
         .start();
@@ -142,15 +144,17 @@ async fn a_host_that_died_with_the_job_does_not_stop_it_for_good() {
     let elsewhere = done(&crontab(&lock, &flags, "echo mine"), "").await;
     assert!(elsewhere.starts_with("job runs on "), "it is renewed: {elsewhere}");
     first.kill9();
+    // The simulation of `once` in gone covers the wait for the expiry.
+    end_lease(&redis).await;
     assert_eq!(done(&crontab(&lock, &flags, "echo mine"), "").await, "mine\n");
 }
 
 #[tokio::test]
 async fn a_lock_that_answers_before_the_timeout_is_waited_for() {
-    let redis = RedisServer::start().await;
+    let redis = Store::Redis.share().await;
     let link = FaultLink::to(redis.addr());
     link.cut();
-    let lock = format!("redis://{}", link.addr());
+    let lock = redis.url_at(link.addr());
     let args = crontab(&lock, &["--timeout", "30s", "--at-least", "0s", "--every", "1h"], "echo mine");
     let (printed, ()) = tokio::join!(done(&args, ""), async {
         tokio::time::sleep(Duration::from_secs(1)).await;

@@ -85,6 +85,7 @@ fn check(records: &[(u64, String)], names: &[&str], count: u64, seed: u64) -> us
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kills_of_holders_lose_nothing_that_was_acknowledged() {
+    // Its own: leases of 1 s leave no time to wait behind other clients.
     let redis = RedisServer::start().await;
     let (kills, count) = if killed() { (10, 25_000) } else { (3, 2000) };
     let mut rng = Rng::from_env();
