@@ -6,9 +6,10 @@ use std::time::Duration;
 use serde_json::Value;
 use testkit::http::{Response, ask};
 use testkit::recorder::{duplicates, inversions_per_path, missing};
-use testkit::{Act, Load, RecorderNode, RedisServer, Rule, eventually, seed};
+use testkit::{Act, Load, RecorderNode, Rule, Store, eventually, seed};
 
 use crate::harness::{Flags, Proxy, SOON};
+use crate::shared_log::{Database, kill_and_end_leases};
 
 fn path(node: SocketAddr) -> String {
     format!("/nodes/{}/{}", node.ip(), node.port())
@@ -306,13 +307,13 @@ async fn a_log_that_fills_up_ends_the_clone_of_the_only_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_of_the_proxies_can_fill_a_node_whichever_is_killed() {
-    let (seed, server, nodes) = (seed(), RedisServer::start().await, RecorderNode::start_many(3));
+    let (seed, server, nodes) = (seed(), Store::Redis.share().await, RecorderNode::start_many(3));
     let [a, b, new] = &nodes[..] else { unreachable!() };
     let dir = testkit::TempDir::new();
     let (begun, go) = (dir.join("begun"), dir.join("go"));
     let command =
         format!("echo begun >>{}; while [ ! -e {} ]; do sleep 0.05; done", begun.display(), go.display());
-    let log = format!("{}/0?stream=it", server.url());
+    let log = server.log_url();
     let start = || Flags::new().nodes([a, b]).and(&["--log", &log, "--clone-command", &command]).spawn();
     let mut proxies = [start().await, start().await];
     let load =
@@ -325,7 +326,7 @@ async fn any_of_the_proxies_can_fill_a_node_whichever_is_killed() {
     eventually("the command to run", SOON, async || (runs() == 1).then_some(())).await;
     let copied = sequences(b);
     load.stop().await;
-    proxies[0].process.kill9();
+    kill_and_end_leases(&mut proxies[0], &server, &[a, b, new].map(RecorderNode::addr)).await;
     eventually("the other one to run it", SOON, async || (runs() == 2).then_some(())).await;
     assert_eq!(proxies[1].put("/k", "v").await.status, 200);
     let (last, _) = state(&proxies[1], new, "copying").await;

@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use testkit::http::ask;
-use testkit::{Entry, RecorderNode, RedisServer, Rng, TempDir, eventually, free_port, seed};
+use testkit::{Entry, RecorderNode, Rng, Share, Store, TempDir, eventually, free_port, seed};
 
 use crate::harness::{Flags, ProxyProcess, SOON};
 use crate::min_sequence::{had, lags};
+use crate::shared_log::{Database, kill_and_end_leases};
 use shop::{Shop, first_arrivals, target, too_early};
 
 const CLIENTS: u64 = 8;
@@ -124,12 +125,16 @@ impl Client<'_> {
 }
 
 /// Stops, freezes and revives nodes, and kills proxies, until the clients are done. One node always stays up.
-async fn faults(world: &World, proxies: &mut [ProxyProcess], mut rng: Rng) {
+async fn faults(world: &World, proxies: &mut [ProxyProcess], redis: Option<&Share>, mut rng: Rng) {
     let mut unavailable = HashSet::new();
     while world.clients.get() > 0 {
         world.goes_on(rng.within(2..25) as usize).await;
         if rng.percent(15) {
             let victim = rng.within(0..proxies.len() as u64) as usize;
+            if let Some(redis) = redis {
+                let nodes: Vec<_> = world.nodes.borrow().iter().map(RecorderNode::addr).collect();
+                kill_and_end_leases(&mut proxies[victim], redis, &nodes).await;
+            }
             proxies[victim].restart().await;
             continue;
         }
@@ -161,14 +166,14 @@ impl History {
         let mut rng = Rng::new(seed);
         let nodes = RecorderNode::start_many(3);
         nodes.iter().for_each(|node| lags(node, rng.within(0..1_000_000)));
-        let server = if redis { Some(RedisServer::start().await) } else { None };
+        let server = if redis { Some(Store::Redis.share().await) } else { None };
         let mut proxies = Vec::new();
         for _ in 0..if redis { 2 } else { 1 } {
             // Fixed ports, so that clients find a proxy after a restart.
             let ports = [free_port().to_string(), free_port().to_string()];
             let mut own = Flags::new().nodes(&nodes).and(&["--port", &ports[0], "--api-port", &ports[1]]);
             if let Some(server) = &server {
-                own = own.and(&["--log", &format!("{}/0?stream=it", server.url())]);
+                own = own.and(&["--log", &server.log_url()]);
             }
             proxies.push(own.and(&["--round-robin"]).and(flags).spawn_in(TempDir::new()).await);
         }
@@ -180,7 +185,7 @@ impl History {
         };
         let client = |number| Client { world: &world, number, rng: rng.fork(), known: Vec::new() }.run();
         let clients = join_all((0..CLIENTS).map(client).collect::<Vec<_>>());
-        tokio::join!(clients, faults(&world, &mut proxies, Rng::new(seed + 1)));
+        tokio::join!(clients, faults(&world, &mut proxies, server.as_ref(), Rng::new(seed + 1)));
         let answered = world.answered.take();
         // This includes writes whose client disconnected, which may arrive late.
         let records = eventually("every node to have every write", SOON * 4, async || {

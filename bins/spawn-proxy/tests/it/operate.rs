@@ -7,9 +7,10 @@ use futures_util::future::join_all;
 use serde_json::Value;
 use testkit::http::{Response, ask, get};
 use testkit::recorder::inversions_per_path;
-use testkit::{Act, Entry, RecorderNode, RedisServer, Rng, Rule, eventually};
+use testkit::{Act, Entry, RecorderNode, Rng, Rule, Store, eventually};
 
 use crate::harness::{Flags, Proxy, ProxyProcess, SOON};
+use crate::shared_log::Database;
 
 async fn post(proxy: &Proxy, node: &RecorderNode, what: &str) -> Response {
     let target = format!("/nodes/{}/{}/{what}", node.addr().ip(), node.addr().port());
@@ -182,8 +183,8 @@ async fn a_node_that_blocks_a_full_log_is_parked_until_a_sync() {
 /// Several clients find the log full at once.
 #[tokio::test]
 async fn no_more_nodes_are_parked_than_the_log_needs() {
-    let server = RedisServer::start().await;
-    let redis = format!("{}/0?stream=it", server.url());
+    let server = Store::Redis.share().await;
+    let redis = server.log_url();
     for log in [None, Some(&*redis)] {
         let mut nodes = RecorderNode::start_many(3);
         let log: Vec<&str> = log.into_iter().flat_map(|log| ["--log", log]).collect();

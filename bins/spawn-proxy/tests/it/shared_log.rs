@@ -13,17 +13,79 @@ use std::net::SocketAddr;
 
 use testkit::http::{Response, ask, get};
 use testkit::recorder::{duplicates, inversions_per_path, missing};
-use testkit::{Load, RecorderNode, RedisServer, Rng, eventually, seed};
+use testkit::{Load, RecorderNode, RedisServer, Rng, Share, Store, eventually, seed};
 
-use crate::harness::{Flags, Proxy, SOON};
+use crate::harness::{Flags, Proxy, ProxyProcess, SOON};
+
+/// The database of a test's log: in the shared Redis, or in the test's own.
+pub(crate) trait Database {
+    fn log_url(&self) -> String;
+}
+
+impl Database for Share {
+    fn log_url(&self) -> String {
+        format!("{}?stream={}", self.url(), log_name(self))
+    }
+}
+
+impl Database for RedisServer {
+    fn log_url(&self) -> String {
+        format!("{}/0?stream=it", self.url())
+    }
+}
+
+/// Channels span databases, so each log in the shared Redis has its own name.
+fn log_name(share: &Share) -> String {
+    format!("it-{}", share.prefix())
+}
+
+async fn connect(share: &Share) -> redis::aio::MultiplexedConnection {
+    redis::Client::open(share.url()).unwrap().get_multiplexed_async_connection().await.unwrap()
+}
 
 /// Flags for a proxy on the log in this Redis.
-fn flags(server: &RedisServer) -> Flags {
-    Flags::new().and(&["--log", &format!("{}/0?stream=it", server.url())])
+fn flags(server: &impl Database) -> Flags {
+    Flags::new().and(&["--log", &server.log_url()])
+}
+
+/// The delivery leases that one proxy held, as keys and tokens.
+struct HeldLeases(Vec<(String, String)>);
+
+impl HeldLeases {
+    async fn of(proxy: &Proxy, share: &Share, nodes: &[SocketAddr]) -> Self {
+        let (mut redis, mut held) = (connect(share).await, Vec::new());
+        for node in nodes {
+            let key = format!("gone:{{{}/{node}}}", log_name(share));
+            // The token first: if the lease moves meanwhile, this one is outdated and ends nothing.
+            let token: Option<String> =
+                redis::cmd("HGET").arg(&key).arg("token").query_async(&mut redis).await.unwrap();
+            if delivers(proxy, *node).await {
+                held.extend(token.map(|token| (key, token)));
+            }
+        }
+        Self(held)
+    }
+
+    /// Ends them in the store, so that no successor has to wait for their expiry.
+    async fn end(self, share: &Share) {
+        let script = "if redis.call('HGET', KEYS[1], 'token') == ARGV[1] then \
+                      redis.call('HSET', KEYS[1], 'released', '1') end";
+        let mut redis = connect(share).await;
+        for (key, token) in self.0 {
+            redis::cmd("EVAL").arg(script).arg(1).arg(key).arg(token).exec_async(&mut redis).await.unwrap();
+        }
+    }
+}
+
+/// Kills a proxy and ends its leases on these nodes. The tests in `faults` wait for the expiry instead.
+pub(crate) async fn kill_and_end_leases(proxy: &mut ProxyProcess, share: &Share, nodes: &[SocketAddr]) {
+    let leases = HeldLeases::of(proxy, share, nodes).await;
+    proxy.process.kill9();
+    leases.end(share).await;
 }
 
 /// Starts two proxies in front of these nodes.
-async fn two(server: &RedisServer, nodes: &[RecorderNode], more: &[&str]) -> [Proxy; 2] {
+async fn two(server: &impl Database, nodes: &[RecorderNode], more: &[&str]) -> [Proxy; 2] {
     let start = || flags(server).nodes(nodes).and(more).start();
     [start().await, start().await]
 }
@@ -54,7 +116,7 @@ async fn post(proxy: &Proxy, target: &str) -> Response {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_through_both_proxies_reach_every_node_in_one_order() {
-    let (seed, server) = (seed(), RedisServer::start().await);
+    let (seed, server) = (seed(), Store::Redis.share().await);
     let nodes = RecorderNode::start_many(3);
     nodes.iter().for_each(RecorderNode::keep_headers);
     let proxies = two(&server, &nodes, &[]).await;
@@ -91,7 +153,7 @@ async fn writes_through_both_proxies_reach_every_node_in_one_order() {
 
 #[tokio::test]
 async fn either_proxy_reports_pending_writes_at_once() {
-    let (server, mut nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
+    let (server, mut nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
     let proxies = two(&server, &nodes, &[]).await;
     nodes[1].stop();
     for number in 1..=6 {
@@ -104,7 +166,7 @@ async fn either_proxy_reports_pending_writes_at_once() {
 
 #[tokio::test]
 async fn a_repeated_key_gets_the_first_answer_from_either() {
-    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
+    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
     let proxies = two(&server, &nodes, &[]).await;
     let write = async |proxy: &Proxy| {
         ask("PUT", "/k").header("Idempotency-Key", "one").body("v").of(proxy.addr).await
@@ -130,7 +192,7 @@ fn tries() -> u64 {
 async fn write_through_one_proxy_is_read_through_the_other() {
     const CLIENTS: u64 = 6;
     let mut rng = Rng::from_env();
-    let (seed, server) = (rng.number(), RedisServer::start().await);
+    let (seed, server) = (rng.number(), Store::Redis.share().await);
     let nodes = RecorderNode::start_many(3);
     for (node, number) in nodes.iter().zip(1..) {
         crate::min_sequence::lags(node, seed % 1_000_000 + number * 1000);

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use serde_json::Value;
 use testkit::http::get;
-use testkit::{Act, Raw, RecorderNode, RedisServer, Rule, TempDir, eventually};
+use testkit::{Act, Raw, RecorderNode, Rule, Store, TempDir, eventually};
 
 use super::start_with;
 use crate::harness::{Proxy, ProxyProcess, SOON};
+use crate::shared_log::Database;
 
 fn file(nodes: &[&RecorderNode], more: &str) -> String {
     let nodes: Vec<String> = nodes.iter().map(|node| format!("{:?}", node.addr().to_string())).collect();
@@ -252,8 +253,8 @@ async fn a_node_that_leaves_the_file_gets_what_waits_and_nothing_new() {
 
 #[tokio::test]
 async fn a_node_that_leaves_the_file_is_drained_from_redis_too() {
-    let server = RedisServer::start().await;
-    gets_what_waits_and_nothing_new(&format!("log = \"{}/0?stream=it\"", server.url())).await;
+    let server = Store::Redis.share().await;
+    gets_what_waits_and_nothing_new(&format!("log = \"{}\"", server.log_url())).await;
 }
 
 /// The leaving node never gets the write, so its refusal cannot be required.

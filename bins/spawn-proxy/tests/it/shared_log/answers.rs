@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use testkit::{Act, RecorderNode, RedisServer, Rule, eventually};
+use testkit::{Act, RecorderNode, Rule, Share, Store, eventually};
 
 use super::{flags, holder};
 use crate::harness::{Proxy, SOON};
 
 /// `count` nodes, the last one unreachable, and two proxies. The first proxy delivers to every node.
-async fn with_unreachable_node(count: usize, more: &[&str]) -> (RedisServer, Vec<RecorderNode>, [Proxy; 2]) {
-    let (server, mut nodes) = (RedisServer::start().await, RecorderNode::start_many(count));
+async fn with_unreachable_node(count: usize, more: &[&str]) -> (Share, Vec<RecorderNode>, [Proxy; 2]) {
+    let (server, mut nodes) = (Store::Redis.share().await, RecorderNode::start_many(count));
     let start = || flags(&server).nodes(&nodes).and(more).start();
     let first = start().await;
     for node in &nodes {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use testkit::http::get;
 use testkit::recorder::{inversions_per_path, missing};
-use testkit::{Load, Program, Raw, RecorderNode, RedisServer, TempDir, eventually, free_port, seed};
+use testkit::{Load, Program, Raw, RecorderNode, Store, TempDir, eventually, free_port, seed};
 
-use super::flags;
+use super::{flags, kill_and_end_leases};
 use crate::faults::first_of_each;
 use crate::harness::{ProxyProcess, SOON};
 
@@ -15,7 +15,7 @@ const CONFIGURATION: &str =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn clients_of_haproxy_survive_the_death_of_any_proxy() {
-    let (seed, server) = (seed(), RedisServer::start().await);
+    let (seed, server) = (seed(), Store::Redis.share().await);
     let nodes = RecorderNode::start_many(3);
     let (folder, port) = (TempDir::new(), free_port());
     let mut configuration = CONFIGURATION.replace("bind :7117", &format!("bind 127.0.0.1:{port}"));
@@ -38,9 +38,10 @@ async fn clients_of_haproxy_survive_the_death_of_any_proxy() {
     eventually("HAProxy to find a proxy", SOON, async || (get(addr, "/k").await.status == 200).then_some(()))
         .await;
 
+    let addresses: Vec<_> = nodes.iter().map(RecorderNode::addr).collect();
     let writing = Load::to(addr, seed).writers(8).retry().start();
     for victim in &mut proxies {
-        victim.process.kill9();
+        kill_and_end_leases(victim, &server, &addresses).await;
         // A second try goes to another proxy, even if HAProxy has not yet noticed the dead one.
         for _ in 0..50 {
             if get(addr, "/k").await.status != 200 {

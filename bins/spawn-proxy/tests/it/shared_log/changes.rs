@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 use testkit::http::ask;
-use testkit::{RecorderNode, RedisServer, TempDir, eventually};
+use testkit::{RecorderNode, Share, Store, TempDir, eventually};
 
-use super::{flags, post, two};
+use super::{connect, flags, log_name, post, two};
 use crate::harness::{Proxy, SOON};
 
 async fn nodes_of(proxy: &Proxy) -> Vec<Value> {
@@ -32,7 +32,7 @@ fn named(nodes: &[Value], addr: SocketAddr) -> Option<&Value> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_at_one_reaches_the_other_and_outlives_both() {
-    let server = RedisServer::start().await;
+    let server = Store::Redis.share().await;
     let mut nodes = RecorderNode::start_many(3);
     let spawn = || flags(&server).nodes(&nodes[..2]).spawn();
     let mut proxies = [spawn().await, spawn().await];
@@ -74,7 +74,7 @@ async fn a_change_at_one_reaches_the_other_and_outlives_both() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_at_both_at_once_all_hold() {
-    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
+    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
     let proxies = two(&server, &nodes, &[]).await;
     let changing = async |proxy: &Proxy, first: u16| {
         for port in first..first + 10 {
@@ -88,7 +88,7 @@ async fn changes_at_both_at_once_all_hold() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_begun_at_one_ends_at_both() {
-    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
+    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
     let proxies = two(&server, &nodes, &[]).await;
     assert_eq!(proxies[0].put("/k", "v").await.status, 200);
     let target = format!("/nodes/{}/{}/drain", nodes[0].addr().ip(), nodes[0].addr().port());
@@ -102,7 +102,7 @@ async fn a_drain_begun_at_one_ends_at_both() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reload_at_one_changes_nodes_at_both() {
-    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(3));
+    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(3));
     let file = |nodes: &[RecorderNode]| {
         let one =
             |node: &RecorderNode| format!("[[nodes]]\nhost = \"127.0.0.1\"\nport = {}\n", node.addr().port());
@@ -128,7 +128,7 @@ async fn a_reload_at_one_changes_nodes_at_both() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_nodes_may_come_with_a_reload() {
-    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(1));
+    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(1));
     let dir = TempDir::new();
     let config = dir.write("spawn.toml", "");
     let proxy = flags(&server).and(&["--config", config.to_str().unwrap()]).spawn_in(dir).await;
@@ -141,21 +141,20 @@ async fn the_first_nodes_may_come_with_a_reload() {
 }
 
 /// Edits the shared node list but not the queues, like a proxy that dies between the two steps.
-async fn share(server: &RedisServer, change: impl FnOnce(&mut Vec<Value>)) {
-    let client = redis::Client::open(server.url()).unwrap();
-    let mut connection = client.get_multiplexed_async_connection().await.unwrap();
-    let text: String =
-        redis::cmd("GET").arg("{muster:it}:shared").query_async(&mut connection).await.unwrap();
+async fn share(server: &Share, change: impl FnOnce(&mut Vec<Value>)) {
+    let mut connection = connect(server).await;
+    let key = |rest: &str| format!("{{muster:{}}}:{rest}", log_name(server));
+    let text: String = redis::cmd("GET").arg(key("shared")).query_async(&mut connection).await.unwrap();
     let mut document: Value = serde_json::from_str(&text).unwrap();
     change(document["nodes"].as_array_mut().unwrap());
     let mut both = redis::pipe();
-    both.atomic().set("{muster:it}:shared", document.to_string()).hincr("{muster:it}:meta", "shared", 1);
+    both.atomic().set(key("shared"), document.to_string()).hincr(key("meta"), "shared", 1);
     both.query_async::<()>(&mut connection).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn half_finished_node_change_is_completed_by_another_proxy() {
-    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(3));
+    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(3));
     let proxies = two(&server, &nodes[..2], &[]).await;
     assert_eq!(proxies[0].change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);
     // Wait for both, or the other proxy might still deliver to the node.

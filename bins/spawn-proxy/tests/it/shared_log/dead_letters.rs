@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use testkit::http::{ask, get};
-use testkit::{Act, Load, RecorderNode, RedisServer, Rule, eventually, seed};
+use testkit::{Act, Load, RecorderNode, Rule, Store, eventually, seed};
 
 use super::{delivers, holder, post, two};
 use crate::dead_letters::{taken, takes};
@@ -15,7 +15,7 @@ async fn letters(proxy: &Proxy) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_proxy_can_retry_a_dead_letter() {
-    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
+    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
     let proxies = two(&server, &nodes, &["--max-attempts", "1", "--retry-max", "20ms"]).await;
     let sick = &nodes[1];
     sick.rule(Rule::new(Act::Status(503)).writes().path("/a"));
@@ -49,7 +49,7 @@ async fn any_proxy_can_retry_a_dead_letter() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_proxy_can_sync_a_new_node() {
-    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
+    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
     let proxies = two(&server, &nodes[..1], &[]).await;
     for number in 0..30 {
         assert_eq!(proxies[0].put(&format!("/kv/{}", number % 3), "v").await.status, 200);
@@ -103,7 +103,7 @@ async fn park(proxies: &[Proxy], nodes: &mut [RecorderNode]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resumed_node_misses_nothing_from_then_on() {
-    let (server, mut nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
+    let (server, mut nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
     // A briefly slow node must not be suspended.
     let flags = ["--max-pending-bytes", "40KiB", "--max-lag", "30s"];
     let proxies = two(&server, &nodes, &flags).await;
@@ -128,7 +128,7 @@ async fn a_resumed_node_misses_nothing_from_then_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_blocks_the_full_log_is_parked_at_both() {
-    let (server, mut nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
+    let (server, mut nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
     let proxies = two(&server, &nodes, &["--max-pending-bytes", "40KiB"]).await;
     park(&proxies, &mut nodes).await;
     eventually("the condition", SOON, async || {

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use testkit::http::{ask, get};
-use testkit::{Load, RecorderNode, RecorderProcess, RedisServer, Rng, eventually, free_port};
+use testkit::{Load, RecorderNode, RecorderProcess, RedisServer, Rng, Store, eventually, free_port};
 
 use super::{flags, holder, two};
 use crate::faults::{check_records, first_of_each};
@@ -26,7 +26,7 @@ const TAKEOVER: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_deliveries_of_a_dead_proxy_move_within_the_takeover_and_of_one_that_ends_at_once() {
-    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
+    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
     let mut first = flags(&server).nodes(&nodes).spawn().await;
     // Start the second proxy only after the first holds all leases.
     for node in &nodes {

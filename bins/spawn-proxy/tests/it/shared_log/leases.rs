@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use testkit::http::{ask, get};
-use testkit::{Act, FaultLink, RecorderNode, RedisServer, Rule, TempDir, eventually};
+use testkit::{Act, FaultLink, RecorderNode, Rule, Share, Store, TempDir, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{delivers, flags, holder, post};
+use super::{HeldLeases, delivers, flags, holder, log_name, post};
 use crate::harness::{Flags, Proxy, SOON};
 
 fn takeover_in(seconds: u64, dir: &TempDir) -> [String; 2] {
@@ -19,12 +19,12 @@ fn takeover_in(seconds: u64, dir: &TempDir) -> [String; 2] {
 /// Two proxies: the first reaches Redis through `link` and delivers to these nodes; the second stands by.
 async fn cuttable(
     link: &FaultLink,
-    server: &RedisServer,
+    server: &Share,
     nodes: &[SocketAddr],
     takeover: u64,
     more: &[&str],
 ) -> [Proxy; 2] {
-    let log = format!("redis://{}/0?stream=it", link.addr());
+    let log = format!("{}?stream={}", server.url_at(link.addr()), log_name(server));
     let start = async |flags: Flags| {
         let dir = TempDir::new();
         let config = takeover_in(takeover, &dir);
@@ -81,9 +81,10 @@ async fn serve(mut stream: TcpStream, record: NodeRecord) -> Option<()> {
     }
 }
 
+/// Waits for a real expiry: only the first proxy's own clock may end its delivery.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn open_delivery_is_dropped_before_another_proxy_takes_over() {
-    let (server, record) = (RedisServer::start().await, NodeRecord::default());
+    let (server, record) = (Store::Redis.share().await, NodeRecord::default());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let node = listener.local_addr().unwrap();
     let own = record.clone();
@@ -133,7 +134,7 @@ async fn open_delivery_is_dropped_before_another_proxy_takes_over() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proxy_without_the_lease_learns_of_retried_dead_letters() {
-    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
+    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
     let link = FaultLink::to(server.addr());
     let addresses = [nodes[0].addr(), nodes[1].addr()];
     let more = ["--max-attempts", "1", "--retry-max", "20ms", "--timeout", "2s"];
@@ -146,12 +147,15 @@ async fn proxy_without_the_lease_learns_of_retried_dead_letters() {
         (first.results("/dead-letters").await.len() == 1).then_some(())
     })
     .await;
+    let leases = HeldLeases::of(&first, &server, &addresses).await;
     link.cut();
-    eventually("the second proxy to deliver", SOON, async || {
-        (delivers(&second, sick.addr()).await && !delivers(&first, sick.addr()).await).then_some(())
+    leases.end(&server).await;
+    holder(std::slice::from_ref(&second), sick.addr()).await;
+    link.heal();
+    eventually("the first proxy to notice", SOON, async || {
+        (!delivers(&first, sick.addr()).await).then_some(())
     })
     .await;
-    link.heal();
     sick.heal();
     assert_eq!(second.change(nodes[0].addr(), r#"{"maintenance":true}"#).await, 202);
     let min_sequence =
