@@ -20,6 +20,7 @@ LAYERS = {
     "http1": 0,
     "http-fetch": 0,
     "text-file": 0,
+    "threads": 0,
     "zmq-link": 1,
     "consul-client": 1,
     "etcd-gateway": 1,

@@ -20,7 +20,7 @@ pub fn run(config: &NodeConfig, peer: &str, to: &mut impl Write) -> anyhow::Resu
     let node = members.peers.iter().find(|node| *node.name == *peer).ok_or_else(|| {
         Failure::usage(format!("no peer {peer} is configured: give --peer {peer}=tcp://HOST:9654"))
     })?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let runtime = threads::runtime(1)?;
     let within = config.tunables.cluster.connect_timeout;
     let findings = runtime.block_on(probe(&config.name, &config.identity(), node, within));
     runtime.shutdown_timeout(Duration::from_secs(1));

@@ -52,7 +52,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 pub fn run(start: Start<Config>, config: &NodeConfig) -> anyhow::Result<()> {
     // Each dialed peer needs six file descriptors.
     daemon::files::raise_limit();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let runtime = threads::runtime(2)?;
     let ended = runtime.block_on(serve(&start, config));
     // A hung DNS lookup must not delay the exit.
     runtime.shutdown_background();

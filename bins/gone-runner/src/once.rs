@@ -35,7 +35,7 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let (Some(id), Some(once)) = (&config.id, &config.once) else {
         return Err(Failure::usage("--id is required").into());
     };
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let runtime = threads::runtime(2)?;
     let release_timeout = start.loaded.values().duration(key!("drain-timeout"));
     let ended = runtime.block_on(contend(config, id, once, release_timeout));
     runtime.shutdown_background();

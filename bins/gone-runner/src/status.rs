@@ -27,7 +27,7 @@ pub fn run(
             format!("the lock directory {folder} cannot be read; correct --lock, or start a runner, which creates it")
         })?;
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = threads::local_runtime()?;
     let view = runtime.block_on(keeper::look(lock, id, compat, timeout)).context("cannot read the lock")?;
     // Blocking work that hangs in a lock driver must not delay the output.
     runtime.shutdown_background();

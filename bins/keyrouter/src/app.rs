@@ -38,7 +38,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
 
 fn serve(start: &Start<Config>) -> anyhow::Result<()> {
     let config = &start.config;
-    let control = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let control = threads::runtime(1)?;
     let inside = control.enter();
     let listeners = bind_per_core(&config.address, config.workers)?;
     let tls = Tls::of(config.tls.as_ref());
@@ -135,7 +135,7 @@ fn listen(
         let own = listener.addr().ip();
         let server =
             Server::new(listener, config.limits.clone(), lifecycle.drain.clone()).with_tls(tls.cloned());
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = threads::local_runtime()?;
         let shared = shared.clone();
         let run = move || {
             let worker = Rc::new(Worker::new(shared));
@@ -152,7 +152,7 @@ fn listen(
             runtime.shutdown_background();
             ended
         };
-        threads.push(std::thread::Builder::new().name(format!("worker-{number}")).spawn(run)?);
+        threads.push(threads::spawn(format!("worker-{number}"), run)?);
     }
     Ok(threads)
 }

@@ -49,7 +49,7 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
         };
         return Err(Failure::usage(format!("no [[render]] has this path; {kept}")).into());
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = threads::local_runtime()?;
     let views = runtime.block_on(read(&start.config.client, &chosen));
     runtime.shutdown_background();
     let views = views?;

@@ -24,7 +24,7 @@ pub enum Query {
 /// # Errors
 /// When the store does not answer in time, or standard output cannot be written.
 pub fn run(client: &Client, query: &Query, as_json: bool, to: &mut impl Write) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = threads::local_runtime()?;
     let answered = runtime.block_on(async {
         let (text, is_empty) = answer(client, query, as_json).await?;
         Ok((text, notes(client, query, is_empty).await))

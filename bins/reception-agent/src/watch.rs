@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// # Errors
 /// When it cannot start, or standard output cannot be written.
 pub fn run(start: Start<Config>, name: &Name, as_json: bool) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let runtime = threads::runtime(1)?;
     let ended = runtime.block_on(async {
         let lifecycle = Lifecycle::new(&start)?;
         let drain = lifecycle.drain.clone();

@@ -51,7 +51,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         return passwd::run(name, &start.config.passwd, &mut std::io::stdout().lock());
     }
     let files = daemon::files::raise_limit();
-    let control = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let control = threads::runtime(1)?;
     let _inside = control.enter();
     let config = start.config.clone();
     let state = storage::open_data_dir(&config)?;

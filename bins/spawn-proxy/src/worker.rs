@@ -108,10 +108,10 @@ impl Workers {
     ) -> std::io::Result<Self> {
         let mut threads = Vec::new();
         for (number, jobs) in receivers.into_iter().enumerate() {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let runtime = threads::local_runtime()?;
             let shared = shared.clone();
             let run = move || runtime.block_on(tokio::task::LocalSet::new().run_until(serve(shared, jobs)));
-            threads.push(std::thread::Builder::new().name(format!("worker-{number}")).spawn(run)?);
+            threads.push(threads::spawn(format!("worker-{number}"), run)?);
         }
         Ok(Self { jobs: spawner.0.clone(), threads })
     }

@@ -1,12 +1,12 @@
 //! Logging on stderr, as text or JSON, with a level that a reload can change.
 use std::io::{IsTerminal, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tracing::Metadata;
 use tracing::field::Field;
+use tracing::{Dispatch, Metadata};
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::{LevelFilter, filter_fn};
 use tracing_subscriber::layer::SubscriberExt;
@@ -44,38 +44,37 @@ impl LogControl {
     }
 }
 
-/// Initializes logging as configured. An existing global subscriber is left in place.
+/// Initializes the log of the process as configured. An existing global subscriber is left in place.
 pub fn init(values: &Values) -> LogControl {
-    let Ok(writer) = Writer::start(std::io::stderr()) else {
-        return LogControl::none();
-    };
-    let sink = writer.clone();
-    let make = move || sink.clone();
-    let (filter, handle) = reload::Layer::new(level_of(&values.choice(key!("log-level"))));
     let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty());
-    let layer = lines(values.choice(key!("log-format")) == "json", colour, make);
+    let Ok((log, control)) = open(values, std::io::stderr(), colour) else { return LogControl::none() };
+    log.try_init().map_or(LogControl::none(), |()| control)
+}
+
+/// A log that writes to `to` as configured.
+pub(crate) fn open(
+    values: &Values,
+    to: impl Write + Send + 'static,
+    colour: bool,
+) -> std::io::Result<(Dispatch, LogControl)> {
+    let writer = Writer::start(to)?;
+    let (filter, handle) = reload::Layer::new(level_of(&values.choice(key!("log-level"))));
+    let layer = lines(values.choice(key!("log-format")) == "json", colour, writer);
     let layer = layer.with_filter(filter_fn(is_of_interest));
-    let started = tracing_subscriber::registry().with(filter.and_then(layer)).try_init();
-    match started {
-        Ok(()) => {
-            let _ = WRITER.set(writer);
-            LogControl { level: Some(handle) }
-        }
-        Err(_) => LogControl::none(),
-    }
+    let log = tracing_subscriber::registry().with(filter.and_then(layer));
+    Ok((log.into(), LogControl { level: Some(handle) }))
 }
 
 /// Writes each event as one line.
-fn lines<S, W>(json: bool, colour: bool, make: W) -> Box<dyn Layer<S> + Send + Sync>
+fn lines<S>(json: bool, colour: bool, writer: Writer) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: tracing::Subscriber + for<'a> tracing_subscriber::registry::LookupSpan<'a>,
-    W: for<'a> fmt::MakeWriter<'a> + Send + Sync + 'static,
 {
     if json {
-        fmt::layer().json().flatten_event(true).with_writer(make).boxed()
+        fmt::layer().json().flatten_event(true).with_writer(writer).boxed()
     } else {
         let fields = fmt::format::debug_fn(field).delimited(" ");
-        fmt::layer().with_ansi(colour).with_target(false).fmt_fields(fields).with_writer(make).boxed()
+        fmt::layer().with_ansi(colour).with_target(false).fmt_fields(fields).with_writer(writer).boxed()
     }
 }
 
@@ -98,7 +97,7 @@ fn field(
 
 /// Waits up to a second for all log lines to be written. Call it before the process exits.
 pub fn flush() {
-    if let Some(writer) = WRITER.get() {
+    if let Some(writer) = Writer::current() {
         writer.flush(Duration::from_secs(1));
     }
 }
@@ -106,18 +105,15 @@ pub fn flush() {
 /// Writes a line to stderr, in order with the log if that has been started. A stalled reader of stderr delays
 /// the exit by only a few seconds.
 pub(crate) fn write_line(line: &str) {
-    match WRITER.get() {
-        Some(writer) => {
-            drop(writer.clone().write_all(line.as_bytes()));
+    match Writer::current() {
+        Some(mut writer) => {
+            drop(writer.write_all(line.as_bytes()));
             writer.flush(Duration::from_secs(5));
         }
         // There is nowhere to report that stderr is closed.
         None => drop(std::io::stderr().write_all(line.as_bytes())),
     }
 }
-
-/// The process has one log. It is global because any code that ends the process has to flush it.
-static WRITER: OnceLock<Writer> = OnceLock::new();
 
 /// Maximum number of queued lines. A stalled reader of stderr costs this much memory, but never blocks the
 /// daemon.
@@ -135,7 +131,20 @@ struct Writer {
     dropped: Arc<AtomicU64>,
 }
 
+impl fmt::MakeWriter<'_> for Writer {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        self.clone()
+    }
+}
+
 impl Writer {
+    /// The writer of this thread's log.
+    fn current() -> Option<Self> {
+        tracing::dispatcher::get_default(|log| log.downcast_ref().cloned())
+    }
+
     fn start(mut to: impl Write + Send + 'static) -> std::io::Result<Self> {
         let (lines, waiting) = sync_channel(WAITING);
         let dropped = Arc::new(AtomicU64::new(0));
@@ -249,10 +258,11 @@ mod tests {
         }
         let captured = Captured::default();
         let writer = Writer::start(captured.clone()).unwrap();
-        let sink = writer.clone();
-        let subscriber = tracing_subscriber::registry().with(lines(json, false, move || sink.clone()));
-        tracing::subscriber::with_default(subscriber, || tracing::warn!(shown = %text, text, "{text}"));
-        writer.flush(Duration::from_secs(30));
+        let subscriber = tracing_subscriber::registry().with(lines(json, false, writer));
+        tracing::subscriber::with_default(subscriber, || {
+            tracing::warn!(shown = %text, text, "{text}");
+            Writer::current().unwrap().flush(Duration::from_secs(30));
+        });
         let bytes = captured.0.lock().unwrap().clone();
         String::from_utf8(bytes).unwrap()
     }

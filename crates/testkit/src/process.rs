@@ -1,9 +1,11 @@
 //! Runs daemons as processes: starts, suspends and kills them, reads their logs, and leaves none running.
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, PipeWriter, Read};
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,6 +22,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const LAST_LINES: Duration = Duration::from_secs(2);
 /// Maximum number of lines stored per stream. Beyond it, lines are dropped from the middle.
 const MAX_LINES: usize = 20_000;
+const EMBEDDED: &str = "the program runs inside the test: start it as a process for this";
 
 /// A program and its arguments; can be started repeatedly.
 #[derive(Clone, Debug)]
@@ -80,22 +83,49 @@ impl Program {
         let mut child =
             command.spawn().unwrap_or_else(|error| panic!("starting {}: {error}", self.path.display()));
         let (logged, printed) = (Lines::default(), Lines::default());
-        let readers = [
+        let readers = vec![
             logged.follow(child.stderr.take().expect("stderr is a pipe")),
             printed.follow(child.stdout.take().expect("stdout is a pipe")),
         ];
-        Process { program: self.clone(), child, logged, printed, readers, earlier: VecDeque::new() }
+        let running = Some(Running::Child(child));
+        Process { program: self.clone(), running, logged, printed, readers, earlier: VecDeque::new() }
     }
+
+    /// Runs the program inside the test's process instead. `start` gets the arguments and a stderr, and returns
+    /// a value that stops the program when it is dropped. A panic in its log fails the test.
+    ///
+    /// The result has a log, but no signals, exit status, memory or stdout.
+    pub async fn embed<T: Send + Sync + 'static>(
+        &self,
+        start: impl FnOnce(Vec<OsString>, PipeWriter) -> T + Send + 'static,
+    ) -> Process {
+        assert!(self.env.is_empty() && self.folder.is_none(), "only a process has its own environment");
+        let (log, stderr) = std::io::pipe().expect("a pipe can be made");
+        let (program, logged, printed) = (self.clone(), Lines::default(), Lines::default());
+        let readers = vec![logged.follow(log)];
+        let mut process =
+            Process { program, running: None, logged, printed, readers, earlier: VecDeque::new() };
+        let args = self.args.clone();
+        let started = tokio::task::spawn_blocking(move || start(args, stderr)).await;
+        process.running = Some(Running::Embedded(Box::new(started.expect("the program starts"))));
+        process
+    }
+}
+
+#[derive(Debug)]
+enum Running {
+    Child(Child),
+    Embedded(Box<dyn Any + Send + Sync>),
 }
 
 /// A running process. Killed on drop; its log is printed when the test is failing.
 #[derive(Debug)]
 pub struct Process {
     program: Program,
-    child: Child,
+    running: Option<Running>,
     logged: Lines,
     printed: Lines,
-    readers: [JoinHandle<()>; 2],
+    readers: Vec<JoinHandle<()>>,
     /// What it logged before it was restarted, to be shown on failure.
     earlier: VecDeque<String>,
 }
@@ -103,7 +133,13 @@ pub struct Process {
 impl Process {
     /// Its process id.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        let Some(Running::Child(child)) = &self.running else { panic!("{EMBEDDED}") };
+        child.id()
+    }
+
+    fn child(&mut self) -> &mut Child {
+        let Some(Running::Child(child)) = &mut self.running else { panic!("{EMBEDDED}") };
+        child
     }
 
     /// Waits for the `listening` log line of this role and returns its address, with a wildcard replaced by
@@ -141,8 +177,8 @@ impl Process {
     /// Sends SIGKILL and waits for the process to exit.
     pub fn kill9(&mut self) -> ExitStatus {
         // Fails only if the process has already exited, which the wait then reports.
-        let _ = self.child.kill();
-        self.child.wait().expect("an own child can be waited for")
+        let _ = self.child().kill();
+        self.child().wait().expect("an own child can be waited for")
     }
 
     /// Sends SIGTERM and waits for the process to exit.
@@ -166,7 +202,7 @@ impl Process {
 
     /// The exit status, or `None` while it is running.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().expect("an own child can be asked for")
+        self.child().try_wait().expect("an own child can be asked for")
     }
 
     /// Kills the process if needed, and starts it again with the same arguments and an empty log.
@@ -207,7 +243,7 @@ impl Process {
     pub fn signal(&self, signal: Signal) {
         // The child has not been reaped, so its PID cannot have been reused. Ignore the error if it has
         // exited.
-        let _ = kill_process(Pid::from_child(&self.child), signal);
+        let _ = Pid::from_raw(self.pid().cast_signed()).map(|pid| kill_process(pid, signal));
     }
 
     /// Resident memory in bytes.
@@ -218,14 +254,16 @@ impl Process {
     }
 
     pub(crate) fn assert_alive(&mut self) {
-        if let Some(status) = self.exit_status() {
+        if let Some(Running::Child(_)) = self.running
+            && let Some(status) = self.exit_status()
+        {
             panic!("{} ended early: {status}", self.program.name);
         }
     }
 
     #[expect(clippy::print_stderr, reason = "a failed test shows what its daemons logged")]
     fn print_log(&self) {
-        eprintln!("---- log of {} ({})", self.program.name, self.pid());
+        eprintln!("---- log of {}", self.program.name);
         for line in self.earlier.iter().chain(self.logged.lock().iter()) {
             eprintln!("{line}");
         }
@@ -235,10 +273,19 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.kill9();
-        if std::thread::panicking() {
+        let mut failed = false;
+        match self.running.take() {
+            Some(Running::Child(mut child)) => drop((child.kill(), child.wait())),
+            Some(Running::Embedded(program)) => {
+                failed = std::panic::catch_unwind(AssertUnwindSafe(|| drop(program))).is_err()
+                    || self.logged.lock().iter().any(|line| line.contains("panicked at"));
+            }
+            None => {}
+        }
+        if failed || std::thread::panicking() {
             self.print_log();
         }
+        assert!(!failed || std::thread::panicking(), "{} panicked or did not end well", self.program.name);
     }
 }
 

@@ -35,9 +35,9 @@ impl Link {
     pub fn start(name: &str) -> Result<Self, LinkError> {
         let failed = |source: io::Error| LinkError::Start { link: name.to_owned(), source };
         let (mut link, work) = Self::prepare(name)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-        let thread = std::thread::Builder::new().name(format!("link-{name}"));
-        link.thread = Some(thread.spawn(move || runtime.block_on(work)).map_err(failed)?);
+        let runtime = threads::local_runtime().map_err(failed)?;
+        let thread = threads::spawn(format!("link-{name}"), move || runtime.block_on(work));
+        link.thread = Some(thread.map_err(failed)?);
         Ok(link)
     }
 

@@ -38,8 +38,7 @@ impl Zap {
         let stop = Arc::new(Waker::new()?);
         let domains = Arc::new(Domains::default());
         let (known, stopped) = (Arc::clone(&domains), Arc::clone(&stop));
-        let thread =
-            std::thread::Builder::new().name("zap".into()).spawn(move || serve(&socket, &known, &stopped))?;
+        let thread = threads::spawn("zap", move || serve(&socket, &known, &stopped))?;
         Ok(Self { domains, stop, thread: Some(thread) })
     }
 

@@ -61,7 +61,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         stdin: if run.form.is_some() { Io::Pipe } else { Io::Null },
         acknowledges: run.child_acknowledges && run.form.is_some(),
     };
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let runtime = threads::runtime(2)?;
     let ended = runtime.block_on(async {
         let mut lifecycle = Lifecycle::new(&start)?;
         let forwarded = Forwarded::install()?;

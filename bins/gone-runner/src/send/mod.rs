@@ -31,7 +31,7 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let config = &start.config;
     let Some(id) = &config.id else { return Err(Failure::usage("--id is required").into()) };
     let source = input::source(start.arguments.get("data"), values.switch(key!("each-line")))?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let runtime = threads::runtime(1)?;
     let sent = runtime.block_on(async {
         let sender = MessageSender::open(config, id, values.switch(key!("wait")))?;
         match source {

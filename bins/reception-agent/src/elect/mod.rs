@@ -36,7 +36,7 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
     let command = Command::of(&start, instance, &service);
     let terms = start.config.terms(instance.grace);
     let timeout = start.config.timeout * 2;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let runtime = threads::runtime(2)?;
     let ended = runtime.block_on(async {
         let mut lifecycle = Lifecycle::new(&start)?;
         let forwarded = Forwarded::install()?;

@@ -28,7 +28,7 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
     let service = instance.service(name).map_err(|error| Failure::usage(error.to_string()))?;
     let command = Command::of(&start, instance, &service);
     let timeout = start.config.timeout;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let runtime = threads::runtime(2)?;
     let ended = runtime.block_on(async {
         let mut lifecycle = Lifecycle::new(&start)?;
         let forwarded = Forwarded::install()?;

@@ -55,7 +55,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     };
     // Each caller needs a connection, and so does each list watched in etcd or Consul.
     daemon::files::raise_limit();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let runtime = threads::runtime(2)?;
     let ended = runtime.block_on(async {
         let listener = bind(&serve.api)?;
         let tls = Tls::of(serve.tls.as_ref());

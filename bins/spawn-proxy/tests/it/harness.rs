@@ -1,7 +1,7 @@
 //! Test harness: a real spawn-proxy in front of scripted nodes.
 
 use std::borrow::Borrow;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::ops::Deref;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use serde_json::Value;
 use spawn_proxy::app;
 use spawn_proxy::settings::PROGRAM;
 use testkit::http::{Response, ask, get};
-use testkit::{Process, Program, RecorderNode, TempDir, eventually, free_port};
+use testkit::{Process, Program, RecorderNode, TempDir, eventually};
 
 /// Long enough for anything that is not stuck.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
@@ -19,8 +19,9 @@ pub(crate) const SOON: Duration = Duration::from_secs(30);
 pub(crate) struct Proxy {
     pub(crate) addr: SocketAddr,
     pub(crate) api: SocketAddr,
+    /// Stops before its directory is removed.
+    _embedded: Option<Process>,
     pub(crate) dir: TempDir,
-    embedded: Option<Embedded>,
 }
 
 /// A proxy in a process of its own, for tests of signals, crashes, exit codes, memory, children and the log on stderr.
@@ -57,14 +58,11 @@ impl Flags {
     }
 
     pub(crate) async fn start_in(self, dir: TempDir) -> Proxy {
-        assert!(!self.has("--port") && !self.has("--api-port"), "only a process takes the test's ports");
-        let ports = [free_port(), free_port()];
-        let [addr, api] = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
         // The end of a test does not wait for the requests that it left open.
-        let flags = self.unless_given("--drain-timeout", "0s").with_defaults(&dir, ports);
-        let start = || Embedded::start(&PROGRAM, flags.0.into_iter().map(Into::into).collect(), app::run);
-        let embedded = tokio::task::spawn_blocking(start).await.unwrap().expect("the proxy starts");
-        Proxy { addr, api, dir, embedded: Some(embedded) }
+        let program = self.unless_given("--drain-timeout", "0s").program(&dir);
+        let mut embedded = program.embed(|flags, log| Embedded::start(&PROGRAM, app::run, flags, log)).await;
+        let (addr, api) = (embedded.listening("proxy").await, embedded.listening("api").await);
+        Proxy { addr, api, dir, _embedded: Some(embedded) }
     }
 
     /// Starts the proxy as a process.
@@ -78,14 +76,14 @@ impl Flags {
     }
 
     pub(crate) fn program(&self, dir: &TempDir) -> Program {
-        Program::new(env!("CARGO_BIN_EXE_spawn-proxy")).args(self.clone().with_defaults(dir, [0, 0]).0)
+        Program::new(env!("CARGO_BIN_EXE_spawn-proxy")).args(self.clone().with_defaults(dir).0)
     }
 
-    fn with_defaults(self, dir: &TempDir, [port, api_port]: [u16; 2]) -> Self {
+    fn with_defaults(self, dir: &TempDir) -> Self {
         self.unless_given("--host", "127.0.0.1")
             .unless_given("--check-sec", "1")
-            .unless_given("--port", &port.to_string())
-            .unless_given("--api-port", &api_port.to_string())
+            .unless_given("--port", "0")
+            .unless_given("--api-port", "0")
             .and(&["--data-dir", &dir.join("data").to_string_lossy()])
     }
 
@@ -102,7 +100,7 @@ impl ProxyProcess {
     pub(crate) async fn of(mut process: Process, dir: TempDir) -> Self {
         let addr = process.listening("proxy").await;
         let api = process.listening("api").await;
-        Self { process, proxy: Proxy { addr, api, dir, embedded: None } }
+        Self { process, proxy: Proxy { addr, api, dir, _embedded: None } }
     }
 
     /// Kills the process if it runs, and starts it again with the same arguments. Its ports may change.
@@ -124,15 +122,6 @@ impl Deref for ProxyProcess {
 impl Borrow<Proxy> for ProxyProcess {
     fn borrow(&self) -> &Proxy {
         self
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        // The proxy of a failed test may be stuck.
-        if let Some(embedded) = self.embedded.take().filter(|_| !std::thread::panicking()) {
-            assert_eq!(embedded.stop(), 0, "the proxy's exit code");
-        }
     }
 }
 

@@ -108,10 +108,10 @@ impl Driver {
         (link, work): (Link, impl Future<Output = ()> + Send + 'static),
     ) -> std::io::Result<mpsc::UnboundedSender<Command>> {
         let (sender, commands) = mpsc::unbounded_channel();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = threads::local_runtime()?;
         runtime.spawn(work);
         let name = format!("cluster-{}", shared.name);
-        std::thread::Builder::new().name(name).spawn(move || {
+        threads::spawn(name, move || {
             runtime.block_on(Self::run(Arc::clone(&shared), link, commands));
             // Do not wait for pending DNS lookups.
             runtime.shutdown_background();

@@ -142,7 +142,7 @@ fn act<C: Config>(
     match call.action {
         Action::Print => write_stdout(&print_config(loaded.values())),
         _ => {
-            let log = crate::log::init(loaded.values());
+            let log = host.log(loaded.values());
             for warning in loaded.warnings() {
                 tracing::warn!("{warning}");
             }

@@ -1,6 +1,7 @@
-//! Listeners, settings, and the example daemon as a process.
+//! Listeners, settings, and daemons as processes and inside the test.
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
+mod embedded;
 mod http;
 mod http_limits;
 mod process;

@@ -184,7 +184,7 @@ impl FileLog {
         let shared = Arc::new(Shared::new(core, disk, options.max_pending_bytes, options.max_keys));
         let mut writer = Writer::new(shared.clone(), log, answers, clock, limits);
         writer.start(last.is_some() && !clean).map_err(open_error)?;
-        let thread = std::thread::Builder::new().name("update-log".into()).spawn(move || writer.run());
+        let thread = threads::spawn("update-log", move || writer.run());
         let thread = thread.map_err(|source| OpenError::Io {
             doing: "start a thread for",
             path: options.dir.clone(),

@@ -112,7 +112,7 @@ impl RedisLog {
         for left in disk.list(spooled_body::FOLDER).map_err(spool)? {
             disk.remove(&format!("{}/{left}", spooled_body::FOLDER)).map_err(spool)?;
         }
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(spool)?;
+        let runtime = threads::local_runtime().map_err(spool)?;
         let (commands, waiting) = mpsc::channel(WAITING);
         let (ready, opened) = std::sync::mpsc::channel();
         let handle = runtime.handle().clone();
@@ -126,7 +126,7 @@ impl RedisLog {
                 tokio::join!(driver.run(report), forwarding);
             });
         };
-        let spawned = std::thread::Builder::new().name("update-log".into()).spawn(run);
+        let spawned = threads::spawn("update-log", run);
         let source = |source| RedisOpenError::Spool { path: inner.options.spool_dir.clone(), source };
         let thread = Mutex::new(Some(spawned.map_err(source)?));
         let log = Arc::new(Self { inner, thread });
