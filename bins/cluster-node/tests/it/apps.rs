@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use testkit::Program;
 use zmq_link::{Dealer, DealerOptions, Link, Multipart, ServerSecurity};
 
 use crate::harness::*;
@@ -11,11 +12,21 @@ pub(crate) fn endpoint(plan: &Plan, at: usize) -> String {
     format!("ipc://{}", plan.dir.join(format!("app-{at}")).display())
 }
 
+/// Starts nodes that take applications, inside the test's process.
 pub(crate) async fn start(plan: &Plan, nodes: usize) -> Vec<Node> {
+    with_apps(plan, nodes, Node::start).await
+}
+
+/// Like [`start`], as processes.
+pub(crate) async fn spawn(plan: &Plan, nodes: usize) -> Vec<Node> {
+    with_apps(plan, nodes, Node::spawn).await
+}
+
+async fn with_apps(plan: &Plan, nodes: usize, start: impl AsyncFn(&Program, usize) -> Node) -> Vec<Node> {
     let mut started = Vec::new();
     for at in 1..=nodes {
         let program = plan.program(at).args(["--app", &endpoint(plan, at)]);
-        started.push(Node::start(&program, at).await);
+        started.push(start(&program, at).await);
     }
     joined(&started).await;
     // The status shows a join before its event is in the ring, where a new application would still get it.
@@ -93,7 +104,7 @@ impl App {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_frames_are_those_of_the_reference() {
     let plan = Plan::of(2);
-    let mut nodes = start(&plan, 2).await;
+    let mut nodes = spawn(&plan, 2).await;
     let (mut one, welcome) = App::hello(&endpoint(&plan, 1), "0").await;
     assert_eq!(
         welcome,
@@ -334,7 +345,7 @@ async fn quick_reconnect_with_the_same_identity_keeps_the_session() {
 #[tokio::test(flavor = "multi_thread")]
 async fn disconnected_applications_free_their_place_and_a_path_has_one_owner() {
     let plan = Plan::of(1).flags(&["--max-apps", "1"]);
-    let mut nodes = start(&plan, 1).await;
+    let mut nodes = spawn(&plan, 1).await;
     let at = endpoint(&plan, 1);
     let (first, _) = App::hello(&at, "10").await;
     let mut second = App::connect(&at).await;

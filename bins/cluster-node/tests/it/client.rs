@@ -9,7 +9,7 @@ use cluster::app::App;
 use cluster::{Event, Target};
 use testkit::FaultLink;
 
-use crate::apps::{endpoint, sessions, start};
+use crate::apps::{endpoint, sessions, spawn, start};
 use crate::harness::*;
 
 const CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/app.py");
@@ -88,7 +88,7 @@ async fn at_full_rate_everything_arrives_in_order() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_line_goes_at_once_and_the_receiver_outlives_its_node() {
     let plan = Plan::of(2);
-    let mut nodes = start(&plan, 2).await;
+    let mut nodes = spawn(&plan, 2).await;
     let (output, errors) = (plan.dir.join("received"), plan.dir.join("sender"));
     let _receiver = Client::start(&endpoint(&plan, 2), &[], Stdio::null(), &output);
     sessions(&nodes[1], 1).await;
@@ -117,7 +117,7 @@ async fn each_line_goes_at_once_and_the_receiver_outlives_its_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_get_the_members_at_the_start_and_after_a_restart() {
     let plan = Plan::of(2);
-    let mut nodes = start(&plan, 2).await;
+    let mut nodes = spawn(&plan, 2).await;
     let (at, output) = (endpoint(&plan, 1), plan.dir.join("received"));
     let _python = Client::start(&at, &[], Stdio::null(), &output);
     let mut rust = App::connect(&at, 10).await.unwrap();
@@ -145,7 +145,7 @@ async fn clients_get_the_members_at_the_start_and_after_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn suspended_node_gets_no_message_twice() {
     let plan = Plan::of(2).flags(&["--read-timeout", "60s"]);
-    let nodes = start(&plan, 2).await;
+    let nodes = spawn(&plan, 2).await;
     let (at, output) = (endpoint(&plan, 1), plan.dir.join("sender"));
     let mut events = nodes[1].events(None).await;
     let rust = App::connect(&at, 0).await.unwrap();
@@ -184,8 +184,8 @@ for kind, _, _, payload in Recorder(sys.argv[1], credit=2000).events():
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_resume_by_cursor_after_a_cut() {
     let plan = Plan::of(2);
-    let n1 = Node::start(&plan.program(1).args(["--app", &endpoint(&plan, 1)]), 1).await;
-    let mut n2 = Node::start(&plan.program(2).args(["--app", "tcp://127.0.0.1:0"]), 2).await;
+    let n1 = Node::spawn(&plan.program(1).args(["--app", &endpoint(&plan, 1)]), 1).await;
+    let mut n2 = Node::spawn(&plan.program(2).args(["--app", "tcp://127.0.0.1:0"]), 2).await;
     let link = FaultLink::to(n2.process.listening("app").await);
     let nodes = [n1, n2];
     joined(&nodes).await;
@@ -244,7 +244,7 @@ async fn clients_resume_by_cursor_after_a_cut() {
 #[tokio::test(flavor = "multi_thread")]
 async fn python_client_with_unread_events_outlives_restarts() {
     let plan = Plan::of(1);
-    let mut nodes = start(&plan, 1).await;
+    let mut nodes = spawn(&plan, 1).await;
     let code = "import sys, app\nreader = app.App(sys.argv[1], credit=1)\nwhile True: reader.hear()";
     let _reader = program(code, &[&endpoint(&plan, 1)]);
     for _ in 0..3 {

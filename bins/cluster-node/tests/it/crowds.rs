@@ -63,7 +63,7 @@ async fn stranger(kind: usize, to: SocketAddr, of: [Identity; 2], noise: Vec<u8>
 async fn unauthenticated_connections_do_not_affect_members() {
     let (mut rng, rounds) = (Rng::from_env(), rounds());
     let plan = Plan::of(3).flags(&["--connect-timeout", "3s"]);
-    let mut nodes = plan.start().await;
+    let mut nodes = plan.spawn().await;
     let (mut n3, n2, n1) = (nodes.remove(2), nodes.remove(1), nodes.remove(0));
     let (mut events, mut received) = (n1.events(None).await, n2.events(None).await);
     let door: SocketAddr = plan.address(1).trim_start_matches("tcp://").parse().unwrap();
@@ -115,7 +115,7 @@ async fn unauthenticated_connections_do_not_affect_members() {
 async fn callers_are_answered_while_everything_changes() {
     let rounds = rounds();
     let plan = Plan::of(2);
-    let nodes = plan.start().await;
+    let nodes = plan.spawn().await;
     let n1 = &nodes[0];
     let routes = ["", "/settings"].map(|rest| n1.path(rest));
     let admin =

@@ -38,7 +38,7 @@ async fn reconnected_event_stream_misses_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reader_from_before_a_restart_begins_with_a_gap() {
-    let mut nodes = Plan::of(2).start().await;
+    let mut nodes = Plan::of(2).spawn().await;
     let mut stream = nodes[1].events(None).await;
     nodes[0].done("POST", "/broadcast", "read").await;
     let last = stream.next("message").await.id;
@@ -56,7 +56,7 @@ async fn reader_from_before_a_restart_begins_with_a_gap() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_end_with_the_node_and_have_a_bound() {
-    let mut nodes = Plan::of(1).flags(&["--max-streams", "1"]).start().await;
+    let mut nodes = Plan::of(1).flags(&["--max-streams", "1"]).spawn().await;
     let mut stream = nodes[0].events(None).await;
     let refused = ask("GET", &nodes[0].path("/events")).of(nodes[0].api).await;
     assert!(sentence(&refused, 503).contains("--max-streams"));

@@ -10,7 +10,7 @@ use crate::harness::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_nodes_leave_at_once_and_the_minority_loses_the_quorum() {
-    let mut nodes = Plan::of(3).start().await;
+    let mut nodes = Plan::of(3).spawn().await;
     let mut events = nodes[0].events(None).await;
     let begin = Instant::now();
     nodes[2].process.kill9();
@@ -32,7 +32,7 @@ async fn killed_nodes_leave_at_once_and_the_minority_loses_the_quorum() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clean_shutdown_is_reported_as_a_leave_at_once() {
-    let mut nodes = Plan::of(2).flags(&["--read-timeout", "60s"]).start().await;
+    let mut nodes = Plan::of(2).flags(&["--read-timeout", "60s"]).spawn().await;
     let mut events = nodes[0].events(None).await;
     let ended = nodes[1].process.stop().await;
     assert!(ended.success(), "{ended}");
@@ -45,7 +45,7 @@ async fn clean_shutdown_is_reported_as_a_leave_at_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn hanging_node_blocks_no_sender_and_its_losses_are_reported() {
     let plan = Plan::of(3).flags(&["--window", "64KiB", "--max-message", "16KiB", "--read-timeout", "60s"]);
-    let nodes = plan.start().await;
+    let nodes = plan.spawn().await;
     let mut at1 = nodes[0].events(None).await;
     let mut at2 = nodes[1].events(None).await;
     nodes[2].process.sigstop();
@@ -88,7 +88,7 @@ async fn hanging_node_blocks_no_sender_and_its_losses_are_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shutdown_waits_for_acknowledgements_until_a_second_signal() {
-    let mut nodes = Plan::of(2).flags(&["--drain-timeout", "60s", "--read-timeout", "60s"]).start().await;
+    let mut nodes = Plan::of(2).flags(&["--drain-timeout", "60s", "--read-timeout", "60s"]).spawn().await;
     nodes[1].process.sigstop();
     nodes[0].done("POST", "/broadcast", "x").await;
     nodes[0].process.signal(Signal::TERM);
@@ -102,7 +102,7 @@ async fn shutdown_waits_for_acknowledgements_until_a_second_signal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shutdown_reports_messages_queued_for_an_unreachable_peer() {
-    let mut nodes = Plan::of(2).start().await;
+    let mut nodes = Plan::of(2).spawn().await;
     let mut events = nodes[0].events(None).await;
     nodes[1].process.kill9();
     assert_eq!(events.next("leave").await.data["node"], "n2");
@@ -117,7 +117,7 @@ async fn shutdown_reports_messages_queued_for_an_unreachable_peer() {
 async fn stopped_application_takes_bounded_memory() {
     const MESSAGES: usize = 400;
     let plan = Plan::of(2).flags(&["--app-patience", "100ms"]);
-    let nodes = apps::start(&plan, 2).await;
+    let nodes = apps::spawn(&plan, 2).await;
     let stopped = zmq::Context::new().socket(zmq::DEALER).unwrap();
     stopped.set_rcvhwm(1).unwrap();
     stopped.set_linger(0).unwrap();
@@ -156,7 +156,7 @@ async fn sequences(mut events: Stream) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_that_ends_during_an_upload_loses_no_accepted_message() {
-    let mut nodes = Plan::of(2).flags(&["--drain-timeout", "2s"]).start().await;
+    let mut nodes = Plan::of(2).flags(&["--drain-timeout", "2s"]).spawn().await;
     let mut reports = nodes[0].events(None).await;
     let before = tokio::spawn(sequences(nodes[1].events(None).await));
     let mut upload = testkit::Raw::connect(nodes[1].api).await;
@@ -200,7 +200,7 @@ async fn node_that_ends_during_an_upload_loses_no_accepted_message() {
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_secret_is_reported_on_both_sides() {
     let plan = Plan::of(2);
-    let mut n1 = Node::start(&plan.program(1), 1).await;
+    let mut n1 = Node::spawn(&plan.program(1), 1).await;
     plan.secret(2, OTHER);
     let mut process = plan.program(2).start();
     let api = process.listening("api").await;

@@ -1,4 +1,4 @@
-//! Test helpers: nodes as processes, their API and their event streams.
+//! Test helpers: nodes, their API and their event streams.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -7,6 +7,9 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_node::app;
+use cluster_node::settings::PROGRAM;
+use daemon::cli::Embedded;
 use serde_json::{Value, json};
 use testkit::http::{Response, ask, get};
 use testkit::{Process, Program, Raw, TempDir, eventually, free_port};
@@ -72,11 +75,20 @@ impl Plan {
             .args(&self.flags)
     }
 
-    /// Starts all nodes and waits until they have joined.
+    /// Starts all nodes inside the test's process, and waits until they have joined.
     pub(crate) async fn start(&self) -> Vec<Node> {
+        self.all(Node::start).await
+    }
+
+    /// Like `start`, as processes.
+    pub(crate) async fn spawn(&self) -> Vec<Node> {
+        self.all(Node::spawn).await
+    }
+
+    async fn all(&self, start: impl AsyncFn(&Program, usize) -> Node) -> Vec<Node> {
         let mut nodes = Vec::new();
         for at in 1..=self.ports.len() {
-            let node = Node::start(&self.program(at), at).await;
+            let node = start(&self.program(at), at).await;
             nodes.push(Node { _dir: Some(Arc::clone(&self.dir)), ..node });
         }
         joined(&nodes).await;
@@ -112,8 +124,18 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    /// Starts the node inside the test's process.
     pub(crate) async fn start(program: &Program, at: usize) -> Self {
-        let mut process = program.start();
+        let program = program.clone().args(["--drain-timeout", "0s"]);
+        Self::of(program.embed(|flags, log| Embedded::start(&PROGRAM, app::run, flags, log)).await, at).await
+    }
+
+    /// Starts the node as a process: for tests of signals, crashes, exit codes, memory and stderr.
+    pub(crate) async fn spawn(program: &Program, at: usize) -> Self {
+        Self::of(program.start(), at).await
+    }
+
+    async fn of(mut process: Process, at: usize) -> Self {
         let api = process.listening("api").await;
         let mut node = Self { process, name: format!("n{at}"), api, token: String::new(), _dir: None };
         node.token = login(api, SECRET).await;

@@ -15,7 +15,7 @@ async fn peers(node: &Node) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_the_api_added_counts_for_the_quorum_after_a_restart() {
     let plan = Plan::of(3);
-    let mut n1 = Node::start(&plan.lone(1).arg("--peer").arg(plan.peer(2)), 1).await;
+    let mut n1 = Node::spawn(&plan.lone(1).arg("--peer").arg(plan.peer(2)), 1).await;
     let added = n1.done("PUT", "/nodes/n3", body(&plan, 3)).await;
     assert_eq!(added, json!({ "name": "n3", "addr": plan.address(3), "kept": true }));
     n1.done("PUT", "/settings", r#"{"expect":4,"buffer":77}"#).await;
@@ -39,7 +39,7 @@ async fn the_file_wins_where_it_changed_also_while_the_node_was_down() {
             peers.iter().map(|at| format!("[[peers]]\nname = \"n{at}\"\naddr = \"{}\"\n", plan.address(*at)));
         plan.dir.write("n1.toml", rows.collect::<String>())
     };
-    let mut n1 = Node::start(&plan.lone(1).arg("--config").arg(write(&[2])), 1).await;
+    let mut n1 = Node::spawn(&plan.lone(1).arg("--config").arg(write(&[2])), 1).await;
     n1.done("PUT", "/nodes/n3", body(&plan, 3)).await;
     n1.process.stop().await;
     write(&[4]);

@@ -90,7 +90,7 @@ async fn nodes_and_settings_change_while_it_runs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn admin_actions_reach_links_processes_and_applications() {
-    let mut nodes = Plan::of(3).start().await;
+    let mut nodes = Plan::of(3).spawn().await;
     let mut at2 = nodes[1].events(None).await;
     let mut at1 = nodes[0].events(None).await;
     nodes[0].done("POST", "/admin/n2/flush", "the cache").await;
@@ -141,7 +141,7 @@ async fn client_that_sends_everything_first_gets_the_refusal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn memory_of_key_derivation_is_released() {
-    let node = Node::start(&Plan::of(1).lone(1), 1).await;
+    let node = Node::spawn(&Plan::of(1).lone(1), 1).await;
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.process.pid())).unwrap();
     let own = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
     let kilobytes: u64 = own.trim().trim_end_matches(" kB").parse().unwrap();

@@ -19,7 +19,7 @@ async fn peers_and_settings_follow_the_file() {
     let program = |at: usize, peers: &[usize]| plan.lone(at).arg("--config").arg(file(&plan, at, peers, ""));
     let mut nodes = Vec::new();
     for (at, peers) in [(1, &[2][..]), (2, &[1]), (3, &[1, 2])] {
-        nodes.push(Node::start(&program(at, peers), at).await);
+        nodes.push(Node::spawn(&program(at, peers), at).await);
     }
     nodes[0].sees("n2", "Online").await;
     let mut events = nodes[0].events(None).await;
@@ -57,7 +57,7 @@ async fn secrets_are_rotated_without_a_restart_and_without_a_loss() {
     // A login that does not change with the cluster's secret.
     let password = private(&plan.dir, "api", SECRET);
     let plan = plan.flags(&["--api-secret-file", password.to_str().unwrap()]);
-    let nodes = plan.start().await;
+    let nodes = plan.spawn().await;
     let mut received = Vec::new();
     for node in &nodes[1..] {
         let mut stream = node.events(None).await;
@@ -132,7 +132,7 @@ async fn peers_can_exchange_their_keys_and_one_key_for_two_is_refused() {
         plan.dir.write("n1.toml", row("n2", first) + &row("n3", second))
     };
     let program = plan.lone(1).arg("--config").arg(write(0, 1));
-    let mut node = Node::start(&program, 1).await;
+    let mut node = Node::spawn(&program, 1).await;
     write(1, 0);
     node.process.hup();
     node.process.logs("\"reloaded\"").await;

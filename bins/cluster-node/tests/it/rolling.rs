@@ -11,7 +11,7 @@ use cluster::app::{App, Sender};
 use cluster::{Event, Target};
 use tokio::task::JoinHandle;
 
-use crate::apps::{endpoint, start};
+use crate::apps::{endpoint, spawn};
 use crate::client::{Client, lines};
 use crate::harness::*;
 
@@ -79,7 +79,7 @@ async fn send(sender: Sender, stop: Arc<AtomicBool>) -> u64 {
 async fn a_rolling_restart_loses_no_message_of_applications() {
     let rounds = number("MUSTER_ROUNDS");
     let plan = Plan::of(3).flags(&["--app-patience", "60s", "--read-timeout", "60s"]);
-    let mut nodes = start(&plan, 3).await;
+    let mut nodes = spawn(&plan, 3).await;
     let at = |node: usize| endpoint(&plan, node);
 
     let sender = App::connect(&at(1), 0).await.unwrap();

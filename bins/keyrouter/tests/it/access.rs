@@ -16,7 +16,7 @@ async fn with_a_token_file_lookups_ask_for_it_and_admin_routes_do_not() {
     let dir = TempDir::new();
     let token = dir.write("token", TOKEN);
     let file = dir.write("services.toml", service("s", &["a:1"]));
-    let router = Router::start_in(dir, file, &["--api-token-file", token.to_str().unwrap()]).await;
+    let router = Router::spawn_in(dir, file, &["--api-token-file", token.to_str().unwrap()]).await;
     for target in ["/service", "/service/s?key=k&min=1&max=1", "/nodes/s"] {
         let refused = router.get(target).await;
         assert_eq!((refused.status, refused.header("www-authenticate")), (401, Some("Bearer")), "{target}");
@@ -77,7 +77,7 @@ async fn pages_of_the_named_origin_may_ask() {
     assert_eq!(change.status, 403, "they may ask, and no more");
 }
 
-/// Starts a router with TLS; also returns the PKI that issued its certificates.
+/// Starts a process with TLS; also returns the PKI that issued its certificates.
 pub(crate) async fn with_tls(flags: &[&str]) -> (Router, Pki) {
     let dir = TempDir::new();
     let pki = Pki::new(&dir);
@@ -85,7 +85,7 @@ pub(crate) async fn with_tls(flags: &[&str]) -> (Router, Pki) {
     let mut all =
         vec!["--tls-cert", pki.certificate.to_str().unwrap(), "--tls-key", pki.key.to_str().unwrap()];
     all.extend(flags);
-    (Router::start_in(dir, file, &all).await, pki)
+    (Router::spawn_in(dir, file, &all).await, pki)
 }
 
 const LOOKUP: &str = "/service/s?key=k&min=1&max=1";
@@ -251,7 +251,7 @@ async fn tls_begins_and_ends_with_a_restart() {
     let tls = format!("tls.cert = {:?}\ntls.key = {:?}\n", pki.certificate, pki.key);
     let file = dir.write("services.toml", service("s", &["a:1"]));
     let config = dir.write("keyrouter.toml", "");
-    let mut router = Router::start_in(dir, file, &["--config", config.to_str().unwrap()]).await;
+    let mut router = Router::spawn_in(dir, file, &["--config", config.to_str().unwrap()]).await;
     std::fs::write(&config, format!("{tls}tls.client-ca = {:?}\n", pki.authority)).unwrap();
     router.hup_and_loaded().await;
     router.process.logs("reload failed").await;

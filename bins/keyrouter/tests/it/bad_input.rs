@@ -20,7 +20,7 @@ async fn an_immense_max_costs_no_more_than_all_nodes() {
 
 #[tokio::test]
 async fn a_body_beyond_the_limit_is_refused_before_it_is_sent() {
-    let router = Router::start(&service("s", &["a:1"]), &[]).await;
+    let router = Router::spawn(&service("s", &["a:1"]), &[]).await;
     let before = router.process.rss();
     for (target, kind) in [
         ("/service/s", "application/json"),
@@ -130,7 +130,7 @@ async fn http_1_1_names_one_host() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_clients_delay_no_other_client() {
     const SLOW: usize = 10_000;
-    let router = Router::start(&service("s", &nodes("n", 100)), &["--header-timeout", "60s"]).await;
+    let router = Router::spawn(&service("s", &nodes("n", 100)), &["--header-timeout", "60s"]).await;
     let before = router.process.rss();
     let mut slow = Vec::with_capacity(SLOW);
     for number in 0..SLOW {
@@ -152,7 +152,7 @@ async fn slow_clients_delay_no_other_client() {
 
 #[tokio::test]
 async fn files_that_are_no_files_are_refused_at_once() {
-    let router = Router::start(&service("s", &["a:1"]), &[]).await;
+    let router = Router::spawn(&service("s", &["a:1"]), &[]).await;
     let before = router.process.rss();
     let refused = async |named: &str| {
         router.hup_and_loaded().await;

@@ -58,7 +58,7 @@ async fn small_and_odd_batches() {
 
 #[tokio::test]
 async fn a_very_large_answer_comes_in_pieces_and_takes_no_memory() {
-    let router = Router::start(&service("s", &nodes("a-node-with-a-longer-name", 1000)), &[]).await;
+    let router = Router::spawn(&service("s", &nodes("a-node-with-a-longer-name", 1000)), &[]).await;
     let keys: Vec<String> = (0..2_000).map(|number| format!("k{number}")).collect();
     let body = json!({ "keys": keys, "min": 1, "max": 1_000_000_000 }).to_string();
     let before = router.process.rss();
@@ -92,7 +92,7 @@ async fn a_long_batch_does_not_delay_other_requests() {
 #[tokio::test]
 async fn client_that_does_not_read_uses_bounded_memory() {
     let flags = ["--max-buffer", "2MiB", "--max-body", "64KiB"];
-    let router = Router::start(&service("s", &nodes("n", 2_000)), &flags).await;
+    let router = Router::spawn(&service("s", &nodes("n", 2_000)), &flags).await;
     let before = router.process.rss();
     let mut silent = Vec::new();
     // More than the socket buffers can hold.

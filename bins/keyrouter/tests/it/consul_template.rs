@@ -135,7 +135,7 @@ fn the_template_renders_as_by_the_engine_of_consul_template() {
 
 #[tokio::test]
 async fn whatever_the_catalog_holds_the_router_follows_it() {
-    let router = Router::start("", &[]).await;
+    let router = Router::spawn("", &[]).await;
     let odd: Catalog = serde_json::from_str(CATALOG).unwrap();
     let hosts = |count: usize| (0..count).map(|number| format!("10.0.{}.{}", number / 250, number % 250));
     let untagged = Service { tags: vec!["keyrouters".to_owned()], ..service("other", hosts(2)) };
@@ -173,7 +173,7 @@ impl Source for Named {
 #[tokio::test]
 async fn with_names_a_node_keeps_its_keys_under_another_address() {
     let template = Template::parse(&std::fs::read_to_string(TEMPLATE).unwrap()).unwrap();
-    let router = Router::start("", &[]).await;
+    let router = Router::spawn("", &[]).await;
     let mut owners = Vec::new();
     for address in ["10.0.0.1", "::7"] {
         router.write(&template.render(&Named(address)).unwrap());
@@ -196,7 +196,7 @@ async fn with_names_a_node_keeps_its_keys_under_another_address() {
 async fn naive_template_works_too() {
     let text = "\n\n\n[[Services]]\nName = \"bar\"\n\nNodes = [\n\n    \"bar1:8080\",\n\n\n    \"bar2:8080\",\n\n]\n\n\n\n\
                 [[Services]]\r\nName = \"empty\"\nNodes = [\n\n]\n\n  \t\n[[Services]]\nName = \"one\"\nNodes = [\"x:1\",]";
-    let router = Router::start("", &[]).await;
+    let router = Router::spawn("", &[]).await;
     let services = [("bar", vec!["bar1:8080", "bar2:8080"]), ("empty", vec![]), ("one", vec!["x:1"])];
     let expected =
         services.map(|(name, nodes)| (name.to_owned(), sorted(nodes.into_iter().map(str::to_owned))));

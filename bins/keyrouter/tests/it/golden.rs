@@ -47,7 +47,7 @@ async fn matches(router: &Router, key: &[u8], lookup: &Value, last: &[String]) -
 #[tokio::test]
 async fn every_vector_holds_after_its_reloads() {
     let golden: Value = serde_json::from_slice(&std::fs::read(GOLDEN).unwrap()).unwrap();
-    let router = Router::start("", &["--algorithm", "keyrouter-0.2"]).await;
+    let router = Router::spawn("", &["--algorithm", "keyrouter-0.2"]).await;
     let (mut lookups, mut wrong) = (0, Vec::new());
     for scenario in golden["scenarios"].as_array().unwrap() {
         let mut last = Vec::new();

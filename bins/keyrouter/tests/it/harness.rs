@@ -1,9 +1,12 @@
-//! Runs a real keyrouter process with a services file.
+//! Runs a real keyrouter with a services file.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use daemon::cli::Embedded;
+use keyrouter::app;
+use keyrouter::settings::PROGRAM;
 use serde_json::Value;
 use testkit::http::{Response, ask, get};
 use testkit::{Process, Program, TempDir, eventually};
@@ -40,7 +43,7 @@ pub(crate) fn program(file: &Path, flags: &[&str]) -> Program {
 }
 
 impl Router {
-    /// Starts with this file and these flags.
+    /// Starts inside the test's process, with this file and these flags.
     pub(crate) async fn start(services: &str, flags: &[&str]) -> Self {
         let dir = TempDir::new();
         let file = dir.write("services.toml", services);
@@ -49,7 +52,23 @@ impl Router {
 
     /// Starts with whatever is at `file`.
     pub(crate) async fn start_in(dir: TempDir, file: PathBuf, flags: &[&str]) -> Self {
-        let mut process = program(&file, flags).start();
+        let program = program(&file, flags).args(["--drain-timeout", "0s"]);
+        let process = program.embed(|flags, log| Embedded::start(&PROGRAM, app::run, flags, log)).await;
+        Self::of(process, dir, file).await
+    }
+
+    /// Like `start`, as a process: for tests of signals, exit codes, memory and stderr.
+    pub(crate) async fn spawn(services: &str, flags: &[&str]) -> Self {
+        let dir = TempDir::new();
+        let file = dir.write("services.toml", services);
+        Self::spawn_in(dir, file, flags).await
+    }
+
+    pub(crate) async fn spawn_in(dir: TempDir, file: PathBuf, flags: &[&str]) -> Self {
+        Self::of(program(&file, flags).start(), dir, file).await
+    }
+
+    async fn of(mut process: Process, dir: TempDir, file: PathBuf) -> Self {
         let addr = process.listening("api").await;
         Self { process, addr, file, dir }
     }

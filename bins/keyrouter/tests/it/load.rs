@@ -49,7 +49,7 @@ async fn client(addr: std::net::SocketAddr) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reloads_drop_no_lookup_and_are_atomic() {
-    let router = Router::start(&version(0), &[]).await;
+    let router = Router::spawn(&version(0), &[]).await;
     let clients: Vec<_> = (0..16).map(|_| tokio::spawn(client(router.addr))).collect();
     for number in 1..=LOADS {
         router.write(&version(number));

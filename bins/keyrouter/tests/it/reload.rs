@@ -11,7 +11,7 @@ use crate::harness::{Router, SOON, error, nodes, program, service};
 #[tokio::test]
 async fn a_bad_file_leaves_the_last_good_one_and_says_so() {
     let good = service("s", &nodes("n", 3));
-    let router = Router::start(&good, &[]).await;
+    let router = Router::spawn(&good, &[]).await;
     let before = router.nodes("s", "k", 3).await;
     for (bad, named) in [
         ("[[Services]]\nName = 's'\nNodes = ['a:1'", "services.toml:3"),
@@ -45,7 +45,7 @@ async fn a_bad_file_leaves_the_last_good_one_and_says_so() {
 async fn without_a_good_file_it_waits_for_one() {
     let dir = TempDir::new();
     let file = dir.join("services.toml");
-    let router = Router::start_in(dir, file, &[]).await;
+    let router = Router::spawn_in(dir, file, &[]).await;
     let (status, ok, detail) = router.condition("services").await;
     assert!(status == 503 && !ok, "{detail}");
     for target in ["/service", "/service/s?key=k&min=1&max=1", "/nodes/s"] {
@@ -63,7 +63,7 @@ async fn without_a_good_file_it_waits_for_one() {
 #[tokio::test]
 async fn services_come_and_go_with_the_file_and_generations_stand_for_their_nodes() {
     let (a, b) = (service("a", &["a:1"]), service("b", &["b:1", "b:2"]));
-    let router = Router::start(&[&*a, &*b].concat(), &[]).await;
+    let router = Router::spawn(&[&*a, &*b].concat(), &[]).await;
     let of = async |name: &str| router.generation(name).await;
     let (first_a, first_b) = (of("a").await, of("b").await);
     // Reordering services and nodes changes only the listing.
@@ -85,7 +85,7 @@ async fn services_come_and_go_with_the_file_and_generations_stand_for_their_node
     router.write(&[&*a, &*b].concat());
     router.hup_and_loaded().await;
     assert_eq!(of("b").await, first_b, "the same nodes, the same generation");
-    let other = Router::start(&[&*b, &*a].concat(), &[]).await;
+    let other = Router::spawn(&[&*b, &*a].concat(), &[]).await;
     assert_eq!(other.generation("b").await, first_b, "on every router");
     // Weights and algorithms are changes too.
     let before = of("a").await;
@@ -101,7 +101,7 @@ async fn the_service_wins_over_the_file_which_wins_over_the_flag() {
         service("file", &["a:1"]),
         service("own", &["a:1"]).replace("Nodes", "Algorithm = 'ring'\nNodes"),
     ];
-    let router = Router::start(&file.concat(), &["--algorithm", "keyrouter-0.2"]).await;
+    let router = Router::spawn(&file.concat(), &["--algorithm", "keyrouter-0.2"]).await;
     let algorithm = async |name: &str| router.info(name).await["algorithm"].as_str().unwrap().to_owned();
     assert_eq!((algorithm("file").await, algorithm("own").await), ("rendezvous".into(), "ring".into()));
     router.write(&service("file", &["a:1"]));
@@ -114,7 +114,7 @@ async fn service_keeps_its_nodes_until_confirm_empty() {
     let none: [&str; 0] = [];
     let (full, other) = (service("s", &["a:1"]), service("other", &["o:1"]));
     let empty = service("s", &none);
-    let router = Router::start(&[&*full, &*other].concat(), &["--hold-empty"]).await;
+    let router = Router::spawn(&[&*full, &*other].concat(), &["--hold-empty"]).await;
     let reload = async |text: &str| {
         router.write(text);
         router.hup_and_loaded().await;
@@ -147,7 +147,7 @@ async fn confirm_empty_needs_this_host_or_the_token() {
     let token = dir.write("token", "0123456789abcdef\n");
     let file = dir.write("services.toml", service("s/t", &["a:1"]));
     let flags = ["--hold-empty", "--api-token-file", token.to_str().unwrap()];
-    let router = Router::start_in(dir, file, &flags).await;
+    let router = Router::spawn_in(dir, file, &flags).await;
     router.write("");
     router.hup_and_loaded().await;
     assert_eq!(ask("POST", "/confirm-empty/s%2Ft").of(router.addr).await.status, 401);
@@ -169,7 +169,7 @@ async fn confirm_empty_needs_this_host_or_the_token() {
 async fn a_file_that_comes_after_the_start_is_found() {
     let dir = TempDir::new();
     let file = dir.join("later/services.toml");
-    let router = Router::start_in(dir, file, &[]).await;
+    let router = Router::spawn_in(dir, file, &[]).await;
     std::fs::create_dir(router.dir.join("later")).unwrap();
     router.write(&service("s", &["a:1"]));
     eventually("it to be ready", SOON, async || (router.get("/readyz").await.status == 200).then_some(()))
@@ -179,7 +179,7 @@ async fn a_file_that_comes_after_the_start_is_found() {
 
 #[tokio::test]
 async fn without_the_flag_an_empty_file_is_taken_at_once() {
-    let router = Router::start(&service("s", &["a:1"]), &[]).await;
+    let router = Router::spawn(&service("s", &["a:1"]), &[]).await;
     router.write("");
     router.hup_and_loaded().await;
     assert_eq!(router.get("/service").await.text(), "[]\n");
@@ -226,7 +226,7 @@ async fn settings_are_read_again_whatever_the_services_are_like() {
     let config = dir.write("keyrouter.toml", "max-batch = 1\n");
     let file = dir.write("services.toml", service("s", &["a:1"]));
     let flags = ["--config", config.to_str().unwrap()];
-    let mut router = Router::start_in(dir, file, &flags).await;
+    let mut router = Router::spawn_in(dir, file, &flags).await;
     let two = r#"{"keys":["a","b"]}"#;
     assert_eq!(router.post_json("/batch/s", two).await.status, 413);
     std::fs::write(&config, "max-batch = 2\nalgorithm = 'rendezvous'\n").unwrap();
@@ -256,7 +256,7 @@ async fn settings_are_read_again_whatever_the_services_are_like() {
 
 #[tokio::test]
 async fn slow_request_gets_the_nodes_current_when_it_completes() {
-    let router = Router::start(&service("s", &["a:1"]), &[]).await;
+    let router = Router::spawn(&service("s", &["a:1"]), &[]).await;
     let mut raw = testkit::Raw::connect(router.addr).await;
     let head =
         "POST /service/s HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: 19\r\n\r\n";

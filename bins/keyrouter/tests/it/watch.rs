@@ -34,7 +34,7 @@ async fn counted(router: &Router, applied: f64, unchanged: f64) {
 
 #[tokio::test]
 async fn any_way_of_changing_the_file_is_noticed() {
-    let router = Router::start(&service("s", &["a:1"]), &["--watch"]).await;
+    let router = Router::spawn(&service("s", &["a:1"]), &["--watch"]).await;
     has(&router, "a:1").await;
     // Replace it with a file of the same length.
     router.write(&service("s", &["b:1"]));
