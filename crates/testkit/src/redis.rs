@@ -11,7 +11,7 @@ use crate::temp::TempDir;
 use crate::wait::eventually;
 
 /// Enough for each test that shares a server to have one.
-pub(crate) const DATABASES: u32 = 256;
+pub(crate) const DATABASES: u32 = 1024;
 
 /// A durable `redis-server` on a free port: append-only, fsync on every write, no eviction.
 #[derive(Debug)]

@@ -15,9 +15,9 @@ const ZOOKEEPER_TICK: Duration = Duration::from_millis(200);
 /// A kind of server that tests can share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Store {
-    /// A share is a database. Channels and key notifications span all databases, so leases need their own server.
+    /// A share is a database. Channels and key notifications span all databases.
     Redis,
-    /// A share is a root of keys. The catalog has none, so services need their own server.
+    /// A share is a root of keys. The catalog has none: put the prefix into the names of services.
     Consul,
     /// A share is a root of keys.
     Etcd,
@@ -38,7 +38,7 @@ impl Store {
     pub async fn start(self) -> Box<dyn Server> {
         match self {
             Self::Redis => Box::new(RedisServer::start().await),
-            Self::Consul => Box::new(ConsulServer::start().await),
+            Self::Consul => Box::new(ConsulServer::with("limits { http_max_conns_per_client = 2000 }").await),
             Self::Etcd => Box::new(EtcdServer::start().await),
             Self::ZooKeeper => Box::new(ZooKeeperServer::with_tick(ZOOKEEPER_TICK).await),
         }
