@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use consul_client::agent::{Check, Probe, Service, Status};
@@ -9,12 +10,17 @@ use consul_client::blocking::{Cursor, IndexChange};
 use consul_client::kv::{Change, Put};
 use consul_client::session::{Behavior, NewSession};
 use consul_client::{Config, Consistency, Consul, ConsulError, Limits, Query, Token};
-use testkit::{ConsulServer, FaultLink, NewerConsul, TempDir, eventually, http};
+use testkit::{ConsulServer, FaultLink, NewerConsul, RecorderNode, Share, Store, TempDir, eventually, http};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-fn client(server: &ConsulServer) -> Consul {
-    Consul::new(Config { token: Token::None, ..Config::at(server.addr().to_string()) }).unwrap()
+fn client(server: SocketAddr) -> Consul {
+    Consul::new(Config { token: Token::None, ..Config::at(server.to_string()) }).unwrap()
+}
+
+/// A service name or id that no other test has: the catalog knows no prefixes.
+fn unique(share: &Share, text: &str) -> String {
+    format!("{text} {}", share.prefix())
 }
 
 fn ttl_check(id: &str) -> Check {
@@ -23,10 +29,10 @@ fn ttl_check(id: &str) -> Check {
     Check { id: id.into(), name: "alive".into(), probe, status: Some(Status::Passing), deregister_after }
 }
 
-fn service(id: &str, port: u16) -> Service {
+fn service(name: &str, id: &str, port: u16) -> Service {
     Service {
         id: id.into(),
-        name: "web api".into(),
+        name: name.into(),
         address: "10.0.0.7".into(),
         port,
         tags: vec!["{\"zone\":\"ü\"}".into(), "second".into()],
@@ -37,51 +43,53 @@ fn service(id: &str, port: u16) -> Service {
 
 #[tokio::test]
 async fn services_and_their_checks() {
-    let server = ConsulServer::start().await;
-    let consul = client(&server);
+    let server = Store::Consul.share().await;
+    let [name, one, two] = ["web api", "web/1 ü", "web/2"].map(|text| unique(&server, text));
+    let consul = client(server.addr());
     assert!(consul.leader().await.unwrap().is_some());
-    let nobody = consul.health_service("web api", true, Query::consistent()).await.unwrap();
+    let nobody = consul.health_service(&name, true, Query::consistent()).await.unwrap();
     assert!(nobody.value.is_empty() && nobody.index > 0 && !nobody.is_stale());
-    for (id, port) in [("web/1 ü", 80), ("web/2", 81)] {
-        consul.register_service(&service(id, port)).await.unwrap();
+    for (id, port) in [(&one, 80), (&two, 81)] {
+        consul.register_service(&service(&name, id, port)).await.unwrap();
     }
-    let list = async |passing| consul.health_service("web api", passing, Query::consistent()).await.unwrap();
+    let list = async |passing| consul.health_service(&name, passing, Query::consistent()).await.unwrap();
     let ids = |reply: &consul_client::Reply<Vec<consul_client::health::Instance>>| {
-        reply.value.iter().map(|one| one.id.clone()).collect::<Vec<_>>()
+        reply.value.iter().map(|found| found.id.clone()).collect::<Vec<_>>()
     };
     let both = list(true).await;
-    assert_eq!(ids(&both), ["web/1 ü", "web/2"]);
+    assert_eq!(ids(&both), [one.as_str(), two.as_str()]);
     let first = &both.value[0];
-    let expected = service("web/1 ü", 80);
+    let expected = service(&name, &one, 80);
     assert_eq!(
         (&first.tags, &first.meta, &first.address),
         (&expected.tags, &expected.meta, &expected.address)
     );
-    assert_eq!((first.name.as_str(), first.port, first.node.as_str()), ("web api", 80, "one"));
+    assert_eq!((first.name.as_str(), first.port, first.node.as_str()), (name.as_str(), 80, "one"));
     assert!(first.created < both.value[1].created && both.date.is_some());
 
     // A check that is not passing removes its instance from the passing list.
     for (status, passing) in [(Status::Critical, 1), (Status::Warning, 1), (Status::Passing, 2)] {
-        assert!(consul.check_update("web/2 check", status, "says the test").await.unwrap());
+        assert!(consul.check_update(&format!("{two} check"), status, "says the test").await.unwrap());
         let all = list(false).await;
-        assert_eq!(all.value.iter().find(|one| one.id == "web/2").unwrap().status, status);
+        assert_eq!(all.value.iter().find(|found| found.id == two).unwrap().status, status);
         assert_eq!(list(true).await.value.len(), passing, "{status:?}");
     }
     assert!(!consul.check_update("nobody's", Status::Passing, "").await.unwrap());
 
     let agents = consul.agent_services().await.unwrap();
-    assert_eq!(agents["web/2"].port, 81);
-    assert_eq!(consul.agent_service("web/2").await.unwrap().as_ref(), Some(&agents["web/2"]));
+    assert_eq!(agents[&two].port, 81);
+    assert_eq!(consul.agent_service(&two).await.unwrap().as_ref(), Some(&agents[&two]));
     assert_eq!(consul.agent_service("nobody's").await.unwrap(), None);
     let catalog = consul.catalog_services(Query::default()).await.unwrap();
-    assert_eq!(catalog.value["web api"].len(), 2, "each tag once: {:?}", catalog.value);
+    assert_eq!(catalog.value[&name].len(), 2, "each tag once: {:?}", catalog.value);
     let stale = Query { consistency: Consistency::Stale, wait: None };
-    assert_eq!(consul.health_service("web api", true, stale).await.unwrap().value.len(), 2);
+    assert_eq!(consul.health_service(&name, true, stale).await.unwrap().value.len(), 2);
 
     for _ in 0..2 {
-        consul.deregister_service("web/1 ü").await.unwrap();
+        consul.deregister_service(&one).await.unwrap();
     }
-    assert_eq!(ids(&list(false).await), ["web/2"]);
+    assert_eq!(ids(&list(false).await), [two.as_str()]);
+    consul.deregister_service(&two).await.unwrap();
     for name in ["", ".", ".."] {
         assert_eq!(consul.deregister_service(name).await.unwrap_err(), ConsulError::Name(name.into()));
     }
@@ -89,27 +97,29 @@ async fn services_and_their_checks() {
 
 #[tokio::test]
 async fn agent_runs_a_check_over_http() {
-    let (server, target) = (ConsulServer::start().await, ConsulServer::start().await);
-    let consul = client(&server);
+    let (server, mut target) = (Store::Consul.share().await, RecorderNode::start("target"));
+    let [name, id, check_id] = ["web api", "one", "probed"].map(|text| unique(&server, text));
+    let consul = client(server.addr());
     let probe = Probe::Http {
-        url: format!("http://{}/v1/status/leader", target.addr()),
+        url: format!("http://{}/health", target.addr()),
         interval: Duration::from_millis(1000),
         timeout: Duration::from_millis(500),
     };
-    let check = Check { probe, status: None, deregister_after: None, ..ttl_check("probed") };
-    let service = Service { checks: vec![check], ..service("one", 80) };
+    let check = Check { probe, status: None, deregister_after: None, ..ttl_check(&check_id) };
+    let service = Service { checks: vec![check], ..service(&name, &id, 80) };
     consul.register_service(&service).await.unwrap();
     eventually("the agent to find it well", LIMIT, async || {
-        let reply = consul.health_service("web api", true, Query::default()).await.unwrap();
+        let reply = consul.health_service(&name, true, Query::default()).await.unwrap();
         (reply.value.len() == 1).then_some(())
     })
     .await;
-    drop(target);
+    target.stop();
     eventually("the agent to find it gone", LIMIT, async || {
-        let reply = consul.health_service("web api", true, Query::default()).await.unwrap();
+        let reply = consul.health_service(&name, true, Query::default()).await.unwrap();
         reply.value.is_empty().then_some(())
     })
     .await;
+    consul.deregister_service(&id).await.unwrap();
 }
 
 fn session(behavior: Behavior, lock_delay: Duration) -> NewSession {
@@ -118,8 +128,9 @@ fn session(behavior: Behavior, lock_delay: Duration) -> NewSession {
 
 #[tokio::test]
 async fn sessions_and_locks() {
-    let server = ConsulServer::start().await;
-    let consul = client(&server);
+    let server = Store::Consul.share().await;
+    let [x, y] = ["x", "y"].map(|key| format!("{}/lock/{key}", server.prefix()));
+    let consul = client(server.addr());
     let a = consul.create_session(&session(Behavior::Release, Duration::ZERO)).await.unwrap();
     let info = consul.session_info(&a, Query::consistent()).await.unwrap().value.unwrap();
     assert_eq!((info.id.as_str(), info.node.as_str(), info.name.as_str()), (a.as_str(), "one", "a test's"));
@@ -128,18 +139,18 @@ async fn sessions_and_locks() {
     let b = consul.create_session(&session(Behavior::Delete, Duration::ZERO)).await.unwrap();
     let later = consul.session_info(&b, Query::consistent()).await.unwrap().value.unwrap();
     assert!(later.create_index > info.create_index);
-    assert!(consul.kv_put("lock/x", "by a", Put::Acquire(&a)).await.unwrap());
-    assert!(!consul.kv_put("lock/x", "by b", Put::Acquire(&b)).await.unwrap());
-    let read = async || consul.kv_get("lock/x", Query::consistent()).await.unwrap().value;
+    assert!(consul.kv_put(&x, "by a", Put::Acquire(&a)).await.unwrap());
+    assert!(!consul.kv_put(&x, "by b", Put::Acquire(&b)).await.unwrap());
+    let read = async || consul.kv_get(&x, Query::consistent()).await.unwrap().value;
     let held = read().await.unwrap();
     assert_eq!((held.value.as_slice(), held.session.as_ref(), held.lock_index), (&b"by a"[..], Some(&a), 1));
-    assert!(!consul.kv_put("lock/x", "", Put::Release(&b)).await.unwrap());
-    assert!(consul.kv_put("lock/x", "free", Put::Release(&a)).await.unwrap());
-    assert!(consul.kv_put("lock/x", "by b", Put::Acquire(&b)).await.unwrap());
+    assert!(!consul.kv_put(&x, "", Put::Release(&b)).await.unwrap());
+    assert!(consul.kv_put(&x, "free", Put::Release(&a)).await.unwrap());
+    assert!(consul.kv_put(&x, "by b", Put::Acquire(&b)).await.unwrap());
 
     // Transactions are atomic.
     let held = read().await.unwrap();
-    let key = || "lock/x".to_owned();
+    let key = || x.clone();
     let unlock = |index| {
         let unlock = Change::Unlock { key: key(), value: b"together".to_vec(), session: b.clone() };
         [Change::CheckIndex { key: key(), index }, unlock]
@@ -161,44 +172,45 @@ async fn sessions_and_locks() {
     consul.destroy_session(&b).await.unwrap();
     // The lock delay applies after a session that held a lock ends.
     let slow = consul.create_session(&session(Behavior::Release, Duration::from_secs(60))).await.unwrap();
-    assert!(consul.kv_put("lock/y", "", Put::Acquire(&slow)).await.unwrap());
+    assert!(consul.kv_put(&y, "", Put::Acquire(&slow)).await.unwrap());
     consul.destroy_session(&slow).await.unwrap();
-    assert!(!consul.kv_put("lock/y", "", Put::Acquire(&a)).await.unwrap(), "not before the delay is over");
+    assert!(!consul.kv_put(&y, "", Put::Acquire(&a)).await.unwrap(), "not before the delay is over");
 }
 
 #[tokio::test]
 async fn keys_and_values() {
-    let server = ConsulServer::start().await;
-    let consul = client(&server);
-    let none = consul.kv_get("a/b c%20ü", Query::consistent()).await.unwrap();
+    let server = Store::Consul.share().await;
+    let [odd, big] = ["a/b c%20ü", "big"].map(|key| format!("{}/{key}", server.prefix()));
+    let consul = client(server.addr());
+    let none = consul.kv_get(&odd, Query::consistent()).await.unwrap();
     assert!(none.value.is_none() && none.index > 0);
-    let read = async || consul.kv_get("a/b c%20ü", Query::consistent()).await.unwrap().value.unwrap();
-    assert!(consul.kv_put("a/b c%20ü", vec![0, 255, b'\n'], Put::Cas(0)).await.unwrap());
-    assert!(!consul.kv_put("a/b c%20ü", "twice", Put::Cas(0)).await.unwrap());
+    let read = async || consul.kv_get(&odd, Query::consistent()).await.unwrap().value.unwrap();
+    assert!(consul.kv_put(&odd, vec![0, 255, b'\n'], Put::Cas(0)).await.unwrap());
+    assert!(!consul.kv_put(&odd, "twice", Put::Cas(0)).await.unwrap());
     let first = read().await;
-    assert_eq!((first.key.as_str(), first.value.as_slice()), ("a/b c%20ü", &[0, 255, b'\n'][..]));
-    assert!(consul.kv_put("a/b c%20ü", "", Put::Cas(first.modify_index)).await.unwrap());
+    assert_eq!((first.key.as_str(), first.value.as_slice()), (odd.as_str(), &[0, 255, b'\n'][..]));
+    assert!(consul.kv_put(&odd, "", Put::Cas(first.modify_index)).await.unwrap());
     let second = read().await;
     assert!(second.value.is_empty() && second.modify_index > first.modify_index);
     assert_eq!(second.create_index, first.create_index);
-    assert!(!consul.kv_delete("a/b c%20ü", Some(first.modify_index)).await.unwrap());
-    assert!(consul.kv_put("a/b c%20ü", "always", Put::Always).await.unwrap());
-    assert!(consul.kv_delete("a/b c%20ü", None).await.unwrap());
+    assert!(!consul.kv_delete(&odd, Some(first.modify_index)).await.unwrap());
+    assert!(consul.kv_put(&odd, "always", Put::Always).await.unwrap());
+    assert!(consul.kv_delete(&odd, None).await.unwrap());
     assert!(matches!(consul.kv_get("a//b", Query::default()).await, Err(ConsulError::Name(_))));
 
     // An oversized response is an explicit error, not a truncated value.
-    assert!(consul.kv_put("big", vec![b'x'; 100_000], Put::Always).await.unwrap());
+    assert!(consul.kv_put(&big, vec![b'x'; 100_000], Put::Always).await.unwrap());
     let limits = Limits { body: 50_000, ..Limits::default() };
     let small = Consul::new(Config { limits, ..Config::at(server.addr().to_string()) }).unwrap();
-    let error = small.kv_get("big", Query::default()).await.unwrap_err().to_string();
+    let error = small.kv_get(&big, Query::default()).await.unwrap_err().to_string();
     assert!(error.contains("longer than 50000 bytes") && error.contains("reading a key"), "{error}");
-    assert_eq!(consul.kv_get("big", Query::default()).await.unwrap().value.unwrap().value.len(), 100_000);
+    assert_eq!(consul.kv_get(&big, Query::default()).await.unwrap().value.unwrap().value.len(), 100_000);
 }
 
 #[tokio::test]
 async fn a_blocking_query_comes_back_at_once_and_lives_through_a_restart() {
     let mut server = ConsulServer::start().await;
-    let consul = client(&server);
+    let consul = client(server.addr());
     let mut cursor = Cursor::new(Duration::from_secs(30));
     let first = consul.kv_get("x", cursor.query(0.5)).await.unwrap();
     assert_eq!(cursor.update(first.index), IndexChange::Changed);
@@ -302,25 +314,31 @@ async fn tokens_datacenters_and_unhealthy_servers() {
 
 #[tokio::test]
 async fn keys_that_a_newer_server_refuses_go_by_transactions() {
-    let server = ConsulServer::start().await;
+    let server = Store::Consul.share().await;
     let newer = NewerConsul::before(server.addr());
     let consul = Consul::new(Config { token: Token::None, ..Config::at(newer.addr().to_string()) }).unwrap();
-    let (key, old) = ("gone/nightly%2Dreport", client(&server));
+    let (key, old) = (&format!("{}/gone/nightly%2Dreport", server.prefix()), client(server.addr()));
     let mut cursor = Cursor::new(Duration::from_secs(30)).consistency(Consistency::Consistent);
     let none = consul.kv_get(key, cursor.query(0.0)).await.unwrap();
     assert!(none.value.is_none() && none.index > 0 && !none.is_stale());
     cursor.update(none.index);
     let waiting = tokio::spawn({
-        let (consul, query) = (consul.clone(), cursor.query(0.0));
-        async move { consul.kv_get(key, query).await }
+        let (consul, key) = (consul.clone(), key.clone());
+        async move {
+            // While the folder is empty, a write to any key of the server ends the wait.
+            loop {
+                let reply = consul.kv_get(&key, cursor.query(0.0)).await.unwrap();
+                let change = cursor.update(reply.index);
+                if let Some(entry) = reply.value {
+                    return (change, entry.value);
+                }
+            }
+        }
     });
     assert!(consul.kv_put(key, "1", Put::Cas(0)).await.unwrap());
     assert!(!consul.kv_put(key, "twice", Put::Cas(0)).await.unwrap());
-    let reply = tokio::time::timeout(LIMIT, waiting).await.unwrap().unwrap().unwrap();
-    assert_eq!(
-        (cursor.update(reply.index), reply.value.unwrap().value),
-        (IndexChange::Changed, b"1".to_vec())
-    );
+    let woken = tokio::time::timeout(LIMIT, waiting).await.unwrap().unwrap();
+    assert_eq!(woken, (IndexChange::Changed, b"1".to_vec()));
     // A client of a server that accepts the key sees the same entry.
     let session = consul.create_session(&session(Behavior::Release, Duration::ZERO)).await.unwrap();
     assert!(consul.kv_put(key, "locked", Put::Acquire(&session)).await.unwrap());
@@ -334,13 +352,14 @@ async fn keys_that_a_newer_server_refuses_go_by_transactions() {
 
 #[tokio::test]
 async fn a_waiting_list_of_a_newer_server_is_as_fresh_as_any() {
-    let server = ConsulServer::start().await;
+    let server = Store::Consul.share().await;
+    let name = unique(&server, "web api");
     let newer = NewerConsul::before(server.addr());
     let consul = Consul::new(Config { token: Token::None, ..Config::at(newer.addr().to_string()) }).unwrap();
-    let first = consul.health_service("web api", true, Query::consistent()).await.unwrap();
+    let first = consul.health_service(&name, true, Query::consistent()).await.unwrap();
     let wait = Some((first.index, Duration::from_millis(100)));
     let waited = Query { wait, ..Query::consistent() };
-    let waited = consul.health_service("web api", true, waited).await.unwrap();
+    let waited = consul.health_service(&name, true, waited).await.unwrap();
     assert!(!first.is_stale() && !waited.is_stale(), "{waited:?}");
 }
 
@@ -372,7 +391,7 @@ async fn what_a_token_may_not_do_or_see_is_an_error() {
     assert!(matches!(denied, ConsulError::Denied { .. }), "{denied}");
     assert!(denied.to_string().contains("ACL token"), "{denied}");
 
-    master.register_service(&service("web/1", 80)).await.unwrap();
+    master.register_service(&service("web api", "web/1", 80)).await.unwrap();
     eventually("the service to be listed", LIMIT, async || {
         let list = master.health_service("web api", true, Query::consistent()).await.unwrap();
         (!list.value.is_empty()).then_some(())

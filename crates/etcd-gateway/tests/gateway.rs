@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_gateway::{
     Change, Compare, Config, Entry, Etcd, EtcdError, EtcdUrl, Events, Limits, Login, Password, Put, Txn,
 };
-use testkit::{EtcdServer, FaultLink, TempDir, eventually, http};
+use testkit::{EtcdServer, FaultLink, Share, Store, TempDir, eventually, http};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -15,7 +15,11 @@ fn client(endpoints: Vec<String>) -> Etcd {
     Etcd::new(Config { endpoints, tls: None, login: None, timeout, limits }).unwrap()
 }
 
-fn put(key: &str, value: &[u8]) -> Put {
+fn key_in(share: &Share, key: &str) -> Vec<u8> {
+    format!("{}/{key}", share.prefix()).into_bytes()
+}
+
+fn put(key: impl Into<Vec<u8>>, value: &[u8]) -> Put {
     Put { key: key.into(), value: value.to_vec(), lease: None }
 }
 
@@ -29,68 +33,71 @@ fn written(events: &Events) -> Option<&Entry> {
 
 #[tokio::test]
 async fn keys_change_together_or_not_at_all() {
-    let server = EtcdServer::start().await;
+    let server = Store::Etcd.share().await;
+    let at = |key| key_in(&server, key);
     let etcd = client(vec![server.addr().to_string()]);
-    assert!(etcd.range(b"a/").await.unwrap().entries.is_empty());
+    assert!(etcd.range(&at("a/")).await.unwrap().entries.is_empty());
     let make = Txn {
-        when: vec![Compare::Missing(b"a/x".to_vec())],
-        put: vec![put("a/x", &[0, 255]), put("a/y", b""), put("a0", b"not under a/")],
-        get_else: Some(b"a/x".to_vec()),
+        when: vec![Compare::Missing(at("a/x"))],
+        put: vec![put(at("a/x"), &[0, 255]), put(at("a/y"), b""), put(at("a0"), b"not under a/")],
+        get_else: Some(at("a/x")),
         ..Txn::default()
     };
     let made = etcd.commit(&make).await.unwrap();
     assert!(made.succeeded && made.found.is_none());
-    let found = etcd.range(b"a/").await.unwrap();
+    let found = etcd.range(&at("a/")).await.unwrap();
     let keys: Vec<&[u8]> = found.entries.iter().map(|entry| entry.key.as_slice()).collect();
-    assert_eq!(keys, [b"a/x", b"a/y"]);
-    let named = etcd.range_keys(b"a/").await.unwrap().entries;
+    assert_eq!(keys, [at("a/x"), at("a/y")]);
+    let named = etcd.range_keys(&at("a/")).await.unwrap().entries;
     assert_eq!(named.iter().map(|entry| entry.value.len()).collect::<Vec<_>>(), [0, 0]);
     assert_eq!((&named[0].key, named[0].mod_revision), (&found.entries[0].key, made.revision));
-    assert_eq!(etcd.get(b"a/x").await.unwrap().as_ref(), Some(&found.entries[0]));
-    assert_eq!(etcd.get(b"a/").await.unwrap(), None);
+    assert_eq!(etcd.get(&at("a/x")).await.unwrap().as_ref(), Some(&found.entries[0]));
+    assert_eq!(etcd.get(&at("a/")).await.unwrap(), None);
     let x = &found.entries[0];
     assert_eq!(
         (x.value.as_slice(), x.create_revision, x.mod_revision),
         (&[0, 255][..], made.revision, made.revision)
     );
-    assert!(found.revision == made.revision && found.date.is_some());
+    assert!(found.revision >= made.revision && found.date.is_some());
     let again = etcd.commit(&make).await.unwrap();
     assert_eq!((again.succeeded, again.found.as_ref()), (false, Some(x)));
     let swap = |revision| Txn {
-        when: vec![Compare::Unchanged(b"a/x".to_vec(), revision)],
-        put: vec![put("a/x", b"2")],
-        delete: vec![b"a/y".to_vec()],
+        when: vec![Compare::Unchanged(at("a/x"), revision)],
+        put: vec![put(at("a/x"), b"2")],
+        delete: vec![at("a/y")],
         get_else: None,
     };
     assert!(!etcd.commit(&swap(x.mod_revision - 1)).await.unwrap().succeeded);
     assert!(etcd.commit(&swap(x.mod_revision)).await.unwrap().succeeded);
-    let after = etcd.range(b"a/").await.unwrap();
+    let after = etcd.range(&at("a/")).await.unwrap();
     assert_eq!((after.entries.len(), after.entries[0].value.as_slice()), (1, &b"2"[..]));
     assert_ne!(after.cluster, 0);
     let since = async |revision| {
-        let since = etcd.since(b"a/", revision).await.unwrap();
-        assert_eq!((since.cluster, since.revision, since.count), (after.cluster, after.revision, 1));
+        let since = etcd.since(&at("a/"), revision).await.unwrap();
+        assert_eq!((since.cluster, since.count), (after.cluster, 1));
+        assert!(since.revision >= after.revision);
         since.written
     };
     assert_eq!((since(made.revision).await, since(after.revision).await), (true, false));
-    let twice = Txn { put: vec![put("a/x", b"1"), put("a/x", b"2")], ..Txn::default() };
+    let twice = Txn { put: vec![put(at("a/x"), b"1"), put(at("a/x"), b"2")], ..Txn::default() };
     let error = etcd.commit(&twice).await.unwrap_err();
     assert!(matches!(&error, EtcdError::Refused { what, .. } if what.contains("duplicate key")), "{error:?}");
 }
 
 #[tokio::test]
 async fn ended_lease_deletes_its_keys_and_the_watch_reports_it() {
-    let server = EtcdServer::start().await;
+    let server = Store::Etcd.share().await;
+    let at = |key| key_in(&server, key);
     let etcd = client(vec![server.addr().to_string()]);
     let (lease, ttl) = etcd.grant(Duration::from_secs(60)).await.unwrap();
     assert_eq!(ttl, Duration::from_secs(60));
-    let before = etcd.range(b"a/").await.unwrap().revision;
-    let leased = Txn { put: vec![Put { lease: Some(lease), ..put("a/x", b"1") }], ..Txn::default() };
+    let before = etcd.range(&at("a/")).await.unwrap().revision;
+    let leased = Txn { put: vec![Put { lease: Some(lease), ..put(at("a/x"), b"1") }], ..Txn::default() };
     assert!(etcd.commit(&leased).await.unwrap().succeeded);
-    assert_eq!(etcd.range(b"a/").await.unwrap().entries[0].lease, lease.0);
+    assert_eq!(etcd.range(&at("a/")).await.unwrap().entries[0].lease, lease.0);
     assert!(etcd.keep_alive(lease).await.unwrap());
     // A watch from an earlier revision also reports changes from before it began.
-    let mut watch = etcd.watch(b"a/", before + 1).await.unwrap();
+    let mut watch = etcd.watch(&at("a/"), before + 1).await.unwrap();
     let mut next = async || loop {
         let events = tokio::time::timeout(LIMIT, watch.next()).await.unwrap().unwrap();
         if !events.changes.is_empty() {
@@ -98,34 +105,39 @@ async fn ended_lease_deletes_its_keys_and_the_watch_reports_it() {
         }
     };
     assert_eq!(written(&next().await).unwrap().value, b"1");
+    let held = etcd.range(&at("a/")).await.unwrap().revision;
     etcd.revoke(lease).await.unwrap();
-    let gone = async |events: &Events| {
-        let revision = etcd.range(b"a/").await.unwrap().revision;
-        events.changes.clone() == [Change::Deleted { key: b"a/x".to_vec(), revision }]
-    };
-    assert!(gone(&next().await).await);
+    let revoked = held + 1..=etcd.range(&at("a/")).await.unwrap().revision;
+    let gone = next().await.changes;
+    assert!(
+        matches!(&gone[..], [Change::Deleted { key, revision }] if *key == at("a/x") && revoked.contains(revision)),
+        "{gone:?}"
+    );
     assert!(!etcd.keep_alive(lease).await.unwrap());
     etcd.revoke(lease).await.unwrap();
     let error = etcd.commit(&leased).await.unwrap_err();
     assert!(matches!(error, EtcdError::Refused { code: 5, .. }), "{error:?}");
     // A lease that is not renewed expires.
     let (short, _) = etcd.grant(Duration::from_secs(5)).await.unwrap();
-    let leased = Txn { put: vec![Put { lease: Some(short), ..put("a/y", b"2") }], ..Txn::default() };
+    let leased = Txn { put: vec![Put { lease: Some(short), ..put(at("a/y"), b"2") }], ..Txn::default() };
     assert!(etcd.commit(&leased).await.unwrap().succeeded);
-    assert_eq!(written(&next().await).unwrap().key, b"a/y");
-    assert!(matches!(&next().await.changes[..], [Change::Deleted { key, .. }] if key == b"a/y"));
+    assert_eq!(written(&next().await).unwrap().key, at("a/y"));
+    assert!(matches!(&next().await.changes[..], [Change::Deleted { key, .. }] if *key == at("a/y")));
     // Puts and deletes are reported in the order in which they happened.
-    let all = [put("a/z", b"1"), put("a/z", b"2")].map(|put| Txn { put: vec![put], ..Txn::default() });
-    let delete = Txn { delete: vec![b"a/z".to_vec()], ..Txn::default() };
-    let first = etcd.range(b"a/").await.unwrap().revision + 1;
+    let all =
+        [put(at("a/z"), b"1"), put(at("a/z"), b"2")].map(|put| Txn { put: vec![put], ..Txn::default() });
+    let delete = Txn { delete: vec![at("a/z")], ..Txn::default() };
+    let mut revisions = Vec::new();
     for txn in [&all[0], &delete, &all[1]] {
-        assert!(etcd.commit(txn).await.unwrap().succeeded);
+        let done = etcd.commit(txn).await.unwrap();
+        assert!(done.succeeded);
+        revisions.push(done.revision);
     }
-    let (mut late, mut changes) = (etcd.watch(b"a/", first).await.unwrap(), Vec::new());
+    let (mut late, mut changes) = (etcd.watch(&at("a/"), revisions[0]).await.unwrap(), Vec::new());
     while changes.len() < 3 {
         changes.extend(tokio::time::timeout(LIMIT, late.next()).await.unwrap().unwrap().changes);
     }
-    assert_eq!(changes.iter().map(Change::revision).collect::<Vec<_>>(), [first, first + 1, first + 2]);
+    assert_eq!(changes.iter().map(Change::revision).collect::<Vec<_>>(), revisions);
     assert!(
         matches!(&changes[..], [Change::Put(_), Change::Deleted { .. }, Change::Put(last)] if last.value == b"2")
     );
@@ -144,6 +156,9 @@ async fn a_watch_ends_with_its_server_and_goes_on_from_where_it_was() {
         }
     };
     assert_eq!(written(&next(&mut watch).await.unwrap()).unwrap().value, b"1");
+    // Revisions count the writes of the whole server, so only an unshared one gives exact numbers.
+    assert_eq!(etcd.range(b"a/").await.unwrap().revision, made.revision);
+    assert_eq!(etcd.since(b"a/", made.revision).await.unwrap().revision, made.revision);
     server.restart().await;
     assert!(matches!(next(&mut watch).await, Err(EtcdError::WatchEnded(_))));
     assert!(etcd.commit(&Txn { put: vec![put("a/x", b"2")], ..Txn::default() }).await.unwrap().succeeded);
@@ -153,28 +168,29 @@ async fn a_watch_ends_with_its_server_and_goes_on_from_where_it_was() {
 
 #[tokio::test]
 async fn endpoints_are_tried_in_order_and_a_bad_one_only_once() {
-    let server = EtcdServer::start().await;
+    let server = Store::Etcd.share().await;
+    let key = key_in(&server, "a");
     let hung = FaultLink::to(server.addr());
     hung.blackhole();
     let endpoints = vec!["127.0.0.1:1".into(), hung.addr().to_string(), server.addr().to_string()];
     let etcd = client(endpoints.clone());
-    eventually("the good one to answer", LIMIT, async || etcd.range(b"a").await.ok()).await;
+    eventually("the good one to answer", LIMIT, async || etcd.range(&key).await.ok()).await;
     // Each endpoint gets 20 s of the timeout.
     let (patient, again) = (etcd.timeout(Duration::from_secs(60)), std::time::Instant::now());
-    assert!(patient.range(b"a").await.unwrap().entries.is_empty());
+    assert!(patient.range(&key).await.unwrap().entries.is_empty());
     assert!(again.elapsed() < Duration::from_secs(10), "the good one is tried first from then on");
     // The caller gives up before the endpoint's share of the timeout has passed.
     let impatient = client(vec![hung.addr().to_string(), server.addr().to_string()]);
-    assert!(tokio::time::timeout(Duration::from_millis(100), impatient.range(b"a")).await.is_err());
-    assert!(impatient.timeout(Duration::from_secs(60)).range(b"a").await.unwrap().entries.is_empty());
+    assert!(tokio::time::timeout(Duration::from_millis(100), impatient.range(&key)).await.is_err());
+    assert!(impatient.timeout(Duration::from_secs(60)).range(&key).await.unwrap().entries.is_empty());
     let all_bad = client(endpoints[..2].to_vec()).timeout(Duration::from_millis(400));
-    let error = all_bad.range(b"a").await.unwrap_err().to_string();
+    let error = all_bad.range(&key).await.unwrap_err().to_string();
     assert!(
         error.contains("127.0.0.1:1: cannot connect") && error.contains("no answer within 200ms"),
         "{error}"
     );
     hung.heal();
-    eventually("a healed one to answer", LIMIT, async || all_bad.range(b"a").await.ok()).await;
+    eventually("a healed one to answer", LIMIT, async || all_bad.range(&key).await.ok()).await;
     assert!(matches!(
         Etcd::new(Config {
             endpoints: Vec::new(),

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use testkit::http::{Response, ask, get};
-use testkit::{ConsulServer, EtcdServer, Program, Raw, Store, eventually};
+use testkit::{EtcdServer, Program, Raw, Store, eventually};
 
 use crate::harness::{EXE, Folder, SOON, fails, ids, send, serve};
 
@@ -115,14 +115,14 @@ async fn an_outage_is_reported_without_requests() {
 }
 
 /// Callers read their own writes, whether or not the list is already watched.
-async fn register_then_list(store: &str) {
+async fn register_then_list(store: &str, watched: &str) {
     let timeout = Duration::from_secs(20);
     let (_agent, api) = serve(store, &["--timeout", "20s", "--ttl", "10s"]).await;
-    assert_eq!(ids(&get(api, "/v1/services/web").await.json()).len(), 0);
+    assert_eq!(ids(&get(api, &format!("/v1/services/{watched}")).await.json()).len(), 0);
     for port in 1..=8 {
         let body = json!({"address": "10.0.0.7", "port": port, "attributes": {"k": "ä"}, "ttl": "60s"});
         // In Consul, ids must be unique across the whole agent.
-        for name in ["web".to_owned(), format!("other{port}")] {
+        for name in [watched.to_owned(), format!("{watched}-other{port}")] {
             let begin = Instant::now();
             let put = send(api, "PUT", &format!("/v1/services/{name}/{name}-a"), &body.to_string()).await;
             assert_eq!(put.status, 200, "{store}: {}", put.text());
@@ -136,22 +136,23 @@ async fn register_then_list(store: &str) {
 
 #[tokio::test]
 async fn register_then_list_directory() {
-    register_then_list(&Folder::new().url()).await;
+    register_then_list(&Folder::new().url(), "web").await;
 }
 
 #[tokio::test]
 async fn register_then_list_etcd() {
-    register_then_list(&Store::Etcd.share().await.url()).await;
+    register_then_list(&Store::Etcd.share().await.url(), "web").await;
 }
 
 #[tokio::test]
 async fn register_then_list_consul() {
-    register_then_list(&ConsulServer::start().await.url()).await;
+    let consul = Store::Consul.share().await;
+    register_then_list(&consul.url(), consul.prefix()).await;
 }
 
 #[tokio::test]
 async fn register_then_list_zookeeper() {
-    register_then_list(&Store::ZooKeeper.share().await.url()).await;
+    register_then_list(&Store::ZooKeeper.share().await.url(), "web").await;
 }
 
 #[tokio::test]

@@ -65,6 +65,7 @@ async fn a_registration_in_etcd() {
 
 #[tokio::test]
 async fn a_registration_in_consul() {
+    // `services` lists the whole catalog.
     let consul = ConsulServer::start().await;
     what_is_registered_is_listed_watched_and_gone_again(&consul.url()).await;
 }

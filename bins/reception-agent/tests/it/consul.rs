@@ -1,55 +1,62 @@
 //! Health checks run by Consul: `--check-http` and `--check-host`.
 
-use testkit::http::get;
-use testkit::{ConsulServer, Program, RecorderNode, eventually};
+use testkit::http::{ask, get};
+use testkit::{Program, RecorderNode, Share, Store, eventually};
 
 use crate::harness::{SOON, agent, done, prints};
 
-const LISTED: &str = "a 10.0.0.7:80\n";
-
-fn checked(store: &str, flags: &[&str]) -> Program {
-    agent(store, &["register", "web", "--id", "a", "--address", "10.0.0.7", "--port", "80"])
+/// The catalog knows no prefixes, so the share's is both the name and the id of the instance.
+fn checked(consul: &Share, flags: &[&str]) -> Program {
+    let name = consul.prefix();
+    agent(&consul.url(), &["register", name, "--id", name, "--address", "10.0.0.7", "--port", "80"])
         .args(["--check-interval", "1s", "--check-timeout", "1s"])
         .args(flags)
         .name("web")
 }
 
-async fn becomes(store: &str, list: &str) {
+/// Waits until the instance is listed as passing, or no longer is. `--all` has to list it either way.
+async fn becomes(consul: &Share, passing: bool) {
+    let (store, name) = (consul.url(), consul.prefix());
+    let listed = format!("{name} 10.0.0.7:80\n");
+    let list = if passing { listed.as_str() } else { "" };
     eventually(format!("the list to be {list:?}"), SOON, async || {
-        (done(store, &["list", "web"]).await == list).then_some(())
+        (done(&store, &["list", name]).await == list).then_some(())
     })
     .await;
-    assert_eq!(done(store, &["list", "web", "--all"]).await, LISTED);
+    assert_eq!(done(&store, &["list", name, "--all"]).await, listed);
 }
 
 #[tokio::test]
 async fn consul_asks_the_service_itself() {
-    let (consul, mut service) = (ConsulServer::start().await, RecorderNode::start("web"));
+    let (consul, mut service) = (Store::Consul.share().await, RecorderNode::start("web"));
     let url = format!("http://{}/health", service.addr());
-    let mut web = checked(&consul.url(), &["--check-http", &url]).start();
+    let mut web = checked(&consul, &["--check-http", &url]).start();
     prints(&web, "the id", |lines| lines.first().cloned()).await;
-    becomes(&consul.url(), LISTED).await;
+    becomes(&consul, true).await;
     eventually("it to be checked", SOON, async || (service.reads() > 0).then_some(())).await;
     service.stop();
-    becomes(&consul.url(), "").await;
+    becomes(&consul, false).await;
     service.restart();
-    becomes(&consul.url(), LISTED).await;
+    becomes(&consul, true).await;
     assert!(web.stop().await.success());
-    assert_eq!(done(&consul.url(), &["list", "web", "--all"]).await, "");
+    assert_eq!(done(&consul.url(), &["list", consul.prefix(), "--all"]).await, "");
 }
 
 #[tokio::test]
 async fn consul_asks_the_agents_own_health_server() {
-    let consul = ConsulServer::start().await;
-    let mut web = checked(&consul.url(), &["--check-host", "127.0.0.1"]).start();
+    let consul = Store::Consul.share().await;
+    let mut web = checked(&consul, &["--check-host", "127.0.0.1"]).start();
     prints(&web, "the id", |lines| lines.first().cloned()).await;
-    becomes(&consul.url(), LISTED).await;
+    becomes(&consul, true).await;
     let checks = get(consul.addr(), "/v1/agent/checks").await.json();
-    assert_eq!(checks["service:a"]["Type"], "http", "{checks}");
+    assert_eq!(checks[format!("service:{}", consul.prefix())]["Type"], "http", "{checks}");
     web.sigstop();
-    becomes(&consul.url(), "").await;
+    becomes(&consul, false).await;
     web.sigcont();
-    becomes(&consul.url(), LISTED).await;
+    becomes(&consul, true).await;
     web.kill9();
-    becomes(&consul.url(), "").await;
+    becomes(&consul, false).await;
+    // Consul would go on asking the port, which another test may get next.
+    let deregister = format!("/v1/agent/service/deregister/{}", consul.prefix());
+    assert_eq!(ask("PUT", &deregister).of(consul.addr()).await.status, 200);
 }

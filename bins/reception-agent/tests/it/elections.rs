@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use testkit::beats::now;
-use testkit::{Beats, ConsulServer, EtcdServer, Store, eventually};
+use testkit::{Beats, EtcdServer, Store, eventually};
 
 use crate::harness::{Folder, SOON, agent, beating, done, fails, is_gone, json, prints, signal};
 
@@ -89,13 +89,13 @@ async fn a_killed_leaders_command_is_dead_before_the_next_starts() {
 
 #[tokio::test]
 async fn one_of_two_leads_and_a_stop_hands_over_in_consul() {
-    let consul = ConsulServer::start().await;
+    let consul = Store::Consul.share().await;
     a_stop_hands_over(&consul.url(), LONG).await;
 }
 
 #[tokio::test]
 async fn a_killed_leader_is_replaced_in_consul() {
-    let consul = ConsulServer::start().await;
+    let consul = Store::Consul.share().await;
     the_killed_are_replaced(&consul.url(), CONSUL).await;
 }
 

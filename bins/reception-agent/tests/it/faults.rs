@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use testkit::beats::now;
-use testkit::{Beats, EtcdServer, FaultLink, Process, Rng, eventually};
+use testkit::{Beats, FaultLink, Process, Rng, Share, Store, eventually};
 
 use crate::harness::{agent, beating, ids, json};
 
@@ -31,11 +31,11 @@ struct Field {
 }
 
 impl Field {
-    fn new(etcd: &EtcdServer, rng: Rng) -> Self {
+    fn new(etcd: &Share, rng: Rng) -> Self {
         let beats = Beats::new();
         let links: Vec<FaultLink> = (0..3).map(|_| FaultLink::to(etcd.addr())).collect();
         let start = |(index, link): (usize, &FaultLink)| {
-            let store = format!("etcd://{}", link.addr());
+            let store = etcd.url_at(link.addr());
             let ttl = format!("{}s", TTL.as_secs());
             // SIGTERM comes early enough that a guard that wakes up late is still in time.
             beating(&store, &format!("c{index}"), &["--ttl", &ttl, "--grace", "900ms"], &beats).start()
@@ -44,7 +44,7 @@ impl Field {
         let register = |(index, link): (usize, &FaultLink)| {
             let id = format!("i{index}");
             let words = ["register", "web", "--id", &id, "--address", "h", "--port", "1", "--ttl", "2s"];
-            agent(&format!("etcd://{}", link.addr()), &words).name(id.as_str()).start()
+            agent(&etcd.url_at(link.addr()), &words).name(id.as_str()).start()
         };
         let instances = links.iter().enumerate().map(register).collect();
         Self { links, candidates, _instances: instances, beats, costly: 0, rng }
@@ -134,7 +134,7 @@ fn parent(pid: i32) -> Option<i32> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_faults_never_give_two_commands_and_always_one_again() {
-    let etcd = EtcdServer::start().await;
+    let etcd = Store::Etcd.share().await;
     let given = std::env::var("MUSTER_KILLS").ok().map(|text| text.parse::<u32>().unwrap());
     let (seed, count) = (testkit::seed(), given.unwrap_or(10));
     let mut field = Field::new(&etcd, Rng::new(seed));

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use testkit::http::get;
-use testkit::{ConsulServer, Store, eventually};
+use testkit::{Store, eventually};
 
 use crate::harness::{Folder, SOON, agent, done, ids, json as cli, prints, send, serve};
 
@@ -49,19 +49,20 @@ async fn other_values_change_an_instance() {
 }
 
 /// Repeatedly updates one instance while another agent watches its list.
-async fn values_change_and_no_list_is_without(store: &str) {
+async fn values_change_and_no_list_is_without(store: &str, name: &str) {
+    // In Consul, ids must be unique across the whole agent.
+    let (service, record) = (format!("/v1/services/{name}"), format!("/v1/services/{name}/{name}"));
     let (_agent, api) = serve(store, &[]).await;
     let (_other, elsewhere) = serve(store, &[]).await;
-    assert_eq!(send(api, "PUT", "/v1/services/web/a", &instance(1, "60s")).await.status, 200);
-    let list = async || get(elsewhere, "/v1/services/web").await.json();
-    eventually("it to be listed", SOON, async || (ids(&list().await) == ["a"]).then_some(())).await;
+    assert_eq!(send(api, "PUT", &record, &instance(1, "60s")).await.status, 200);
+    let list = async || get(elsewhere, &service).await.json();
+    eventually("it to be listed", SOON, async || (ids(&list().await) == [name]).then_some(())).await;
     for port in 2..12 {
-        let put = tokio::spawn(async move {
-            send(api, "PUT", "/v1/services/web/a", &instance(port, "60s")).await.status
-        });
+        let record = record.clone();
+        let put = tokio::spawn(async move { send(api, "PUT", &record, &instance(port, "60s")).await.status });
         eventually("the other values", SOON, async || {
             let list = list().await;
-            assert_eq!((ids(&list), list["stale"].as_bool()), (vec!["a"], Some(false)), "{list}");
+            assert_eq!((ids(&list), list["stale"].as_bool()), (vec![name], Some(false)), "{list}");
             let listed = list["services"][0]["port"].as_u64().unwrap();
             assert!(listed == u64::from(port) || listed + 1 == u64::from(port), "{list}");
             (listed == u64::from(port)).then_some(())
@@ -73,12 +74,13 @@ async fn values_change_and_no_list_is_without(store: &str) {
 
 #[tokio::test]
 async fn instance_stays_listed_while_its_values_change_in_etcd() {
-    values_change_and_no_list_is_without(&Store::Etcd.share().await.url()).await;
+    values_change_and_no_list_is_without(&Store::Etcd.share().await.url(), "web").await;
 }
 
 #[tokio::test]
 async fn instance_stays_listed_while_its_values_change_in_consul() {
-    values_change_and_no_list_is_without(&ConsulServer::start().await.url()).await;
+    let consul = Store::Consul.share().await;
+    values_change_and_no_list_is_without(&consul.url(), consul.prefix()).await;
 }
 
 #[tokio::test]

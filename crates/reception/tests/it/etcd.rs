@@ -1,6 +1,7 @@
 //! etcd-specific tests against a real server: records on leases, watches from a revision, elections by
 //! creation order.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use etcd_gateway::{Etcd, EtcdUrl, LeaseId, Limits, Put, Txn};
 use reception::backend::{Backend, Renewal, etcd};
 use reception::{Attributes, Name, Options, Scope, Service};
 use supervise::Boottime;
-use testkit::{EtcdServer, FaultLink, eventually, http};
+use testkit::{EtcdServer, FaultLink, Store, eventually, http};
 use tokio::time::timeout;
 
 use crate::term;
@@ -22,12 +23,12 @@ fn ttl(secs: u64) -> Options {
     Options { ttl: Duration::from_secs(secs), timeout: Duration::from_secs(10), ..Options::default() }
 }
 
-fn dial(server: &EtcdServer, options: &Options) -> Arc<dyn Backend> {
-    etcd::dial(&format!("{}/p", server.url()), options).unwrap()
+fn dial(url: &str, options: &Options) -> Arc<dyn Backend> {
+    etcd::dial(&format!("{url}/p"), options).unwrap()
 }
 
-fn client(server: &EtcdServer) -> Etcd {
-    let url = EtcdUrl::parse(&server.url(), "").unwrap();
+fn client(server: SocketAddr) -> Etcd {
+    let url = EtcdUrl::parse(&format!("etcd://{server}"), "").unwrap();
     Etcd::new(url.config(LIMIT, Limits::default())).unwrap()
 }
 
@@ -48,21 +49,22 @@ async fn ids(backend: &dyn Backend) -> Vec<String> {
 
 #[tokio::test]
 async fn records_have_the_legacy_format_and_other_keys_are_ignored() {
-    let server = EtcdServer::start().await;
-    let (etcd, backend) = (client(&server), dial(&server, &ttl(30)));
+    let server = Store::Etcd.share().await;
+    let at = |key: &str| format!("/{}{key}", server.prefix());
+    let (etcd, backend) = (client(server.addr()), dial(&server.url(), &ttl(30)));
     let mut record = backend.register(&web("b"));
     let stored = record.enter().await.unwrap();
-    let entry = etcd.get(b"/p/web/b").await.unwrap().unwrap();
+    let entry = etcd.get(at("/p/web/b").as_bytes()).await.unwrap().unwrap();
     let value = r#"{"address":"10.0.0.7","port":80,"attributes":{"k":"v"}}"#;
     assert_eq!(String::from_utf8(entry.value).unwrap(), value);
     assert_eq!(entry.create_revision.unsigned_abs(), stored.created);
     assert_ne!(entry.lease, 0);
     // A record of the legacy library, and keys that are not records.
-    write(&etcd, "/p/web/a", r#"{"address":"h","port":1000,"attributes":null}"#).await;
+    write(&etcd, &at("/p/web/a"), r#"{"address":"h","port":1000,"attributes":null}"#).await;
     for (key, value) in
         [("/p/web/x", "nonsense"), ("/p/web/c/d", value), ("/p/webs/e", value), ("/q/other/f", value)]
     {
-        write(&etcd, key, value).await;
+        write(&etcd, &at(key), value).await;
     }
     let list = backend.list(&Name::new("web").unwrap(), Scope::All).await.unwrap();
     assert_eq!(list.instances[0].service, web("b"));
@@ -73,15 +75,17 @@ async fn records_have_the_legacy_format_and_other_keys_are_ignored() {
     record.leave().await.unwrap();
     record.leave().await.unwrap();
     assert_eq!(ids(&*backend).await, ["a"]);
-    let bare = etcd::dial(&server.url(), &Options { prefix: Some("q".to_owned()), ..ttl(30) }).unwrap();
+    let prefix = Some(format!("{}/q", server.prefix()));
+    let bare = etcd::dial(&format!("etcd://{}", server.addr()), &Options { prefix, ..ttl(30) }).unwrap();
     assert_eq!(bare.names().await.unwrap().names, [Name::new("other").unwrap()]);
     assert_eq!(bare.address(), format!("{}/q", server.url()));
 }
 
 #[tokio::test]
 async fn a_removed_record_is_reported_at_once_and_entered_anew_behind_the_others() {
-    let server = EtcdServer::start().await;
-    let (etcd, backend) = (client(&server), dial(&server, &ttl(60)));
+    let server = Store::Etcd.share().await;
+    let key = format!("/{}/p/web/a", server.prefix());
+    let (etcd, backend) = (client(server.addr()), dial(&server.url(), &ttl(60)));
     let mut record = backend.register(&web("a"));
     let sent = Boottime::now();
     let first = record.enter().await.unwrap();
@@ -92,7 +96,7 @@ async fn a_removed_record_is_reported_at_once_and_entered_anew_behind_the_others
     other.enter().await.unwrap();
     assert!(matches!(record.renew().await.unwrap(), Renewal::Kept(until) if until > first.until));
 
-    let lease = etcd.get(b"/p/web/a").await.unwrap().unwrap().lease;
+    let lease = etcd.get(key.as_bytes()).await.unwrap().unwrap().lease;
     etcd.revoke(LeaseId(lease)).await.unwrap();
     timeout(EVENT_TIMEOUT, record.alarm()).await.expect("the end of the lease is reported");
     assert!(matches!(record.renew().await.unwrap(), Renewal::Lost(why) if why.contains("lease of a ended")));
@@ -100,14 +104,14 @@ async fn a_removed_record_is_reported_at_once_and_entered_anew_behind_the_others
     assert!(second.created > first.created);
     assert_eq!(ids(&*backend).await, ["b", "a"]);
 
-    etcd.commit(&Txn { delete: vec![b"/p/web/a".to_vec()], ..Txn::default() }).await.unwrap();
+    etcd.commit(&Txn { delete: vec![key.into_bytes()], ..Txn::default() }).await.unwrap();
     timeout(EVENT_TIMEOUT, record.alarm()).await.expect("the end of the key is reported");
     assert!(matches!(record.renew().await.unwrap(), Renewal::Lost(why) if why.contains("deleted")));
     let third = record.enter().await.unwrap();
     assert!(third.created > second.created);
 
     // Another process registers the same id, and does not inherit its position.
-    let mut twin = dial(&server, &Options { ttl, ..Options::default() }).register(&web("b"));
+    let mut twin = dial(&server.url(), &Options { ttl, ..Options::default() }).register(&web("b"));
     assert!(twin.enter().await.unwrap().created > third.created);
     assert_eq!(ids(&*backend).await, ["a", "b"]);
     timeout(EVENT_TIMEOUT, other.alarm()).await.expect("the other owner is notified");
@@ -118,8 +122,9 @@ async fn a_removed_record_is_reported_at_once_and_entered_anew_behind_the_others
 
 #[tokio::test]
 async fn a_watch_reports_each_change_and_goes_on_after_compaction() {
+    // Compaction affects the whole server.
     let server = EtcdServer::start().await;
-    let (etcd, backend) = (client(&server), dial(&server, &ttl(60)));
+    let (etcd, backend) = (client(server.addr()), dial(&server.url(), &ttl(60)));
     let mut watch = backend.watch(&Name::new("web").unwrap());
     let mut names = backend.watch_names();
     let first = watch.next().await.unwrap();
@@ -161,7 +166,7 @@ async fn a_dead_link_is_noticed_by_a_watch_within_the_ttl_and_a_store_that_begin
     let options = Options { timeout: Duration::from_secs(3), ..ttl(4) };
     let backend = etcd::dial(&format!("etcd://{}/p", link.addr()), &options).unwrap();
     let mut watch = backend.watch(&Name::new("web").unwrap());
-    let mut record = dial(&server, &ttl(600)).register(&web("a"));
+    let mut record = dial(&server.url(), &ttl(600)).register(&web("a"));
     record.enter().await.unwrap();
     assert_eq!(watch.next().await.unwrap().instances.len(), 1);
     assert!(timeout(Duration::from_millis(300), watch.next()).await.is_err(), "its stream stands");
@@ -186,7 +191,7 @@ async fn a_dead_link_is_noticed_by_a_watch_within_the_ttl_and_a_store_that_begin
     assert_eq!(healed.await.expect("it reads again").instances.len(), 1);
     // Revisions restart at 1.
     server.restart_empty().await;
-    let etcd = client(&server);
+    let etcd = client(server.addr());
     assert!(etcd.get(b"/p/web/a").await.unwrap().is_none());
     let emptied =
         timeout(LIMIT, async { while !watch.next().await.is_ok_and(|list| list.instances.is_empty()) {} });
@@ -199,8 +204,9 @@ async fn a_dead_link_is_noticed_by_a_watch_within_the_ttl_and_a_store_that_begin
 
 #[tokio::test]
 async fn a_watch_does_not_read_again_after_an_event() {
+    // The server counts the reads of all its clients.
     let server = EtcdServer::start().await;
-    let backend = dial(&server, &ttl(60));
+    let backend = dial(&server.url(), &ttl(60));
     let mut watch = backend.watch(&Name::new("web").unwrap());
     assert!(watch.next().await.unwrap().instances.is_empty());
     let ranges = async || -> f64 {
@@ -208,7 +214,7 @@ async fn a_watch_does_not_read_again_after_an_event() {
         let line = metrics.lines().find(|line| line.starts_with("etcd_debugging_mvcc_range_total "));
         line.and_then(|line| line.rsplit_once(' ')).unwrap().1.parse().unwrap()
     };
-    let etcd = client(&server);
+    let etcd = client(server.addr());
     let before = ranges().await;
     for number in 0..20 {
         let value = format!(r#"{{"address":"h","port":{number},"attributes":null}}"#);
@@ -233,12 +239,12 @@ async fn a_watch_does_not_read_again_after_an_event() {
 
 #[tokio::test]
 async fn a_stream_that_died_in_silence_is_found_out_and_replaced() {
-    let server = EtcdServer::start().await;
+    let server = Store::Etcd.share().await;
     let (dead, good) = (FaultLink::to(server.addr()), FaultLink::to(server.addr()));
     // Long enough for one endpoint to time out.
     let options = Options { timeout: Duration::from_secs(4), ..ttl(4) };
-    let url = format!("etcd://{},{}/p", dead.addr(), good.addr());
-    let (reader, other) = (etcd::dial(&url, &options).unwrap(), dial(&server, &ttl(60)));
+    let url = format!("etcd://{},{}/{}/p", dead.addr(), good.addr(), server.prefix());
+    let (reader, other) = (etcd::dial(&url, &options).unwrap(), dial(&server.url(), &ttl(60)));
     let (mut watch, mut names) = (reader.watch(&Name::new("web").unwrap()), reader.watch_names());
     assert!(watch.next().await.unwrap().instances.is_empty() && names.next().await.unwrap().names.is_empty());
     let nothing = async || {
@@ -265,10 +271,12 @@ async fn a_stream_that_died_in_silence_is_found_out_and_replaced() {
 
 #[tokio::test]
 async fn of_several_endpoints_a_dead_one_costs_no_record() {
-    let server = EtcdServer::start().await;
+    let server = Store::Etcd.share().await;
     let (dead, good) = (FaultLink::to(server.addr()), FaultLink::to(server.addr()));
     let options = Options { ttl: Duration::from_secs(6), ..Options::default() };
-    let client = reception::dial(&format!("etcd://{},{}/p", dead.addr(), good.addr()), options).unwrap();
+    let client =
+        reception::dial(&format!("etcd://{},{}/{}/p", dead.addr(), good.addr(), server.prefix()), options)
+            .unwrap();
     let registration = client.register(web("a"));
     timeout(LIMIT, registration.registered()).await.unwrap();
     let created = async || client.list_services(&Name::new("web").unwrap(), Scope::Passing).await;
@@ -281,10 +289,10 @@ async fn of_several_endpoints_a_dead_one_costs_no_record() {
 
 #[tokio::test]
 async fn a_leader_that_is_cut_off_has_ended_before_the_next_begins_and_comes_back_behind_it() {
-    let server = EtcdServer::start().await;
+    let server = Store::Etcd.share().await;
     // Both outlast a stall of 2 s.
     let options = Options { timeout: Duration::from_secs(3), ..ttl(4) };
-    term::cut_off_and_healed(server.addr(), "etcd", options, LIMIT).await;
+    term::cut_off_and_healed(&server, options, LIMIT).await;
 }
 
 #[test]

@@ -21,7 +21,7 @@ async fn read_until(watcher: &Watcher<Snapshot>, what: &str, ids: &[&str]) {
     .await;
 }
 
-/// The number of watches that the server reports.
+/// The number of watches that the server reports. They are those of all its clients, so it cannot be shared.
 async fn watches(server: &EtcdServer) -> Option<f64> {
     let metrics = http::get(server.addr(), "/metrics").await.text();
     let line = metrics.lines().find(|line| line.starts_with("etcd_debugging_mvcc_watcher_total "))?;

@@ -1,26 +1,25 @@
 //! Shared checks for a leader that loses contact with its store.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use reception::{Elector, Options, Service};
 use supervise::Boottime;
-use testkit::FaultLink;
+use testkit::{FaultLink, Share};
 use tokio::time::timeout;
 
-fn elector(kind: &str, at: SocketAddr, id: &str, options: &Options) -> Elector {
-    let client = reception::dial(&format!("{kind}://{at}"), options.clone()).unwrap();
+fn elector(url: &str, id: &str, options: &Options) -> Elector {
+    let client = reception::dial(url, options.clone()).unwrap();
     client.elector(Service::new("job", "h", 1).unwrap().with_id(id).unwrap())
 }
 
 /// A leads through a link while B waits. The link goes silent; B must lead within `limit`, but only after A's
 /// term has ended by A's own clock. The link heals; A queues behind B, and leads again with the largest token
 /// once B leaves.
-pub(crate) async fn cut_off_and_healed(server: SocketAddr, kind: &str, options: Options, limit: Duration) {
-    let link = FaultLink::to(server);
-    let a = elector(kind, link.addr(), "a", &options);
+pub(crate) async fn cut_off_and_healed(server: &Share, options: Options, limit: Duration) {
+    let link = FaultLink::to(server.addr());
+    let a = elector(&server.url_at(link.addr()), "a", &options);
     let mut a_term = timeout(limit, a.elect()).await.expect("a leads").unwrap();
-    let b = elector(kind, server, "b", &options);
+    let b = elector(&server.url(), "b", &options);
     let a_last = tokio::spawn(async move {
         let mut last = a_term.until();
         while let Some(until) = a_term.renewed().await {

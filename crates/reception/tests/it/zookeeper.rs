@@ -80,8 +80,7 @@ async fn records_have_the_legacy_format() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_sees_every_change_once_the_name_is_there() {
-    // Without a prefix: the names are beside ZooKeeper's own node.
-    let server = ZooKeeperServer::with_tick(FAST).await;
+    let server = Store::ZooKeeper.share().await;
     let backend = dial(&server.url());
     let mut lists = backend.watch(&name());
     let mut names = backend.watch_names();
@@ -144,6 +143,16 @@ async fn a_list_is_as_old_as_the_last_response_of_the_server() {
 async fn a_change_costs_the_same_however_long_the_list_is() {
     let server = ZooKeeperServer::with_tick(Duration::from_secs(2)).await;
     let backend = dial(&server.url());
+    // Without a prefix, the names are beside ZooKeeper's own node.
+    let mut names = backend.watch_names();
+    assert!(names.next().await.unwrap().names.is_empty());
+    let mut presence = backend.register(&service("a"));
+    enter(&mut *presence).await;
+    read_until(&mut *names, |names| names.names == [name()]).await;
+    presence.leave().await.unwrap();
+    read_until(&mut *names, |names| names.names.is_empty()).await;
+    drop((names, presence));
+
     let raw = raw(&server.url()).await;
     let value = r#"{"address":"h","port":1,"attributes":{}}"#;
     let mut lists = backend.watch(&name());

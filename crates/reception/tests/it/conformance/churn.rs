@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use reception::backend::Backend;
-use reception::{Scope, Snapshot};
+use reception::{Scope, Service, Snapshot};
 use testkit::Rng;
 
 use super::drive::{HeldRecord, Observed, ids, name, service};
@@ -39,7 +39,7 @@ pub(crate) async fn watch_shows_only_real_states_and_misses_nothing<S: Store>() 
 /// Every observed list must be one of the known states, in the right order.
 async fn sequential<S: Store>(store: &S, rng: &mut Rng) {
     let (own, other) = (store.dial(), store.dial());
-    let web = name("sequential");
+    let web = name(&store.unique("sequential"));
     let watch = Observed::of(other.watch(&web));
     watch.until("an empty list", LIMIT, |observed| observed.instances.is_empty()).await;
     let mut places: Vec<Option<HeldRecord>> = (0..PLACES).map(|_| None).collect();
@@ -54,7 +54,8 @@ async fn sequential<S: Store>(store: &S, rng: &mut Rng) {
             }
             None => {
                 // An id may be reused, with a new creation number.
-                let record = HeldRecord::register(&own, &service("sequential", &format!("place-{at}"))).await;
+                let id = store.unique(&format!("place-{at}"));
+                let record = HeldRecord::register(&own, &service(web.as_str(), &id)).await;
                 assert!(state.insert((record.service.id.clone(), record.created())), "a number came twice");
                 places[at] = Some(record);
             }
@@ -91,11 +92,12 @@ async fn sequential<S: Store>(store: &S, rng: &mut Rng) {
 /// was gone.
 async fn at_once<S: Store>(store: &S, rng: &mut Rng) {
     let other = store.dial();
-    let web = name("at-once");
+    let web = name(&store.unique("at-once"));
     let watch = Observed::of(other.watch(&web));
     watch.until("an empty list", LIMIT, |observed| observed.instances.is_empty()).await;
+    let instance = |task| service(web.as_str(), &store.unique(&format!("task-{task}")));
     let tasks: Vec<_> =
-        (0..TASKS).map(|task| tokio::spawn(come_and_go(store.dial(), task, rng.fork()))).collect();
+        (0..TASKS).map(|task| tokio::spawn(come_and_go(store.dial(), instance(task), rng.fork()))).collect();
     let (mut ever, mut left) = (RecordKeys::new(), Vec::new());
     for task in tasks {
         let (keys, record) = task.await.unwrap();
@@ -121,9 +123,8 @@ async fn at_once<S: Store>(store: &S, rng: &mut Rng) {
 }
 
 /// Returns the keys of all records that it created, and the record that remains at the end.
-async fn come_and_go(own: Arc<dyn Backend>, task: u64, mut rng: Rng) -> (RecordKeys, Option<HeldRecord>) {
+async fn come_and_go(own: Arc<dyn Backend>, one: Service, mut rng: Rng) -> (RecordKeys, Option<HeldRecord>) {
     let (mut ever, mut record) = (RecordKeys::new(), None::<HeldRecord>);
-    let one = service("at-once", &format!("task-{task}"));
     for _ in 0..AT_ONCE {
         match record.take() {
             Some(record) => record.leave().await,

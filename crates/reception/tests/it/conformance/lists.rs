@@ -14,10 +14,11 @@ const AT_ONCE: Duration = Duration::from_secs(10);
 pub(crate) async fn ids_are_the_same_everywhere<S: Store>() {
     let store = S::start().await;
     let (own, other) = (store.dial(), store.dial());
+    // Their exact form is the subject. No other test may register them in the shared Consul.
     for id in
         ["plain", "6f1e2d3c-0000-4000-8000-00000000000a", "with blank%2F", "ä\u{1F600}", &"x".repeat(200)]
     {
-        let web = service("web", id);
+        let web = service(&store.unique("web"), id);
         let watch = Observed::of(other.watch(&web.name));
         let record = HeldRecord::register(&own, &web).await;
         let list = other.list(&web.name, Scope::Passing).await.unwrap();
@@ -135,27 +136,28 @@ const CHANGES: u16 = 20;
 pub(crate) async fn values_change_without_a_gap<S: Store>() {
     let store = S::start().await;
     let (own, other) = (store.dial(), store.dial());
-    let web = name("web");
-    let before = HeldRecord::register(&own, &service("web", "before")).await;
+    let web = name(&store.unique("web"));
+    let whole = ["before", "changes", "after"].map(|id| store.unique(id));
+    let [first, changes, last] = whole.each_ref().map(String::as_str);
+    let before = HeldRecord::register(&own, &service(web.as_str(), first)).await;
     let with = |port: u16| {
         let attributes: Attributes = [("port".to_owned(), format!("is {port}"))].into();
-        Service { port, ..service("web", "changes").with_attributes(attributes).unwrap() }
+        Service { port, ..service(web.as_str(), changes).with_attributes(attributes).unwrap() }
     };
     let mut record = own.register(&with(1));
     assert!(record.update().await.is_err(), "there is no record yet");
     // Values set before registration are the ones registered.
     record.set(&with(2));
     let created = record.enter().await.unwrap().created;
-    let after = HeldRecord::register(&own, &service("web", "after")).await;
+    let after = HeldRecord::register(&own, &service(web.as_str(), last)).await;
     let watch = Observed::of(other.watch(&web));
-    let whole = ["before", "changes", "after"];
     watch.until("all of them", AT_ONCE, |observed| ids(observed) == whole).await;
     for port in 3..CHANGES {
         record.set(&with(port));
         record.update().await.unwrap();
         record.update().await.unwrap();
         let list = other.list(&web, Scope::Passing).await.unwrap();
-        assert_eq!((ids(&list), &list.instances[1].service), (whole.to_vec(), &with(port)));
+        assert_eq!((ids(&list), &list.instances[1].service), (vec![first, changes, last], &with(port)));
         assert_eq!(list.instances[1].created, created, "its number stays");
         let observed =
             watch.until("the change", AT_ONCE, |observed| observed.instances == list.instances).await;
@@ -178,15 +180,15 @@ pub(crate) async fn values_change_without_a_gap<S: Store>() {
     }
     // Old values must not reappear during or after the removal either.
     record.leave().await.unwrap();
-    watch.until("one less", AT_ONCE, |observed| ids(observed) == ["before", "after"]).await;
+    watch.until("one less", AT_ONCE, |observed| ids(observed) == [first, last]).await;
     assert!(record.update().await.is_err(), "it has left");
-    assert_eq!(ids(&other.list(&web, Scope::All).await.unwrap()), ["before", "after"]);
+    assert_eq!(ids(&other.list(&web, Scope::All).await.unwrap()), [first, last]);
     for list in &watch.all()[observed.len()..] {
         assert!(list.instances.iter().all(|one| one.service == with(CHANGES) || one.service.port == 1000));
     }
     record.enter().await.unwrap();
     let back = watch.until("it to be back", AT_ONCE, |observed| observed.instances.len() == 3).await;
-    assert_eq!(back.instances.iter().find(|one| one.service.id == "changes").unwrap().service, with(CHANGES));
+    assert_eq!(back.instances.iter().find(|one| one.service.id == changes).unwrap().service, with(CHANGES));
     record.leave().await.unwrap();
     for record in [before, after] {
         record.leave().await;

@@ -13,33 +13,35 @@ pub(crate) const NOISE: Duration = Duration::from_secs(5);
 pub(crate) async fn dead_instances_are_removed_within_the_bounds<S: Store>() {
     let store = S::start().await;
     let (own, doomed, other) = (store.dial_for(S::TTL), store.dial_for(S::TTL), store.dial());
-    let web = name("web");
+    let web = name(&store.unique("web"));
+    let both = ["lives", "dies"].map(|id| store.unique(id));
+    let [living, dying] = both.each_ref().map(String::as_str);
     let bounds = own.bounds();
-    let lives = HeldRecord::register(&own, &service("web", "lives")).await;
+    let lives = HeldRecord::register(&own, &service(web.as_str(), living)).await;
     let watch = Observed::of(other.watch(&web));
-    watch.until("the one that lives", LIMIT, |observed| ids(observed) == ["lives"]).await;
-    let dies = HeldRecord::register(&doomed, &service("web", "dies")).await;
-    watch.until("both", LIMIT, |observed| ids(observed) == ["lives", "dies"]).await;
+    watch.until("the one that lives", LIMIT, |observed| ids(observed) == [living]).await;
+    let dies = HeldRecord::register(&doomed, &service(web.as_str(), dying)).await;
+    watch.until("both", LIMIT, |observed| ids(observed) == [living, dying]).await;
     let leader = Runner::start(&doomed, &service("job", "leader")).await;
     let first = leader.led(LIMIT).await;
     let next = Runner::start(&own, &service("job", "next")).await;
     // Longer than a record lasts without renewal.
     tokio::time::sleep(S::TTL * 3 / 2).await;
     assert_eq!((leader.leads(), next.leads()), (Some(first), None));
-    assert_eq!(ids(&other.list(&web, Scope::Passing).await.unwrap()), ["lives", "dies"]);
+    assert_eq!(ids(&other.list(&web, Scope::Passing).await.unwrap()), [living, dying]);
 
     dies.die().await;
     leader.die().await;
     drop(doomed);
     let (gone, led) = tokio::join!(
-        watch.until("the dead to be gone", bounds.instance + NOISE, |observed| ids(observed) == ["lives"]),
+        watch.until("the dead to be gone", bounds.instance + NOISE, |observed| ids(observed) == [living]),
         next.led(bounds.leader + NOISE),
     );
     assert!(led > first, "{led} after {first}");
     assert_eq!(gone.instances[0].created, lives.created(), "the living has its first record still");
     assert_eq!(other.list(&web, Scope::Passing).await.unwrap().instances, gone.instances);
     for list in watch.all() {
-        assert!(ids(&list).contains(&"lives"), "the living was taken for dead: {:?}", watch.all());
+        assert!(ids(&list).contains(&living), "the living was taken for dead: {:?}", watch.all());
     }
     next.leave().await;
     lives.leave().await;

@@ -27,6 +27,11 @@ pub(crate) trait Store: Send + Sync + Sized {
 
     /// A client whose records outlive their process by `ttl`.
     fn dial_for(&self, ttl: Duration) -> Arc<dyn Backend>;
+
+    /// An instance's name or id, changed if the store would otherwise mix it up with another test's.
+    fn unique(&self, text: &str) -> String {
+        text.to_owned()
+    }
 }
 
 /// A store that the test has for itself, and may break.
@@ -224,6 +229,25 @@ impl Store for SharedEtcd {
 
     fn dial_for(&self, ttl: Duration) -> Arc<dyn Backend> {
         reception::backend::etcd::dial(&self.0.url(), &options_in(&self.0, ttl)).unwrap()
+    }
+}
+
+/// A part of the run's Consul. The prefix separates only elections: all tests have one catalog.
+pub(crate) struct SharedConsul(Share);
+
+impl Store for SharedConsul {
+    const TTL: Duration = ConsulServer::TTL;
+
+    async fn start() -> Self {
+        Self(testkit::Store::Consul.share().await)
+    }
+
+    fn dial_for(&self, ttl: Duration) -> Arc<dyn Backend> {
+        reception::backend::consul::dial(&self.0.url(), &options_in(&self.0, ttl)).unwrap()
+    }
+
+    fn unique(&self, text: &str) -> String {
+        format!("{text}-{}", self.0.prefix())
     }
 }
 

@@ -10,12 +10,12 @@ use supervise::Boottime;
 use testkit::{ConsulServer, eventually, free_port, http};
 use tokio::time::timeout;
 
-use super::{EVENT_TIMEOUT, LIMIT, client, dial, ids, named, ttl, web};
+use super::{EVENT_TIMEOUT, LIMIT, Shared, client, dial, ids, named, ttl, web};
 
 #[tokio::test]
 async fn unhealthy_instance_is_listed_only_on_request_and_a_deregistered_one_is_lost() {
     let mut server = ConsulServer::start().await;
-    let (consul, backend) = (client(&server), dial(&server, &ttl(60)));
+    let (consul, backend) = (client(server.addr()), dial(&server, &ttl(60)));
     let mut watch = backend.watch(&named("web"));
     assert!(watch.next().await.unwrap().instances.is_empty());
     let mut record = backend.register(&web("a"));
@@ -58,13 +58,13 @@ async fn unhealthy_instance_is_listed_only_on_request_and_a_deregistered_one_is_
 
 #[tokio::test]
 async fn the_agent_asks_the_health_server_or_any_other_address() {
-    let server = ConsulServer::start().await;
+    let server = Shared::new().await;
     let checks =
         |check| ConsulOptions { check, check_interval: Duration::from_secs(1), ..ConsulOptions::default() };
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
     let own = ConsulCheck::Own { listen, host: "127.0.0.1".to_owned() };
-    let backend = dial(&server, &Options { consul: checks(own), ..ttl(60) });
-    let (mut first, mut second) = (backend.register(&web("a")), backend.register(&web("b")));
+    let backend = server.dial(&Options { consul: checks(own), ..ttl(60) });
+    let (mut first, mut second) = (backend.register(&server.web("a")), backend.register(&server.web("b")));
     let entered = first.enter().await.unwrap().until;
     second.enter().await.unwrap();
     let answer = http::get(listen, "/health").await;
@@ -72,44 +72,48 @@ async fn the_agent_asks_the_health_server_or_any_other_address() {
     assert_eq!(http::get(listen, "/").await.status, 404);
     let check = async || {
         let checks = http::get(server.addr(), "/v1/agent/checks").await.json();
-        Some(checks["service:a"].clone())
+        Some(checks[format!("service:{}", server.id("a"))].clone())
             .filter(|check| check["Output"].as_str().is_some_and(|text| !text.is_empty()))
     };
     let check = eventually("the agent to ask", LIMIT, check).await;
     assert!(check["Output"].as_str().unwrap().contains("200 OK"), "{check}");
     assert!(matches!(first.renew().await.unwrap(), Renewal::Kept(until) if until > entered));
-    assert_eq!(ids(&*backend, Scope::Passing).await, ["a", "b"]);
+    assert_eq!(server.ids(&*backend, Scope::Passing).await, ["a", "b"]);
 
     // Nothing listens at this URL.
     let url = format!("http://127.0.0.1:{}/", free_port());
-    let http = dial(&server, &Options { consul: checks(ConsulCheck::Http(url)), ..ttl(60) });
-    let mut third = http.register(&web("c"));
+    let http = server.dial(&Options { consul: checks(ConsulCheck::Http(url)), ..ttl(60) });
+    let mut third = http.register(&server.web("c"));
     assert_eq!(third.enter().await.unwrap().until, Boottime::NEVER);
-    assert_eq!(ids(&*backend, Scope::Passing).await, ["a", "b"], "not before it has answered");
-    assert_eq!(ids(&*backend, Scope::All).await, ["a", "b", "c"]);
+    assert_eq!(server.ids(&*backend, Scope::Passing).await, ["a", "b"], "not before it has answered");
+    assert_eq!(server.ids(&*backend, Scope::All).await, ["a", "b", "c"]);
     assert!(matches!(third.renew().await.unwrap(), Renewal::Kept(_)));
-    client(&server).deregister_service("c").await.unwrap();
+    client(server.addr()).deregister_service(&server.id("c")).await.unwrap();
     assert!(matches!(third.renew().await.unwrap(), Renewal::Lost(_)));
     // Once it has answered it stays listed, also while its values change.
     let url = format!("http://{listen}/health");
-    let http = dial(&server, &Options { consul: checks(ConsulCheck::Http(url)), ..ttl(60) });
-    let mut fourth = http.register(&web("d"));
+    let http = server.dial(&Options { consul: checks(ConsulCheck::Http(url)), ..ttl(60) });
+    let mut fourth = http.register(&server.web("d"));
     fourth.enter().await.unwrap();
-    let well = async || ids(&*backend, Scope::Passing).await.contains(&"d".to_owned()).then_some(());
+    let well = async || server.ids(&*backend, Scope::Passing).await.contains(&"d".to_owned()).then_some(());
     eventually("it to have answered", LIMIT, well).await;
-    fourth.set(&web("d").with_attributes([("new".to_owned(), "1".to_owned())].into()).unwrap());
+    fourth.set(&server.web("d").with_attributes([("new".to_owned(), "1".to_owned())].into()).unwrap());
     fourth.update().await.unwrap();
-    assert_eq!(ids(&*backend, Scope::Passing).await, ["a", "b", "d"]);
+    assert_eq!(server.ids(&*backend, Scope::Passing).await, ["a", "b", "d"]);
+    // The agent would go on asking the port, which another test may get next.
+    for mut record in [first, second, fourth] {
+        record.leave().await.unwrap();
+    }
     for host in ["", "a b", "http://h"] {
         let own = ConsulCheck::Own { listen, host: host.to_owned() };
-        let error = reception::dial(&server.url(), Options { consul: checks(own), ..ttl(60) }).unwrap_err();
+        let error = reception::dial(&server.0.url(), Options { consul: checks(own), ..ttl(60) }).unwrap_err();
         assert_eq!(error, Error::IllegalHost { host: host.to_owned() });
     }
 }
 
 #[tokio::test]
 async fn an_unqueried_health_server_is_an_error() {
-    let server = ConsulServer::start().await;
+    let server = Shared::new().await;
     // The agent checks an address on which the health server does not listen.
     let (listen, host) = (SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), "127.0.0.2".to_owned());
     let consul = ConsulOptions {
@@ -117,17 +121,18 @@ async fn an_unqueried_health_server_is_an_error() {
         check_interval: Duration::from_secs(1),
         ..ConsulOptions::default()
     };
-    let backend = dial(&server, &Options { consul, ..ttl(60) });
-    let mut record = backend.register(&web("a"));
+    let backend = server.dial(&Options { consul, ..ttl(60) });
+    let mut record = backend.register(&server.web("a"));
     let sent = Boottime::now();
     let until = record.enter().await.unwrap().until;
     assert!(
         until.since(sent) >= Duration::from_secs(30) && until <= Boottime::now() + Duration::from_secs(30)
     );
-    let unwell = async || ids(&*backend, Scope::Passing).await.is_empty().then_some(());
+    let unwell = async || server.ids(&*backend, Scope::Passing).await.is_empty().then_some(());
     eventually("it to be unwell", LIMIT, unwell).await;
     let error = eventually("the error", LIMIT * 3, async || record.renew().await.err()).await;
     assert!(Boottime::now() >= until);
     let said = matches!(&error, Error::NoHealthCheck { url, .. } if url.starts_with("http://127.0.0.2:") && url.ends_with("/health"));
     assert!(said, "{error}");
+    record.leave().await.unwrap();
 }

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::term;
 
-use super::{EVENT_TIMEOUT, LIMIT, client, dial, ids, named, ttl, web};
+use super::{EVENT_TIMEOUT, LIMIT, Shared, client, dial, ids, named, ttl, web};
 
 /// Competes until the candidate leads, and returns its token.
 async fn leads(candidate: &mut dyn Candidacy, within: Duration) -> u64 {
@@ -29,32 +29,38 @@ async fn leads(candidate: &mut dyn Candidacy, within: Duration) -> u64 {
 
 #[tokio::test]
 async fn a_leader_that_goes_is_followed_at_once_and_tokens_grow() {
-    let server = ConsulServer::start().await;
+    let server = Shared::new().await;
     let consul = ConsulOptions { lock_delay: Duration::from_secs(60), ..ConsulOptions::default() };
     let options = Options { consul, ..ttl(60) };
-    let backend = consul::dial(&format!("{}/team", server.url()), &options).unwrap();
-    let (mut a, mut b) = (backend.candidate(&web("a")), backend.candidate(&web("b")));
+    let backend = server.dial(&options);
+    let (mut a, mut b) = (backend.candidate(&server.web("a")), backend.candidate(&server.web("b")));
     let sent = Boottime::now();
     let until = a.enter().await.unwrap().until;
     assert!(until >= sent + Duration::from_secs(60) && until <= Boottime::now() + Duration::from_secs(60));
     b.enter().await.unwrap();
-    assert_eq!(backend.leader(&named("web")).await.unwrap(), None);
+    let sessions = async || {
+        let all = http::get(server.addr(), "/v1/session/list").await.json();
+        let names = all.as_array().unwrap().iter().map(|session| session["Name"].as_str().unwrap());
+        names.filter(|name| name.contains(server.name().as_str())).count()
+    };
+    assert_eq!(sessions().await, 2);
+    assert_eq!(backend.leader(&server.name()).await.unwrap(), None);
     let first = leads(&mut *a, EVENT_TIMEOUT).await;
     assert_eq!(a.standing().await.unwrap(), Standing::Leads(first));
     assert_eq!(b.standing().await.unwrap(), Standing::Waits);
     let kept = timeout(Duration::from_millis(300), a.alarm()).await;
     assert!(kept.is_err(), "nothing happened to the leader");
     assert!(matches!(a.renew().await.unwrap(), Renewal::Kept(_)));
-    let leader = backend.leader(&named("web")).await.unwrap().unwrap();
-    assert_eq!((leader.service, leader.token), (web("a"), first));
+    let leader = backend.leader(&server.name()).await.unwrap().unwrap();
+    assert_eq!((leader.service, leader.token), (server.web("a"), first));
     let entry =
-        client(&server).kv_get("team/service/web/leader", Query::consistent()).await.unwrap().value.unwrap();
+        client(server.addr()).kv_get(&server.leader_key(), Query::consistent()).await.unwrap().value.unwrap();
     assert_eq!(entry.modify_index, first);
     assert_eq!(
         String::from_utf8(entry.value).unwrap(),
-        r#"{"id":"a","address":"10.0.0.7","port":80,"attributes":{"k":"v"}}"#
+        format!(r#"{{"id":"{}","address":"10.0.0.7","port":80,"attributes":{{"k":"v"}}}}"#, server.id("a"))
     );
-    assert!(ids(&*backend, Scope::All).await.is_empty(), "a candidate is not an instance");
+    assert!(server.ids(&*backend, Scope::All).await.is_empty(), "a candidate is not an instance");
     a.leave().await.unwrap();
     // Much sooner than the lock delay, because the lock was released.
     let second = leads(&mut *b, EVENT_TIMEOUT).await;
@@ -66,27 +72,24 @@ async fn a_leader_that_goes_is_followed_at_once_and_tokens_grow() {
     assert_eq!(b.standing().await.unwrap(), Standing::Leads(second));
     b.leave().await.unwrap();
     b.leave().await.unwrap();
-    assert_eq!(backend.leader(&named("web")).await.unwrap(), None);
-    assert!(
-        http::get(server.addr(), "/v1/session/list").await.json().as_array().unwrap().is_empty(),
-        "no session is left"
-    );
+    assert_eq!(backend.leader(&server.name()).await.unwrap(), None);
+    assert_eq!(sessions().await, 0, "no session is left");
 }
 
 #[tokio::test]
 async fn a_session_that_ends_by_force_ends_the_term_and_the_next_waits_for_the_lock_delay() {
-    let server = ConsulServer::start().await;
+    let server = Shared::new().await;
     let delay = Duration::from_secs(3);
     let consul = ConsulOptions { lock_delay: delay, ..ConsulOptions::default() };
-    let backend = dial(&server, &Options { consul, ..ttl(60) });
-    let (mut a, mut b) = (backend.candidate(&web("a")), backend.candidate(&web("b")));
+    let backend = server.dial(&Options { consul, ..ttl(60) });
+    let (mut a, mut b) = (backend.candidate(&server.web("a")), backend.candidate(&server.web("b")));
     a.enter().await.unwrap();
     b.enter().await.unwrap();
     let first = leads(&mut *a, EVENT_TIMEOUT).await;
     assert_eq!(b.standing().await.unwrap(), Standing::Waits);
-    let agent = client(&server);
+    let agent = client(server.addr());
     let session = agent
-        .kv_get("service/web/leader", Query::consistent())
+        .kv_get(&server.leader_key(), Query::consistent())
         .await
         .unwrap()
         .value
@@ -103,7 +106,7 @@ async fn a_session_that_ends_by_force_ends_the_term_and_the_next_waits_for_the_l
     assert!(second > first);
     // Only the lock is released, as by an operator; the session still exists.
     let session = agent
-        .kv_get("service/web/leader", Query::consistent())
+        .kv_get(&server.leader_key(), Query::consistent())
         .await
         .unwrap()
         .value
@@ -111,7 +114,7 @@ async fn a_session_that_ends_by_force_ends_the_term_and_the_next_waits_for_the_l
         .session
         .unwrap();
     assert!(
-        agent.kv_put("service/web/leader", "{}", consul_client::kv::Put::Release(&session)).await.unwrap()
+        agent.kv_put(&server.leader_key(), "{}", consul_client::kv::Put::Release(&session)).await.unwrap()
     );
     timeout(EVENT_TIMEOUT, b.alarm()).await.expect("the loss of the lock is reported");
     assert!(matches!(b.renew().await.unwrap(), Renewal::Lost(why) if why.contains("taken away")));
@@ -121,9 +124,9 @@ async fn a_session_that_ends_by_force_ends_the_term_and_the_next_waits_for_the_l
 
 #[tokio::test]
 async fn a_leader_that_is_cut_off_has_ended_before_the_next_begins_and_comes_back_behind_it() {
-    let server = ConsulServer::start().await;
+    let server = Shared::new().await;
     // Twice the TTL, the lock delay, and time for a busy machine.
-    term::cut_off_and_healed(server.addr(), "consul", ttl(10), Duration::from_secs(60)).await;
+    term::cut_off_and_healed(&server.0, ttl(10), Duration::from_secs(60)).await;
 }
 
 #[tokio::test]

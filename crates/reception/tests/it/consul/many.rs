@@ -23,6 +23,7 @@ fn port(watcher: &Watcher<Snapshot>) -> Option<u16> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_lists_than_connections_are_watched_in_turn() {
+    // The subject is the server's limit of connections.
     let server = ConsulServer::start().await;
     let client: Client = reception::dial(&server.url(), Options::default()).unwrap();
     let watchers: Vec<_> = (0..LISTS).map(|list| client.watcher(&named(&format!("web-{list}")))).collect();

@@ -9,10 +9,11 @@ use serde_json::json;
 use testkit::{ConsulServer, FaultLink, NewerConsul, TempDir, eventually, http};
 use tokio::time::timeout;
 
-use super::{LIMIT, client, dial, ids, named, ttl, web};
+use super::{LIMIT, Shared, client, dial, ids, named, ttl, web};
 
 #[tokio::test]
 async fn records_have_the_legacy_format_and_those_of_other_tools_are_listed() {
+    // The names of the whole catalog are checked.
     let server = ConsulServer::start().await;
     let backend = dial(&server, &ttl(60));
     let mut record = backend.register(&web("b"));
@@ -45,7 +46,8 @@ async fn records_have_the_legacy_format_and_those_of_other_tools_are_listed() {
         assert_eq!(put.of(server.addr()).await.status, 200);
     }
     let list = eventually("the others to be listed", LIMIT, async || {
-        let all = client(&server).health_service("web", false, Query::consistent()).await.unwrap().value;
+        let all =
+            client(server.addr()).health_service("web", false, Query::consistent()).await.unwrap().value;
         if all.len() == 7 { backend.list(&named("web"), Scope::All).await.ok() } else { None }
     })
     .await;
@@ -53,7 +55,7 @@ async fn records_have_the_legacy_format_and_those_of_other_tools_are_listed() {
         let found = list.instances.iter().find(|instance| instance.service.id == id);
         found.map(|instance| serde_json::to_string(&instance.service.attributes).unwrap())
     };
-    let all = client(&server).health_service("web", false, Query::consistent()).await.unwrap().value;
+    let all = client(server.addr()).health_service("web", false, Query::consistent()).await.unwrap().value;
     let node = &all[0].node;
     assert_eq!(said("c"), Some(format!(r#"{{"node":"{node}","tags":"v1","version":"2"}}"#)));
     assert_eq!(said("d"), Some(format!(r#"{{"node":"{node}","version":"2"}}"#)));
@@ -68,7 +70,7 @@ async fn records_have_the_legacy_format_and_those_of_other_tools_are_listed() {
             .unwrap()
     );
     eventually("the foreign one to be listed", LIMIT, async || {
-        let all = client(&server).catalog_services(Query::consistent()).await.unwrap().value;
+        let all = client(server.addr()).catalog_services(Query::consistent()).await.unwrap().value;
         all.contains_key("foreign").then_some(())
     })
     .await;
@@ -102,14 +104,14 @@ async fn an_agent_that_restarts_with_its_memory_costs_no_record() {
 
 #[tokio::test]
 async fn a_dead_link_is_noticed_by_a_watch_within_the_ttl() {
-    let server = ConsulServer::start().await;
+    let server = Shared::new().await;
     let link = FaultLink::to(server.addr());
     let options = Options { timeout: Duration::from_secs(3), ..ttl(10) };
     let backend = consul::dial(&format!("consul://{}", link.addr()), &options).unwrap();
-    let mut watch = backend.watch(&named("web"));
+    let mut watch = backend.watch(&server.name());
     let mut names = backend.watch_names();
     watch.next().await.unwrap();
-    assert!(names.next().await.unwrap().names.is_empty());
+    assert!(!names.next().await.unwrap().names.contains(&server.name()));
     link.blackhole();
     let began = std::time::Instant::now();
     let error = timeout(LIMIT, async {
@@ -125,12 +127,13 @@ async fn a_dead_link_is_noticed_by_a_watch_within_the_ttl() {
     assert!(began.elapsed() < options.ttl * 2, "{:?}", began.elapsed());
     link.heal();
     eventually("it to read again", LIMIT, async || watch.next().await.ok()).await;
-    let mut record = dial(&server, &ttl(60)).register(&web("a"));
+    let mut record = server.dial(&ttl(60)).register(&server.web("a"));
     record.enter().await.unwrap();
     eventually("the name to be listed", LIMIT, async || {
-        names.next().await.ok().filter(|names| names.names == [named("web")])
+        names.next().await.ok().filter(|names| names.names.contains(&server.name()))
     })
     .await;
+    record.leave().await.unwrap();
 }
 
 #[test]
@@ -147,20 +150,20 @@ fn invalid_options_are_refused_at_once() {
 
 #[tokio::test]
 async fn of_two_with_one_id_the_first_is_lost_and_removes_nothing() {
-    let server = ConsulServer::start().await;
-    let mut first = dial(&server, &ttl(60)).register(&web("a"));
+    let server = Shared::new().await;
+    let mut first = server.dial(&ttl(60)).register(&server.web("a"));
     first.enter().await.unwrap();
     assert!(matches!(first.renew().await.unwrap(), Renewal::Kept(_)));
-    let backend = dial(&server, &ttl(60));
-    let mut second = backend.register(&web("a"));
+    let backend = server.dial(&ttl(60));
+    let mut second = backend.register(&server.web("a"));
     second.enter().await.unwrap();
     let lost = first.renew().await.unwrap();
     assert!(matches!(&lost, Renewal::Lost(why) if why.contains("another process")), "{lost:?}");
     first.leave().await.unwrap();
     assert!(matches!(second.renew().await.unwrap(), Renewal::Kept(_)));
-    assert_eq!(ids(&*backend, Scope::Passing).await, ["a"]);
+    assert_eq!(server.ids(&*backend, Scope::Passing).await, ["a"]);
     second.leave().await.unwrap();
-    assert!(ids(&*backend, Scope::All).await.is_empty());
+    assert!(server.ids(&*backend, Scope::All).await.is_empty());
 }
 
 #[tokio::test]
