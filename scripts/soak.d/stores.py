@@ -25,19 +25,19 @@ KINDS = {
         ["etcd", "--version"],
         {
             "leases": "package(gone) & kind(test) & test(/^locks::etcd$|^anchored::etcd::/)",
-            "services": "(package(reception) & kind(test) & test(/^conformance::etcd::|^etcd::/)) | package(etcd-gateway)",
+            "services": "(package(reception) & kind(test) & test(/^conformance::etcd::|^conformance::expiry::etcd$|^etcd::/)) | package(etcd-gateway)",
         },
     ),
     "consul": (
         ["consul", "version"],
         {
             "leases": "package(gone) & kind(test) & test(/^locks::consul$|^anchored::consul::|^anchored::a_consul/)",
-            "services": "(package(reception) & kind(test) & test(/^conformance::consul::|^consul::/)) | package(consul-client)",
+            "services": "(package(reception) & kind(test) & test(/^conformance::consul::|^conformance::expiry::consul$|^consul::/)) | package(consul-client)",
         },
     ),
     "zookeeper": (
         None,
-        {"services": "package(reception) & kind(test) & test(/^conformance::zookeeper::|^zookeeper::|^zookeeper_election::/)"},
+        {"services": "package(reception) & kind(test) & test(/^conformance::zookeeper::|^conformance::expiry::zookeeper$|^zookeeper::/)"},
     ),
 }
 USES = ["leases", "services", "log"]

@@ -117,12 +117,6 @@ async fn ended_lease_deletes_its_keys_and_the_watch_reports_it() {
     etcd.revoke(lease).await.unwrap();
     let error = etcd.commit(&leased).await.unwrap_err();
     assert!(matches!(error, EtcdError::Refused { code: 5, .. }), "{error:?}");
-    // A lease that is not renewed expires.
-    let (short, _) = etcd.grant(Duration::from_secs(5)).await.unwrap();
-    let leased = Txn { put: vec![Put { lease: Some(short), ..put(at("a/y"), b"2") }], ..Txn::default() };
-    assert!(etcd.commit(&leased).await.unwrap().succeeded);
-    assert_eq!(written(&next().await).unwrap().key, at("a/y"));
-    assert!(matches!(&next().await.changes[..], [Change::Deleted { key, .. }] if *key == at("a/y")));
     // Puts and deletes are reported in the order in which they happened.
     let all =
         [put(at("a/z"), b"1"), put(at("a/z"), b"2")].map(|put| Txn { put: vec![put], ..Txn::default() });

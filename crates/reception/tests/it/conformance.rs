@@ -5,6 +5,7 @@
 mod churn;
 mod drive;
 mod elections;
+mod expiry;
 mod file_lost;
 mod file_only;
 mod lists;
@@ -62,11 +63,6 @@ macro_rules! suite {
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn candidates_with_the_same_id_stay_distinct() {
                 elections::candidates_with_the_same_id_stay_distinct::<Store>().await;
-            }
-
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn dead_instances_are_removed_within_the_bounds() {
-                losses::dead_instances_are_removed_within_the_bounds::<Store>().await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

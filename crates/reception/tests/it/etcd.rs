@@ -12,8 +12,6 @@ use supervise::Boottime;
 use testkit::{EtcdServer, FaultLink, Store, eventually, http};
 use tokio::time::timeout;
 
-use crate::term;
-
 const LIMIT: Duration = Duration::from_secs(20);
 /// Longer than any reaction, but far shorter than a third of [`ttl`], so a result within it came from an
 /// event and not from a renewal.
@@ -285,14 +283,6 @@ async fn of_several_endpoints_a_dead_one_costs_no_record() {
     // Several renewals fall due; the record's own watch may or may not use the dead link.
     tokio::time::sleep(Duration::from_secs(9)).await;
     assert_eq!(created().await.unwrap(), before, "the same record still stands");
-}
-
-#[tokio::test]
-async fn a_leader_that_is_cut_off_has_ended_before_the_next_begins_and_comes_back_behind_it() {
-    let server = Store::Etcd.share().await;
-    // Both outlast a stall of 2 s.
-    let options = Options { timeout: Duration::from_secs(3), ..ttl(4) };
-    term::cut_off_and_healed(&server, options, LIMIT).await;
 }
 
 #[test]

@@ -6,9 +6,8 @@ use reception::backend::{Backend, Renewal};
 use reception::{Error, Scope};
 use testkit::{Exhibitor, FaultLink, Share, Store, eventually};
 
-use crate::zookeeper_harness::{
-    self, LIMIT, SHORT, dial, dial_for, enter, ids, list, name, raw, read_until, service,
-};
+use crate::zookeeper_expirer::Expirer;
+use crate::zookeeper_harness::{self, LIMIT, dial, enter, ids, list, name, raw, read_until, service};
 
 fn url(exhibitor: &Exhibitor, server: &Share) -> String {
     format!("{}?path=/{}", exhibitor.url(), server.prefix())
@@ -102,20 +101,21 @@ async fn when_a_server_is_unreachable_the_session_moves_to_one_that_is_named_now
 async fn last_known_servers_are_used_when_exhibitor_fails() {
     let server = Store::ZooKeeper.share().await;
     let link = FaultLink::to(server.addr());
-    let exhibitor = Exhibitor::start(&["127.0.0.1"], link.addr().port());
-    let backend = dial_for(&url(&exhibitor, &server), SHORT);
+    let expirer = Expirer::before(link.addr()).await;
+    let exhibitor = Exhibitor::start(&["127.0.0.1"], expirer.addr().port());
+    let backend = dial(&url(&exhibitor, &server));
     let mut presence = backend.register(&service("x"));
-    enter(&mut *presence).await;
+    let before = enter(&mut *presence).await;
     exhibitor.say(503, "");
+    // The session ends, and no new one is to be had.
     link.cut();
-    // The outage outlasts the session, so a new one is needed.
-    let theirs = dial(&server.url());
-    eventually("the session to expire", LIMIT, async || list(&theirs).await.is_empty().then_some(())).await;
     eventually("Exhibitor's error", LIMIT, async || {
         matches!(backend.list(&name(), Scope::Passing).await, Err(Error::BadResponse { .. })).then_some(())
     })
     .await;
     link.heal();
-    enter(&mut *presence).await;
-    assert_eq!(ids(&list(&theirs).await), ["x"]);
+    let after = enter(&mut *presence).await;
+    assert!(after.created > before.created, "a new session made the record anew");
+    let listed = list(&dial(&server.url())).await;
+    assert_eq!((ids(&listed), listed[0].created), (vec!["x"], after.created));
 }

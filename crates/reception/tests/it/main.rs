@@ -11,4 +11,5 @@ mod term;
 mod tls;
 mod zookeeper;
 mod zookeeper_election;
+mod zookeeper_expirer;
 mod zookeeper_harness;

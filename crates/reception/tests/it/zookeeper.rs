@@ -8,6 +8,7 @@ use supervise::Boottime;
 use testkit::{FaultLink, Store, ZooKeeperServer, eventually};
 use zookeeper_client::{Acl, Acls, CreateMode, Permission};
 
+use crate::zookeeper_expirer::Expirer;
 use crate::zookeeper_harness::{
     FAST, LIMIT, SHORT, dial, dial_for, enter, ids, list, name, options, put_raw, raw, read_until, service,
 };
@@ -284,17 +285,16 @@ async fn a_cut_longer_than_the_session_ends_the_record_and_it_is_made_anew() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instance_whose_session_was_given_up_is_never_missed() {
-    let mut server = ZooKeeperServer::with_tick(FAST).await;
-    let link = FaultLink::to(server.addr());
-    // After the restart, the old session has to last until the new record is stored.
-    let ttl = Duration::from_secs(20);
-    let backend = dial_for(&format!("zk://{}", link.addr()), ttl);
+    let server = Store::ZooKeeper.share().await;
+    let expirer = Expirer::before(server.addr()).await;
+    let link = FaultLink::to(expirer.addr());
+    // On the server, the old session has to last until the new record is stored.
+    let backend = dial_for(&server.url_at(link.addr()), Duration::from_secs(60));
     let mut presence = backend.register(&service("a"));
     let before = enter(&mut *presence).await;
-    // Long enough for the client to abandon the session. A restarted server resets the session's timeout.
-    server.process().kill9();
-    tokio::time::sleep(ttl * 3 / 2).await;
-    server.restart().await;
+    link.cut();
+    eventually("the cut to be noticed", LIMIT, async || presence.renew().await.err()).await;
+    link.heal();
     let theirs = dial(&server.url());
     let mut lists = theirs.watch(&name());
     let (ready, mut is_ready) = tokio::sync::watch::channel(false);

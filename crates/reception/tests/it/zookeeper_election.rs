@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use reception::{Elector, Options};
 use supervise::Boottime;
-use testkit::{FaultLink, Share, Store, eventually};
+use testkit::{FaultLink, Share, eventually};
 
 use crate::zookeeper_harness::{LIMIT, options, service};
 
@@ -35,13 +35,11 @@ fn leader(candidates: &[Candidate]) -> Option<(usize, u64)> {
     leading.first().map(|(number, token, _)| (*number, *token))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_cut_off_steps_down_before_the_next_one_leads() {
-    let server = Store::ZooKeeper.share().await;
+pub(crate) async fn a_leader_that_is_cut_off_steps_down_before_the_next_one_leads(server: &Share) {
     // A short session, because each round waits for it to expire. A candidate that loses it on a busy machine
     // rejoins the queue.
     let options = Options { ttl: Duration::from_millis(1500), timeout: Duration::from_secs(2), ..options() };
-    let candidates: Vec<_> = ["a", "b", "c"].iter().map(|id| stand(&server, id, &options)).collect();
+    let candidates: Vec<_> = ["a", "b", "c"].iter().map(|id| stand(server, id, &options)).collect();
     let (mut leads_now, mut token) = eventually("a first leader", LIMIT, async || leader(&candidates)).await;
     for round in 0..4 {
         if round % 2 == 0 {

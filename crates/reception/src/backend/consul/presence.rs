@@ -250,3 +250,49 @@ impl Listed for ConsulRecord {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicBool;
+
+    use consul_client::{ConsulUrl, Limits};
+    use tokio::sync::OnceCell;
+
+    use super::super::QueryLimits;
+    use super::*;
+    use crate::backend::connections::Connections;
+    use crate::backend::unreadable::UnreadableRecords;
+    use crate::options::{ConsulOptions, Options};
+
+    /// A store whose records use the health server. No request is sent to its agent.
+    fn store() -> Arc<Store> {
+        let check = ConsulCheck::Own { listen: ([127, 0, 0, 1], 0).into(), host: "h".to_owned() };
+        let consul =
+            ConsulOptions { check, check_interval: Duration::from_secs(1), ..ConsulOptions::default() };
+        let options = Options { consul, ..Options::default() };
+        let url = ConsulUrl::parse("consul://127.0.0.1:1", "").unwrap();
+        let client = Consul::new(url.config(options.timeout, Limits::default())).unwrap();
+        Arc::new(Store {
+            connections: Connections::new(client, 1, Box::new(|| None)),
+            url,
+            options,
+            health: OnceCell::new(),
+            query_limits: QueryLimits::new(),
+            unreadable: UnreadableRecords::default(),
+            blind: AtomicBool::new(false),
+        })
+    }
+
+    #[tokio::test]
+    async fn an_unqueried_health_server_is_an_error() {
+        let mut record = ConsulRecord::new(store(), &Service::new("web", "h", 1).unwrap());
+        let url = record.health().await.unwrap().unwrap().url().to_owned();
+        assert!(url.starts_with("http://h:") && url.ends_with("/health"), "{url}");
+        let now = Boottime::now();
+        record.entered = now;
+        assert_eq!(record.until(now), Ok(now + HEALTH_CHECK_TIMEOUT));
+        record.entered = now.earlier(HEALTH_CHECK_TIMEOUT);
+        let (backend, within) = (record.store.address(), HEALTH_CHECK_TIMEOUT);
+        assert_eq!(record.until(now), Err(Error::NoHealthCheck { backend, within, url }));
+    }
+}

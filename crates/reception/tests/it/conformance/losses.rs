@@ -10,8 +10,7 @@ use super::stores::{LIMIT, OwnStore, Store};
 /// Allowance on top of a bound, for a busy machine.
 pub(crate) const NOISE: Duration = Duration::from_secs(5);
 
-pub(crate) async fn dead_instances_are_removed_within_the_bounds<S: Store>() {
-    let store = S::start().await;
+pub(crate) async fn dead_instances_are_removed_within_the_bounds<S: Store>(store: &S) {
     let (own, doomed, other) = (store.dial_for(S::TTL), store.dial_for(S::TTL), store.dial());
     let web = name(&store.unique("web"));
     let both = ["lives", "dies"].map(|id| store.unique(id));

@@ -218,7 +218,7 @@ impl OwnStore for BehindExhibitor {
 }
 
 /// A part of the run's etcd.
-pub(crate) struct SharedEtcd(Share);
+pub(crate) struct SharedEtcd(pub(crate) Share);
 
 impl Store for SharedEtcd {
     const TTL: Duration = EtcdServer::TTL;
@@ -233,7 +233,7 @@ impl Store for SharedEtcd {
 }
 
 /// A part of the run's Consul. The prefix separates only elections: all tests have one catalog.
-pub(crate) struct SharedConsul(Share);
+pub(crate) struct SharedConsul(pub(crate) Share);
 
 impl Store for SharedConsul {
     const TTL: Duration = ConsulServer::TTL;
@@ -252,7 +252,7 @@ impl Store for SharedConsul {
 }
 
 /// A part of the run's ZooKeeper, which clients may discover through Exhibitor.
-pub(crate) struct SharedZooKeeper<const BEHIND_EXHIBITOR: bool>(Share, Option<Exhibitor>);
+pub(crate) struct SharedZooKeeper<const BEHIND_EXHIBITOR: bool>(pub(crate) Share, Option<Exhibitor>);
 
 impl<const BEHIND_EXHIBITOR: bool> Store for SharedZooKeeper<BEHIND_EXHIBITOR> {
     const TTL: Duration = ZooKeeperServer::TTL;

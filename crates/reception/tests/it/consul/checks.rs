@@ -112,7 +112,7 @@ async fn the_agent_asks_the_health_server_or_any_other_address() {
 }
 
 #[tokio::test]
-async fn an_unqueried_health_server_is_an_error() {
+async fn an_unqueried_health_server_does_not_prolong_the_record() {
     let server = Shared::new().await;
     // The agent checks an address on which the health server does not listen.
     let (listen, host) = (SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), "127.0.0.2".to_owned());
@@ -130,9 +130,7 @@ async fn an_unqueried_health_server_is_an_error() {
     );
     let unwell = async || server.ids(&*backend, Scope::Passing).await.is_empty().then_some(());
     eventually("it to be unwell", LIMIT, unwell).await;
-    let error = eventually("the error", LIMIT * 3, async || record.renew().await.err()).await;
-    assert!(Boottime::now() >= until);
-    let said = matches!(&error, Error::NoHealthCheck { url, .. } if url.starts_with("http://127.0.0.2:") && url.ends_with("/health"));
-    assert!(said, "{error}");
+    let renewed = record.renew().await.unwrap();
+    assert!(matches!(renewed, Renewal::Kept(same) if same == until), "{renewed:?}");
     record.leave().await.unwrap();
 }

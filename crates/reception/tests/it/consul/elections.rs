@@ -10,8 +10,6 @@ use supervise::Boottime;
 use testkit::{ConsulServer, TempDir, eventually, http};
 use tokio::time::timeout;
 
-use crate::term;
-
 use super::{EVENT_TIMEOUT, LIMIT, Shared, client, dial, ids, named, ttl, web};
 
 /// Competes until the candidate leads, and returns its token.
@@ -120,13 +118,6 @@ async fn a_session_that_ends_by_force_ends_the_term_and_the_next_waits_for_the_l
     assert!(matches!(b.renew().await.unwrap(), Renewal::Lost(why) if why.contains("taken away")));
     b.enter().await.unwrap();
     assert!(leads(&mut *b, LIMIT).await > second);
-}
-
-#[tokio::test]
-async fn a_leader_that_is_cut_off_has_ended_before_the_next_begins_and_comes_back_behind_it() {
-    let server = Shared::new().await;
-    // Twice the TTL, the lock delay, and time for a busy machine.
-    term::cut_off_and_healed(&server.0, ttl(10), Duration::from_secs(60)).await;
 }
 
 #[tokio::test]
