@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use etcd_gateway::{Etcd, EtcdUrl, LeaseId, Limits};
 use rustix::process::Signal;
 use testkit::beats::now;
-use testkit::{Beats, EtcdServer, Store, eventually};
+use testkit::http::{ask, get};
+use testkit::{Beats, EtcdServer, Share, Store, eventually};
 
 use crate::harness::{Folder, SOON, agent, beating, done, fails, is_gone, json, prints, signal};
 
@@ -14,29 +16,18 @@ fn assert_tokens_grow(beats: &Beats) {
     }
 }
 
-/// Runs the test on each store that accepts a short ttl.
-async fn each_store(test: impl AsyncFn(&str, &[&str]), flags: &[&str]) {
-    test(&Folder::new().url(), flags).await;
-    let etcd = Store::Etcd.share().await;
-    test(&etcd.url(), flags).await;
-    let zookeeper = Store::ZooKeeper.share().await;
-    test(&zookeeper.url(), flags).await;
-}
-
 /// A ttl short enough to wait for, but longer than a busy machine stalls.
 const FLAGS: &[&str] = &["--ttl", "6s", "--grace", "100ms"];
 /// Longer than any test waits.
 const LONG: &[&str] = &["--ttl", "40s", "--grace", "100ms"];
-/// Consul's minimum ttl.
-const CONSUL: &[&str] = &["--ttl", "10s", "--grace", "100ms"];
-/// More than twice that ttl plus the lock delay.
-const REPLACED: Duration = Duration::from_secs(60);
+/// Ample for a killed agent's command to end, but less than is left of a term with the ttl of [`LONG`].
+const KILLED: Duration = Duration::from_secs(10);
 
-async fn a_stop_hands_over(store: &str, flags: &[&str]) {
+async fn a_stop_hands_over(store: &str) {
     let beats = Beats::new();
-    let mut first = beating(store, "a", flags, &beats).start();
+    let mut first = beating(store, "a", LONG, &beats).start();
     let led = beats.after(0, SOON).await;
-    let mut second = beating(store, "b", flags, &beats).start();
+    let mut second = beating(store, "b", LONG, &beats).start();
     let leader = json(store, &["leader", "job", "--json"]).await;
     assert_eq!(
         (&leader["leader"]["id"], leader["token"].as_u64()),
@@ -62,41 +53,76 @@ async fn a_stop_hands_over(store: &str, flags: &[&str]) {
     assert_tokens_grow(&beats);
 }
 
-async fn the_killed_are_replaced(store: &str, flags: &[&str]) {
+async fn the_killed_are_replaced(store: &str, expire: impl AsyncFnOnce()) {
     let beats = Beats::new();
-    let mut first = beating(store, "a", flags, &beats).start();
+    let mut first = beating(store, "a", LONG, &beats).start();
     let led = beats.after(0, SOON).await;
-    let mut second = beating(store, "b", flags, &beats).start();
+    let mut second = beating(store, "b", LONG, &beats).start();
     // Join the queue before the fault, so that the test does not have to wait for that as well.
     second.logs("in the candidate queue").await;
     first.kill9();
-    eventually("the command to be gone", SOON, async || is_gone(led.pid).then_some(())).await;
-    beats.after(now(), REPLACED).await;
+    eventually("the command to be gone", KILLED, async || is_gone(led.pid).then_some(())).await;
+    expire().await;
+    beats.after(now(), SOON).await;
     assert!(second.stop().await.success());
     assert_eq!(beats.assert_one_at_a_time(), 2, "{store}");
     assert_tokens_grow(&beats);
 }
 
+/// Does to the leader of `job` what the store would do after its ttl.
+async fn expire_leader(share: &Share) {
+    let prefix = share.prefix();
+    match share.store() {
+        Store::Etcd => {
+            let url = EtcdUrl::parse(&share.url(), "").unwrap();
+            let etcd = Etcd::new(url.config(SOON, Limits::default())).unwrap();
+            let queue = etcd.range(format!("/{prefix}/job/").as_bytes()).await.unwrap().entries;
+            let leader = queue.iter().min_by_key(|entry| entry.create_revision).unwrap();
+            etcd.revoke(LeaseId(leader.lease)).await.unwrap();
+        }
+        Store::ZooKeeper => {
+            let client = zookeeper_client::Client::connect(&share.addr().to_string()).await.unwrap();
+            let queue = client.list_children(&format!("/{prefix}/job")).await.unwrap();
+            let leader = queue.iter().min_by_key(|node| node.rsplit('-').next()).unwrap();
+            client.delete(&format!("/{prefix}/job/{leader}"), None).await.unwrap();
+        }
+        Store::Consul => {
+            let lock = get(share.addr(), &format!("/v1/kv/{prefix}/service/job/leader")).await.json();
+            let destroy = format!("/v1/session/destroy/{}", lock[0]["Session"].as_str().unwrap());
+            assert_eq!(ask("PUT", &destroy).of(share.addr()).await.status, 200);
+        }
+        Store::Redis => unreachable!("Redis holds no elections"),
+    }
+}
+
 #[tokio::test]
 async fn one_of_two_leads_and_a_stop_hands_over() {
-    each_store(a_stop_hands_over, LONG).await;
+    a_stop_hands_over(&Folder::new().url()).await;
+    for store in [Store::Etcd, Store::ZooKeeper] {
+        a_stop_hands_over(&store.share().await.url()).await;
+    }
 }
 
 #[tokio::test]
 async fn a_killed_leaders_command_is_dead_before_the_next_starts() {
-    each_store(the_killed_are_replaced, FLAGS).await;
+    // A file's lock ends with its holder.
+    the_killed_are_replaced(&Folder::new().url(), async || {}).await;
+    for store in [Store::Etcd, Store::ZooKeeper] {
+        let share = store.share().await;
+        the_killed_are_replaced(&share.url(), async || expire_leader(&share).await).await;
+    }
 }
 
 #[tokio::test]
 async fn one_of_two_leads_and_a_stop_hands_over_in_consul() {
     let consul = Store::Consul.share().await;
-    a_stop_hands_over(&consul.url(), LONG).await;
+    a_stop_hands_over(&consul.url()).await;
 }
 
 #[tokio::test]
 async fn a_killed_leader_is_replaced_in_consul() {
     let consul = Store::Consul.share().await;
-    the_killed_are_replaced(&consul.url(), CONSUL).await;
+    the_killed_are_replaced(&consul.url(), async || expire_leader(&consul).await).await;
 }
 
 #[tokio::test]

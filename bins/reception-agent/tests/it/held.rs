@@ -1,5 +1,6 @@
 //! Instances and candidates that `serve` holds for callers.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -95,26 +96,30 @@ async fn registrations_beyond_the_limit_are_refused() {
     assert_eq!(send(api, "PUT", "/v1/services/web/b", &instance(1, "60s")).await.status, 200);
 }
 
+/// Stands for `job` with a ttl of `secs`, and returns the candidate's state.
+async fn stand(api: SocketAddr, id: &str, secs: u64) -> Value {
+    let body = json!({"id": id, "ttl": format!("{secs}s")}).to_string();
+    let answer = send(api, "POST", "/v1/leader/job", &body).await;
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    let promised = answer.header("leader-for-ms").map(|text| text.parse::<u64>().unwrap());
+    let state = answer.json();
+    assert_eq!(state["leader"] == true, promised.is_some_and(|time| time <= secs * 1000), "{state}");
+    assert_eq!(state["leader"] == true, state["token"] != 0, "{state}");
+    state
+}
+
+/// Stands until the candidate leads, and returns its token.
+async fn leads(api: SocketAddr, id: &str, secs: u64) -> u64 {
+    eventually(format!("{id} to lead"), SOON, async || {
+        let state = stand(api, id, secs).await;
+        state["token"].as_u64().filter(|_| state["leader"] == true)
+    })
+    .await
+}
+
 async fn leadership_goes_from_one_to_the_other(store: &str) {
-    let (mut first_agent, first) = serve(store, &[]).await;
+    let (_first_agent, first) = serve(store, &[]).await;
     let (_second_agent, second) = serve(store, &[]).await;
-    let stand = async |api, id: &str, secs: u64| {
-        let body = json!({"id": id, "ttl": format!("{secs}s")}).to_string();
-        let answer = send(api, "POST", "/v1/leader/job", &body).await;
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        let promised = answer.header("leader-for-ms").map(|text| text.parse::<u64>().unwrap());
-        let state = answer.json();
-        assert_eq!(state["leader"] == true, promised.is_some_and(|time| time <= secs * 1000), "{state}");
-        assert_eq!(state["leader"] == true, state["token"] != 0, "{state}");
-        state
-    };
-    let leads = async |api, id: &'static str, secs| -> u64 {
-        eventually(format!("{id} to lead"), SOON, async || {
-            let state: Value = stand(api, id, secs).await;
-            state["token"].as_u64().filter(|_| state["leader"] == true)
-        })
-        .await
-    };
     let token = leads(first, "a", 60).await;
     assert_eq!(stand(second, "b", 60).await["leader"], false);
     let leader = get(second, "/v1/leader/job").await.json();
@@ -123,8 +128,19 @@ async fn leadership_goes_from_one_to_the_other(store: &str) {
     let other = send(first, "POST", "/v1/leader/job", r#"{"id":"a","port":5}"#).await;
     assert_eq!(other.status, 409, "{}", other.text());
     assert_eq!(send(first, "DELETE", "/v1/leader/job/a", "").await.status, 204);
-    let next = leads(second, "b", 2).await;
+    let next = leads(second, "b", 60).await;
     assert!(next > token);
+    assert_eq!(send(second, "DELETE", "/v1/leader/job/b", "").await.status, 204);
+    assert!(leads(first, "a", 60).await > next);
+}
+
+/// The agent keeps these times itself, whatever the store.
+#[tokio::test]
+async fn a_caller_leads_for_its_ttl_and_no_longer() {
+    let store = Folder::new();
+    let (mut first_agent, first) = serve(&store.url(), &[]).await;
+    let (_second_agent, second) = serve(&store.url(), &[]).await;
+    let next = leads(second, "b", 2).await;
     // A candidate that is not renewed is removed from the queue.
     let last = leads(first, "a", 3).await;
     assert!(last > next);
