@@ -6,7 +6,7 @@ use serde_json::json;
 use testkit::http::{ask, get};
 use testkit::{Pki, Raw, eventually};
 
-use crate::harness::{Folder, SOON, agent, ids, json as cli, send, serve};
+use crate::harness::{Folder, SOON, agent, ids, json as cli, send, serve, spawn_serve};
 
 const A: &str = r#"{"address":"10.0.0.7","port":80,"attributes":{"k":"v"},"ttl":"60s"}"#;
 
@@ -65,7 +65,7 @@ async fn a_long_poll_answers_when_the_list_changes_or_after_its_wait() {
 #[tokio::test]
 async fn event_stream_sends_the_list_changes_and_heartbeats() {
     let store = Folder::new();
-    let (mut agent, api) = serve(&store.url(), &["--heartbeat", "50ms", "--max-streams", "1"]).await;
+    let (mut agent, api) = spawn_serve(&store.url(), &["--heartbeat", "50ms", "--max-streams", "1"]).await;
     let mut raw = Raw::connect(api).await;
     let request =
         format!("GET /v1/services/web HTTP/1.1\r\nhost: {api}\r\naccept: text/event-stream\r\n\r\n");

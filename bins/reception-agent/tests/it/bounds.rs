@@ -6,7 +6,7 @@ use serde_json::json;
 use testkit::http::{Response, ask, get};
 use testkit::{EtcdServer, Program, Raw, Store, eventually};
 
-use crate::harness::{EXE, Folder, SOON, fails, ids, send, serve};
+use crate::harness::{EXE, Folder, SOON, fails, ids, send, serve, spawn_serve};
 
 const A: &str = r#"{"address":"10.0.0.7","port":80,"attributes":{"k":"v"},"ttl":"60s"}"#;
 
@@ -99,7 +99,7 @@ async fn a_reader_that_takes_nothing_is_cut_off() {
 async fn an_outage_is_reported_without_requests() {
     let mut etcd = EtcdServer::start().await;
     etcd.process().kill9();
-    let (mut agent, api) = serve(&etcd.url(), &[]).await;
+    let (mut agent, api) = spawn_serve(&etcd.url(), &[]).await;
     agent.logs("reading lists failed, retrying").await;
     let backend = async || {
         let ready = get(api, "/readyz").await;

@@ -5,6 +5,9 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use daemon::cli::Embedded;
+use reception_agent::app;
+use reception_agent::settings::PROGRAM;
 use serde_json::Value;
 use testkit::http::{Response, ask};
 use testkit::{Beats, Process, Program, TempDir, eventually};
@@ -83,9 +86,22 @@ pub(crate) async fn prints<T>(process: &Process, what: &str, find: impl Fn(&[Str
     eventually(format!("{what} on stdout"), SOON, async || find(&process.stdout())).await
 }
 
-/// Starts `serve`, and returns it with its API address.
+/// Starts `serve` inside the test's process, and returns it with its API address.
 pub(crate) async fn serve(store: &str, flags: &[&str]) -> (Process, SocketAddr) {
-    let mut agent = agent(store, &["serve", "--api", "127.0.0.1:0"]).args(flags).name("serve").start();
+    let program = serving(store, flags).args(["--drain-timeout", "1s"]);
+    with_api(program.embed(|flags, log| Embedded::start(&PROGRAM, app::run, flags, log)).await).await
+}
+
+/// Like [`serve`], as a process: for tests of signals, exit codes, memory, children and stderr.
+pub(crate) async fn spawn_serve(store: &str, flags: &[&str]) -> (Process, SocketAddr) {
+    with_api(serving(store, flags).start()).await
+}
+
+fn serving(store: &str, flags: &[&str]) -> Program {
+    agent(store, &["serve", "--api", "127.0.0.1:0"]).args(flags).name("serve")
+}
+
+async fn with_api(mut agent: Process) -> (Process, SocketAddr) {
     let api = agent.listening("api").await;
     (agent, api)
 }

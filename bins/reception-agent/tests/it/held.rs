@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use testkit::http::get;
 use testkit::{Store, eventually};
 
-use crate::harness::{Folder, SOON, agent, done, ids, json as cli, prints, send, serve};
+use crate::harness::{Folder, SOON, agent, done, ids, json as cli, prints, send, serve, spawn_serve};
 
 fn instance(port: u16, ttl: &str) -> String {
     json!({"address": "10.0.0.7", "port": port, "ttl": ttl}).to_string()
@@ -16,7 +16,7 @@ fn instance(port: u16, ttl: &str) -> String {
 #[tokio::test]
 async fn an_instance_lasts_as_long_as_it_is_kept_alive() {
     let store = Folder::new();
-    let (mut agent, api) = serve(&store.url(), &[]).await;
+    let (mut agent, api) = spawn_serve(&store.url(), &[]).await;
     send(api, "PUT", "/v1/services/web/kept", &instance(1, "6s")).await;
     send(api, "PUT", "/v1/services/web/beating", &instance(2, "6s")).await;
     send(api, "PUT", "/v1/services/web/left", &instance(3, "1s")).await;
@@ -138,7 +138,7 @@ async fn leadership_goes_from_one_to_the_other(store: &str) {
 #[tokio::test]
 async fn a_caller_leads_for_its_ttl_and_no_longer() {
     let store = Folder::new();
-    let (mut first_agent, first) = serve(&store.url(), &[]).await;
+    let (mut first_agent, first) = spawn_serve(&store.url(), &[]).await;
     let (_second_agent, second) = serve(&store.url(), &[]).await;
     let next = leads(second, "b", 2).await;
     // A candidate that is not renewed is removed from the queue.

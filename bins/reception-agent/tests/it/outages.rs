@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use testkit::http::get;
 use testkit::{ConsulServer, EtcdServer, FaultLink, Process, Store, TempDir, ZooKeeperServer, eventually};
 
-use crate::harness::{SOON, TICK, agent, done, ids, is_gone, prints, send, serve};
+use crate::harness::{SOON, TICK, agent, done, ids, is_gone, prints, send, serve, spawn_serve};
 
 const FLAGS: &[&str] = &["--ttl", "2s", "--timeout", "500ms"];
 
@@ -32,7 +32,7 @@ async fn is_ready_with_stale_lists(api: SocketAddr) {
 async fn the_last_list_stays_during_an_outage() {
     let etcd = Store::Etcd.share().await;
     let link = FaultLink::to(etcd.addr());
-    let (mut serving, api) = serve(&etcd.url_at(link.addr()), FLAGS).await;
+    let (mut serving, api) = spawn_serve(&etcd.url_at(link.addr()), FLAGS).await;
     let watch = agent(&etcd.url_at(link.addr()), &["watch", "web"]).args(FLAGS).name("watch").start();
     // The long ttl keeps both instances in their order in the list.
     let first = register(&etcd.url(), &["--ttl", "60s"]).start();

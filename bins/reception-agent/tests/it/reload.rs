@@ -5,7 +5,7 @@ use std::time::Duration;
 use testkit::http::get;
 use testkit::{Store, TempDir, eventually};
 
-use crate::harness::{Folder, SOON, agent, send, serve};
+use crate::harness::{Folder, SOON, agent, send, serve, spawn_serve};
 
 #[tokio::test]
 async fn files_follow_services_and_the_configuration() {
@@ -116,7 +116,7 @@ async fn the_shutdown_waits_for_what_was_under_way_for_a_file() {
         file.display()
     );
     let config = dir.write("agent.toml", config);
-    let (mut serving, api) = serve(&store.url(), &["--config", config.to_str().unwrap()]).await;
+    let (mut serving, api) = spawn_serve(&store.url(), &["--config", config.to_str().unwrap()]).await;
     let put = send(api, "PUT", "/v1/services/web/a", r#"{"address":"10.0.0.7","port":8080,"ttl":"60s"}"#);
     assert_eq!(put.await.status, 200);
     eventually("the command to run", SOON, async || begun.exists().then_some(())).await;

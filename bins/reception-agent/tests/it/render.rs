@@ -3,7 +3,7 @@
 use testkit::eventually;
 use testkit::http::get;
 
-use crate::harness::{Folder, SOON, agent, call, done, fails, send, serve};
+use crate::harness::{Folder, SOON, agent, call, done, fails, send, serve, spawn_serve};
 
 /// Writes a configuration file, replacing `HERE` with the test's directory.
 fn config(store: &Folder, text: &str) -> String {
@@ -110,7 +110,7 @@ async fn a_file_that_fails_its_check_stays_and_readyz_says_why() {
     let text = "[[render]]\npath = 'HERE/web'\nservices = ['web']\ntemplate = 'HERE/t.j2'\n\
                 check = 'grep -q 1 %s || { echo only one will do; false; }'\n";
     let file = config(&store, text);
-    let (_agent, api) = serve(&store.url(), &["--config", &file]).await;
+    let (_agent, api) = spawn_serve(&store.url(), &["--config", &file]).await;
     let path = store.dir().join("web");
     let holds = async || (std::fs::read_to_string(&path).ok()? == "1\n").then_some(());
     let put = async |id: &str| {
