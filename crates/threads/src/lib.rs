@@ -6,7 +6,8 @@
 use std::io;
 use std::thread::JoinHandle;
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::task::JoinError;
 use tracing::dispatcher::{self, Dispatch};
 use tracing::subscriber::NoSubscriber;
 
@@ -45,6 +46,17 @@ pub fn local_runtime() -> io::Result<Runtime> {
     Builder::new_current_thread().on_thread_start(log_of_this_thread()).enable_all().build()
 }
 
+/// Runs blocking work on the runtime's blocking pool, or inline if there is no runtime. Never resolves if the
+/// runtime shuts down first: the result is no longer needed.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let Ok(runtime) = Handle::try_current() else { return work() };
+    match runtime.spawn_blocking(work).await.map_err(JoinError::try_into_panic) {
+        Ok(done) => done,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        Err(Err(_cancelled)) => std::future::pending().await,
+    }
+}
+
 /// Makes `log` the log of this thread for the rest of its life, and of the threads that it starts.
 pub fn set_log(log: &Dispatch) {
     std::mem::forget(dispatcher::set_default(log));
@@ -63,7 +75,9 @@ fn log_of_this_thread() -> impl Fn() + Send + Sync + 'static {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
     use std::sync::mpsc;
+    use std::task::{Context, Waker};
 
     use tracing_subscriber::Registry;
 
@@ -71,6 +85,16 @@ mod tests {
 
     fn has_log() -> bool {
         dispatcher::get_default(Dispatch::is::<Registry>)
+    }
+
+    #[test]
+    fn blocking_work_that_a_shutdown_cancels_is_no_panic() {
+        let runtime = runtime(1).unwrap();
+        assert_eq!(runtime.block_on(blocking(|| 1)), 1);
+        let handle = runtime.handle().clone();
+        runtime.shutdown_background();
+        let _inside = handle.enter();
+        assert!(pin!(blocking(|| 1)).poll(&mut Context::from_waker(Waker::noop())).is_pending());
     }
 
     #[test]

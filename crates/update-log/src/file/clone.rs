@@ -10,7 +10,7 @@ use super::core::Core;
 use super::dead_letters;
 use super::record::{Record, Slot};
 use super::redelivery;
-use super::shared::{Shared, blocking, disk_error};
+use super::shared::{Shared, disk_error};
 use super::state::State;
 use super::writer::Writer;
 use crate::body_file::BodyFileGuard;
@@ -74,7 +74,7 @@ impl Core {
 
 /// Copies the source's dead letters to the target. Recovery removes the copies of an unfinished clone.
 pub(crate) async fn copy_dead_letters(shared: Arc<Shared>, to: NodeId) -> Result<Vec<DeadLetter>, LogError> {
-    blocking(move || {
+    threads::blocking(move || {
         let (slot, found) = {
             let core = shared.core();
             let (slot, from) = core.cloned(&to)?;

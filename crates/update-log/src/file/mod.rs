@@ -45,7 +45,7 @@ pub use open::{FileLogOptions, OpenError};
 
 use self::encode::Parts;
 use self::inbox::{AppendOutcome, Command, Reply, StoredAnswer};
-use self::shared::{Shared, blocking, disk_error};
+use self::shared::{Shared, disk_error};
 use self::writer::LogClock;
 use crate::{
     AppendError, Appended, DeadLetter, DeliveryOutcome, Divergence, FailedAttempt, LogError, LogFuture,
@@ -112,7 +112,7 @@ impl FileLog {
             StoredAnswer::Here(answer) => Some(answer),
             StoredAnswer::At(place) => {
                 let shared = self.shared.clone();
-                let entry = blocking(move || maintenance::read_answer(&shared, place)).await?;
+                let entry = threads::blocking(move || maintenance::read_answer(&shared, place)).await?;
                 entry.answer.filter(|_| entry.sequence == sequence.0)
             }
         }
@@ -304,7 +304,7 @@ impl UpdateLog for FileLog {
         Box::pin(async move {
             let Some(slot) = slot else { return Ok(None) };
             let disk = self.shared.disk.clone();
-            let read = blocking(move || dead_letters::read(&*disk, slot, sequence.0)).await;
+            let read = threads::blocking(move || dead_letters::read(&*disk, slot, sequence.0)).await;
             read.map(|stored| Some(stored.update)).map_err(dead_letters::log_error)
         })
     }
@@ -333,7 +333,7 @@ impl UpdateLog for FileLog {
         Box::pin(async move {
             let Some(slot) = slot else { return Ok(false) };
             let shared = self.shared.clone();
-            blocking(move || redelivery::drop_dead_letters(&shared, &[(slot, sequence.0)])).await
+            threads::blocking(move || redelivery::drop_dead_letters(&shared, &[(slot, sequence.0)])).await
         })
     }
 

@@ -10,7 +10,7 @@ use super::core::Core;
 use super::dead_letters;
 use super::files::LOG;
 use super::record::{self, Slot};
-use super::shared::{Shared, blocking, disk_error};
+use super::shared::{Shared, disk_error};
 use crate::disk::{self, DiskFile};
 use crate::{
     DeliveryState, LogError, PendingUpdate, Progress, SpooledBody, Tracker, Update, UpdateBody, UpdateFilter,
@@ -124,7 +124,7 @@ async fn fetch(shared: Arc<Shared>, items: Vec<Item>) -> Result<Vec<Arc<Update>>
         }));
         return Ok(updates);
     }
-    blocking(move || {
+    threads::blocking(move || {
         let mut items = items.into_iter().peekable();
         while let Some(item) = items.next() {
             let first = match item {

@@ -10,7 +10,7 @@ use common::queue::Sequence;
 use super::core::Core;
 use super::dead_letters::{self, RetriedDeadLetter, StoredDeadLetter};
 use super::record::Slot;
-use super::shared::{Shared, blocking, disk_error};
+use super::shared::{Shared, disk_error};
 use crate::{DeadLetter, DeliveryState, FailedAttempt, LogError, NodeQueue, Progress, RetryResult};
 
 /// Interval for checking whether a dead letter is written.
@@ -139,7 +139,7 @@ pub(crate) async fn retry(
         }
         slot
     };
-    blocking(move || {
+    threads::blocking(move || {
         let back = rewrite(
             &shared,
             (slot, sequence),
@@ -169,7 +169,7 @@ pub(crate) async fn overtake(
     by: Sequence,
 ) -> Result<(), LogError> {
     wait_for_dead_letters(&shared, &node).await;
-    blocking(move || {
+    threads::blocking(move || {
         for sequence in letters {
             let slot = {
                 let core = shared.core();
@@ -222,7 +222,7 @@ pub(crate) async fn failed(
 ) -> Result<(), LogError> {
     let FailedAttempt { attempt, failures, status, error, .. } = failure;
     let error = super::core::clip(error);
-    blocking(move || {
+    threads::blocking(move || {
         let done = rewrite(
             &shared,
             (slot, sequence),

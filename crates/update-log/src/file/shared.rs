@@ -65,21 +65,6 @@ impl Shared {
     }
 }
 
-/// Runs blocking work on the runtime's blocking pool, or inline if there is no runtime.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::runtime::Handle::try_current() {
-        Err(_) => work(),
-        Ok(runtime) => match runtime.spawn_blocking(work).await {
-            Ok(done) => done,
-            Err(error) => match error.try_into_panic() {
-                Ok(panic) => std::panic::resume_unwind(panic),
-                // The runtime is shutting down: the result is no longer needed.
-                Err(_) => std::future::pending().await,
-            },
-        },
-    }
-}
-
 /// An I/O error on a file.
 pub(crate) fn disk_error(disk: &dyn Disk, doing: &'static str, name: &str, error: io::Error) -> LogError {
     LogError::Disk { doing, path: disk.path(name).display().to_string(), source: Arc::new(error) }

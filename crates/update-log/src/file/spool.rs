@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::journal::random;
-use super::shared::{Shared, blocking, disk_error};
+use super::shared::{Shared, disk_error};
 use crate::body_file::BodyFileGuard;
 use crate::disk::{Disk, DiskFile, write_all};
 use crate::{AppendError, LogError, LogFuture, Spool, SpooledBody};
@@ -37,7 +37,7 @@ impl SpoolFile {
         shared.check_capacity(0)?;
         let name = format!("{FOLDER}/{:016x}.body", random());
         let (disk, file_name) = (shared.disk.clone(), name.clone());
-        let file = blocking(move || disk.create(&file_name)).await;
+        let file = threads::blocking(move || disk.create(&file_name)).await;
         let file = file.map_err(|error| disk_error(&*shared.disk, "create", &name, error))?;
         let guard = BodyFileGuard::temporary(shared.disk.clone(), name, None);
         Ok(Box::new(Self { shared, file, guard, buffer: BytesMut::new(), len: 0, crc: 0 }))
@@ -52,7 +52,7 @@ impl SpoolFile {
         let (file, at) = (self.file.clone(), self.len);
         self.crc = crc32c::crc32c_append(self.crc, &bytes);
         self.len += bytes.len() as u64;
-        let written = blocking(move || write_all(&*file, &bytes, at)).await;
+        let written = threads::blocking(move || write_all(&*file, &bytes, at)).await;
         written.map_err(|error| disk_error(&*self.shared.disk, "write", self.guard.name(), error))
     }
 }
@@ -80,7 +80,7 @@ impl Spool for SpoolFile {
             self.flush().await?;
             let Self { shared, file, guard, len, crc, .. } = *self;
             let disk = shared.disk.clone();
-            let synced = blocking(move || file.sync().and_then(|()| disk.sync_folder(FOLDER))).await;
+            let synced = threads::blocking(move || file.sync().and_then(|()| disk.sync_folder(FOLDER))).await;
             synced.map_err(|error| disk_error(&*shared.disk, "sync", guard.name(), error))?;
             let path = shared.disk.path(guard.name());
             Ok(SpooledBody { path, len, crc, guard: Some(guard) })

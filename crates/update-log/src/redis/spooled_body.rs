@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use super::shared::Inner;
 use crate::body_file::BodyFileGuard;
 use crate::disk::{DiskFile, write_all};
-use crate::file::shared::{blocking, disk_error};
+use crate::file::shared::disk_error;
 use crate::{AppendError, LogError, LogFuture, Spool, SpooledBody};
 
 /// The folder of the bodies.
@@ -121,7 +121,7 @@ async fn create(
 ) -> Result<(Arc<dyn DiskFile>, Arc<BodyFileGuard>), LogError> {
     let file_name = format!("{FOLDER}/{name}");
     let (disk, to_create) = (inner.disk.clone(), file_name.clone());
-    let file = blocking(move || disk.create(&to_create)).await;
+    let file = threads::blocking(move || disk.create(&to_create)).await;
     let file = file.map_err(|error| disk_error(&*inner.disk, "create", &file_name, error))?;
     Ok((file, BodyFileGuard::temporary(inner.disk.clone(), file_name, then)))
 }
@@ -134,7 +134,7 @@ async fn write(
     at: u64,
 ) -> Result<(), LogError> {
     let file = file.clone();
-    let written = blocking(move || write_all(&*file, &bytes, at)).await;
+    let written = threads::blocking(move || write_all(&*file, &bytes, at)).await;
     written.map_err(|error| disk_error(&*inner.disk, "write", &format!("{FOLDER}/{name}"), error))
 }
 

@@ -131,11 +131,8 @@ struct FileSession {
 impl Session for FileSession {
     fn ask<'a>(&'a mut self, request: &'a Request) -> LockFuture<'a, Reply> {
         let (files, from, request) = (self.files.clone(), self.from.clone(), request.clone());
-        Box::pin(async move {
-            // A disk can be slow, and must not block the task that watches the deadline.
-            let result = tokio::task::spawn_blocking(move || files.ask(&from, &request)).await;
-            result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
-        })
+        // A disk can be slow, and must not block the task that watches the deadline.
+        Box::pin(threads::blocking(move || files.ask(&from, &request)))
     }
 }
 

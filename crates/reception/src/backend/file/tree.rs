@@ -61,9 +61,9 @@ impl Tree {
         work: impl FnOnce(&Self) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let tree = self.clone();
-        let running = tokio::task::spawn_blocking(move || work(&tree));
+        let running = threads::blocking(move || work(&tree));
         match tokio::time::timeout(self.timeout, running).await {
-            Ok(done) => done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())),
+            Ok(done) => done,
             Err(_) => Err(Error::Silent { backend: self.address(), within: self.timeout }),
         }
     }
