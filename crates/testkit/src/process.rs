@@ -20,6 +20,8 @@ use crate::wait::eventually;
 const LIMIT: Duration = Duration::from_secs(60);
 /// How long to wait for an exited process's last output: its children may hold the pipe open.
 const LAST_LINES: Duration = Duration::from_secs(2);
+/// How long to wait for the other threads of an embedded program that has ended: it may leave some behind.
+const LAST_THREADS: Duration = Duration::from_millis(200);
 /// Maximum number of lines stored per stream. Beyond it, lines are dropped from the middle.
 const MAX_LINES: usize = 20_000;
 const EMBEDDED: &str = "the program runs inside the test: start it as a process for this";
@@ -277,8 +279,13 @@ impl Drop for Process {
         match self.running.take() {
             Some(Running::Child(mut child)) => drop((child.kill(), child.wait())),
             Some(Running::Embedded(program)) => {
-                failed = std::panic::catch_unwind(AssertUnwindSafe(|| drop(program))).is_err()
-                    || self.logged.lock().iter().any(|line| line.contains("panicked at"));
+                failed = std::panic::catch_unwind(AssertUnwindSafe(|| drop(program))).is_err();
+                // The log ends with the program's last thread, which may panic after the main one has ended.
+                let begin = Instant::now();
+                while !self.readers.iter().all(JoinHandle::is_finished) && begin.elapsed() < LAST_THREADS {
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+                failed |= self.logged.lock().iter().any(|line| line.contains("panicked at"));
             }
             None => {}
         }

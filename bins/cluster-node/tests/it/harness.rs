@@ -124,7 +124,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts the node inside the test's process.
+    /// Starts the node inside the test's process. It ends without a drain, whatever its flags say.
     pub(crate) async fn start(program: &Program, at: usize) -> Self {
         let program = program.clone().args(["--drain-timeout", "0s"]);
         Self::of(program.embed(|flags, log| Embedded::start(&PROGRAM, app::run, flags, log)).await, at).await

@@ -52,7 +52,7 @@ impl Router {
 
     /// Starts with whatever is at `file`.
     pub(crate) async fn start_in(dir: TempDir, file: PathBuf, flags: &[&str]) -> Self {
-        let program = program(&file, flags).args(["--drain-timeout", "0s"]);
+        let program = program(&file, &[&["--drain-timeout", "0s"], flags].concat());
         let process = program.embed(|flags, log| Embedded::start(&PROGRAM, app::run, flags, log)).await;
         Self::of(process, dir, file).await
     }

@@ -88,7 +88,7 @@ pub(crate) async fn prints<T>(process: &Process, what: &str, find: impl Fn(&[Str
 
 /// Starts `serve` inside the test's process, and returns it with its API address.
 pub(crate) async fn serve(store: &str, flags: &[&str]) -> (Process, SocketAddr) {
-    let program = serving(store, flags).args(["--drain-timeout", "1s"]);
+    let program = serving(store, &[&["--drain-timeout", "1s"], flags].concat());
     with_api(program.embed(|flags, log| Embedded::start(&PROGRAM, app::run, flags, log)).await).await
 }
 
