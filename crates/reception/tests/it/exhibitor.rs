@@ -6,8 +6,8 @@ use reception::backend::{Backend, Renewal};
 use reception::{Error, Scope};
 use testkit::{Exhibitor, FaultLink, Share, Store, eventually};
 
-use crate::zookeeper_expirer::Expirer;
-use crate::zookeeper_harness::{self, LIMIT, dial, enter, ids, list, name, raw, read_until, service};
+use crate::zookeeper::expirer::Expirer;
+use crate::zookeeper::harness::{self, LIMIT, dial, enter, ids, list, name, raw, read_until, service};
 
 fn url(exhibitor: &Exhibitor, server: &Share) -> String {
     format!("{}?path=/{}", exhibitor.url(), server.prefix())
@@ -66,7 +66,7 @@ async fn when_a_server_is_unreachable_the_session_moves_to_one_that_is_named_now
     let server = Store::ZooKeeper.share().await;
     let (old, new) = (FaultLink::to(server.addr()), FaultLink::to(server.addr()));
     let exhibitor = Exhibitor::start(&["127.0.0.1"], old.addr().port());
-    let options = reception::Options { ttl: LIMIT, ..zookeeper_harness::options() };
+    let options = reception::Options { ttl: LIMIT, ..harness::options() };
     let backend = reception::backend::zookeeper::dial(&url(&exhibitor, &server), &options).unwrap();
     let mut presence = backend.register(&service("x"));
     let stored = enter(&mut *presence).await;
@@ -81,7 +81,7 @@ async fn when_a_server_is_unreachable_the_session_moves_to_one_that_is_named_now
 
     // Watches keep working, and so does the record's alarm.
     let raw = raw(&server.url()).await;
-    zookeeper_harness::put_raw(&raw, "/web", "y", r#"{"address":"h","port":1}"#).await;
+    harness::put_raw(&raw, "/web", "y", r#"{"address":"h","port":1}"#).await;
     eventually("the watch to go on", LIMIT, async || {
         let list = lists.next().await.ok()?;
         (ids(&list.instances) == ["x", "y"]).then_some(())

@@ -10,6 +10,3 @@ mod registration_state;
 mod term;
 mod tls;
 mod zookeeper;
-mod zookeeper_election;
-mod zookeeper_expirer;
-mod zookeeper_harness;

@@ -8,7 +8,7 @@ use reception::Options;
 
 use super::losses::dead_instances_are_removed_within_the_bounds;
 use super::stores::{FileDirectory, LIMIT, SharedConsul, SharedEtcd, SharedZooKeeper, Store};
-use crate::{term, zookeeper_election};
+use crate::{term, zookeeper};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn file() {
@@ -43,6 +43,6 @@ async fn zookeeper() {
     let store = SharedZooKeeper::<false>::start().await;
     tokio::join!(
         dead_instances_are_removed_within_the_bounds(&store),
-        zookeeper_election::a_leader_that_is_cut_off_steps_down_before_the_next_one_leads(&store.0),
+        zookeeper::election::a_leader_that_is_cut_off_steps_down_before_the_next_one_leads(&store.0),
     );
 }

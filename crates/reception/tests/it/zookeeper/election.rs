@@ -6,7 +6,7 @@ use reception::{Elector, Options};
 use supervise::Boottime;
 use testkit::{FaultLink, Share, eventually};
 
-use crate::zookeeper_harness::{LIMIT, options, service};
+use super::harness::{LIMIT, options, service};
 
 struct Candidate {
     link: FaultLink,
