@@ -264,13 +264,13 @@ mod tests {
     use crate::backend::unreadable::UnreadableRecords;
     use crate::options::{ConsulOptions, Options};
 
-    /// A store whose records use the health server. No request is sent to its agent.
-    fn store() -> Arc<Store> {
-        let check = ConsulCheck::Own { listen: ([127, 0, 0, 1], 0).into(), host: "h".to_owned() };
+    /// A store whose agent checks an address on which the health server does not listen.
+    fn store(url: &str) -> Arc<Store> {
+        let check = ConsulCheck::Own { listen: ([127, 0, 0, 1], 0).into(), host: "127.0.0.2".to_owned() };
         let consul =
             ConsulOptions { check, check_interval: Duration::from_secs(1), ..ConsulOptions::default() };
         let options = Options { consul, ..Options::default() };
-        let url = ConsulUrl::parse("consul://127.0.0.1:1", "").unwrap();
+        let url = ConsulUrl::parse(url, "").unwrap();
         let client = Consul::new(url.config(options.timeout, Limits::default())).unwrap();
         Arc::new(Store {
             connections: Connections::new(client, 1, Box::new(|| None)),
@@ -285,14 +285,17 @@ mod tests {
 
     #[tokio::test]
     async fn an_unqueried_health_server_is_an_error() {
-        let mut record = ConsulRecord::new(store(), &Service::new("web", "h", 1).unwrap());
+        let consul = testkit::Store::Consul.share().await;
+        let service = Service::new(consul.prefix(), "h", 1).unwrap().with_id(consul.prefix()).unwrap();
+        let mut record = ConsulRecord::new(store(&consul.url()), &service);
+        let until = record.enter().await.unwrap().until;
+        assert_eq!(until, record.entered + HEALTH_CHECK_TIMEOUT);
+
+        record.entered = record.entered.earlier(HEALTH_CHECK_TIMEOUT);
         let url = record.health().await.unwrap().unwrap().url().to_owned();
-        assert!(url.starts_with("http://h:") && url.ends_with("/health"), "{url}");
-        let now = Boottime::now();
-        record.entered = now;
-        assert_eq!(record.until(now), Ok(now + HEALTH_CHECK_TIMEOUT));
-        record.entered = now.earlier(HEALTH_CHECK_TIMEOUT);
+        assert!(url.starts_with("http://127.0.0.2:") && url.ends_with("/health"), "{url}");
         let (backend, within) = (record.store.address(), HEALTH_CHECK_TIMEOUT);
-        assert_eq!(record.until(now), Err(Error::NoHealthCheck { backend, within, url }));
+        assert_eq!(record.renew().await.unwrap_err(), Error::NoHealthCheck { backend, within, url });
+        record.leave().await.unwrap();
     }
 }
