@@ -135,7 +135,7 @@ async fn dial(link: &Arc<Link>, node: &Node, attempt: &Attempt, within: Duration
     let options = dialer::options(&node.addr, attempt, &node.name, &settings);
     let (driver, mut events) = mpsc::channel(8);
     let (_stop, stopped) = oneshot::channel();
-    tokio::spawn(dialer::run(Arc::clone(link), options, Conn(0), driver, stopped));
+    tokio::spawn(dialer::run(Arc::clone(link), options, within, Conn(0), driver, stopped));
     let mut sender = None;
     while let Some((_, event)) = events.recv().await {
         match event {

@@ -70,6 +70,8 @@ pub(crate) fn options(addr: &str, attempt: &Attempt, node: &str, settings: &Sett
     let mut options = DealerOptions::new(format!("to-{node}"), addr, security);
     (options.reconnect, options.reconnect_max) = (RECONNECT_AFTER, RECONNECT_AFTER);
     set(&mut options.socket, settings);
+    // The caller's timeout must come first: libzmq reports its own as if the peer had hung up.
+    options.socket.handshake += ABANDONED_AFTER;
     options
 }
 
@@ -86,10 +88,12 @@ async fn resolve(endpoint: &str) -> Result<Vec<String>, String> {
     if found.is_empty() { Err("the host name resolves to no address".to_owned()) } else { Ok(found) }
 }
 
-/// Runs until the connection fails or closes, or `stop` is dropped.
+/// Runs until the connection fails or closes, or `stop` is dropped. A silent peer causes no event: the caller
+/// gives up after `within`.
 pub(crate) async fn run(
     link: Arc<Link>,
     options: DealerOptions,
+    within: Duration,
     conn: Conn,
     driver: mpsc::Sender<(Conn, DialerEvent)>,
     mut stop: oneshot::Receiver<()>,
@@ -99,7 +103,7 @@ pub(crate) async fn run(
         _ = &mut stop => return,
     };
     match found {
-        Ok(endpoints) => reach(&link, &options, &endpoints, (conn, &driver), &mut stop).await,
+        Ok(endpoints) => reach(&link, &options, &endpoints, within, (conn, &driver), &mut stop).await,
         Err(why) => drop(driver.send((conn, DialerEvent::Unreachable(why))).await),
     }
 }
@@ -109,11 +113,12 @@ async fn reach(
     link: &Link,
     options: &DealerOptions,
     endpoints: &[String],
+    within: Duration,
     to: (Conn, &mpsc::Sender<(Conn, DialerEvent)>),
     stop: &mut oneshot::Receiver<()>,
 ) {
     // An address that drops all packets may only use up its share of the timeout.
-    let share = options.socket.handshake / u32::try_from(endpoints.len()).unwrap_or(u32::MAX).max(1);
+    let share = within / u32::try_from(endpoints.len()).unwrap_or(u32::MAX).max(1);
     for (at, endpoint) in endpoints.iter().enumerate() {
         let options = DealerOptions { endpoint: endpoint.clone(), ..options.clone() };
         let others = (at + 1 < endpoints.len()).then_some(share);
@@ -242,7 +247,7 @@ fn to_dialer_event(kind: &EventKind, since: Option<Instant>) -> Option<DialerEve
 
 #[cfg(test)]
 mod tests {
-    use zmq_link::{RouterOptions, Security};
+    use zmq_link::{KeyPair, RouterOptions, Security};
 
     use super::*;
 
@@ -261,6 +266,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn silent_peer_is_not_blamed_for_its_key() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let own = KeyPair::generate().unwrap();
+        let attempt = Attempt { server: own.public(), own };
+        let within = Duration::from_millis(20);
+        let settings = Settings { connect_timeout: within, ..Settings::default() };
+        let options = options(&format!("tcp://{}", silent.local_addr().unwrap()), &attempt, "n2", &settings);
+        let (driver, mut received) = mpsc::channel(8);
+        let (_stop, stopped) = oneshot::channel();
+        tokio::spawn(run(Arc::new(Link::start("test").unwrap()), options, within, Conn(1), driver, stopped));
+        assert!(matches!(received.recv().await, Some((_, DialerEvent::Opened(_)))));
+        let event = tokio::time::timeout(within * 20, received.recv()).await;
+        assert!(event.is_err(), "{event:?}");
+    }
+
+    #[tokio::test]
     async fn each_address_of_a_name_is_tried() {
         // A closed port, a silent listener, and the right address.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -269,11 +290,11 @@ mod tests {
         let router = link.router(router).await.unwrap();
         let silent = format!("tcp://{}", silent.local_addr().unwrap());
         let endpoints = ["tcp://127.0.0.1:1".to_owned(), silent, router.endpoint().to_owned()];
-        let mut options = DealerOptions::new("test", "tcp://name:1", ServerSecurity::PlainText);
-        options.socket.handshake = Duration::from_secs(1);
+        let options = DealerOptions::new("test", "tcp://name:1", ServerSecurity::PlainText);
         let (driver, mut received) = mpsc::channel(8);
         let (_stop, mut stopped) = oneshot::channel();
-        let reaching = reach(&link, &options, &endpoints, (Conn(1), &driver), &mut stopped);
+        let reaching =
+            reach(&link, &options, &endpoints, Duration::from_secs(1), (Conn(1), &driver), &mut stopped);
         let connected = async {
             while let Some((_, event)) = received.recv().await {
                 match event {

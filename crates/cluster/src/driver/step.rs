@@ -168,8 +168,8 @@ impl Driver {
                     };
                     let options = dialer::options(&addr, &attempt, &node, core.settings());
                     let (stop, stopped) = oneshot::channel();
-                    let events = self.dialer_events.clone();
-                    tokio::spawn(dialer::run(link, options, conn, events, stopped));
+                    let (within, events) = (core.settings().connect_timeout, self.dialer_events.clone());
+                    tokio::spawn(dialer::run(link, options, within, conn, events, stopped));
                     let connection =
                         Connection::Dialed { node, keys: attempt, addr, sender: None, _stop: stop };
                     self.connections.insert(conn, connection);
