@@ -69,7 +69,7 @@ impl Driver {
     }
 
     /// Ends every link whose keys are not allowed any more.
-    fn cut_old_keys(&mut self, core: &mut Core, now: Time) {
+    pub(super) fn cut_old_keys(&mut self, core: &mut Core, now: Time) {
         let keys = self.shared.keys();
         if self.keys_version == keys.version() {
             return;
