@@ -79,7 +79,7 @@ async fn silent_link_is_dropped_and_reconnected() {
     full(&[&n1, &n2]).await;
     let mut leaves = n1.node_leave();
     links.iter().for_each(FaultLink::blackhole);
-    assert_eq!(leaves.next().await.as_deref(), Some("n2"));
+    assert_eq!(&*next(&mut leaves).await, "n2");
     assert_eq!(members(&n1), 0);
     links.iter().for_each(FaultLink::heal);
     full(&[&n1, &n2]).await;

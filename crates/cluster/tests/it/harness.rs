@@ -72,10 +72,10 @@ pub(crate) async fn wait_for<T>(events: &mut Events, what: &str, find: impl Fn(&
         .unwrap_or_else(|_| panic!("waited in vain for: {what}"))
 }
 
-/// The next message; panics on a timeout.
-pub(crate) async fn next(messages: &mut Stream<Message>) -> Message {
-    let waited = tokio::time::timeout(testkit::scaled(LIMIT), messages.next()).await;
-    waited.expect("a message in time").expect("the stream goes on")
+/// The next item of a stream; panics on a timeout.
+pub(crate) async fn next<T>(stream: &mut Stream<T>) -> T {
+    let waited = tokio::time::timeout(testkit::scaled(LIMIT), stream.next()).await;
+    waited.expect("an item in time").expect("the stream goes on")
 }
 
 pub(crate) async fn message(events: &mut Events) -> Message {

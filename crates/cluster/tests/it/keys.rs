@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use cluster::{Event, Identity, KeyPair, Keyring, Manager, Node, NodeError, Settings, Verdict, probe};
 use testkit::eventually;
 
-use crate::harness::{LIMIT, SECRET, acquaint, builder, full, listening, members, mesh, quick, wait_for};
+use crate::harness::{
+    LIMIT, SECRET, acquaint, builder, full, listening, members, mesh, next, quick, wait_for,
+};
 
 const OTHER: &str = "another secret, just as long as it";
 
@@ -113,7 +115,7 @@ async fn secrets_rotate_under_traffic_and_nothing_is_lost() {
     tokio::select! { () = rotate => {}, () = traffic => {} }
     for reader in &mut readers {
         for sequence in 1..=sent {
-            let message = reader.next().await.unwrap();
+            let message = next(reader).await;
             assert_eq!((message.sequence, message.missed), (sequence, 0));
         }
     }

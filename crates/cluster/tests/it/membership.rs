@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster::{Event, KeyPair, Node, NodeError, SendError, Settings, Status};
 use testkit::eventually;
 
-use crate::harness::{LIMIT, builder, full, listening, members, mesh, quick, wait_for};
+use crate::harness::{LIMIT, builder, full, listening, members, mesh, next, quick, wait_for};
 
 #[tokio::test]
 async fn three_nodes_join_have_a_quorum_and_leave_at_once() {
@@ -23,10 +23,10 @@ async fn three_nodes_join_have_a_quorum_and_leave_at_once() {
 
     let mut leaves = n1.node_leave();
     n3.shutdown(Duration::from_secs(1)).await;
-    assert_eq!(leaves.next().await.as_deref(), Some("n3"));
+    assert_eq!(&*next(&mut leaves).await, "n3");
     assert!(n1.quorum(), "two of three");
     n2.shutdown(Duration::from_secs(1)).await;
-    assert_eq!(leaves.next().await.as_deref(), Some("n2"));
+    assert_eq!(&*next(&mut leaves).await, "n2");
     assert!(!n1.quorum());
     drop(nodes);
     let mut states = Vec::new();
@@ -41,7 +41,7 @@ async fn three_nodes_join_have_a_quorum_and_leave_at_once() {
 async fn joins_and_leaves_alternate_and_late_reader_begins_with_current_state() {
     let nodes = mesh(2).await;
     // The status shows the join slightly before the event is published.
-    assert_eq!(nodes[0].node_join().next().await.as_deref(), Some("n2"));
+    assert_eq!(&*next(&mut nodes[0].node_join()).await, "n2");
     let mut events = nodes[0].events();
     assert_eq!(events.next().await, Some(Event::Join("n2".into())));
     assert_eq!(events.next().await, Some(Event::Quorum(true)));
@@ -86,7 +86,7 @@ async fn manual_reconnect_loses_no_member_and_no_message() {
         tokio::time::sleep(Duration::from_millis(150)).await;
     }
     for sequence in 1..=1000 {
-        let message = messages.next().await.unwrap();
+        let message = next(&mut messages).await;
         assert_eq!((message.sequence, message.missed), (sequence, 0));
     }
     full(&[&nodes[0], &nodes[1]]).await;
@@ -153,7 +153,7 @@ async fn goodbye_does_not_wait_for_hanging_peer() {
         panic!("n3 has not acknowledged");
     };
     let left = async {
-        assert_eq!(leaves[0].next().await.as_deref(), Some(&*n1));
+        assert_eq!(&*next(&mut leaves[0]).await, &*n1);
         assert_eq!(nodes[0].try_to_cluster("more"), Err(SendError::Closed));
         assert_eq!((leaves[1].try_next(), members(&nodes[2])), (None, 2), "n3 is waited for");
     };
@@ -210,7 +210,7 @@ async fn requested_actions_come_in_order_with_messages() {
         }
     }
     assert_eq!(received, ["before", "n1 reload", "after"]);
-    assert_eq!(&calls.next().await.unwrap().data[..], b"now");
+    assert_eq!(&next(&mut calls).await.data[..], b"now");
 }
 
 #[tokio::test]

@@ -40,7 +40,7 @@ async fn what_cannot_be_sent_is_refused() {
     full(&[&nodes[0], &nodes[1]]).await;
     let mut messages = nodes[1].from_cluster();
     nodes[0].to_cluster(vec![7; limit]).await.unwrap();
-    assert_eq!(messages.next().await.unwrap().payload.len(), limit, "the longest goes through");
+    assert_eq!(next(&mut messages).await.payload.len(), limit, "the longest goes through");
     nodes[0].shutdown(Duration::ZERO).await;
     assert_eq!(nodes[0].to_cluster("x").await, Err(SendError::Closed));
 }
@@ -153,7 +153,7 @@ async fn full_window_causes_back_pressure_while_the_peer_acknowledges() {
     let reader = tokio::spawn(async move {
         let (mut count, mut missed) = (0, 0);
         loop {
-            let message = messages.next().await.unwrap();
+            let message = next(&mut messages).await;
             (count, missed) = (count + 1, missed + message.missed);
             if &message.payload[..] == b"last" {
                 return (count - 1, missed);
@@ -215,6 +215,6 @@ async fn calls_wait_at_their_sender_until_they_are_read() {
     })
     .await;
     for at in 0..COUNT {
-        assert_eq!(calls.next().await.unwrap().data[..], at.to_be_bytes());
+        assert_eq!(next(&mut calls).await.data[..], at.to_be_bytes());
     }
 }

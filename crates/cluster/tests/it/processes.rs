@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use cluster::{Event, Manager, Node, Payload, Settings, Status};
 use testkit::{Process, Program, eventually};
 
-use crate::harness::{LIMIT, SECRET, builder, listening, quick, wait_for};
+use crate::harness::{LIMIT, SECRET, builder, listening, next, quick, wait_for};
 
 fn program() -> PathBuf {
     let own = std::env::current_exe().unwrap();
@@ -95,7 +95,7 @@ async fn clean_leave_is_reported_at_once() {
     let cluster = Cluster::start(quick()).await;
     let mut leaves = cluster.n1.node_leave();
     cluster.n1.to_node("n3", "leave").await.unwrap();
-    assert_eq!(leaves.next().await.as_deref(), Some("n3"));
+    assert_eq!(&*next(&mut leaves).await, "n3");
     cluster.printed(1, "ended").await;
     cluster.printed(0, "leave n3").await;
     assert!(cluster.n1.quorum(), "two of three");
