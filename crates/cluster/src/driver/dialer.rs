@@ -19,8 +19,8 @@ const RETRY_REFUSED_FOR: Duration = Duration::from_millis(60);
 const RECONNECT_AFTER: Duration = Duration::from_millis(10);
 /// How long a closing connection may take to send its last frame.
 pub(crate) const CLOSE_LINGER: Duration = Duration::from_millis(200);
-/// Heartbeat timeout, which closes silent connections that no link uses any more. The read timeout ends a
-/// link sooner, and can be raised up to this value while the link is up.
+/// When libzmq closes a silent connection that no link uses any more. The read timeout ends a link sooner,
+/// and can be raised up to this value while the link is up.
 const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 /// How long to wait for the peer to close its end.
 const PEER_CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -89,7 +89,7 @@ async fn resolve(endpoint: &str) -> Result<Vec<String>, String> {
 }
 
 /// Runs until the connection fails or closes, or `stop` is dropped. A silent peer causes no event: the caller
-/// gives up after `within`.
+/// gives up after `within`, which the addresses of a host name share.
 pub(crate) async fn run(
     link: Arc<Link>,
     options: DealerOptions,
