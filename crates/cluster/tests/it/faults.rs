@@ -37,14 +37,14 @@ async fn links_are_cut_and_healed_and_every_message_arrives_once() {
     let mut messages = n2.from_cluster();
     let reader = tokio::spawn(async move {
         let mut count = 0_u64;
-        while let Some(message) = messages.next().await {
+        loop {
+            let message = next(&mut messages).await;
             if &message.payload[..] == b"last" {
                 return count;
             }
             count += 1;
             assert_eq!((message.sequence, message.missed), (count, 0));
         }
-        count
     });
     let mut sent = 0;
     let faults = async {

@@ -72,10 +72,14 @@ pub(crate) async fn wait_for<T>(events: &mut Events, what: &str, find: impl Fn(&
         .unwrap_or_else(|_| panic!("waited in vain for: {what}"))
 }
 
+/// Panics on a timeout.
+pub(crate) async fn in_time<T>(wait: impl Future<Output = T>) -> T {
+    tokio::time::timeout(testkit::scaled(LIMIT), wait).await.expect("an item in time")
+}
+
 /// The next item of a stream; panics on a timeout.
 pub(crate) async fn next<T>(stream: &mut Stream<T>) -> T {
-    let waited = tokio::time::timeout(testkit::scaled(LIMIT), stream.next()).await;
-    waited.expect("an item in time").expect("the stream goes on")
+    in_time(stream.next()).await.expect("the stream goes on")
 }
 
 pub(crate) async fn message(events: &mut Events) -> Message {

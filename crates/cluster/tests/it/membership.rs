@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster::{Event, KeyPair, Node, NodeError, SendError, Settings, Status};
 use testkit::eventually;
 
-use crate::harness::{LIMIT, builder, full, listening, members, mesh, next, quick, wait_for};
+use crate::harness::{LIMIT, builder, full, in_time, listening, members, mesh, next, quick, wait_for};
 
 #[tokio::test]
 async fn three_nodes_join_have_a_quorum_and_leave_at_once() {
@@ -30,7 +30,7 @@ async fn three_nodes_join_have_a_quorum_and_leave_at_once() {
     assert!(!n1.quorum());
     drop(nodes);
     let mut states = Vec::new();
-    while let Some(state) = quorum.next().await {
+    while let Some(state) = in_time(quorum.next()).await {
         states.push(state);
     }
     assert!(states.windows(2).all(|pair| pair[0] != pair[1]), "reported at changes only: {states:?}");
@@ -43,8 +43,8 @@ async fn joins_and_leaves_alternate_and_late_reader_begins_with_current_state() 
     // The status shows the join slightly before the event is published.
     assert_eq!(&*next(&mut nodes[0].node_join()).await, "n2");
     let mut events = nodes[0].events();
-    assert_eq!(events.next().await, Some(Event::Join("n2".into())));
-    assert_eq!(events.next().await, Some(Event::Quorum(true)));
+    assert_eq!(in_time(events.next()).await, Some(Event::Join("n2".into())));
+    assert_eq!(in_time(events.next()).await, Some(Event::Quorum(true)));
     for _ in 0..5 {
         nodes[0].admin("n2", "admindown", "").unwrap();
         wait_for(&mut events, "leave", |event| (*event == Event::Leave("n2".into())).then_some(())).await;
@@ -203,7 +203,7 @@ async fn requested_actions_come_in_order_with_messages() {
     nodes[0].to_node("n2", "after").await.unwrap();
     let mut received = Vec::new();
     while received.len() < 3 {
-        match events.next().await.unwrap() {
+        match in_time(events.next()).await.unwrap() {
             Event::Message(message) => received.push(String::from_utf8(message.payload.to_vec()).unwrap()),
             Event::Api(call) => received.push(format!("{} {}", call.from, call.action)),
             _ => {}
