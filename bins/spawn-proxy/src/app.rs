@@ -102,7 +102,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         if auth.is_on() && config.tls.api.is_none() && !api_addr.ip().to_canonical().is_loopback() {
             tracing::warn!(%api_addr, "the API receives passwords and tokens unencrypted: set --tls-cert and --tls-key");
         }
-        if api_addr.ip().is_unspecified() && config.reloadable.updates.status_url.is_none() {
+        if api_addr.ip().is_unspecified() && config.reloadable.writes.status_url.is_none() {
             tracing::warn!(
                 location = shared.api_url,
                 "the Location of a 202 may be unreachable for clients: set updates.status-url to the API's public URL"

@@ -110,7 +110,7 @@ pub struct ReloadableConfig {
     /// Which reads are compared between nodes.
     pub verify: VerifyConfig,
     /// How writes are delivered and answered.
-    pub updates: UpdatesConfig,
+    pub writes: WritesConfig,
     /// How a node's data is copied to another one.
     pub clone: CloneConfig,
 }
@@ -163,7 +163,7 @@ pub struct HealthConfig {
 
 /// How writes are delivered and answered.
 #[derive(Debug, Clone)]
-pub struct UpdatesConfig {
+pub struct WritesConfig {
     /// Which answer the client gets.
     pub ack: Ack,
     /// Which writes must be delivered in order.
@@ -209,8 +209,8 @@ pub enum Ack {
 pub enum WhenFull {
     /// Refuse writes.
     Refuse,
-    /// Suspend the node that blocks the log, if another node keeps up.
-    Suspend,
+    /// Park the node that blocks the log, if another node keeps up.
+    Park,
 }
 
 /// Whether a request is a read or a write.
@@ -219,7 +219,7 @@ pub enum Class {
     /// A read, which goes to one node.
     Read,
     /// A write, which goes to all nodes.
-    Update,
+    Write,
 }
 
 /// Which requests are reads, and which are writes.
@@ -230,7 +230,7 @@ pub struct Rules {
     /// Methods of reads.
     pub reads: Vec<Method>,
     /// Methods of writes.
-    pub updates: Vec<Method>,
+    pub writes: Vec<Method>,
 }
 
 impl Rules {
@@ -243,8 +243,8 @@ impl Rules {
         }
         if self.reads.contains(method) {
             Some(Class::Read)
-        } else if self.updates.contains(method) {
-            Some(Class::Update)
+        } else if self.writes.contains(method) {
+            Some(Class::Write)
         } else {
             None
         }

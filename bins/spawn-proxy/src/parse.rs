@@ -18,7 +18,7 @@ use update_log::{Durability, RedisLogOptions};
 use crate::auth::AuthConfig;
 use crate::config::{
     Ack, Class, CloneConfig, Config, DeliveryPolicy, LogConfig, LogLocation, QueryMode, ReloadableConfig,
-    Rules, UpdatesConfig, WhenFull,
+    Rules, WhenFull, WritesConfig,
 };
 use crate::delivery::retry::FIRST_PAUSE;
 use crate::ordering::path::ConflictPath;
@@ -131,7 +131,7 @@ fn reloadable(values: &Values, problems: &mut Problems) -> Option<ReloadableConf
             _ => NewTrace::None,
         },
         verify: verify?,
-        updates: updates(values, problems)?,
+        writes: writes(values, problems)?,
         clone: CloneConfig {
             command: values.opt_text(key!("clone-command")).filter(|command| !command.trim().is_empty()),
             timeout: values.opt_duration(key!("clone-timeout"))?,
@@ -139,8 +139,8 @@ fn reloadable(values: &Values, problems: &mut Problems) -> Option<ReloadableConf
     })
 }
 
-fn updates(values: &Values, problems: &mut Problems) -> Option<UpdatesConfig> {
-    Some(UpdatesConfig {
+fn writes(values: &Values, problems: &mut Problems) -> Option<WritesConfig> {
+    Some(WritesConfig {
         ack: match values.opt_choice(key!("updates.ack"))?.as_ref() {
             "queued" => Ack::Queued,
             "quorum" => Ack::Quorum,
@@ -157,7 +157,7 @@ fn updates(values: &Values, problems: &mut Problems) -> Option<UpdatesConfig> {
         unanimous_answer: values.opt_choice(key!("updates.unanimous-5xx"))? == "answer",
         when_full: match values.opt_choice(key!("updates.when-full"))?.as_ref() {
             "refuse" => WhenFull::Refuse,
-            _ => WhenFull::Suspend,
+            _ => WhenFull::Park,
         },
         status_url: values
             .opt_text(key!("updates.status-url"))
@@ -203,9 +203,9 @@ fn rules(values: &Values, problems: &mut Problems) -> Option<Rules> {
             .collect::<Result<_, _>>();
         parsed.map_err(|name| problems.report(values, key, format!("'{name}' is not a method"))).ok()
     };
-    let (reads, updates) = (methods(key!("reads.methods")), methods(key!("updates.methods")));
-    let (reads, updates) = (reads?, updates?);
-    if let Some(both) = reads.iter().find(|method| updates.contains(method)) {
+    let (reads, writes) = (methods(key!("reads.methods")), methods(key!("updates.methods")));
+    let (reads, writes) = (reads?, writes?);
+    if let Some(both) = reads.iter().find(|method| writes.contains(method)) {
         problems.report(
             values,
             key!("updates.methods"),
@@ -214,13 +214,13 @@ fn rules(values: &Values, problems: &mut Problems) -> Option<Rules> {
         return None;
     }
     let mut overrides = Vec::new();
-    for (key, class) in [(key!("reads.match"), Class::Read), (key!("updates.match"), Class::Update)] {
+    for (key, class) in [(key!("reads.match"), Class::Read), (key!("updates.match"), Class::Write)] {
         for row in values.tables(key) {
             overrides.push((class, matched(row, problems)?));
         }
     }
     let overrides = overrides.into_iter().map(|(class, (method, prefix))| (class, method, prefix)).collect();
-    Some(Rules { overrides, reads, updates })
+    Some(Rules { overrides, reads, writes })
 }
 
 fn matched(row: &Row, problems: &mut Problems) -> Option<(Option<Method>, String)> {

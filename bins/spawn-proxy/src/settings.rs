@@ -274,7 +274,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "updates.when-full",
         Kind::Choice(&["park", "refuse"]),
-        "When the log is full: suspend the node that fills it while others keep up, or refuse writes (503)",
+        "When the log is full: park the node that fills it while others keep up, or refuse writes (503)",
     )
     .flag("when-full")
     .group(WRITES)

@@ -121,17 +121,13 @@ fn watch_nodes(shared: &Shared, condition: &ConditionHandle) {
             } else {
                 format!(", without {}", unusable.join(", "))
             };
-            let suspended: Vec<&str> = table
-                .entries()
-                .iter()
-                .filter(|e| e.live.is_suspended())
-                .map(|e| e.node.id.as_str())
-                .collect();
-            let suspended = match suspended.as_slice() {
+            let parked: Vec<&str> =
+                table.entries().iter().filter(|e| e.live.is_parked()).map(|e| e.node.id.as_str()).collect();
+            let parked = match parked.as_slice() {
                 [] => String::new(),
                 ids => format!("; parked until a sync or a discard: {}", ids.join(", ")),
             };
-            condition.set(true, format!("{} of {all} usable{without}{suspended}", all - unusable.len()));
+            condition.set(true, format!("{} of {all} usable{without}{parked}", all - unusable.len()));
         }
     }
 }

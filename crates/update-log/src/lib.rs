@@ -1,6 +1,6 @@
 //! An ordered, durable log of writes, with one cursor per node.
 //!
-//! A write ([`Update`]) is a mutating client request that every node gets. It is stored once, however many
+//! A write ([`Write`]) is a mutating client request that every node gets. It is stored once, however many
 //! nodes it is for, and is durable once appended. A delivery is recorded shortly after it happened and never
 //! before, so a crash can only repeat it, with the same key and a higher attempt number.
 //!
@@ -19,7 +19,7 @@ mod progress;
 mod redis;
 mod tracker;
 mod unanswered;
-mod update;
+mod write;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -38,9 +38,9 @@ pub use redis::{
     Durability, NodePosition, RedisLog, RedisLogOptions, RedisOpenError, ShareError, SharedText,
 };
 pub use redis_link::UrlError as RedisUrlError;
-pub use tracker::{ReadCounter, Report, ResponseBody, Tracker, UpdateResponse};
+pub use tracker::{ReadCounter, Report, ResponseBody, Tracker, WriteResponse};
 pub use unanswered::Unanswered;
-pub use update::{ClientKey, Digest, NewUpdate, SpooledBody, Update, UpdateBody};
+pub use write::{ClientKey, Digest, NewWrite, SpooledBody, Write, WriteBody};
 
 /// A future that an engine returns.
 pub type LogFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -55,7 +55,7 @@ pub trait UpdateLog: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`AppendError`]. Except after [`AppendError::InDoubt`], the write is not stored and no node gets it.
-    fn append(&self, update: NewUpdate) -> LogFuture<'_, Result<Appended, AppendError>>;
+    fn append(&self, write: NewWrite) -> LogFuture<'_, Result<Appended, AppendError>>;
 
     /// Starts spooling a body that is too large for memory.
     fn spool(&self) -> LogFuture<'_, Result<Box<dyn Spool>, AppendError>>;
@@ -68,7 +68,7 @@ pub trait UpdateLog: Send + Sync + 'static {
         node: &NodeId,
         from: Sequence,
         max: usize,
-    ) -> LogFuture<'_, Result<Vec<PendingUpdate>, LogError>>;
+    ) -> LogFuture<'_, Result<Vec<PendingWrite>, LogError>>;
 
     /// The sequence that the next append will get; changes whenever readers can see more.
     fn tail(&self) -> watch::Receiver<Sequence>;
@@ -121,11 +121,11 @@ pub trait UpdateLog: Send + Sync + 'static {
     fn end_attempt(&self, node: &NodeId, sequence: Sequence);
 
     /// Records that `node` has finished a write, and reports it to the write's [`Tracker`].
-    fn record_outcome(&self, node: &NodeId, update: &Arc<Update>, finished: DeliveryOutcome);
+    fn record_outcome(&self, node: &NodeId, write: &Arc<Write>, finished: DeliveryOutcome);
 
     /// Marks a write as rejected on every node that has not finished it. Returns false and changes nothing if
     /// it was delivered to a node or an attempt is in flight.
-    fn reject(&self, sequence: Sequence, answer: Arc<UpdateResponse>) -> LogFuture<'_, bool>;
+    fn reject(&self, sequence: Sequence, answer: Arc<WriteResponse>) -> LogFuture<'_, bool>;
 
     /// Starts queueing writes for `node`, from the next append on. Durable when it resolves. Does nothing if
     /// the node is already subscribed.
@@ -142,12 +142,12 @@ pub trait UpdateLog: Send + Sync + 'static {
     /// resolves.
     fn rename(&self, old: &NodeId, new: &NodeId) -> LogFuture<'_, Result<(), LogError>>;
 
-    /// Discards all pending writes of `node`; returns how many. Resumes a suspended node.
+    /// Discards all pending writes of `node`; returns how many. Resumes a parked node.
     fn discard(&self, node: &NodeId) -> LogFuture<'_, Result<u64, LogError>>;
 
     /// Makes all stored writes from `from` on (`None`: from the oldest) pending for `node` again, including
     /// dead letters, whatever their outcome was and even if the node was not subscribed then. Skips rejected
-    /// writes, and in Redis also those that no node applied and whose key may be reused. Resumes a suspended
+    /// writes, and in Redis also those that no node applied and whose key may be reused. Resumes a parked
     /// node. Durable when it resolves; returns the number of pending writes. This process must have nothing
     /// in flight to the node; if another process delivers to it, the call waits for that one.
     ///
@@ -157,10 +157,10 @@ pub trait UpdateLog: Send + Sync + 'static {
 
     /// Discards the pending writes of `node` and queues no more until [`rewind`](Self::rewind) or
     /// [`discard`](Self::discard). Durable when it resolves; returns how many writes were discarded.
-    fn suspend(&self, node: &NodeId) -> LogFuture<'_, Result<u64, LogError>>;
+    fn park(&self, node: &NodeId) -> LogFuture<'_, Result<u64, LogError>>;
 
-    /// Whether the node's queue is stopped by [`suspend`](Self::suspend).
-    fn is_suspended(&self, node: &NodeId) -> bool;
+    /// Whether the node's queue is stopped by [`park`](Self::park).
+    fn is_parked(&self, node: &NodeId) -> bool;
 
     /// Subscribes `to` as a clone of `from`, whose data the caller then copies. `to` gets all later writes.
     /// These are held back from `from` until [`finish_clone`](Self::finish_clone), or until
@@ -168,7 +168,7 @@ pub trait UpdateLog: Send + Sync + 'static {
     /// must have nothing in flight to `from`; if another process delivers to it, the call waits for that one.
     ///
     /// # Errors
-    /// [`LogError::Node`] when `from` is not subscribed, suspended or part of another clone, or `to` is
+    /// [`LogError::Node`] when `from` is not subscribed, parked or part of another clone, or `to` is
     /// subscribed already.
     fn begin_clone(&self, from: &NodeId, to: &NodeId) -> LogFuture<'_, Result<(), LogError>>;
 
@@ -186,7 +186,7 @@ pub trait UpdateLog: Send + Sync + 'static {
     /// The first write that [`read`](Self::read) holds back from `node`, because its data is being copied.
     fn held_from(&self, node: &NodeId) -> Option<Sequence>;
 
-    /// The subscribed nodes, including suspended ones but not clone targets.
+    /// The subscribed nodes, including parked ones but not clone targets.
     fn nodes(&self) -> Vec<NodeId>;
 
     /// The queue of one node; `None` when it is not subscribed.
@@ -196,10 +196,10 @@ pub trait UpdateLog: Send + Sync + 'static {
     fn has_applied(&self, node: &NodeId, sequence: Sequence) -> bool;
 
     /// A write's status on each node; `None` if it is not (or no longer) in the log.
-    fn status(&self, sequence: Sequence) -> LogFuture<'_, Result<Option<UpdateStatus>, LogError>>;
+    fn status(&self, sequence: Sequence) -> LogFuture<'_, Result<Option<WriteStatus>, LogError>>;
 
     /// The newest writes that match, newest first.
-    fn list(&self, filter: UpdateFilter) -> LogFuture<'_, Result<Vec<UpdateStatus>, LogError>>;
+    fn list(&self, filter: WriteFilter) -> LogFuture<'_, Result<Vec<WriteStatus>, LogError>>;
 
     /// The dead letters, by node and sequence, except those being retried.
     fn dead_letters(&self, node: Option<&NodeId>) -> LogFuture<'_, Result<Vec<DeadLetter>, LogError>>;
@@ -209,7 +209,7 @@ pub trait UpdateLog: Send + Sync + 'static {
         &self,
         node: &NodeId,
         sequence: Sequence,
-    ) -> LogFuture<'_, Result<Option<Arc<Update>>, LogError>>;
+    ) -> LogFuture<'_, Result<Option<Arc<Write>>, LogError>>;
 
     /// Makes a dead letter pending again at its old position: [`read`](Self::read) returns it before later
     /// writes, and its attempt numbers continue. It reverts to a dead letter if the retry fails or its queue
@@ -271,7 +271,7 @@ pub enum Appended {
         /// The sequence of the original write.
         sequence: Sequence,
         /// The first response, if it was stored.
-        answer: Option<Arc<UpdateResponse>>,
+        answer: Option<Arc<WriteResponse>>,
         /// Set if the first response is still to come.
         tracker: Option<Arc<Tracker>>,
     },
@@ -284,9 +284,9 @@ pub enum Appended {
 
 /// A write that is pending for a node.
 #[derive(Clone)]
-pub struct PendingUpdate {
+pub struct PendingWrite {
     /// The write.
-    pub update: Arc<Update>,
+    pub write: Arc<Write>,
     /// Its attempts on that node so far.
     pub progress: Progress,
 }
@@ -303,7 +303,7 @@ pub struct FailedAttempt {
     /// A human-readable error.
     pub error: String,
     /// The response, if any, for a waiting client.
-    pub answer: Option<Arc<UpdateResponse>>,
+    pub answer: Option<Arc<WriteResponse>>,
 }
 
 /// The outcome of a write on one node.
@@ -314,7 +314,7 @@ pub enum DeliveryOutcome {
         /// The attempt that was answered.
         attempt: u32,
         /// The node's response.
-        answer: Arc<UpdateResponse>,
+        answer: Arc<WriteResponse>,
         /// For comparing responses between nodes; 0 to skip the comparison.
         digest: u64,
         /// Whether the node was caught up with the log, so that its response may go to the client.
@@ -348,7 +348,7 @@ pub struct NodeQueue {
 
 /// The status of one write on each node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UpdateStatus {
+pub struct WriteStatus {
     /// Its position in the log.
     pub sequence: Sequence,
     /// Its Idempotency-Key.
@@ -367,7 +367,7 @@ pub struct UpdateStatus {
 
 /// Which writes to list.
 #[derive(Debug, Clone, Default)]
-pub struct UpdateFilter {
+pub struct WriteFilter {
     /// Only those for this node.
     pub node: Option<NodeId>,
     /// Only those in this state: on `node` if given, otherwise on any node.

@@ -16,7 +16,7 @@ const MAX_INTERIM: usize = 64;
 
 /// A node's response to a write.
 #[derive(Debug)]
-pub struct UpdateResponse {
+pub struct WriteResponse {
     /// The status.
     pub status: StatusCode,
     /// The end-to-end headers.
@@ -25,7 +25,7 @@ pub struct UpdateResponse {
     pub body: ResponseBody,
 }
 
-impl UpdateResponse {
+impl WriteResponse {
     /// Whether another reader has taken its body.
     pub fn is_taken(&self) -> bool {
         match &self.body {
@@ -35,7 +35,7 @@ impl UpdateResponse {
     }
 }
 
-/// The body of an [`UpdateResponse`].
+/// The body of an [`WriteResponse`].
 #[derive(Debug)]
 pub enum ResponseBody {
     /// The complete body, in memory.
@@ -62,7 +62,7 @@ pub struct Report {
     /// For comparing first responses between nodes; 0 to skip the comparison.
     pub digest: u64,
     /// The response, if one came.
-    pub answer: Option<Arc<UpdateResponse>>,
+    pub answer: Option<Arc<WriteResponse>>,
 }
 
 /// Collects the reports of one write while a client may be waiting for them.
@@ -244,7 +244,7 @@ mod tests {
     async fn a_response_is_kept_only_while_a_client_waits_or_is_about_to() {
         let node = NodeId::new("h", 1).unwrap();
         let tracker = Tracker::new([node.clone()].into());
-        let answer = UpdateResponse {
+        let answer = WriteResponse {
             status: StatusCode::OK,
             headers: Fields::default(),
             body: ResponseBody::Whole(Bytes::new()),

@@ -3,7 +3,7 @@
 use common::node::NodeId;
 use common::queue::Sequence;
 use http::{Method, Uri};
-use update_log::{DeliveryState, UpdateFilter};
+use update_log::{DeliveryState, WriteFilter};
 
 use super::fault::Fault;
 use super::query::{Query, address};
@@ -46,9 +46,9 @@ pub(super) enum Call {
     /// Drops a node's pending writes.
     DiscardQueue(NodeId),
     /// Lists the newest writes.
-    Updates(UpdateFilter),
+    Writes(WriteFilter),
     /// Shows one write.
-    Update(Sequence),
+    Write(Sequence),
     /// Lists writes that nodes answered differently.
     Divergences,
     /// Lists reads that nodes answered differently.
@@ -124,9 +124,7 @@ impl Call {
             // These have their own rules: a caller who logs in is not authenticated yet.
             Self::LogIn | Self::Session(_) | Self::LogOut(_) => false,
             Self::Divergences | Self::ReadDivergences | Self::Events => false,
-            Self::Nodes(_) | Self::Queues | Self::Updates(_) | Self::Update(_) | Self::DeadLetters(_) => {
-                false
-            }
+            Self::Nodes(_) | Self::Queues | Self::Writes(_) | Self::Write(_) | Self::DeadLetters(_) => false,
         }
     }
 
@@ -167,8 +165,8 @@ impl Call {
             (Resource::Node, _) => Self::Nodes(NodeSelector::One(node(part(0), part(1))?)),
             (Resource::Queues, _) => Self::Queues,
             (Resource::Queue, _) => Self::DiscardQueue(address(":node", part(0))?),
-            (Resource::Updates, _) => Self::Updates(filter(&query)?),
-            (Resource::Update, _) => Self::Update(sequence(part(0))?),
+            (Resource::Writes, _) => Self::Writes(filter(&query)?),
+            (Resource::Write, _) => Self::Write(sequence(part(0))?),
             (Resource::Divergences, _) => Self::Divergences,
             (Resource::ReadDivergences, _) => Self::ReadDivergences,
             (Resource::Verify, _) => Self::Verify,
@@ -265,14 +263,14 @@ fn bad_from() -> Fault {
     Fault::unrecognized("from", "Use the sequence of the first write to send, or start")
 }
 
-fn filter(query: &Query) -> Result<UpdateFilter, Fault> {
+fn filter(query: &Query) -> Result<WriteFilter, Fault> {
     let limit = match query.get("limit").map(str::parse::<usize>) {
         None => DEFAULT_LIMIT,
         Some(Ok(limit @ 1..)) => limit.min(MAX_LIMIT),
         Some(_) => return Err(Fault::unrecognized("limit", format!("Use a number from 1 to {MAX_LIMIT}"))),
     };
     let state = query.get("state").map(state).transpose()?;
-    Ok(UpdateFilter { node: query.node()?, state, limit })
+    Ok(WriteFilter { node: query.node()?, state, limit })
 }
 
 fn state(name: &str) -> Result<DeliveryState, Fault> {

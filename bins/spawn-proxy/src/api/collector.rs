@@ -125,13 +125,12 @@ fn queues(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow], now_ms: u64) ->
     per_node(encoder, ("queue_oldest_seconds", "Age of the node's oldest pending write"), rows, oldest)?;
     let waiting =
         |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.live.is_waiting())));
-    let suspended =
-        |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.live.is_suspended())));
+    let parked = |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.live.is_parked())));
     per_node(
         encoder,
         ("queue_parked", "Whether the node is parked: nothing is kept for it until a sync or a discard"),
         rows,
-        suspended,
+        parked,
     )?;
     let limited =
         |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.live.is_limited_by_order())));

@@ -17,7 +17,7 @@ use http::StatusCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
-use update_log::{DeadLetter, Divergence, UpdateFilter, UpdateStatus};
+use update_log::{DeadLetter, Divergence, WriteFilter, WriteStatus};
 
 use super::Api;
 use super::access::Caller;
@@ -27,7 +27,7 @@ use super::nodes_json::NodeView;
 use super::queues::queues;
 use super::timestamps::{time, unix_ms};
 use super::verify::ReadDivergenceView;
-use super::writes_json::{DeadLetterView, DivergenceView, UpdateView};
+use super::writes_json::{DeadLetterView, DivergenceView, WriteView};
 use crate::auth::Auth;
 use crate::nodes::Nodes;
 use crate::shared::Shared;
@@ -106,7 +106,7 @@ struct StreamState {
     health: HashMap<NodeId, Value>,
     queues: HashMap<String, Value>,
     // Kept as the log returns them, so that only those that have changed are converted to JSON.
-    updates: BTreeMap<u64, UpdateStatus>,
+    writes: BTreeMap<u64, WriteStatus>,
     letters: HashMap<(String, u64), DeadLetter>,
     divergences: HashMap<u64, Divergence>,
     read_divergences: Vec<Arc<ReadDivergence>>,
@@ -177,16 +177,16 @@ impl StreamState {
 
     /// If reading the log fails now, the next poll tries again.
     async fn poll_log(&mut self, shared: &Shared, text: &mut String) {
-        let filter = UpdateFilter { limit: LISTED_UPDATES, ..UpdateFilter::default() };
+        let filter = WriteFilter { limit: LISTED_UPDATES, ..WriteFilter::default() };
         if let Ok(found) = shared.log.list(filter).await {
-            let found: BTreeMap<u64, UpdateStatus> =
+            let found: BTreeMap<u64, WriteStatus> =
                 found.into_iter().map(|one| (one.sequence.0, one)).collect();
             for (sequence, status) in &found {
-                if self.begun && self.updates.get(sequence) != Some(status) {
-                    event(text, "update", &value(&UpdateView::from(status.clone())));
+                if self.begun && self.writes.get(sequence) != Some(status) {
+                    event(text, "update", &value(&WriteView::from(status.clone())));
                 }
             }
-            self.updates = found;
+            self.writes = found;
         }
         if let Ok(found) = shared.log.dead_letters(None).await {
             let keyed = |letter: DeadLetter| ((letter.node.to_string(), letter.sequence.0), letter);

@@ -6,7 +6,7 @@ use common::node::{Node, NodeId};
 use common::queue::Sequence;
 use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
-use update_log::{RewindError, UpdateFilter};
+use update_log::{RewindError, WriteFilter};
 
 use super::call::{Call, NodeSelector};
 use super::complete::finish_detached;
@@ -17,7 +17,7 @@ use super::nodes_json::NodeView;
 use super::plan::{self, Plan};
 use super::query::Query;
 use super::queues::{in_order, queues};
-use super::writes_json::{DivergenceView, UpdateView};
+use super::writes_json::{DivergenceView, WriteView};
 use super::{Api, RequestContext, clones, dead_letters, events, help, info, logins, patch, verify};
 use crate::nodes::Nodes;
 use crate::shared::Shared;
@@ -68,8 +68,8 @@ pub(super) async fn handle(
             Reply::list(queues(shared))
         }
         Call::DiscardQueue(id) => discard_queue(nodes, id).await?,
-        Call::Updates(filter) => updates(shared, filter).await?,
-        Call::Update(sequence) => update(shared, sequence).await?,
+        Call::Writes(filter) => writes(shared, filter).await?,
+        Call::Write(sequence) => write(shared, sequence).await?,
         Call::DeadLetters(node) => dead_letters::list(shared, node.as_ref()).await?,
         Call::RetryDeadLetter { node, sequence, reorder } => {
             dead_letters::retry(nodes, node, sequence, reorder).await?
@@ -194,14 +194,14 @@ async fn drain(nodes: &Arc<Nodes>, id: NodeId) -> Result<Reply, Fault> {
     }
 }
 
-async fn updates(shared: &Shared, filter: UpdateFilter) -> Result<Reply, Fault> {
+async fn writes(shared: &Shared, filter: WriteFilter) -> Result<Reply, Fault> {
     let found = shared.log.list(filter).await.map_err(|error| Fault::log(&error))?;
-    Ok(Reply::list(found.into_iter().map(UpdateView::from).collect()))
+    Ok(Reply::list(found.into_iter().map(WriteView::from).collect()))
 }
 
-async fn update(shared: &Shared, sequence: Sequence) -> Result<Reply, Fault> {
+async fn write(shared: &Shared, sequence: Sequence) -> Result<Reply, Fault> {
     let found = shared.log.status(sequence).await.map_err(|error| Fault::log(&error))?;
     let status = found
         .ok_or_else(|| Fault::no_such(format!("Write {sequence} is not in the log; it may have expired")))?;
-    Ok(Reply::list(vec![UpdateView::from(status)]))
+    Ok(Reply::list(vec![WriteView::from(status)]))
 }

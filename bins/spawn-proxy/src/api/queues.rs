@@ -29,15 +29,15 @@ pub(super) fn queues(shared: &Shared) -> Vec<QueueView> {
             clones.iter().any(|one| one.to == entry.node.id || one.from.as_ref() == Some(&entry.node.id));
         let state = match cloned {
             true => QueueState::Cloning,
-            false => state(entry, queue.pending, shared.log.is_suspended(&entry.node.id)),
+            false => state(entry, queue.pending, shared.log.is_parked(&entry.node.id)),
         };
         Some(QueueView::new(&entry.node.id, &queue, state, &entry.live, now_ms))
     };
     in_order(shared, &table).into_iter().filter_map(view).collect()
 }
 
-fn state(entry: &NodeEntry, pending: u64, suspended: bool) -> QueueState {
-    if suspended {
+fn state(entry: &NodeEntry, pending: u64, parked: bool) -> QueueState {
+    if parked {
         QueueState::Parked
     } else if entry.node.maintenance {
         QueueState::Maintenance

@@ -50,8 +50,8 @@ pub(super) enum Resource {
     Queues,
     Queue,
     /// The newest writes.
-    Updates,
-    Update,
+    Writes,
+    Write,
     /// Writes that nodes answered differently.
     Divergences,
     /// Reads that nodes answered differently.
@@ -244,7 +244,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route {
         path: "/updates",
         options: true,
-        resource: Resource::Updates,
+        resource: Resource::Writes,
         verbs: &[Verb {
             method: "GET",
             does: "The newest writes and what each node did with them",
@@ -258,7 +258,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route {
         path: "/updates/:sequence",
         options: true,
-        resource: Resource::Update,
+        resource: Resource::Write,
         verbs: &[get("One write")],
     },
     Route {

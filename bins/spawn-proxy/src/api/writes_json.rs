@@ -2,13 +2,13 @@
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
-use update_log::{DeadLetter, DeliveryState, Divergence, Progress, UpdateStatus};
+use update_log::{DeadLetter, DeliveryState, Divergence, Progress, WriteStatus};
 
 use super::timestamps::time;
 
 /// A write, and what each node did with it.
 #[derive(Debug, Serialize)]
-pub(super) struct UpdateView {
+pub(super) struct WriteView {
     sequence: u64,
     id: String,
     method: String,
@@ -18,8 +18,8 @@ pub(super) struct UpdateView {
     nodes: Map<String, Value>,
 }
 
-impl From<UpdateStatus> for UpdateView {
-    fn from(status: UpdateStatus) -> Self {
+impl From<WriteStatus> for WriteView {
+    fn from(status: WriteStatus) -> Self {
         let nodes = status.nodes.into_iter().map(|(id, progress, error)| {
             let error = error.or_else(|| maybe_duplicate(&progress));
             let state = json!({
@@ -117,7 +117,7 @@ mod tests {
     fn write_view_shows_the_state_on_each_node() {
         let progress =
             Progress { state: DeliveryState::Delivered, attempts: 2, status: 201, ..Progress::default() };
-        let status = UpdateStatus {
+        let status = WriteStatus {
             sequence: Sequence(3),
             id: "k".into(),
             method: Method::POST,
@@ -134,7 +134,7 @@ mod tests {
             r#""nodes":{"[::1]:80":{"state":"delivered","attempts":2,"status":201,"error":null},"#,
             r#""h:1":{"state":"pending","attempts":0,"status":null,"error":"refused"}}}"#
         );
-        assert_eq!(serde_json::to_string(&UpdateView::from(status)).unwrap(), want);
+        assert_eq!(serde_json::to_string(&WriteView::from(status)).unwrap(), want);
     }
 
     #[test]

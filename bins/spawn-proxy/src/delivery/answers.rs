@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::node::NodeId;
-use update_log::{Report, ResponseBody, UpdateResponse};
+use update_log::{Report, ResponseBody, WriteResponse};
 
 use crate::upstream::table::{NodeEntry, NodeTable};
 
@@ -22,7 +22,7 @@ pub fn streaming_node(reports: &[Report]) -> Option<&NodeId> {
 
 /// A digest for comparing the nodes' answers to one write. It covers the status class and, on success,
 /// `Location`, `ETag` and the body. 0 if the answer cannot be compared.
-pub fn digest(answer: &UpdateResponse) -> u64 {
+pub fn digest(answer: &WriteResponse) -> u64 {
     let ResponseBody::Whole(body) = &answer.body else { return 0 };
     let mut head = crc32c::crc32c(&[u8::try_from(answer.status.as_u16() / 100).unwrap_or_default()]);
     if !answer.status.is_success() {
@@ -66,7 +66,7 @@ mod tests {
             let mut headers = Fields::default();
             headers.push("ETag", etag);
             let body = ResponseBody::Whole(bytes::Bytes::from_static(body.as_bytes()));
-            UpdateResponse { status: StatusCode::from_u16(status).unwrap(), headers, body }
+            WriteResponse { status: StatusCode::from_u16(status).unwrap(), headers, body }
         };
         let base = digest(&answer(200, "a", "x"));
         assert_eq!(base, digest(&answer(201, "a", "x")));

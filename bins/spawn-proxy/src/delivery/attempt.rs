@@ -8,13 +8,13 @@ use common::queue::Sequence;
 use http1::Fields;
 use http1::server::Early;
 use tracing::Instrument;
-use update_log::{DeliveryOutcome, FailedAttempt, LogError, Report, ResponseBody, Update, UpdateResponse};
+use update_log::{DeliveryOutcome, FailedAttempt, LogError, Report, ResponseBody, Write, WriteResponse};
 
 use super::answers;
 use super::dead_letters::SequenceList;
 use super::receive::AnswerReceiver;
 use super::retry::{self, AttemptOutcome, is_final, is_refused_by_all};
-use crate::config::{Ack, UpdatesConfig};
+use crate::config::{Ack, WritesConfig};
 use crate::ordering::Ordering;
 use crate::shared::Shared;
 use crate::trace;
@@ -39,7 +39,7 @@ pub(super) struct Attempt {
     /// The node.
     pub live: Arc<NodeState>,
     /// The write.
-    pub update: Arc<Update>,
+    pub write: Arc<Write>,
     /// The number of this attempt, from 1.
     pub number: u32,
     /// Earlier failures that count against the write.
@@ -49,7 +49,7 @@ pub(super) struct Attempt {
     /// Dead letters that this write overtakes if the node accepts it.
     pub overtakes: SequenceList,
     /// Earlier writes that become dead letters if the node accepts this one.
-    pub refused: Vec<(Arc<Update>, DeliveryOutcome)>,
+    pub refused: Vec<(Arc<Write>, DeliveryOutcome)>,
     /// The order in which the write is delivered.
     pub ordering: Ordering,
 }
@@ -74,15 +74,15 @@ pub(super) async fn run(attempt: Attempt) -> AttemptResult {
     let span = tracing::debug_span!(
         "delivery",
         node = %attempt.live.id,
-        sequence = attempt.update.sequence.0,
+        sequence = attempt.write.sequence.0,
         attempt = attempt.number,
-        trace = trace::trace_of(attempt.update.headers.text(trace::TRACEPARENT)),
+        trace = trace::trace_of(attempt.write.headers.text(trace::TRACEPARENT)),
     );
     make(attempt).instrument(span).await
 }
 
 async fn make(attempt: Attempt) -> AttemptResult {
-    let sequence = attempt.update.sequence;
+    let sequence = attempt.write.sequence;
     let finished = |outcome, status, error| {
         let (overtaken, dead_letters) = Default::default();
         AttemptResult { sequence, outcome, status, error, overtaken, dead_letters }
@@ -97,7 +97,7 @@ async fn make(attempt: Attempt) -> AttemptResult {
         tokio::time::sleep(CLAIM_LOST_DELAY).await;
         return finished(AttemptOutcome::Unsent, 0, String::new());
     }
-    let kind = RequestKind::of_update(&attempt.update.method);
+    let kind = RequestKind::of_write(&attempt.write.method);
     match attempt.exchange().await {
         Ok((answer, _)) if is_final(answer.status) => {
             tracing::debug!(status = answer.status.as_u16(), "delivered");
@@ -127,7 +127,7 @@ async fn make(attempt: Attempt) -> AttemptResult {
         // The status decides the outcome even if the rest of the answer cannot be read.
         Err(ExchangeError::Broken { status: Some(status), reason, .. }) => {
             tracing::warn!(node = %attempt.live.id, %sequence, %status, reason, "the rest of an answer cannot be read");
-            let answer = UpdateResponse {
+            let answer = WriteResponse {
                 status,
                 headers: Fields::default(),
                 body: ResponseBody::Streamed(Mutex::new(None)),
@@ -154,10 +154,10 @@ async fn make(attempt: Attempt) -> AttemptResult {
 
 impl Attempt {
     /// Sends the write and reads the answer and its `Retry-After`.
-    async fn exchange(&self) -> Result<(UpdateResponse, Option<Duration>), ExchangeError> {
+    async fn exchange(&self) -> Result<(WriteResponse, Option<Duration>), ExchangeError> {
         let request = self.request().await?;
-        let UpdatesConfig { timeout, delivery, .. } = self.worker.shared.config.load().updates;
-        if let Some(tracker) = &self.update.tracker {
+        let WritesConfig { timeout, delivery, .. } = self.worker.shared.config.load().writes;
+        if let Some(tracker) = &self.write.tracker {
             tracker.sent(&self.live.reads);
             if self.live.is_watched() {
                 tracker.answer();
@@ -173,8 +173,8 @@ impl Attempt {
 
     /// Starts to stream an unfinished answer to the client. Returns false unless a client of this proxy is
     /// waiting for one, or is about to.
-    fn begin(&self, answer: UpdateResponse) -> bool {
-        let tracker = self.update.tracker.as_ref();
+    fn begin(&self, answer: WriteResponse) -> bool {
+        let tracker = self.write.tracker.as_ref();
         let Some(tracker) = tracker.filter(|tracker| tracker.is_awaited(tracker.own)) else { return false };
         tracker.report(Report {
             node: self.live.id.clone(),
@@ -195,16 +195,16 @@ impl Attempt {
     }
 
     async fn request(&self) -> Result<NodeRequest, ExchangeError> {
-        let update = &self.update;
-        let mut body = OutBody::of_update(&update.body).await.map_err(|error| {
-            ExchangeError::Body(format!("write {} cannot be sent: {error}", update.sequence))
+        let write = &self.write;
+        let mut body = OutBody::of_write(&write.body).await.map_err(|error| {
+            ExchangeError::Body(format!("write {} cannot be sent: {error}", write.sequence))
         })?;
-        let mut fields = update.headers.copy(|_| true);
+        let mut fields = write.headers.copy(|_| true);
         if let Some(trailers) = trailers::take(&mut fields) {
             body = OutBody::WithTrailers(WithTrailers::new(body, trailers));
         }
-        fields.push(IDEMPOTENCY_KEY, &*update.id);
-        fields.push(SPAWN_SEQUENCE, update.sequence.0.to_string());
+        fields.push(IDEMPOTENCY_KEY, &*write.id);
+        fields.push(SPAWN_SEQUENCE, write.sequence.0.to_string());
         fields.push(SPAWN_ATTEMPT, self.number.to_string());
         if let Some(token) = self.lease_token {
             fields.push(SPAWN_TERM, token.to_string());
@@ -212,8 +212,8 @@ impl Attempt {
         if self.worker.shared.config.load().host_of_node || !fields.has("host") {
             fields.set("host", &self.live.header);
         }
-        let (method, target) = (update.method.clone(), update.target.clone());
-        let early = update.tracker.clone().filter(|tracker| tracker.own).map_or(Early::NONE, |tracker| {
+        let (method, target) = (write.method.clone(), write.target.clone());
+        let early = write.tracker.clone().filter(|tracker| tracker.own).map_or(Early::NONE, |tracker| {
             let live = self.live.clone();
             Early::to(move |head| tracker.report_interim(&live.id, head))
         });
@@ -227,7 +227,7 @@ impl Attempt {
         let log = &self.worker.shared.log;
         while !self.overtakes.is_empty() {
             let Err(error) =
-                log.overtake_dead_letters(&self.live.id, &self.overtakes, self.update.sequence).await
+                log.overtake_dead_letters(&self.live.id, &self.overtakes, self.write.sequence).await
             else {
                 return;
             };
@@ -240,14 +240,14 @@ impl Attempt {
     }
 
     /// Records that the node accepted the write.
-    async fn taken(self, answer: UpdateResponse) -> AttemptResult {
-        for (update, dead) in &self.refused {
-            self.worker.shared.log.record_outcome(&self.live.id, update, dead.clone());
+    async fn taken(self, answer: WriteResponse) -> AttemptResult {
+        for (write, dead) in &self.refused {
+            self.worker.shared.log.record_outcome(&self.live.id, write, dead.clone());
         }
         self.overtake().await;
         self.record_delivery(answer);
-        let dead_letters = self.refused.iter().map(|(update, _)| update.sequence).collect();
-        let (sequence, overtaken) = (self.update.sequence, self.overtakes);
+        let dead_letters = self.refused.iter().map(|(write, _)| write.sequence).collect();
+        let (sequence, overtaken) = (self.write.sequence, self.overtakes);
         AttemptResult {
             sequence,
             outcome: AttemptOutcome::Answered,
@@ -258,12 +258,12 @@ impl Attempt {
         }
     }
 
-    fn record_delivery(&self, answer: UpdateResponse) {
+    fn record_delivery(&self, answer: WriteResponse) {
         let Shared { log, metrics, .. } = &*self.worker.shared;
         // If a client is getting a streamed answer, the log keeps that one for repeated requests, too, even if
         // its node has fallen behind meanwhile.
         let is_ours = |reports: &[Report]| answers::streaming_node(reports).map(|node| *node == self.live.id);
-        let streamed = self.update.tracker.as_ref().and_then(|tracker| tracker.look(is_ours));
+        let streamed = self.write.tracker.as_ref().and_then(|tracker| tracker.look(is_ours));
         let caught_up = streamed.unwrap_or_else(|| self.may_answer_client());
         let digest = if self.number == 1 { answers::digest(&answer) } else { 0 };
         if self.number > 1 && answer.status.is_client_error() {
@@ -271,31 +271,31 @@ impl Attempt {
         }
         let finished =
             DeliveryOutcome::Delivered { attempt: self.number, answer: Arc::new(answer), digest, caught_up };
-        log.record_outcome(&self.live.id, &self.update, finished);
+        log.record_outcome(&self.live.id, &self.write, finished);
     }
 
     /// Records that the node refused the write.
-    async fn refused(self, answer: UpdateResponse, retry_after: Option<Duration>) -> AttemptResult {
+    async fn refused(self, answer: WriteResponse, retry_after: Option<Duration>) -> AttemptResult {
         let status = answer.status;
         let error = format!("{} answered {status}", self.live.id);
         let answer = Arc::new(answer);
         self.failed(status.as_u16(), error.clone(), Some(answer.clone())).await;
         let mut outcome = AttemptOutcome::Failed { retry_after };
-        if self.all_refuse().await && self.worker.shared.log.reject(self.update.sequence, answer).await {
+        if self.all_refuse().await && self.worker.shared.log.reject(self.write.sequence, answer).await {
             self.worker.shared.metrics.rejected.inc();
             outcome = AttemptOutcome::Answered;
         }
-        let (sequence, status) = (self.update.sequence, status.as_u16());
+        let (sequence, status) = (self.write.sequence, status.as_u16());
         let (overtaken, dead_letters) = Default::default();
         AttemptResult { sequence, outcome, status, error, overtaken, dead_letters }
     }
 
     /// Records a failure durably, so that this attempt number is not reused.
-    async fn failed(&self, status: u16, error: String, answer: Option<Arc<UpdateResponse>>) {
+    async fn failed(&self, status: u16, error: String, answer: Option<Arc<WriteResponse>>) {
         self.live.set_queue_error(Some(error.clone()));
         let failure = FailedAttempt { attempt: self.number, failures: self.failures, status, error, answer };
         while let Err(error) =
-            self.worker.shared.log.failed(&self.live.id, self.update.sequence, failure.clone()).await
+            self.worker.shared.log.failed(&self.live.id, self.write.sequence, failure.clone()).await
         {
             tracing::error!(node = %self.live.id, %error, "cannot record a failed delivery, retrying");
             if matches!(error, LogError::Closed | LogError::Node(_) | LogError::Stale(_)) {
@@ -310,18 +310,18 @@ impl Attempt {
     /// delays between proxies.
     fn client_still_waits(&self) -> bool {
         let config = self.worker.shared.config.load();
-        let is_new = self.update.appended.is_some_and(|appended| appended.elapsed() < config.timeout / 2);
-        config.updates.ack != Ack::Queued
-            && self.update.tracker.as_ref().is_some_and(|tracker| tracker.is_awaited(is_new))
+        let is_new = self.write.appended.is_some_and(|appended| appended.elapsed() < config.timeout / 2);
+        config.writes.ack != Ack::Queued
+            && self.write.tracker.as_ref().is_some_and(|tracker| tracker.is_awaited(is_new))
     }
 
     /// Whether every node refused the write, so that it can be rejected as a whole.
     async fn all_refuse(&self) -> bool {
         let Shared { table, config, log, .. } = &*self.worker.shared;
-        if !config.load().updates.unanimous_answer {
+        if !config.load().writes.unanimous_answer {
             return false;
         }
-        let Ok(Some(status)) = log.status(self.update.sequence).await else { return false };
+        let Ok(Some(status)) = log.status(self.write.sequence).await else { return false };
         let (table, max_lag) = (table.load(), config.load().max_lag);
         let is_available = |NodeEntry { node, live, .. }: &NodeEntry| {
             !node.maintenance && live.is_healthy() && live.lag() <= max_lag
@@ -336,7 +336,7 @@ impl Attempt {
         // refuses would block all later ones until that node is back. A node that is removed before this
         // write never gets it.
         let counts = |entry: &NodeEntry| {
-            let gets_it = entry.node.active && self.update.sequence.0 <= entry.live.last();
+            let gets_it = entry.node.active && self.write.sequence.0 <= entry.live.last();
             gets_it && (!client_waits || is_available(entry))
         };
         let nodes = status.nodes.iter();

@@ -13,7 +13,7 @@ use futures_util::{FutureExt, StreamExt};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::sync::{mpsc, watch};
-use update_log::{DeliveryOutcome, DeliveryState, PendingUpdate, Unanswered, Update};
+use update_log::{DeliveryOutcome, DeliveryState, PendingWrite, Unanswered, Write};
 
 use super::attempt::{self, Attempt, AttemptResult};
 use super::dead_letters::DeadLetterIndex;
@@ -85,7 +85,7 @@ pub struct Deliverer {
 
 fn bounds(worker: &Worker) -> (DeliveryPolicy, Arc<OrderingRules>) {
     let config = worker.shared.config.load();
-    (config.updates.delivery, config.updates.ordering_rules.clone())
+    (config.writes.delivery, config.writes.ordering_rules.clone())
 }
 
 impl Deliverer {
@@ -243,8 +243,8 @@ impl Deliverer {
                 .log
                 .read(&self.live.id, self.read_from, WINDOW - self.schedule.len())
                 .await;
-            let before_tail = |mut pending: Vec<PendingUpdate>| {
-                pending.retain(|one| one.update.sequence < tail);
+            let before_tail = |mut pending: Vec<PendingWrite>| {
+                pending.retain(|one| one.write.sequence < tail);
                 pending
             };
             match read.map(before_tail) {
@@ -298,25 +298,25 @@ impl Deliverer {
         }
     }
 
-    fn insert(&mut self, PendingUpdate { update, progress }: PendingUpdate) {
-        let sequence = update.sequence;
-        let key = self.ordering_rules.key(&update);
+    fn insert(&mut self, PendingWrite { write, progress }: PendingWrite) {
+        let sequence = write.sequence;
+        let key = self.ordering_rules.key(&write);
         if progress.state == DeliveryState::Dead {
             self.retried.insert(sequence);
             self.live.add_missing(sequence.0);
         }
         self.schedule.insert(sequence, key, progress.attempts, progress.failures, self.now());
-        let received = self.received(&update);
+        let received = self.received(&write);
         let (last_status, last_error) = (progress.status, String::new());
-        self.window.insert(WindowEntry { update, received, last_status, last_error });
+        self.window.insert(WindowEntry { write, received, last_status, last_error });
         self.read_from = sequence.next();
     }
 
     /// When a write was received. For a write from before the last start this uses the wall clock, which is
     /// not trusted to show that the node is caught up.
-    fn received(&self, update: &Update) -> Instant {
-        update.appended.unwrap_or_else(|| {
-            let wall = UNIX_EPOCH + Duration::from_millis(update.received_ms);
+    fn received(&self, write: &Write) -> Instant {
+        write.appended.unwrap_or_else(|| {
+            let wall = UNIX_EPOCH + Duration::from_millis(write.received_ms);
             self.behind_since(SystemTime::now().duration_since(wall).unwrap_or_default())
         })
     }
@@ -387,14 +387,14 @@ impl Deliverer {
     }
 
     /// Sends a write. If the node accepts it, the `refused` ones become dead letters.
-    fn send(&mut self, sequence: Sequence, number: u32, refused: Vec<(Arc<Update>, DeliveryOutcome)>) {
-        let Some(WindowEntry { update, .. }) = self.window.get(sequence) else {
+    fn send(&mut self, sequence: Sequence, number: u32, refused: Vec<(Arc<Write>, DeliveryOutcome)>) {
+        let Some(WindowEntry { write, .. }) = self.window.get(sequence) else {
             self.schedule.finish(sequence, self.now());
             return;
         };
         let Some(key) = self.schedule.key(sequence) else { return };
         let mut overtakes = self.dead_letters.overtaken_by(key, sequence);
-        overtakes.extend(refused.iter().map(|(update, _)| update.sequence));
+        overtakes.extend(refused.iter().map(|(write, _)| write.sequence));
         let attempt = Attempt {
             lease_token: self.lease_token,
             overtakes,
@@ -402,7 +402,7 @@ impl Deliverer {
             ordering: key.ordering,
             worker: self.worker.clone(),
             live: self.live.clone(),
-            update: update.clone(),
+            write: write.clone(),
             number,
             failures: self.schedule.failures(sequence),
         };
@@ -437,15 +437,15 @@ impl Deliverer {
             return;
         }
         for sequence in self.schedule.node_passed_check(self.now(), self.live.outcome_counts()) {
-            if let Some((update, dead)) = self.as_dead_letter(sequence) {
-                self.worker.shared.log.record_outcome(&self.live.id, &update, dead);
+            if let Some((write, dead)) = self.as_dead_letter(sequence) {
+                self.worker.shared.log.record_outcome(&self.live.id, &write, dead);
             }
             self.give_up(sequence);
         }
     }
 
     /// The dead letter to record when giving up on a write.
-    fn as_dead_letter(&self, sequence: Sequence) -> Option<(Arc<Update>, DeliveryOutcome)> {
+    fn as_dead_letter(&self, sequence: Sequence) -> Option<(Arc<Write>, DeliveryOutcome)> {
         self.window.as_dead_letter(sequence, self.schedule.attempts(sequence))
     }
 

@@ -52,25 +52,21 @@ impl LeasedDeliverer {
     }
 
     /// Runs until the mode is [`DeliveryMode::Stop`] and no attempt is in flight.
-    pub async fn run(
-        self,
-        mut mode_updates: watch::Receiver<DeliveryMode>,
-        mut jobs: mpsc::Receiver<IdleJob>,
-    ) {
+    pub async fn run(self, mut modes: watch::Receiver<DeliveryMode>, mut jobs: mpsc::Receiver<IdleJob>) {
         let this = Rc::new(self);
         loop {
-            if *mode_updates.borrow() == DeliveryMode::Stop {
+            if *modes.borrow() == DeliveryMode::Stop {
                 return;
             }
             match this.shared_log.contend(this.node()) {
                 Ok(handle) => {
                     let stopper = handle.stopper();
-                    let first = mode_updates.clone();
+                    let first = modes.clone();
                     let held = handle.run_while_held(|session| {
                         let (this, mode) = (this.clone(), *first.borrow());
                         async move { this.session(session, mode).await }
                     });
-                    let attending = this.serve_requests(&mut mode_updates, &mut jobs, &stopper);
+                    let attending = this.serve_requests(&mut modes, &mut jobs, &stopper);
                     tokio::select! {
                         () = held => {}
                         () = attending => {}
@@ -80,12 +76,12 @@ impl LeasedDeliverer {
                     tracing::error!(node = %this.live.id, %error, "cannot contend for the node's delivery lease, retrying");
                 }
             }
-            if *mode_updates.borrow() == DeliveryMode::Stop {
+            if *modes.borrow() == DeliveryMode::Stop {
                 return;
             }
             tracing::error!(node = %this.live.id,
                 "stopped contending for the node's delivery lease, retrying; check that updates.takeover is the same on all proxies");
-            let stop = mode_updates.wait_for(|mode| *mode == DeliveryMode::Stop);
+            let stop = modes.wait_for(|mode| *mode == DeliveryMode::Stop);
             if tokio::time::timeout(CONTEND_RETRY_DELAY, stop).await.is_ok() {
                 return;
             }
@@ -96,14 +92,14 @@ impl LeasedDeliverer {
     /// Never returns.
     async fn serve_requests(
         &self,
-        mode_updates: &mut watch::Receiver<DeliveryMode>,
+        modes: &mut watch::Receiver<DeliveryMode>,
         jobs: &mut mpsc::Receiver<IdleJob>,
         stopper: &Stopper,
     ) {
         let mut remote_progress = RemoteProgress::new();
         let mut orphaned = false;
         loop {
-            let mode = *mode_updates.borrow_and_update();
+            let mode = *modes.borrow_and_update();
             if mode == DeliveryMode::Stop {
                 stopper.stop();
             }
@@ -113,9 +109,9 @@ impl LeasedDeliverer {
                 self.worker.shared.applied_notifier.notify();
                 remote_progress.fetch_error(&self.shared_log, &self.live).await;
             }
-            self.live.set_suspended(self.shared_log.log.is_suspended(self.node()));
+            self.live.set_parked(self.shared_log.log.is_parked(self.node()));
             tokio::select! {
-                changed = mode_updates.changed(), if !orphaned => orphaned = changed.is_err(),
+                changed = modes.changed(), if !orphaned => orphaned = changed.is_err(),
                 // Takes a job only if the deliverer has capacity for it: mode changes must not wait behind
                 // jobs.
                 Some(job) = jobs.recv(), if self.has_capacity() => self.run_or_forward(job),
@@ -149,11 +145,11 @@ impl LeasedDeliverer {
 
     /// Claims the node and delivers to it. Dropped when the lease ends, together with all attempts in flight.
     async fn session(&self, session: Turn, mode: DeliveryMode) {
-        let (mode_updates, mut mode_receiver) = watch::channel(mode);
+        let (modes, mut mode_receiver) = watch::channel(mode);
         let (jobs, jobs_in) = mpsc::channel(MAX_QUEUED_JOBS);
         self.shared_log.leases.lock().insert(self.node().clone(), session.clone());
         *self.current.borrow_mut() =
-            Some(CurrentSession { mode: mode_updates, jobs: jobs.clone(), delivers: false });
+            Some(CurrentSession { mode: modes, jobs: jobs.clone(), delivers: false });
         let _ending = SessionGuard(self);
         let stopped = mode_receiver.clone();
         let claimed = tokio::select! {

@@ -13,7 +13,7 @@ use http1::chunks::Piece;
 use http1::{Fields, framing};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
-use update_log::{ResponseBody, UpdateResponse};
+use update_log::{ResponseBody, WriteResponse};
 
 use crate::upstream::headers::{self, SPAWN_NODE, SPAWN_TRAILER};
 use crate::upstream::pool::{NodeAnswer, NodeBody};
@@ -65,8 +65,8 @@ impl AnswerReceiver {
     pub(super) async fn delivered(
         mut self,
         longest: Duration,
-        begin: impl Fn(UpdateResponse) -> bool,
-    ) -> UpdateResponse {
+        begin: impl Fn(WriteResponse) -> bool,
+    ) -> WriteResponse {
         let done_by = Instant::now() + longest;
         let (mut size, mut offered) = (0, false);
         loop {
@@ -108,7 +108,7 @@ impl AnswerReceiver {
         }
     }
 
-    fn whole(self, trailers: Option<HeaderMap>) -> UpdateResponse {
+    fn whole(self, trailers: Option<HeaderMap>) -> WriteResponse {
         let Self { status, mut headers, held, relay, .. } = self;
         headers.remove(framing::LENGTH);
         if let Some(trailers) = trailers {
@@ -117,11 +117,11 @@ impl AnswerReceiver {
                 let _ = relay.try_send(Ok(Piece::Trailers(trailers)));
             }
         }
-        UpdateResponse { status, headers, body: ResponseBody::Whole(held.freeze()) }
+        WriteResponse { status, headers, body: ResponseBody::Whole(held.freeze()) }
     }
 
     /// The answer as a stream that begins with the parts received so far.
-    fn relayed(&mut self) -> UpdateResponse {
+    fn relayed(&mut self) -> WriteResponse {
         let (sender, parts) = mpsc::channel(MAX_BUFFERED_ANSWER / PART + 2);
         if !self.held.is_empty() {
             let _ = sender.try_send(Ok(Piece::Data(Bytes::copy_from_slice(&self.held))));
@@ -132,7 +132,7 @@ impl AnswerReceiver {
 
     /// The answer for the log: without a body if the client is getting it, else with one that can still be
     /// read.
-    fn answer_for_log(&mut self) -> UpdateResponse {
+    fn answer_for_log(&mut self) -> WriteResponse {
         if self.relay.is_some() {
             self.answer(ResponseBody::Streamed(Mutex::new(None)))
         } else {
@@ -140,12 +140,12 @@ impl AnswerReceiver {
         }
     }
 
-    fn answer(&self, body: ResponseBody) -> UpdateResponse {
-        UpdateResponse { status: self.status, headers: self.headers.clone(), body }
+    fn answer(&self, body: ResponseBody) -> WriteResponse {
+        WriteResponse { status: self.status, headers: self.headers.clone(), body }
     }
 
     /// The delivery has finished, but the answer has not: streams the rest as fast as the client reads.
-    fn relay_rest(mut self, silence: Duration) -> UpdateResponse {
+    fn relay_rest(mut self, silence: Duration) -> WriteResponse {
         let answer = self.answer_for_log();
         let (relay, mut body) = (self.relay, self.body);
         tokio::task::spawn_local(async move {

@@ -35,7 +35,7 @@ pub enum NextAction {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum UpdatePhase {
+enum WritePhase {
     /// Waits for this many earlier writes.
     Blocked(usize),
     /// May be sent from this time on.
@@ -45,9 +45,9 @@ enum UpdatePhase {
 }
 
 #[derive(Debug)]
-struct ScheduledUpdate {
+struct ScheduledWrite {
     key: OrderingKey,
-    state: UpdatePhase,
+    state: WritePhase,
     blocks: Vec<Sequence>,
     attempts: Attempts,
 }
@@ -56,7 +56,7 @@ struct ScheduledUpdate {
 #[derive(Debug)]
 pub struct Schedule {
     policy: DeliveryPolicy,
-    entries: BTreeMap<Sequence, ScheduledUpdate>,
+    entries: BTreeMap<Sequence, ScheduledWrite>,
     index: ConflictIndex,
     groups: OrderingGroups,
     due: BTreeSet<(Duration, Sequence)>,
@@ -108,13 +108,13 @@ impl Schedule {
             });
         }
         let state = if blockers > 0 {
-            UpdatePhase::Blocked(blockers)
+            WritePhase::Blocked(blockers)
         } else {
             self.due.insert((now, sequence));
-            UpdatePhase::Due(now)
+            WritePhase::Due(now)
         };
         let attempts = Attempts::new(attempts, failures);
-        self.entries.insert(sequence, ScheduledUpdate { key, state, blocks: Vec::new(), attempts });
+        self.entries.insert(sequence, ScheduledWrite { key, state, blocks: Vec::new(), attempts });
     }
 
     /// The number of unfinished writes.
@@ -150,7 +150,7 @@ impl Schedule {
     /// Removes all writes that are not in flight. Returns those that are.
     pub fn forget_waiting(&mut self) -> HashSet<Sequence> {
         let instead = self.instead;
-        self.entries.retain(|sequence, entry| entry.state == UpdatePhase::Sent || Some(*sequence) == instead);
+        self.entries.retain(|sequence, entry| entry.state == WritePhase::Sent || Some(*sequence) == instead);
         self.entries.values_mut().for_each(|entry| entry.blocks.clear());
         self.due.clear();
         self.entries.keys().copied().collect()
@@ -204,7 +204,7 @@ impl Schedule {
         }
         self.due.pop_first();
         let Some(entry) = self.entries.get_mut(&sequence) else { return NextAction::Wait(None) };
-        entry.state = UpdatePhase::Sent;
+        entry.state = WritePhase::Sent;
         entry.attempts.begin(outcome_counts);
         self.under_way += 1;
         NextAction::Send(sequence, entry.attempts.sent)
@@ -217,14 +217,14 @@ impl Schedule {
     /// refuses that one, too, and nothing has changed. Writes that were refused too often themselves are
     /// skipped, except for one in flight, which the node may still accept.
     fn second_opinion(&self, failed: Sequence) -> Option<Sequence> {
-        let refused = |entry: &ScheduledUpdate| entry.attempts.are_suspect(self.policy.max_attempts);
+        let refused = |entry: &ScheduledWrite| entry.attempts.are_suspect(self.policy.max_attempts);
         let (first, entry) = self.entries.first_key_value()?;
         if *first != failed || !refused(entry) {
             return None;
         }
-        let passed_over = |entry: &ScheduledUpdate| refused(entry) && entry.state != UpdatePhase::Sent;
+        let passed_over = |entry: &ScheduledWrite| refused(entry) && entry.state != WritePhase::Sent;
         let (next, entry) = self.entries.iter().find(|(_, entry)| !passed_over(entry))?;
-        matches!(entry.state, UpdatePhase::Blocked(_)).then_some(*next)
+        matches!(entry.state, WritePhase::Blocked(_)).then_some(*next)
     }
 
     /// Handles the outcome of an attempt. A failed write is sent again later.
@@ -270,7 +270,7 @@ impl Schedule {
         let mut sooner = Vec::new();
         let only = self.entries.len() == 1;
         for (&sequence, entry) in &mut self.entries {
-            let UpdatePhase::Due(due) = entry.state else { continue };
+            let WritePhase::Due(due) = entry.state else { continue };
             if entry.attempts.node_passed_check(outcome_counts, only, self.policy.max_attempts) {
                 hopeless.push(sequence);
             } else if due > now && entry.attempts.may_go(now) {
@@ -287,7 +287,7 @@ impl Schedule {
     /// The node failed a health check, so the failures before it do not count.
     pub fn node_failed_check(&mut self, outcome_counts: OutcomeCounts) {
         for entry in self.entries.values_mut() {
-            entry.attempts.node_failed_check(entry.state == UpdatePhase::Sent, outcome_counts);
+            entry.attempts.node_failed_check(entry.state == WritePhase::Sent, outcome_counts);
         }
     }
 
@@ -304,7 +304,7 @@ impl Schedule {
     /// Removes a write that is finished in any way, and unblocks the writes that waited for it.
     pub fn finish(&mut self, sequence: Sequence, now: Duration) {
         let Some(entry) = self.entries.remove(&sequence) else { return };
-        if let UpdatePhase::Due(due) = entry.state {
+        if let WritePhase::Due(due) = entry.state {
             self.due.remove(&(due, sequence));
         }
         if let Some(path) = &entry.key.path {
@@ -322,15 +322,15 @@ impl Schedule {
     fn unblock(&mut self, sequence: Sequence, now: Duration) {
         let Some(waiting) = self.entries.get_mut(&sequence) else { return };
         match waiting.state {
-            UpdatePhase::Blocked(1) => self.again(sequence, now),
-            UpdatePhase::Blocked(n) => waiting.state = UpdatePhase::Blocked(n - 1),
-            UpdatePhase::Due(_) | UpdatePhase::Sent => {}
+            WritePhase::Blocked(1) => self.again(sequence, now),
+            WritePhase::Blocked(n) => waiting.state = WritePhase::Blocked(n - 1),
+            WritePhase::Due(_) | WritePhase::Sent => {}
         }
     }
 
     fn again(&mut self, sequence: Sequence, due: Duration) {
         if let Some(entry) = self.entries.get_mut(&sequence) {
-            entry.state = UpdatePhase::Due(due);
+            entry.state = WritePhase::Due(due);
             self.due.insert((due, sequence));
         }
     }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use common::queue::Sequence;
-use update_log::{DeliveryOutcome, Update, UpdateBody};
+use update_log::{DeliveryOutcome, Write, WriteBody};
 
 /// No more writes are read while the bodies take this much memory.
 const MAX_BYTES: u64 = 16 << 20;
 
 /// A write, and the result of its last attempt.
 pub(super) struct WindowEntry {
-    pub(super) update: Arc<Update>,
+    pub(super) write: Arc<Write>,
     /// When the write was received, on the clock that lag is measured with.
     pub(super) received: Instant,
     pub(super) last_status: u16,
@@ -21,9 +21,9 @@ pub(super) struct WindowEntry {
 
 impl WindowEntry {
     fn bytes(&self) -> u64 {
-        match &self.update.body {
-            UpdateBody::Memory(body) => body.len() as u64,
-            UpdateBody::Spooled(_) => 0,
+        match &self.write.body {
+            WriteBody::Memory(body) => body.len() as u64,
+            WriteBody::Spooled(_) => 0,
         }
     }
 }
@@ -31,7 +31,7 @@ impl WindowEntry {
 /// The unfinished writes of one node.
 #[derive(Default)]
 pub(super) struct Window {
-    updates: foldhash::HashMap<Sequence, WindowEntry>,
+    writes: foldhash::HashMap<Sequence, WindowEntry>,
     /// Total size of the bodies in memory.
     bytes: u64,
 }
@@ -39,23 +39,23 @@ pub(super) struct Window {
 impl Window {
     pub(super) fn insert(&mut self, one: WindowEntry) {
         self.bytes += one.bytes();
-        self.updates.insert(one.update.sequence, one);
+        self.writes.insert(one.write.sequence, one);
     }
 
     pub(super) fn remove(&mut self, sequence: Sequence) -> Option<WindowEntry> {
-        let one = self.updates.remove(&sequence)?;
+        let one = self.writes.remove(&sequence)?;
         self.bytes -= one.bytes();
         Some(one)
     }
 
     pub(super) fn get(&self, sequence: Sequence) -> Option<&WindowEntry> {
-        self.updates.get(&sequence)
+        self.writes.get(&sequence)
     }
 
     /// Removes all writes that are not in `kept`.
     pub(super) fn retain(&mut self, kept: &HashSet<Sequence>) {
-        self.updates.retain(|sequence, _| kept.contains(sequence));
-        self.bytes = self.updates.values().map(WindowEntry::bytes).sum();
+        self.writes.retain(|sequence, _| kept.contains(sequence));
+        self.bytes = self.writes.values().map(WindowEntry::bytes).sum();
     }
 
     /// Whether the window is below its memory limit.
@@ -65,7 +65,7 @@ impl Window {
 
     /// Stores why an attempt failed.
     pub(super) fn failed(&mut self, sequence: Sequence, status: u16, error: String) {
-        if let Some(one) = self.updates.get_mut(&sequence) {
+        if let Some(one) = self.writes.get_mut(&sequence) {
             (one.last_status, one.last_error) = (status, error);
         }
     }
@@ -75,10 +75,10 @@ impl Window {
         &self,
         sequence: Sequence,
         attempts: u32,
-    ) -> Option<(Arc<Update>, DeliveryOutcome)> {
-        let WindowEntry { update, last_status, last_error, .. } = self.get(sequence)?;
+    ) -> Option<(Arc<Write>, DeliveryOutcome)> {
+        let WindowEntry { write, last_status, last_error, .. } = self.get(sequence)?;
         Some((
-            update.clone(),
+            write.clone(),
             DeliveryOutcome::Dead { attempts, status: *last_status, error: last_error.clone() },
         ))
     }

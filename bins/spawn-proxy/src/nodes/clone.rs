@@ -19,7 +19,7 @@ pub enum CloneError {
     /// The target is active, and its data would be overwritten.
     #[error("{0} is active: its data would be overwritten")]
     Active(NodeId),
-    /// One of the two nodes is part of another clone, or is suspended.
+    /// One of the two nodes is part of another clone, or is parked.
     #[error("{0} or {1} is part of another clone, or is parked")]
     Busy(NodeId, NodeId),
     /// No clone to this node is running.
@@ -121,7 +121,7 @@ impl Nodes {
         }
         let log = &self.shared.log;
         let is_copied = log.clones().iter().any(|clone| clone.from.as_ref() == Some(&from.id));
-        if is_copied || log.is_suspended(&from.id) {
+        if is_copied || log.is_parked(&from.id) {
             return Err(CloneError::Busy(from.id.clone(), to.clone()));
         }
         Ok(())

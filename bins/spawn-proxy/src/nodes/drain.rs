@@ -127,7 +127,7 @@ impl Nodes {
             let id = &draining.id;
             // Use the cursor, not the pending count, which is slightly stale if another proxy delivers.
             let has_all = self.shared.log.queue(id).is_none_or(|queue| queue.cursor.low().0 > draining.last)
-                || self.shared.log.is_suspended(id);
+                || self.shared.log.is_parked(id);
             let Some(ended) = ended(&draining, has_all, self.is_healthy(id)) else { continue };
             let mut nodes = editor.stored.nodes.clone();
             match ended {

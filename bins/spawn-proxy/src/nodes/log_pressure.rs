@@ -1,4 +1,4 @@
-//! Frees space in a full log by suspending the node that blocks it.
+//! Frees space in a full log by parking the node that blocks it.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -91,13 +91,13 @@ impl LogPressure {
 }
 
 impl Nodes {
-    /// Frees `bytes` of the log, by suspending the node that blocks it, or by cancelling the clone that holds
+    /// Frees `bytes` of the log, by parking the node that blocks it, or by cancelling the clone that holds
     /// back its writes. Waits for a node that is catching up. False if no node blocks the log, or space is
     /// not free in time.
     pub async fn free_log_space(&self, bytes: u64, limit: u64) -> bool {
         let shared = &self.shared;
         let config = shared.config.load_full();
-        let suspends = config.updates.when_full == WhenFull::Suspend;
+        let parks = config.writes.when_full == WhenFull::Park;
         // No node is to blame for a write that is larger than the log.
         if bytes > limit {
             return false;
@@ -123,7 +123,7 @@ impl Nodes {
             }
             *behind = Some(observed);
             true
-        } else if suspends {
+        } else if parks {
             let (now, lag) = (observed.at, observed.lag);
             let known = behind.take().filter(|behind| behind.id == blocking.id).unwrap_or(observed);
             blocking.served && behind.insert(known).catches_up(now, lag, config.timeout)
@@ -138,7 +138,7 @@ impl Nodes {
             };
             return timeout_at(deadline, freed).await.is_ok();
         }
-        match self.suspend(&blocking.id).await {
+        match self.park(&blocking.id).await {
             Ok(discarded) => {
                 tracing::error!(node = %blocking.id, discarded, bytes = blocking.bytes,
                     "the node blocked the full log and is parked: it gets neither writes nor reads until it is synced or its queue is discarded");
@@ -159,7 +159,7 @@ async fn backlogs(shared: &Shared, max_lag: Duration) -> Vec<NodeBacklog> {
         None => None,
     };
     let (table, clones) = (shared.table.load(), shared.log.clones());
-    let active = table.entries().iter().filter(|entry| entry.node.active && !entry.live.is_suspended());
+    let active = table.entries().iter().filter(|entry| entry.node.active && !entry.live.is_parked());
     let backlog = |entry: &NodeEntry| {
         let live = &entry.live;
         let clone = clones.iter().find(|clone| clone.from.as_ref() == Some(&entry.node.id));
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_node_that_lags_while_another_keeps_up_is_suspended() {
+    fn only_a_node_that_lags_while_another_keeps_up_is_parked() {
         assert_eq!(blamed(&[(0, true), (100, false), (90, false)]), Some(2));
         assert_eq!(blamed(&[(60, true), (100, false)]), None, "the one that flows has as much to get");
         assert_eq!(blamed(&[(100, true), (100, true)]), None, "a burst");

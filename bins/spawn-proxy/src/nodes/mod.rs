@@ -384,7 +384,7 @@ impl Nodes {
         let (entries, changed): (Vec<NodeEntry>, Vec<bool>) = nodes.into_iter().map(entry).unzip();
         let upstream_tls = self.upstream_tls.load();
         for entry in &entries {
-            entry.live.set_suspended(self.shared.log.is_suspended(&entry.node.id));
+            entry.live.set_parked(self.shared.log.is_parked(&entry.node.id));
             entry.live.set_tls(upstream_tls.of(&entry.node));
         }
         let table = Arc::new(NodeTable::new(entries));
@@ -394,23 +394,23 @@ impl Nodes {
         changed.for_each(|(entry, _)| editor.tasks.refresh(&entry.node.id));
     }
 
-    /// Suspends a node that blocks the log: drops its pending writes, and keeps no new ones. Returns the
+    /// Parks a node that blocks the log: drops its pending writes, and keeps no new ones. Returns the
     /// number of dropped writes.
     ///
     /// # Errors
     /// When the node has no queue, or the log refuses.
-    pub async fn suspend(&self, id: &NodeId) -> Result<u64, LogError> {
+    pub async fn park(&self, id: &NodeId) -> Result<u64, LogError> {
         let editor = self.editor.lock().await;
-        let discarded = self.shared.log.suspend(id).await?;
-        self.refresh_suspended();
+        let discarded = self.shared.log.park(id).await?;
+        self.refresh_parked();
         editor.tasks.refresh(id);
         Ok(discarded)
     }
 
-    /// Publishes which nodes are suspended.
-    pub fn refresh_suspended(&self) {
+    /// Publishes which nodes are parked.
+    pub fn refresh_parked(&self) {
         for entry in self.shared.table.load().entries() {
-            entry.live.set_suspended(self.shared.log.is_suspended(&entry.node.id));
+            entry.live.set_parked(self.shared.log.is_parked(&entry.node.id));
         }
     }
 
@@ -421,7 +421,7 @@ impl Nodes {
     pub async fn discard(&self, id: &NodeId) -> Result<u64, LogError> {
         let editor = self.editor.lock().await;
         let discarded = self.shared.log.discard(id).await?;
-        self.refresh_suspended();
+        self.refresh_parked();
         editor.tasks.refresh(id);
         Ok(discarded)
     }
@@ -455,7 +455,7 @@ impl Nodes {
             if jobs.send(job).await.is_ok()
                 && let Ok(done) = done.await
             {
-                self.refresh_suspended();
+                self.refresh_parked();
                 return Ok(done);
             }
             if work.lock().is_ok_and(|work| work.is_none()) {

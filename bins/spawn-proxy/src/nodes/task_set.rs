@@ -71,7 +71,7 @@ impl TaskSet {
         self.spawner.run_on(thread, move |worker| {
             drop(tokio::task::spawn_local(health_check::watch(worker, live, stopped)))
         });
-        let (mode, mode_updates) = watch::channel(mode_for(entry));
+        let (mode, modes) = watch::channel(mode_for(entry));
         let (jobs, jobs_in) = mpsc::channel(MAX_QUEUED_JOBS);
         let live = entry.live.clone();
         self.spawner.run_on(thread, move |worker| {
@@ -80,9 +80,9 @@ impl TaskSet {
                     predecessor.closed().await;
                 }
                 match worker.shared.shared_log.clone() {
-                    None => Deliverer::new(worker, live, mode_updates, jobs_in, None).run().await,
+                    None => Deliverer::new(worker, live, modes, jobs_in, None).run().await,
                     Some(shared_log) => {
-                        LeasedDeliverer::new(shared_log, worker, live).run(mode_updates, jobs_in).await
+                        LeasedDeliverer::new(shared_log, worker, live).run(modes, jobs_in).await
                     }
                 }
             });

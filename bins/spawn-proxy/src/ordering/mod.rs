@@ -4,7 +4,7 @@ pub mod groups;
 pub mod path;
 
 use common::queue::Sequence;
-use update_log::{Unanswered, Update};
+use update_log::{Unanswered, Write};
 
 use path::ConflictPath;
 
@@ -31,8 +31,8 @@ pub struct OrderingRules {
 
 impl OrderingRules {
     /// The ordering key of a write.
-    pub fn key(&self, update: &Update) -> OrderingKey {
-        self.key_of(&update.target, update.unanswered.clone())
+    pub fn key(&self, write: &Write) -> OrderingKey {
+        self.key_of(&write.target, write.unanswered.clone())
     }
 
     /// The ordering key of a write with this target.

@@ -86,7 +86,7 @@ pub(super) fn decide<'a>(
 mod tests {
     use super::*;
     use std::sync::Arc;
-    use update_log::{ResponseBody, UpdateResponse};
+    use update_log::{ResponseBody, WriteResponse};
 
     fn id(port: u16) -> NodeId {
         NodeId::new("h", port).unwrap()
@@ -95,7 +95,7 @@ mod tests {
     fn report(port: u16, finished: bool, caught_up: bool, status: Option<u16>) -> Report {
         let answer = |status| {
             let status = http::StatusCode::from_u16(status).unwrap();
-            Arc::new(UpdateResponse {
+            Arc::new(WriteResponse {
                 status,
                 headers: http1::Fields::default(),
                 body: ResponseBody::Whole(bytes::Bytes::new()),
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_repetition_gets_the_answer_that_the_first_client_gets() {
-        let taken = UpdateResponse {
+        let taken = WriteResponse {
             status: http::StatusCode::CREATED,
             headers: http1::Fields::default(),
             body: ResponseBody::Streamed(std::sync::Mutex::new(None)),

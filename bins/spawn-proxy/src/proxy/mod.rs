@@ -9,4 +9,4 @@ pub mod run_to_completion;
 pub mod service;
 mod target;
 pub mod tunnel;
-pub mod updates;
+pub mod writes;

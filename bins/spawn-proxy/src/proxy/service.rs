@@ -18,7 +18,7 @@ use super::body::ClientBody;
 use super::reply::{self, Answer};
 use super::run_to_completion::RunToCompletion;
 use super::target::{normalize, path};
-use super::{min_sequence, reads, updates};
+use super::{min_sequence, reads, writes};
 use crate::config::Class;
 use crate::nodes::Nodes;
 use crate::refusal::Refusal;
@@ -71,12 +71,12 @@ fn answer(
     let span = trace::request_span(head);
     let own = span.clone();
     let answering = match class {
-        Ok(Some(Class::Update)) => {
+        Ok(Some(Class::Write)) => {
             let taking =
-                RunToCompletion::new(store_update(nodes.clone(), origin, request).instrument(span.clone()));
+                RunToCompletion::new(store_write(nodes.clone(), origin, request).instrument(span.clone()));
             Either::Left(async move {
                 let answered = match taking.await {
-                    Ok(stored) => Ok(updates::answer(&worker.shared, stored, &own).await),
+                    Ok(stored) => Ok(writes::answer(&worker.shared, stored, &own).await),
                     Err(refusal) => Err(refusal),
                 };
                 respond(&worker, answered)
@@ -109,14 +109,14 @@ fn respond(worker: &Worker, answered: Result<Answer, Refusal>) -> Answer {
     })
 }
 
-async fn store_update(
+async fn store_write(
     nodes: Arc<Nodes>,
     origin: Rc<Origin>,
     mut request: Request,
-) -> Result<updates::StoredUpdate, Refusal> {
+) -> Result<writes::StoredWrite, Refusal> {
     let version = request.head.version;
     headers::prepare_request(&mut request.head.fields, &origin, version);
-    updates::store(&nodes, request).await
+    writes::store(&nodes, request).await
 }
 
 async fn read(

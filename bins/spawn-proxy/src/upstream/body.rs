@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use http_body::{Body, Frame, SizeHint};
 use http1::BoxError;
 use tokio::io::AsyncRead;
-use update_log::UpdateBody;
+use update_log::WriteBody;
 
 use super::body_relay::RelayedBody;
 use super::trailers::WithTrailers;
@@ -52,11 +52,11 @@ impl OutBody {
     ///
     /// # Errors
     /// If the file cannot be opened.
-    pub async fn of_update(body: &UpdateBody) -> io::Result<Self> {
+    pub async fn of_write(body: &WriteBody) -> io::Result<Self> {
         match body {
-            UpdateBody::Memory(bytes) if bytes.is_empty() => Ok(Self::empty()),
-            UpdateBody::Memory(bytes) => Ok(Self::Whole(Some(bytes.clone()))),
-            UpdateBody::Spooled(spooled) => {
+            WriteBody::Memory(bytes) if bytes.is_empty() => Ok(Self::empty()),
+            WriteBody::Memory(bytes) => Ok(Self::Whole(Some(bytes.clone()))),
+            WriteBody::Spooled(spooled) => {
                 let file = tokio::fs::File::open(&spooled.path).await?;
                 Ok(Self::File { file, left: spooled.len, buffer: BytesMut::new() })
             }

@@ -38,7 +38,7 @@ pub enum RequestKind {
 
 impl RequestKind {
     /// The kind of a write.
-    pub fn of_update(method: &http::Method) -> Self {
+    pub fn of_write(method: &http::Method) -> Self {
         if method == http::Method::DELETE { Self::Delete } else { Self::Set }
     }
 }
@@ -102,7 +102,7 @@ pub struct NodeState {
     applied_before: AtomicU64,
     waiting: AtomicBool,
     limited_by_order: AtomicBool,
-    suspended: AtomicBool,
+    parked: AtomicBool,
     /// The last write that the node must get; `u64::MAX` for all.
     last: AtomicU64,
     generation: AtomicU64,
@@ -147,7 +147,7 @@ impl NodeState {
             applied_before: AtomicU64::new(0),
             waiting: AtomicBool::new(false),
             limited_by_order: AtomicBool::new(false),
-            suspended: AtomicBool::new(false),
+            parked: AtomicBool::new(false),
             last: AtomicU64::new(u64::MAX),
             generation: AtomicU64::new(0),
             queue_error: Mutex::default(),
@@ -283,15 +283,15 @@ impl NodeState {
         self.limited_by_order.load(Relaxed) && self.lag() >= BACKLOG_AGE
     }
 
-    /// Publishes whether the node is suspended.
-    pub fn set_suspended(&self, suspended: bool) {
-        self.suspended.store(suspended, Relaxed);
+    /// Publishes whether the node is parked.
+    pub fn set_parked(&self, parked: bool) {
+        self.parked.store(parked, Relaxed);
     }
 
-    /// Whether the node is suspended: the log keeps no writes for it, so it cannot serve reads until it has
+    /// Whether the node is parked: the log keeps no writes for it, so it cannot serve reads until it has
     /// caught up.
-    pub fn is_suspended(&self) -> bool {
-        self.suspended.load(Relaxed)
+    pub fn is_parked(&self) -> bool {
+        self.parked.load(Relaxed)
     }
 
     /// Sets the last write that the node must get; `None` for all. Returns whether that is a change.

@@ -19,13 +19,13 @@ pub struct NodeEntry {
 }
 
 impl NodeEntry {
-    /// Whether the node may get reads: it is active and healthy, and neither drained, suspended nor in
+    /// Whether the node may get reads: it is active and healthy, and neither drained, parked nor in
     /// maintenance.
     pub fn serves_reads(&self) -> bool {
         self.node.active
             && !self.node.maintenance
             && !self.draining
-            && !self.live.is_suspended()
+            && !self.live.is_parked()
             && self.live.is_healthy()
     }
 }

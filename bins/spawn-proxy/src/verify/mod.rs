@@ -26,7 +26,7 @@ impl QuietPoint {
         let tail = *shared.log.tail().borrow();
         let changes = nodes.into_iter().map(|live| {
             let queue = shared.log.queue(&live.id)?;
-            (queue.pending == 0 && !live.is_suspended()).then(|| live.generation())
+            (queue.pending == 0 && !live.is_parked()).then(|| live.generation())
         });
         Some(Self { tail, changes: changes.collect::<Option<_>>()? })
     }

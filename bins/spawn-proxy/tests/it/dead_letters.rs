@@ -81,8 +81,8 @@ async fn dead_letter_is_retried_unless_overtaken() {
     takes(sick, &[2, 1]).await;
     eventually("the letter to go", SOON, async || letters(&proxy, sick).await.is_empty().then_some(())).await;
     eventually("write 1 to be delivered", SOON, async || {
-        let update = &proxy.results("/updates/1").await[0];
-        (update["nodes"][sick.addr().to_string()]["state"] == "delivered").then_some(())
+        let write = &proxy.results("/updates/1").await[0];
+        (write["nodes"][sick.addr().to_string()]["state"] == "delivered").then_some(())
     })
     .await;
     // The next dead letter is overtaken by a later write.

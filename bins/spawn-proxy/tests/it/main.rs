@@ -25,6 +25,6 @@ mod reads;
 mod shared_log;
 mod tls;
 mod trace;
-mod updates;
 mod upgrades;
 mod verify;
+mod writes;

@@ -8,7 +8,7 @@ use testkit::recorder::{duplicates, inversions_per_path};
 use testkit::{Act, RecorderNode, Rule, eventually};
 
 use crate::harness::{Flags, SOON};
-use crate::updates::reaches;
+use crate::writes::reaches;
 
 #[tokio::test]
 async fn changing_a_dead_node_delays_no_traffic_and_keeps_its_queue_unless_discarded() {

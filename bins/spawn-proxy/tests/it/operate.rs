@@ -1,4 +1,4 @@
-//! Nodes that are synced, suspended and drained, with kills of the proxy in between.
+//! Nodes that are synced, parked and drained, with kills of the proxy in between.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use testkit::{Act, Load, RecorderNode, Rule, seed};
 use crate::harness::Flags;
 
 /// Writes per load test. Long runs use 100,000.
-fn updates() -> u64 {
+fn writes() -> u64 {
     std::env::var("MUSTER_UPDATES").map_or(2_000, |text| text.parse().unwrap())
 }
 
@@ -18,11 +18,11 @@ async fn sixteen_writers(paths: Vec<String>, flags: &[&str]) {
     let proxy = Flags::new().nodes(&nodes).and(flags).start().await;
     let load = Load::to(proxy.addr, seed)
         .writers(16)
-        .requests(updates())
+        .requests(writes())
         .paths(paths)
         .methods(&["PUT", "POST", "DELETE"]);
     let report = load.run().await;
-    assert_eq!(report.answered(200) as u64, updates(), "seed {seed}");
+    assert_eq!(report.answered(200) as u64, writes(), "seed {seed}");
     proxy.caught_up().await;
     let records: Vec<_> = nodes.iter().map(RecorderNode::entries).collect();
     assert_eq!(inversions_per_path(&records), [], "seed {seed}");
@@ -50,8 +50,8 @@ async fn sixteen_writers_are_in_one_order_by_default() {
     let nodes = RecorderNode::start_many(3);
     let proxy = Flags::new().nodes(&nodes).start().await;
     let paths = (0..50).map(|n| format!("/kv/{n}"));
-    let report = Load::to(proxy.addr, seed()).writers(16).requests(updates() / 4).paths(paths).run().await;
-    assert_eq!(report.answered(200) as u64, updates() / 4);
+    let report = Load::to(proxy.addr, seed()).writers(16).requests(writes() / 4).paths(paths).run().await;
+    assert_eq!(report.answered(200) as u64, writes() / 4);
     proxy.caught_up().await;
     for node in &nodes {
         let sequences: Vec<_> = node.entries().iter().map(|entry| entry.sequence.unwrap()).collect();

@@ -13,17 +13,17 @@ async fn traceparents(
     proxy: &Proxy,
     nodes: &[RecorderNode],
     request: Ask,
-    update: bool,
+    write: bool,
 ) -> Vec<Option<String>> {
     nodes.iter().for_each(RecorderNode::forget);
     let marked = request.header("X-Mine", "yes");
     assert_eq!(marked.of(proxy.addr).await.status, 200);
     let is_mine = |entry: &Entry| entry.header("x-mine").is_some();
     let own = |node: &RecorderNode| {
-        let entries = if update { node.entries() } else { node.read_entries() };
+        let entries = if write { node.entries() } else { node.read_entries() };
         entries.into_iter().find(is_mine)
     };
-    let expected = if update { nodes.len() } else { 1 };
+    let expected = if write { nodes.len() } else { 1 };
     let found = eventually("the request to arrive", SOON, async || {
         let found: Vec<Entry> = nodes.iter().filter_map(own).collect();
         (found.len() == expected).then_some(found)
@@ -56,18 +56,18 @@ async fn a_trace_is_passed_on_or_made_the_same_for_all_nodes() {
     nodes.iter().for_each(RecorderNode::keep_headers);
     let proxy = proxy_with(Some("sampled"), Flags::new().nodes(&nodes)).await;
     let mut made = Vec::new();
-    for (method, update) in [("GET", false), ("POST", true)] {
+    for (method, write) in [("GET", false), ("POST", true)] {
         let request = || ask(method, "/kv/a").body("");
-        let given = traceparents(&proxy, &nodes, request().header("traceparent", GIVEN), update).await;
+        let given = traceparents(&proxy, &nodes, request().header("traceparent", GIVEN), write).await;
         assert!(given.iter().all(|value| value.as_deref() == Some(GIVEN)), "{method} {given:?}");
         for bad in ["nonsense", &GIVEN.to_uppercase(), &GIVEN.replace("00-4", "ff-4")] {
-            let replaced = traceparents(&proxy, &nodes, request().header("traceparent", bad), update).await;
+            let replaced = traceparents(&proxy, &nodes, request().header("traceparent", bad), write).await;
             let first = replaced[0].clone().unwrap();
             assert!(is_new(&first, "01"), "{method} {bad}: {first}");
             assert!(replaced.iter().all(|value| *value == replaced[0]), "{replaced:?}");
             made.push(first);
         }
-        let fresh = traceparents(&proxy, &nodes, request(), update).await;
+        let fresh = traceparents(&proxy, &nodes, request(), write).await;
         assert!(fresh.iter().all(|value| *value == fresh[0]), "{fresh:?}");
         made.push(fresh[0].clone().unwrap());
     }
@@ -140,8 +140,8 @@ async fn at_level_debug_the_log_has_a_span_of_each_request_and_delivery() {
     assert_eq!((&read["status"], &read["span"]["name"]), (&200.into(), &"request".into()));
     assert_eq!((&read["span"]["node"], &read["span"]["attempt"]), (&own.clone().into(), &1.into()));
     assert_eq!(read["span"]["target"], "/kv/a?q=1");
-    let update = line("answered", Some("PUT")).await;
-    assert_eq!((&update["span"]["node"], &update["span"]["sequence"]), (&own.clone().into(), &1.into()));
+    let write = line("answered", Some("PUT")).await;
+    assert_eq!((&write["span"]["node"], &write["span"]["sequence"]), (&own.clone().into(), &1.into()));
     let delivery = line("delivered", None).await;
     assert_eq!(delivery["span"]["name"], "delivery");
     assert_eq!((&delivery["span"]["sequence"], &delivery["span"]["attempt"]), (&1.into(), &1.into()));

@@ -8,7 +8,7 @@ use http::StatusCode;
 use super::encode::put_headers;
 use super::record::headers;
 use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
-use crate::{Digest, ResponseBody, UpdateResponse};
+use crate::{Digest, ResponseBody, WriteResponse};
 
 /// Responses with longer bodies are not stored.
 pub(crate) const MAX_ANSWER_BODY: usize = 64 * 1024;
@@ -29,7 +29,7 @@ pub(crate) struct SavedAnswer {
     /// Whether a repeated request gets this response.
     pub(crate) rank: Rank,
     /// The response, if it is stored.
-    pub(crate) answer: Option<Arc<UpdateResponse>>,
+    pub(crate) answer: Option<Arc<WriteResponse>>,
 }
 
 /// What a repeated request gets.
@@ -44,7 +44,7 @@ pub(crate) enum Rank {
 }
 
 /// Whether a response is complete and small enough to store.
-pub(crate) fn keepable(answer: &UpdateResponse) -> bool {
+pub(crate) fn keepable(answer: &WriteResponse) -> bool {
     let headers: usize = answer.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
     let ResponseBody::Whole(body) = &answer.body else { return false };
     body.len() <= MAX_ANSWER_BODY && headers <= MAX_ANSWER_HEADERS
@@ -96,7 +96,7 @@ pub(crate) fn decode(input: &mut Input<'_>) -> Decoded<SavedAnswer> {
             let status = StatusCode::from_u16(status).map_err(|_| Corrupt("invalid status code"))?;
             let headers = headers(&mut data)?;
             let body = ResponseBody::Whole(Bytes::copy_from_slice(data.bytes()?));
-            Some(Arc::new(UpdateResponse { status, headers, body }))
+            Some(Arc::new(WriteResponse { status, headers, body }))
         }
     };
     Ok(SavedAnswer { scope, body, sequence, at_ms, rank, answer })

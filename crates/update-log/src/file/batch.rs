@@ -16,15 +16,15 @@ use super::record::{Append, Record, Slot};
 use super::shared::Shared;
 use super::state;
 use crate::{
-    AppendError, DeliveryState, Digest, FailedAttempt, LogError, NewUpdate, Tracker, Unanswered, Update,
-    UpdateBody,
+    AppendError, DeliveryState, Digest, FailedAttempt, LogError, NewWrite, Tracker, Unanswered, Write,
+    WriteBody,
 };
 
 type AppendReply = Reply<Result<AppendOutcome, AppendError>>;
 type DoneReply = Reply<Result<(), LogError>>;
 
 struct NewAppend {
-    update: Arc<Update>,
+    write: Arc<Write>,
     tracker: Arc<Tracker>,
     append: Append,
     /// Where its record begins in the frame.
@@ -94,10 +94,10 @@ impl Batch {
     /// Adds a request's records to the batch, or replies at once.
     pub(crate) fn add(&mut self, core: &mut Core, shared: &Shared, command: Command, now_ms: u64) {
         match command {
-            Command::Append { update, encoded, reply } => {
-                let Some(reply) = self.repeated(core, &update, now_ms, reply) else { return };
-                match self.admit(core, shared, &update, &encoded, now_ms) {
-                    Ok(nodes) => self.append(core, nodes, update, encoded, reply),
+            Command::Append { write, encoded, reply } => {
+                let Some(reply) = self.repeated(core, &write, now_ms, reply) else { return };
+                match self.admit(core, shared, &write, &encoded, now_ms) {
+                    Ok(nodes) => self.append(core, nodes, write, encoded, reply),
                     Err(error) => {
                         core.refused += 1;
                         let _ = reply.send(Err(error));
@@ -114,7 +114,7 @@ impl Batch {
             | Command::Rename { .. }
             | Command::Discard { .. }
             | Command::Rewind { .. }
-            | Command::Suspend { .. }
+            | Command::Park { .. }
             | Command::BeginClone { .. }
             | Command::FinishClone { .. }
             | Command::Close { .. } => {}
@@ -125,13 +125,13 @@ impl Batch {
     fn repeated(
         &mut self,
         core: &mut Core,
-        update: &NewUpdate,
+        write: &NewWrite,
         now_ms: u64,
         reply: AppendReply,
     ) -> Option<AppendReply> {
-        let Some(key) = &update.key else { return Some(reply) };
+        let Some(key) = &write.key else { return Some(reply) };
         if let Some(twin) = self.scopes.get(&key.scope).and_then(|index| self.new.get_mut(*index)) {
-            let same = twin.update.key.is_some_and(|first| first.body == key.body);
+            let same = twin.write.key.is_some_and(|first| first.body == key.body);
             twin.twins.push((same, reply));
             return None;
         }
@@ -151,7 +151,7 @@ impl Batch {
         &mut self,
         core: &mut Core,
         shared: &Shared,
-        update: &NewUpdate,
+        write: &NewWrite,
         encoded: &[u8],
         now_ms: u64,
     ) -> Result<Arc<[NodeId]>, AppendError> {
@@ -165,14 +165,14 @@ impl Batch {
         if self.short {
             return Err(shared.disk_full_error());
         }
-        let body = if let UpdateBody::Spooled(spooled) = &update.body { spooled.len } else { 0 };
+        let body = if let WriteBody::Spooled(spooled) = &write.body { spooled.len } else { 0 };
         let pending_bytes = core.state.pending_bytes() + self.bytes;
         if pending_bytes.saturating_add(body).saturating_add(encoded.len() as u64) > shared.max_pending_bytes
         {
             return Err(AppendError::Full { pending_bytes, limit: shared.max_pending_bytes });
         }
         let full = |core: &Core| core.keys.len() + self.scopes.len() as u64 >= shared.max_keys;
-        if update.key.is_some() && full(core) {
+        if write.key.is_some() && full(core) {
             core.keys.expire(now_ms, |sequence| core.state.is_open(sequence));
             if full(core) {
                 return Err(AppendError::TooManyKeys { limit: shared.max_keys });
@@ -185,12 +185,12 @@ impl Batch {
         &mut self,
         core: &mut Core,
         nodes: Arc<[NodeId]>,
-        update: NewUpdate,
+        write: NewWrite,
         mut encoded: Vec<u8>,
         reply: AppendReply,
     ) {
         // Otherwise a rewind would resend the old write, and both would be applied.
-        if let Some(old) = update.key.as_ref().and_then(|key| core.keys.void(&key.scope)) {
+        if let Some(old) = write.key.as_ref().and_then(|key| core.keys.void(&key.scope)) {
             encode::encode(&mut self.frame, &Record::Rejected { sequence: old, status: 0 });
             self.replaced.push(old);
         }
@@ -202,10 +202,10 @@ impl Batch {
         if !unanswered.is_empty_before(sequence) {
             encode::encode_unanswered(&mut self.frame, &unanswered, sequence);
         }
-        let NewUpdate { id, key, received_ms, method, target, headers, body } = update;
+        let NewWrite { id, key, received_ms, method, target, headers, body } = write;
         let spooled = match &body {
-            UpdateBody::Memory(_) => None,
-            UpdateBody::Spooled(spooled) => Some((String::new(), spooled.len, spooled.crc)),
+            WriteBody::Memory(_) => None,
+            WriteBody::Spooled(spooled) => Some((String::new(), spooled.len, spooled.crc)),
         };
         let key_parts = key.map(|key| (key.scope, key.body));
         let (delete, len) = (method == http::Method::DELETE, (self.frame.len() - at) as u32);
@@ -217,7 +217,7 @@ impl Batch {
         let tracker = Arc::new(Tracker::new(nodes));
         let followed = Some(tracker.clone());
         let sequence = Sequence(sequence);
-        let update = Arc::new(Update {
+        let write = Arc::new(Write {
             sequence,
             id,
             key,
@@ -230,7 +230,7 @@ impl Batch {
             appended: Some(Instant::now()),
             tracker: followed,
         });
-        self.new.push(NewAppend { update, tracker, append, at, reply, twins: Vec::new() });
+        self.new.push(NewAppend { write, tracker, append, at, reply, twins: Vec::new() });
     }
 
     fn fail(
@@ -273,13 +273,13 @@ impl Batch {
             if let Some((scope, body)) = new.append.key {
                 core.keys.insert(scope, Key::new(sequence, body, at_ms));
             }
-            if let UpdateBody::Spooled(spooled) = &new.update.body {
+            if let WriteBody::Spooled(spooled) = &new.write.body {
                 spooled.guard.iter().for_each(|guard| guard.keep(true));
                 core.bodies.insert(sequence, spooled.clone());
             }
             core.follow(sequence, &new.tracker);
             core.unanswered.push(sequence, new.tracker.clone());
-            core.cache.push(new.update.clone(), new.append.len.into());
+            core.cache.push(new.write.clone(), new.append.len.into());
         }
         core.appends += self.new.len() as u64;
         for (slot, sequence, failure, _) in &self.failures {
@@ -312,9 +312,9 @@ impl Batch {
     }
 
     /// The batch's spooled bodies.
-    pub(crate) fn bodies(&self) -> Vec<UpdateBody> {
-        let bodies = self.new.iter().map(|new| &new.update.body);
-        bodies.filter(|body| matches!(body, UpdateBody::Spooled(_))).cloned().collect()
+    pub(crate) fn bodies(&self) -> Vec<WriteBody> {
+        let bodies = self.new.iter().map(|new| &new.write.body);
+        bodies.filter(|body| matches!(body, WriteBody::Spooled(_))).cloned().collect()
     }
 
     /// The write failed: refuses every request in the batch.

@@ -14,7 +14,7 @@ use super::shared::{Shared, disk_error};
 use super::state::State;
 use super::writer::Writer;
 use crate::body_file::BodyFileGuard;
-use crate::{DeadLetter, DeliveryState, LogError, OngoingClone, UpdateBody};
+use crate::{DeadLetter, DeliveryState, LogError, OngoingClone, WriteBody};
 
 /// Pause between copying two dead letters. Without it, the copying thread retakes the lock before the writer
 /// wakes up.
@@ -94,12 +94,11 @@ pub(crate) async fn copy_dead_letters(shared: Arc<Shared>, to: NodeId) -> Result
             let mut stored =
                 dead_letters::read(&*shared.disk, from, sequence).map_err(dead_letters::log_error)?;
             let letter = DeadLetter { node: to.clone(), ..stored.letter };
-            if let Some(UpdateBody::Spooled(body)) = Arc::get_mut(&mut stored.update).map(|one| &mut one.body)
-            {
+            if let Some(WriteBody::Spooled(body)) = Arc::get_mut(&mut stored.write).map(|one| &mut one.body) {
                 body.guard =
                     Some(BodyFileGuard::kept(shared.disk.clone(), dead_letters::body_name(from, sequence)));
             }
-            dead_letters::write(&*shared.disk, slot, &letter, &stored.update, None).map_err(|error| {
+            dead_letters::write(&*shared.disk, slot, &letter, &stored.write, None).map_err(|error| {
                 disk_error(&*shared.disk, "write", &dead_letters::name(slot, sequence), error)
             })?;
             Ok(Some(letter))

@@ -14,11 +14,11 @@ use super::inbox::StoredAnswer;
 use super::keys::Keys;
 use super::record::{Record, Slot};
 use super::state::{FinalProgress, State};
-use super::unanswered_updates::UnansweredUpdates;
+use super::unanswered_writes::UnansweredWrites;
 use crate::disk::DiskFile;
 use crate::{
-    DeadLetter, DeliveryOutcome, DeliveryState, FailedAttempt, Progress, Report, SpooledBody, Tracker,
-    Update, UpdateResponse,
+    DeadLetter, DeliveryOutcome, DeliveryState, FailedAttempt, Progress, Report, SpooledBody, Tracker, Write,
+    WriteResponse,
 };
 
 /// All in-memory state, behind one lock.
@@ -32,7 +32,7 @@ pub(crate) struct Core {
     /// Attempts in flight.
     pub(crate) attempting: FastSet<(Slot, u64)>,
     pub(crate) trackers: FastMap<u64, Weak<Tracker>>,
-    pub(crate) unanswered: UnansweredUpdates,
+    pub(crate) unanswered: UnansweredWrites,
     /// Keys and responses that are not yet written, by sequence.
     pub(crate) unwritten: BTreeMap<u64, SavedAnswer>,
     pub(crate) files: HashMap<u64, Arc<dyn DiskFile>>,
@@ -59,7 +59,7 @@ pub(crate) struct Rejection {
 impl Core {
     /// Starts from the recovered state.
     pub(crate) fn new(state: State, keys: Keys, cache_bytes: u64) -> Self {
-        let cache = Cache { first: state.next(), updates: VecDeque::new(), bytes: 0, max: cache_bytes };
+        let cache = Cache { first: state.next(), writes: VecDeque::new(), bytes: 0, max: cache_bytes };
         Self {
             state,
             keys,
@@ -68,7 +68,7 @@ impl Core {
             pending_dead_letters: BTreeMap::new(),
             attempting: FastSet::default(),
             trackers: FastMap::default(),
-            unanswered: UnansweredUpdates::default(),
+            unanswered: UnansweredWrites::default(),
             unwritten: BTreeMap::new(),
             files: HashMap::new(),
             bodies: BTreeMap::new(),
@@ -84,8 +84,8 @@ impl Core {
     }
 
     /// See [`UpdateLog::record_outcome`](crate::UpdateLog::record_outcome).
-    pub(crate) fn record_outcome(&mut self, node: &NodeId, update: &Arc<Update>, finished: DeliveryOutcome) {
-        let sequence = update.sequence.0;
+    pub(crate) fn record_outcome(&mut self, node: &NodeId, write: &Arc<Write>, finished: DeliveryOutcome) {
+        let sequence = write.sequence.0;
         let own = self.state.slot(node);
         let delivered = matches!(finished, DeliveryOutcome::Delivered { .. });
         let letter = if delivered {
@@ -95,7 +95,7 @@ impl Core {
         };
         let slot = letter.or(own);
         let before = slot.and_then(|slot| Some((slot, self.state.progress(slot, sequence)?)));
-        let tracker = self.find_tracker(sequence).or_else(|| update.tracker.clone());
+        let tracker = self.find_tracker(sequence).or_else(|| write.tracker.clone());
         let mut report = finished_report(node.clone(), 0);
         match finished {
             DeliveryOutcome::Delivered { attempt, answer, digest, caught_up } => {
@@ -111,7 +111,7 @@ impl Core {
                     };
                     self.state.finish(slot, sequence, ending);
                     self.queue_outcome(slot, sequence, before, String::new());
-                    self.diverged.compare(&self.state, slot, update, digest);
+                    self.diverged.compare(&self.state, slot, write, digest);
                 }
             }
             DeliveryOutcome::Dead { attempts, status, error } => {
@@ -119,7 +119,7 @@ impl Core {
                 let pending = before.filter(|(_, progress)| progress.state == DeliveryState::Pending);
                 if let Some(slot) = letter.or(pending.map(|(slot, _)| slot)) {
                     let dead_letter =
-                        PendingDeadLetter { update: update.clone(), attempts, status, error: clip(error) };
+                        PendingDeadLetter { write: write.clone(), attempts, status, error: clip(error) };
                     self.pending_dead_letters.entry((slot, sequence)).or_insert(dead_letter);
                 }
             }
@@ -200,7 +200,7 @@ impl Core {
     }
 
     /// Called once a rejection is durable: reports its response.
-    pub(crate) fn rejected(&mut self, rejection: Rejection, answer: &Arc<UpdateResponse>) {
+    pub(crate) fn rejected(&mut self, rejection: Rejection, answer: &Arc<WriteResponse>) {
         let Rejection { sequence, tracker, nodes } = rejection;
         self.answered(sequence, answer, true);
         if let Some(tracker) = tracker {
@@ -235,7 +235,7 @@ impl Core {
     }
 
     /// Stores a response for repeated requests, if it is the first or better than the stored one.
-    fn answered(&mut self, sequence: u64, answer: &Arc<UpdateResponse>, caught_up: bool) {
+    fn answered(&mut self, sequence: u64, answer: &Arc<WriteResponse>, caught_up: bool) {
         let Some((scope, key)) = self.keys.of(sequence) else { return };
         let (known, rank) = match self.unwritten.get(&sequence) {
             Some(entry) => (entry.answer.is_some(), entry.rank),
@@ -370,30 +370,30 @@ fn finished_report(node: NodeId, attempt: u32) -> Report {
 /// The newest writes, in memory.
 pub(crate) struct Cache {
     first: u64,
-    updates: VecDeque<(Arc<Update>, u64)>,
+    writes: VecDeque<(Arc<Write>, u64)>,
     bytes: u64,
     max: u64,
 }
 
 impl Cache {
     /// Adds the next write.
-    pub(crate) fn push(&mut self, update: Arc<Update>, len: u64) {
+    pub(crate) fn push(&mut self, write: Arc<Write>, len: u64) {
         // A write in memory is larger than its record: headers in a table, the tracker, the reports.
         let size = len + 2560;
-        self.updates.push_back((update, size));
+        self.writes.push_back((write, size));
         self.bytes += size;
         while self.bytes > self.max {
-            let Some((_, size)) = self.updates.pop_front() else { return };
+            let Some((_, size)) = self.writes.pop_front() else { return };
             self.bytes -= size;
             self.first += 1;
         }
     }
 
     /// A write, if it is cached.
-    pub(crate) fn get(&self, sequence: u64) -> Option<&Arc<Update>> {
-        let update = self.updates.get(sequence.checked_sub(self.first)? as usize).map(|(update, _)| update);
-        debug_assert!(update.is_none_or(|update| update.sequence == Sequence(sequence)));
-        update
+    pub(crate) fn get(&self, sequence: u64) -> Option<&Arc<Write>> {
+        let write = self.writes.get(sequence.checked_sub(self.first)? as usize).map(|(write, _)| write);
+        debug_assert!(write.is_none_or(|write| write.sequence == Sequence(sequence)));
+        write
     }
 }
 

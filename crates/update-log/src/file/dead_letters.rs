@@ -11,10 +11,10 @@ use super::encode::{self, Parts};
 use super::files::{self, RecoverError};
 use super::frame::{self, End, FileHead, HeadError, Kind};
 use super::journal::random;
-use super::record::{self, DecodedUpdate, Slot};
+use super::record::{self, DecodedWrite, Slot};
 use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::disk::{self, Disk, write_all};
-use crate::{DeadLetter, LogError, Progress, SpooledBody, Update, UpdateBody};
+use crate::{DeadLetter, LogError, Progress, SpooledBody, Write, WriteBody};
 
 /// The folder of the dead letters.
 pub(crate) const FOLDER: &str = "dead";
@@ -43,7 +43,7 @@ pub(crate) struct DeadLetterState {
 /// What a dead letter's file holds.
 pub(crate) struct StoredDeadLetter {
     pub(crate) letter: DeadLetter,
-    pub(crate) update: Arc<Update>,
+    pub(crate) write: Arc<Write>,
     pub(crate) state: DeadLetterState,
     /// Size of the file plus that of a spooled body.
     pub(crate) bytes: u64,
@@ -51,7 +51,7 @@ pub(crate) struct StoredDeadLetter {
 
 /// A dead letter that is not yet written to disk.
 pub(crate) struct PendingDeadLetter {
-    pub(crate) update: Arc<Update>,
+    pub(crate) write: Arc<Write>,
     pub(crate) attempts: u32,
     pub(crate) status: u16,
     pub(crate) error: String,
@@ -70,8 +70,8 @@ impl RetriedDeadLetter {
     /// After `attempts` attempts in all; `failures` of those since the retry began count towards the limit.
     pub(crate) fn new(stored: &StoredDeadLetter, attempts: u32, failures: u32) -> Self {
         let progress = Progress { attempts, failures, status: stored.letter.status, ..Progress::default() };
-        let delete = stored.update.method == http::Method::DELETE;
-        Self { progress, bytes: stored.bytes, delete, received_ms: stored.update.received_ms }
+        let delete = stored.write.method == http::Method::DELETE;
+        Self { progress, bytes: stored.bytes, delete, received_ms: stored.write.received_ms }
     }
 }
 
@@ -86,27 +86,27 @@ pub(crate) fn write(
     disk: &dyn Disk,
     slot: Slot,
     letter: &DeadLetter,
-    update: &Update,
+    write: &Write,
     retrying: Option<(u32, u32)>,
 ) -> io::Result<()> {
     let state = DeadLetterState { overtaken: letter.overtaken.map(|by| by.0), retrying };
     let sequence = letter.sequence.0;
-    let mut body = update.body.clone();
-    if let UpdateBody::Spooled(spooled) = &mut body {
+    let mut body = write.body.clone();
+    if let WriteBody::Spooled(spooled) = &mut body {
         let to = body_name(slot, sequence);
         copy_body(disk, spooled, &to)?;
         spooled.path = disk.path(&to);
     }
-    let mut update = encode::encode_append(&Parts { body: &body, ..Parts::from(update) })
+    let mut write = encode::encode_append(&Parts { body: &body, ..Parts::from(write) })
         .ok_or_else(|| io::Error::other("the write is too large for a record"))?;
-    encode::number_append(&mut update, sequence);
+    encode::number_append(&mut write, sequence);
     let mut payload = frame::begin();
     put_bytes(&mut payload, letter.node.as_str().as_bytes());
     put_number(&mut payload, letter.attempts.into());
     put_number(&mut payload, letter.status.into());
     put_bytes(&mut payload, letter.error.as_bytes());
     put_number(&mut payload, letter.since_ms);
-    payload.extend_from_slice(&update);
+    payload.extend_from_slice(&write);
     let salt = random();
     frame::seal(&mut payload, salt, 0, letter.since_ms);
     let mut bytes = frame::file_header(KIND, FileHead { number: sequence, salt }).to_vec();
@@ -207,9 +207,9 @@ pub(crate) fn read(disk: &dyn Disk, slot: Slot, sequence: u64) -> Result<StoredD
         }
         let (letter, whole) = decode(frame.payload, sequence)?;
         let spooled = whole.head.spooled.as_ref().map_or(0, |(_, len, _)| *len);
-        let update = Arc::new(update(disk, slot, whole));
+        let write = Arc::new(stored_write(disk, slot, whole));
         let bytes = bytes.len() as u64 + spooled;
-        found = Some(StoredDeadLetter { letter, update, state: DeadLetterState::default(), bytes });
+        found = Some(StoredDeadLetter { letter, write, state: DeadLetterState::default(), bytes });
         Ok(())
     })
     .map_err(|damage| files::damaged(disk, &name, damage.offset, damage.what))?;
@@ -223,7 +223,7 @@ fn decode_state(payload: &[u8]) -> Decoded<DeadLetterState> {
     Ok(DeadLetterState { overtaken: (overtaken != 0).then_some(overtaken), retrying })
 }
 
-fn decode(payload: &[u8], sequence: u64) -> Decoded<(DeadLetter, DecodedUpdate)> {
+fn decode(payload: &[u8], sequence: u64) -> Decoded<(DeadLetter, DecodedWrite)> {
     let mut input = Input(payload);
     let node = input.text()?.parse().map_err(|_| Corrupt("invalid node name"))?;
     let (attempts, status) = (input.small()?, input.small()?);
@@ -244,16 +244,16 @@ fn decode(payload: &[u8], sequence: u64) -> Decoded<(DeadLetter, DecodedUpdate)>
     Ok((letter, whole))
 }
 
-fn update(disk: &dyn Disk, slot: Slot, whole: DecodedUpdate) -> Update {
+fn stored_write(disk: &dyn Disk, slot: Slot, whole: DecodedWrite) -> Write {
     let key = whole.key();
     let body = match whole.head.spooled {
-        None => UpdateBody::Memory(whole.body),
+        None => WriteBody::Memory(whole.body),
         Some((_, len, crc)) => {
             let path = disk.path(&body_name(slot, whole.head.sequence));
-            UpdateBody::Spooled(SpooledBody { path, len, crc, guard: None })
+            WriteBody::Spooled(SpooledBody { path, len, crc, guard: None })
         }
     };
-    Update {
+    Write {
         sequence: Sequence(whole.head.sequence),
         id: whole.id,
         key,
@@ -276,10 +276,10 @@ pub(crate) fn letter(
 ) -> DeadLetter {
     DeadLetter {
         node,
-        sequence: dead_letter.update.sequence,
-        id: dead_letter.update.id.to_string(),
-        method: dead_letter.update.method.clone(),
-        target: dead_letter.update.target.to_string(),
+        sequence: dead_letter.write.sequence,
+        id: dead_letter.write.id.to_string(),
+        method: dead_letter.write.method.clone(),
+        target: dead_letter.write.target.to_string(),
         attempts: dead_letter.attempts,
         status: dead_letter.status,
         error: dead_letter.error.clone(),

@@ -13,7 +13,7 @@ use super::record::Slot;
 use super::state::State;
 use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::disk::{self, Disk, write_all};
-use crate::{DeliveryState, Divergence, Update};
+use crate::{DeliveryState, Divergence, Write};
 
 const FILE: &str = "divergences";
 /// Number of divergences kept; the oldest are dropped.
@@ -56,8 +56,8 @@ impl Divergences {
     }
 
     /// Compares a node's response to its first attempt with those of the other nodes.
-    pub(crate) fn compare(&mut self, state: &State, slot: Slot, update: &Update, digest: u64) {
-        let sequence = update.sequence.0;
+    pub(crate) fn compare(&mut self, state: &State, slot: Slot, write: &Write, digest: u64) {
+        let sequence = write.sequence.0;
         let answered = |progress: &crate::Progress| progress.state == DeliveryState::Delivered;
         if digest != 0 {
             let others = state.nodes_of(sequence).filter(|(other, _)| *other != slot);
@@ -67,11 +67,11 @@ impl Divergences {
             if differs {
                 self.count += 1;
                 if let Entry::Vacant(entry) = self.found.entry(sequence) {
-                    tracing::warn!(%sequence, method = %update.method, path = %update.target,
+                    tracing::warn!(%sequence, method = %write.method, path = %write.target,
                         node = %state.node(slot).map_or("", |node| node.name.as_str()), "nodes answered this write differently");
-                    let (method, target) = (update.method.clone(), update.target.to_string());
+                    let (method, target) = (write.method.clone(), write.target.to_string());
                     entry.insert(Divergence {
-                        sequence: update.sequence,
+                        sequence: write.sequence,
                         method,
                         target,
                         answers: Vec::new(),

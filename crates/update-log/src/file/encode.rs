@@ -5,9 +5,9 @@ use http1::Fields;
 
 use super::record::{APPEND, DELETE, KEYED, RECORD_HEADER, Record, SPOOLED, Snapshot, UNANSWERED};
 use crate::codec::{put_bytes, put_number};
-use crate::{ClientKey, DeliveryState, NewUpdate, Unanswered, Update, UpdateBody};
+use crate::{ClientKey, DeliveryState, NewWrite, Unanswered, Write, WriteBody};
 
-/// The borrowed fields of a [`NewUpdate`] or an [`Update`].
+/// The borrowed fields of a [`NewWrite`] or an [`Write`].
 pub(crate) struct Parts<'a> {
     pub(crate) id: &'a str,
     pub(crate) key: Option<ClientKey>,
@@ -15,36 +15,36 @@ pub(crate) struct Parts<'a> {
     pub(crate) method: &'a Method,
     pub(crate) target: &'a str,
     pub(crate) headers: &'a Fields,
-    pub(crate) body: &'a UpdateBody,
+    pub(crate) body: &'a WriteBody,
 }
 
-impl<'a> From<&'a NewUpdate> for Parts<'a> {
-    fn from(update: &'a NewUpdate) -> Self {
-        let NewUpdate { id, key, received_ms, method, target, headers, body } = update;
+impl<'a> From<&'a NewWrite> for Parts<'a> {
+    fn from(write: &'a NewWrite) -> Self {
+        let NewWrite { id, key, received_ms, method, target, headers, body } = write;
         Self { id, key: *key, received_ms: *received_ms, method, target, headers, body }
     }
 }
 
-impl<'a> From<&'a Update> for Parts<'a> {
-    fn from(update: &'a Update) -> Self {
-        let Update { id, key, received_ms, method, target, headers, body, .. } = update;
+impl<'a> From<&'a Write> for Parts<'a> {
+    fn from(write: &'a Write) -> Self {
+        let Write { id, key, received_ms, method, target, headers, body, .. } = write;
         Self { id, key: *key, received_ms: *received_ms, method, target, headers, body }
     }
 }
 
 /// Encodes a write without its sequence: kind, length, checksum, eight bytes for the sequence, data.
 /// `None` when it is too large for a record.
-pub(crate) fn encode_append(update: &Parts<'_>) -> Option<Vec<u8>> {
+pub(crate) fn encode_append(write: &Parts<'_>) -> Option<Vec<u8>> {
     let mut out = vec![0; RECORD_HEADER + 8];
-    put_number(&mut out, update.received_ms);
-    let spooled = if let UpdateBody::Spooled(spooled) = update.body { Some(spooled) } else { None };
+    put_number(&mut out, write.received_ms);
+    let spooled = if let WriteBody::Spooled(spooled) = write.body { Some(spooled) } else { None };
     let flags = [
-        (update.key.is_some(), KEYED),
+        (write.key.is_some(), KEYED),
         (spooled.is_some(), SPOOLED),
-        (*update.method == Method::DELETE, DELETE),
+        (*write.method == Method::DELETE, DELETE),
     ];
     out.push(flags.iter().filter(|(set, _)| *set).map(|(_, flag)| flag).sum());
-    if let Some(key) = update.key {
+    if let Some(key) = write.key {
         out.extend_from_slice(&key.scope);
         out.extend_from_slice(&key.body);
     }
@@ -53,11 +53,11 @@ pub(crate) fn encode_append(update: &Parts<'_>) -> Option<Vec<u8>> {
         put_number(&mut out, spooled.len);
         out.extend_from_slice(&spooled.crc.to_le_bytes());
     }
-    put_bytes(&mut out, update.id.as_bytes());
-    put_bytes(&mut out, update.method.as_str().as_bytes());
-    put_bytes(&mut out, update.target.as_bytes());
-    put_headers(&mut out, update.headers);
-    if let UpdateBody::Memory(bytes) = update.body {
+    put_bytes(&mut out, write.id.as_bytes());
+    put_bytes(&mut out, write.method.as_str().as_bytes());
+    put_bytes(&mut out, write.target.as_bytes());
+    put_headers(&mut out, write.headers);
+    if let WriteBody::Memory(bytes) = write.body {
         out.extend_from_slice(bytes);
     }
     let len = u32::try_from(out.len() - RECORD_HEADER).ok().filter(|len| *len < 1 << 30)?;
@@ -175,7 +175,7 @@ fn encode_data(out: &mut Vec<u8>, record: &Record) -> u8 {
             put_all(out, &[(*slot).into(), *from]);
             13
         }
-        Record::Suspend { slot } => {
+        Record::Park { slot } => {
             put_number(out, (*slot).into());
             14
         }
@@ -201,9 +201,9 @@ fn encode_snapshot(out: &mut Vec<u8>, snapshot: &Snapshot) {
         put_bytes(out, name.as_bytes());
         put_number(out, *since);
     }
-    if !snapshot.suspended.is_empty() || !snapshot.clones.is_empty() {
-        put_number(out, snapshot.suspended.len() as u64);
-        for (slot, until) in &snapshot.suspended {
+    if !snapshot.parked.is_empty() || !snapshot.clones.is_empty() {
+        put_number(out, snapshot.parked.len() as u64);
+        for (slot, until) in &snapshot.parked {
             put_all(out, &[(*slot).into(), *until]);
         }
     }

@@ -10,8 +10,8 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::keys::AnswerLocation;
 use crate::{
-    AppendError, DeadLetter, FailedAttempt, LogError, NewUpdate, RewindError, Tracker, UnsubscribeError,
-    UpdateResponse,
+    AppendError, DeadLetter, FailedAttempt, LogError, NewWrite, RewindError, Tracker, UnsubscribeError,
+    WriteResponse,
 };
 
 /// The reply channel of a request.
@@ -26,14 +26,14 @@ pub(crate) enum AppendOutcome {
 
 #[derive(Clone)]
 pub(crate) enum StoredAnswer {
-    Here(Arc<UpdateResponse>),
+    Here(Arc<WriteResponse>),
     At(AnswerLocation),
 }
 
 /// A request to the writer.
 pub(crate) enum Command {
     Append {
-        update: NewUpdate,
+        write: NewWrite,
         encoded: Vec<u8>,
         reply: Reply<Result<AppendOutcome, AppendError>>,
     },
@@ -66,7 +66,7 @@ pub(crate) enum Command {
         from: Option<Sequence>,
         reply: Reply<Result<u64, RewindError>>,
     },
-    Suspend {
+    Park {
         node: NodeId,
         reply: Reply<Result<u64, LogError>>,
     },

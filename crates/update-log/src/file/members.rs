@@ -47,8 +47,8 @@ impl Writer {
             Command::Rewind { node, from, reply } => {
                 let _ = reply.send(self.rewind(node, from.map(|from| from.0)));
             }
-            Command::Suspend { node, reply } => {
-                let _ = reply.send(self.suspend(&node));
+            Command::Park { node, reply } => {
+                let _ = reply.send(self.park(&node));
             }
             Command::BeginClone { from, to, reply } => {
                 let _ = reply.send(self.begin_clone(&from, &to));

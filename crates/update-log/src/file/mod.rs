@@ -25,7 +25,7 @@ mod segment;
 pub(crate) mod shared;
 mod spool;
 mod state;
-mod unanswered_updates;
+mod unanswered_writes;
 mod writer;
 
 #[cfg(test)]
@@ -49,8 +49,8 @@ use self::shared::{Shared, disk_error};
 use self::writer::LogClock;
 use crate::{
     AppendError, Appended, DeadLetter, DeliveryOutcome, Divergence, FailedAttempt, LogError, LogFuture,
-    LogUsage, NewUpdate, NodeQueue, OngoingClone, PendingUpdate, RetryResult, RewindError, Spool,
-    UnsubscribeError, Update, UpdateFilter, UpdateLog, UpdateResponse, UpdateStatus,
+    LogUsage, NewWrite, NodeQueue, OngoingClone, PendingWrite, RetryResult, RewindError, Spool,
+    UnsubscribeError, UpdateLog, Write, WriteFilter, WriteResponse, WriteStatus,
 };
 
 /// An [`UpdateLog`] in a local directory, for a single process.
@@ -88,12 +88,12 @@ impl FileLog {
         answer.await.map_err(|_| LogError::Closed)
     }
 
-    async fn append_update(&self, update: NewUpdate) -> Result<Appended, AppendError> {
-        let encoded = encode::encode_append(&Parts::from(&update)).ok_or_else(|| {
+    async fn append_write(&self, write: NewWrite) -> Result<Appended, AppendError> {
+        let encoded = encode::encode_append(&Parts::from(&write)).ok_or_else(|| {
             let error = io::Error::new(io::ErrorKind::FileTooLarge, "the write is too large for a record");
             AppendError::Log(disk_error(&*self.shared.disk, "write", "log", error))
         })?;
-        let outcome = self.ask(|reply| Command::Append { update, encoded, reply }).await??;
+        let outcome = self.ask(|reply| Command::Append { write, encoded, reply }).await??;
         Ok(match outcome {
             AppendOutcome::New { sequence, tracker } => Appended::New { sequence, tracker },
             AppendOutcome::KeyReused { sequence } => Appended::KeyReused { sequence },
@@ -107,7 +107,7 @@ impl FileLog {
         })
     }
 
-    async fn stored_answer(&self, stored: StoredAnswer, sequence: Sequence) -> Option<Arc<UpdateResponse>> {
+    async fn stored_answer(&self, stored: StoredAnswer, sequence: Sequence) -> Option<Arc<WriteResponse>> {
         match stored {
             StoredAnswer::Here(answer) => Some(answer),
             StoredAnswer::At(place) => {
@@ -120,8 +120,8 @@ impl FileLog {
 }
 
 impl UpdateLog for FileLog {
-    fn append(&self, update: NewUpdate) -> LogFuture<'_, Result<Appended, AppendError>> {
-        Box::pin(self.append_update(update))
+    fn append(&self, write: NewWrite) -> LogFuture<'_, Result<Appended, AppendError>> {
+        Box::pin(self.append_write(write))
     }
 
     fn spool(&self) -> LogFuture<'_, Result<Box<dyn Spool>, AppendError>> {
@@ -133,7 +133,7 @@ impl UpdateLog for FileLog {
         node: &NodeId,
         from: Sequence,
         max: usize,
-    ) -> LogFuture<'_, Result<Vec<PendingUpdate>, LogError>> {
+    ) -> LogFuture<'_, Result<Vec<PendingWrite>, LogError>> {
         let node = node.clone();
         Box::pin(async move { read::pending(self.shared.clone(), &node, from, max).await })
     }
@@ -176,12 +176,12 @@ impl UpdateLog for FileLog {
         self.shared.core().end_attempt(node, sequence.0);
     }
 
-    fn record_outcome(&self, node: &NodeId, update: &Arc<Update>, finished: DeliveryOutcome) {
+    fn record_outcome(&self, node: &NodeId, write: &Arc<Write>, finished: DeliveryOutcome) {
         let dead = matches!(finished, DeliveryOutcome::Dead { .. });
         let mut core = self.shared.core();
         // The first record woke the writer, which will flush the later ones in time.
         let woken = !core.outcomes.is_empty();
-        core.record_outcome(node, update, finished);
+        core.record_outcome(node, write, finished);
         let gone = !core.gone.is_empty();
         drop(core);
         if dead || gone || !woken {
@@ -189,7 +189,7 @@ impl UpdateLog for FileLog {
         }
     }
 
-    fn reject(&self, sequence: Sequence, answer: Arc<UpdateResponse>) -> LogFuture<'_, bool> {
+    fn reject(&self, sequence: Sequence, answer: Arc<WriteResponse>) -> LogFuture<'_, bool> {
         Box::pin(async move {
             let Some(rejection) = self.shared.core().reject(sequence.0, answer.status.as_u16()) else {
                 return false;
@@ -228,14 +228,14 @@ impl UpdateLog for FileLog {
         Box::pin(async move { self.ask(|reply| Command::Rewind { node, from, reply }).await? })
     }
 
-    fn suspend(&self, node: &NodeId) -> LogFuture<'_, Result<u64, LogError>> {
+    fn park(&self, node: &NodeId) -> LogFuture<'_, Result<u64, LogError>> {
         let node = node.clone();
-        Box::pin(async move { self.ask(|reply| Command::Suspend { node, reply }).await? })
+        Box::pin(async move { self.ask(|reply| Command::Park { node, reply }).await? })
     }
 
-    fn is_suspended(&self, node: &NodeId) -> bool {
+    fn is_parked(&self, node: &NodeId) -> bool {
         let core = self.shared.core();
-        core.state.slot(node).and_then(|slot| core.state.node(slot)).is_some_and(|node| node.suspended)
+        core.state.slot(node).and_then(|slot| core.state.node(slot)).is_some_and(|node| node.parked)
     }
 
     fn begin_clone(&self, from: &NodeId, to: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
@@ -274,11 +274,11 @@ impl UpdateLog for FileLog {
             && core.dead_letter_slot(node, sequence.0).is_none()
     }
 
-    fn status(&self, sequence: Sequence) -> LogFuture<'_, Result<Option<UpdateStatus>, LogError>> {
+    fn status(&self, sequence: Sequence) -> LogFuture<'_, Result<Option<WriteStatus>, LogError>> {
         Box::pin(async move { Ok(read::statuses(self.shared.clone(), vec![sequence.0]).await?.pop()) })
     }
 
-    fn list(&self, filter: UpdateFilter) -> LogFuture<'_, Result<Vec<UpdateStatus>, LogError>> {
+    fn list(&self, filter: WriteFilter) -> LogFuture<'_, Result<Vec<WriteStatus>, LogError>> {
         Box::pin(read::list(self.shared.clone(), filter))
     }
 
@@ -299,13 +299,13 @@ impl UpdateLog for FileLog {
         &self,
         node: &NodeId,
         sequence: Sequence,
-    ) -> LogFuture<'_, Result<Option<Arc<Update>>, LogError>> {
+    ) -> LogFuture<'_, Result<Option<Arc<Write>>, LogError>> {
         let slot = self.shared.core().dead_letter_slot(node, sequence.0);
         Box::pin(async move {
             let Some(slot) = slot else { return Ok(None) };
             let disk = self.shared.disk.clone();
             let read = threads::blocking(move || dead_letters::read(&*disk, slot, sequence.0)).await;
-            read.map(|stored| Some(stored.update)).map_err(dead_letters::log_error)
+            read.map(|stored| Some(stored.write)).map_err(dead_letters::log_error)
         })
     }
 

@@ -45,9 +45,9 @@ impl State {
         self.nodes.iter().filter(|(_, node)| node.until.is_none()).map(|(slot, node)| (*slot, node))
     }
 
-    /// The names of the subscribed nodes, including suspended ones but not clone targets.
+    /// The names of the subscribed nodes, including parked ones but not clone targets.
     pub(crate) fn subscribed(&self) -> Vec<NodeId> {
-        let known = self.nodes.values().filter(|node| node.until.is_none() || node.suspended);
+        let known = self.nodes.values().filter(|node| node.until.is_none() || node.parked);
         known.filter(|node| node.source.is_none()).map(|node| node.name.clone()).collect()
     }
 
@@ -138,7 +138,7 @@ impl State {
     pub(crate) fn queue(&self, slot: Slot) -> Option<NodeQueue> {
         let node = self.nodes.get(&slot)?;
         let low = node.cursor.low().0;
-        // Writes after a node's suspension are not for it.
+        // Writes after a node's parking are not for it.
         let segment = self.segment(low).filter(|_| node.pending > 0);
         let oldest_ms = segment.and_then(|segment| segment.received_ms(low));
         let Node { cursor, pending, deletes, bytes, .. } = node;

@@ -13,8 +13,8 @@ use super::record::{self, Slot};
 use super::shared::{Shared, disk_error};
 use crate::disk::{self, DiskFile};
 use crate::{
-    DeliveryState, LogError, PendingUpdate, Progress, SpooledBody, Tracker, Update, UpdateBody, UpdateFilter,
-    UpdateStatus,
+    DeliveryState, LogError, PendingWrite, Progress, SpooledBody, Tracker, Write, WriteBody, WriteFilter,
+    WriteStatus,
 };
 
 /// Memory limit of a batch; only a single write may exceed it.
@@ -36,7 +36,7 @@ struct RecordLocation {
 enum Item {
     /// In a dead letter's file.
     DeadLetter(Slot, u64),
-    Here(Arc<Update>),
+    Here(Arc<Write>),
     There(RecordLocation),
 }
 
@@ -46,15 +46,11 @@ pub(crate) async fn pending(
     node: &NodeId,
     from: Sequence,
     max: usize,
-) -> Result<Vec<PendingUpdate>, LogError> {
+) -> Result<Vec<PendingWrite>, LogError> {
     let plan = plan(&shared.core(), node, from, max)?;
     let (items, progress): (Vec<_>, Vec<_>) = plan.into_iter().unzip();
-    let updates = fetch(shared, items).await?;
-    Ok(updates
-        .into_iter()
-        .zip(progress)
-        .map(|(update, progress)| PendingUpdate { update, progress })
-        .collect())
+    let writes = fetch(shared, items).await?;
+    Ok(writes.into_iter().zip(progress).map(|(write, progress)| PendingWrite { write, progress }).collect())
 }
 
 fn plan(core: &Core, node: &NodeId, from: Sequence, max: usize) -> Result<Vec<(Item, Progress)>, LogError> {
@@ -100,8 +96,8 @@ fn locate(core: &Core, sequence: u64) -> Option<(Item, u64)> {
     let segment = core.state.segment(sequence)?;
     let entry = segment.entries.get((sequence - segment.first) as usize)?;
     let len = u64::from(entry.len);
-    if let Some(update) = core.cache.get(sequence) {
-        return Some((Item::Here(update.clone()), len));
+    if let Some(write) = core.cache.get(sequence) {
+        return Some((Item::Here(write.clone()), len));
     }
     let place = RecordLocation {
         sequence,
@@ -115,28 +111,28 @@ fn locate(core: &Core, sequence: u64) -> Option<(Item, u64)> {
     Some((Item::There(place), len))
 }
 
-async fn fetch(shared: Arc<Shared>, items: Vec<Item>) -> Result<Vec<Arc<Update>>, LogError> {
-    let mut updates = Vec::with_capacity(items.len());
+async fn fetch(shared: Arc<Shared>, items: Vec<Item>) -> Result<Vec<Arc<Write>>, LogError> {
+    let mut writes = Vec::with_capacity(items.len());
     if items.iter().all(|item| matches!(item, Item::Here(_))) {
-        updates.extend(items.into_iter().filter_map(|item| match item {
-            Item::Here(update) => Some(update),
+        writes.extend(items.into_iter().filter_map(|item| match item {
+            Item::Here(write) => Some(write),
             Item::There(_) | Item::DeadLetter(..) => None,
         }));
-        return Ok(updates);
+        return Ok(writes);
     }
     threads::blocking(move || {
         let mut items = items.into_iter().peekable();
         while let Some(item) = items.next() {
             let first = match item {
-                Item::Here(update) => {
-                    updates.push(update);
+                Item::Here(write) => {
+                    writes.push(write);
                     continue;
                 }
                 Item::DeadLetter(slot, sequence) => {
-                    updates.push(
+                    writes.push(
                         dead_letters::read(&*shared.disk, slot, sequence)
                             .map_err(dead_letters::log_error)?
-                            .update,
+                            .write,
                     );
                     continue;
                 }
@@ -148,9 +144,9 @@ async fn fetch(shared: Arc<Shared>, items: Vec<Item>) -> Result<Vec<Arc<Update>>
             {
                 run.push(next);
             }
-            read_run(&shared, run, &mut updates)?;
+            read_run(&shared, run, &mut writes)?;
         }
-        Ok(updates)
+        Ok(writes)
     })
     .await
 }
@@ -160,11 +156,7 @@ fn near(run: &[RecordLocation], next: &RecordLocation) -> bool {
     next.offset.checked_sub(last.offset + last.len).is_some_and(|gap| gap < GAP)
 }
 
-fn read_run(
-    shared: &Shared,
-    run: Vec<RecordLocation>,
-    updates: &mut Vec<Arc<Update>>,
-) -> Result<(), LogError> {
+fn read_run(shared: &Shared, run: Vec<RecordLocation>, writes: &mut Vec<Arc<Write>>) -> Result<(), LogError> {
     let Some((first, last)) = run.first().zip(run.last()) else { return Ok(()) };
     let (begin, end, name) = (first.offset, last.offset + last.len, LOG.name(first.segment));
     let bytes = disk::read(&*first.file, begin, (end - begin) as usize);
@@ -185,10 +177,10 @@ fn read_run(
             record::decode_whole(&record, Sequence(place.sequence)).map_err(|error| damaged(error.0))?;
         let key = whole.key();
         let body = match place.body {
-            Some(spooled) => UpdateBody::Spooled(spooled),
-            None => UpdateBody::Memory(whole.body),
+            Some(spooled) => WriteBody::Spooled(spooled),
+            None => WriteBody::Memory(whole.body),
         };
-        updates.push(Arc::new(Update {
+        writes.push(Arc::new(Write {
             sequence: Sequence(place.sequence),
             id: whole.id,
             key,
@@ -206,7 +198,7 @@ fn read_run(
 }
 
 /// See [`UpdateLog::list`](crate::UpdateLog::list).
-pub(crate) async fn list(shared: Arc<Shared>, filter: UpdateFilter) -> Result<Vec<UpdateStatus>, LogError> {
+pub(crate) async fn list(shared: Arc<Shared>, filter: WriteFilter) -> Result<Vec<WriteStatus>, LogError> {
     let mut matching = Vec::new();
     let mut end = u64::MAX;
     while matching.len() < filter.limit {
@@ -221,7 +213,7 @@ pub(crate) async fn list(shared: Arc<Shared>, filter: UpdateFilter) -> Result<Ve
     statuses(shared, matching).await
 }
 
-fn matches(core: &Core, sequence: u64, filter: &UpdateFilter) -> bool {
+fn matches(core: &Core, sequence: u64, filter: &WriteFilter) -> bool {
     if filter.node.is_none() && filter.state.is_none() {
         return true;
     }
@@ -235,10 +227,7 @@ fn matches(core: &Core, sequence: u64, filter: &UpdateFilter) -> bool {
 }
 
 /// The status of these writes on each node; writes that are not in the log are omitted.
-pub(crate) async fn statuses(
-    shared: Arc<Shared>,
-    sequences: Vec<u64>,
-) -> Result<Vec<UpdateStatus>, LogError> {
+pub(crate) async fn statuses(shared: Arc<Shared>, sequences: Vec<u64>) -> Result<Vec<WriteStatus>, LogError> {
     let (items, nodes): (Vec<_>, Vec<_>) = {
         let core = shared.core();
         let found = sequences.into_iter().filter_map(|sequence| {
@@ -247,17 +236,17 @@ pub(crate) async fn statuses(
         });
         found.unzip()
     };
-    let updates = fetch(shared, items).await?;
-    let status = |(update, nodes): (Arc<Update>, _)| UpdateStatus {
-        sequence: update.sequence,
-        id: update.id.to_string(),
-        method: update.method.clone(),
-        target: update.target.to_string(),
-        bytes: update.body.len(),
-        received_ms: update.received_ms,
+    let writes = fetch(shared, items).await?;
+    let status = |(write, nodes): (Arc<Write>, _)| WriteStatus {
+        sequence: write.sequence,
+        id: write.id.to_string(),
+        method: write.method.clone(),
+        target: write.target.to_string(),
+        bytes: write.body.len(),
+        received_ms: write.received_ms,
         nodes,
     };
-    Ok(updates.into_iter().zip(nodes).map(status).collect())
+    Ok(writes.into_iter().zip(nodes).map(status).collect())
 }
 
 fn nodes(core: &Core, sequence: u64) -> Vec<(NodeId, Progress, Option<String>)> {

@@ -48,7 +48,7 @@ pub(crate) enum Record {
     /// All stored writes from `from` on are pending for the node again.
     Rewind { slot: Slot, from: u64 },
     /// What the node had not finished is discarded, and it gets nothing for now.
-    Suspend { slot: Slot },
+    Park { slot: Slot },
     /// The node is a clone target of `from` since `at_ms`; `None` ends the clone.
     Clone { slot: Slot, from: Option<Slot>, at_ms: u64 },
     /// The first record of a segment.
@@ -75,8 +75,8 @@ pub(crate) struct Snapshot {
     pub(crate) previous: Option<(u64, u64)>,
     /// Each subscribed node: slot, name, and the first sequence it gets.
     pub(crate) nodes: Vec<(Slot, String, u64)>,
-    /// Suspended nodes: slot, and the first sequence it does not get.
-    pub(crate) suspended: Vec<(Slot, u64)>,
+    /// Parked nodes: slot, and the first sequence it does not get.
+    pub(crate) parked: Vec<(Slot, u64)>,
     /// Clone targets: slot, the source's slot, and start time.
     pub(crate) clones: Vec<(Slot, Slot, u64)>,
 }
@@ -116,7 +116,7 @@ pub(crate) fn headers(input: &mut Input<'_>) -> Decoded<Fields> {
 }
 
 /// A decoded write. A spooled body is referenced by name.
-pub(crate) struct DecodedUpdate {
+pub(crate) struct DecodedWrite {
     pub(crate) head: Append,
     pub(crate) id: Arc<str>,
     pub(crate) method: Method,
@@ -126,7 +126,7 @@ pub(crate) struct DecodedUpdate {
     pub(crate) unanswered: Unanswered,
 }
 
-impl DecodedUpdate {
+impl DecodedWrite {
     /// The client's key.
     pub(crate) fn key(&self) -> Option<ClientKey> {
         self.head.key.map(|(scope, body)| ClientKey { scope, body })
@@ -134,7 +134,7 @@ impl DecodedUpdate {
 }
 
 /// Decodes a complete write; `bytes` must be exactly its record.
-pub(crate) fn decode_whole(bytes: &Bytes, expected: Sequence) -> Decoded<DecodedUpdate> {
+pub(crate) fn decode_whole(bytes: &Bytes, expected: Sequence) -> Decoded<DecodedWrite> {
     let mut input = Input(bytes);
     let (kind, data) = envelope(&mut input)?;
     let unanswered = unanswered(&mut input, expected)?;
@@ -150,7 +150,7 @@ pub(crate) fn decode_whole(bytes: &Bytes, expected: Sequence) -> Decoded<Decoded
     let method = Method::from_bytes(input.bytes()?).map_err(|_| Corrupt("invalid method"))?;
     let target = input.text()?.into();
     let headers = headers(&mut input)?;
-    Ok(DecodedUpdate { head, id, method, target, headers, body: bytes.slice_ref(input.0), unanswered })
+    Ok(DecodedWrite { head, id, method, target, headers, body: bytes.slice_ref(input.0), unanswered })
 }
 
 /// Reads the unanswered set that follows a write, if there is one.
@@ -234,7 +234,7 @@ fn decode_small(kind: u8, data: &mut Input<'_>) -> Decoded<Record> {
         11 => Record::Reopened,
         12 => Record::Closed,
         13 => Record::Rewind { slot: data.small()?, from: data.number()? },
-        14 => Record::Suspend { slot: data.small()? },
+        14 => Record::Park { slot: data.small()? },
         16 => {
             let (slot, from, at_ms) = (data.small()?, data.small::<Slot>()?, data.number()?);
             Record::Clone { slot, from: from.checked_sub(1), at_ms }
@@ -253,11 +253,11 @@ fn snapshot(data: &mut Input<'_>) -> Decoded<Snapshot> {
     for _ in 0..data.number()? {
         nodes.push((data.small()?, data.text()?.to_owned(), data.number()?));
     }
-    let (mut suspended, mut clones) = (Vec::new(), Vec::new());
+    let (mut parked, mut clones) = (Vec::new(), Vec::new());
     // Both lists are omitted if empty.
     if !data.is_empty() {
         for _ in 0..data.number()? {
-            suspended.push((data.small()?, data.number()?));
+            parked.push((data.small()?, data.number()?));
         }
     }
     if !data.is_empty() {
@@ -265,7 +265,7 @@ fn snapshot(data: &mut Input<'_>) -> Decoded<Snapshot> {
             clones.push((data.small()?, data.small()?, data.number()?));
         }
     }
-    Ok(Snapshot { next, next_slot, trim, previous, nodes, suspended, clones })
+    Ok(Snapshot { next, next_slot, trim, previous, nodes, parked, clones })
 }
 
 fn state(code: u8) -> Decoded<DeliveryState> {

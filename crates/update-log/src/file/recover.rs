@@ -327,7 +327,7 @@ impl Replay<'_> {
                     self.disk,
                     *slot,
                     &stored.letter,
-                    &stored.update,
+                    &stored.write,
                     Some((attempts, failures)),
                 )
                 .map_err(|error| {

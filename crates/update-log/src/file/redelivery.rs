@@ -109,7 +109,7 @@ fn rewrite(
     }
     let mut stored = dead_letters::read(&*shared.disk, slot, sequence).map_err(dead_letters::log_error)?;
     change(&mut stored);
-    dead_letters::write(&*shared.disk, slot, &stored.letter, &stored.update, stored.state.retrying)
+    dead_letters::write(&*shared.disk, slot, &stored.letter, &stored.write, stored.state.retrying)
         .map_err(|error| disk_error(&*shared.disk, "write", &dead_letters::name(slot, sequence), error))?;
     apply(&mut shared.core(), &stored);
     Ok(true)

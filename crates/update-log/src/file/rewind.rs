@@ -1,4 +1,4 @@
-//! Rewind, which resends stored writes to a node; suspend and resume, which stop and restart its queue.
+//! Rewind, which resends stored writes to a node; park and resume, which stop and restart its queue.
 
 use common::node::NodeId;
 use common::queue::{Cursor, Sequence};
@@ -17,7 +17,7 @@ impl State {
         let (first, next) = (self.first(), self.next());
         let Some(node) = self.nodes.get(&slot) else { return };
         let (since, until, low) = (node.since, node.until, node.cursor.low().0);
-        // A suspended node that resumes beyond its suspension point skips the writes in between.
+        // A parked node that resumes beyond its parking point skips the writes in between.
         let gap = until.is_some_and(|until| from > until);
         let counted = |at: u64| at >= since && until.is_none();
         let begin = from.max(first);
@@ -43,7 +43,7 @@ impl State {
         }
         let Some(node) = self.nodes.get_mut(&slot) else { return };
         node.since = if gap { from } else { since.min(from) };
-        (node.until, node.suspended, node.cursor) = (None, false, cursor);
+        (node.until, node.parked, node.cursor) = (None, false, cursor);
         let (known, _) = node.rewound;
         node.rewound = (if known == 0 { from } else { known.min(from) }, next);
     }
@@ -81,19 +81,19 @@ impl State {
     }
 
     /// Discards a node's pending writes and stops queueing for it.
-    pub(crate) fn suspend(&mut self, slot: Slot) {
+    pub(crate) fn park(&mut self, slot: Slot) {
         self.discard(slot, self.next());
         let next = self.next();
         if let Some(node) = self.nodes.get_mut(&slot).filter(|node| node.until.is_none()) {
-            (node.until, node.suspended) = (Some(next), true);
+            (node.until, node.parked) = (Some(next), true);
         }
     }
 
-    /// Resumes a suspended node: it gets all writes from now on.
+    /// Resumes a parked node: it gets all writes from now on.
     pub(crate) fn resume(&mut self, slot: Slot) {
         let next = self.next();
-        if let Some(node) = self.nodes.get_mut(&slot).filter(|node| node.suspended) {
-            (node.since, node.until, node.suspended) = (next, None, false);
+        if let Some(node) = self.nodes.get_mut(&slot).filter(|node| node.parked) {
+            (node.since, node.until, node.parked) = (next, None, false);
             node.cursor = Cursor::new(Sequence(next));
         }
     }
@@ -143,13 +143,13 @@ impl Writer {
         Ok(pending)
     }
 
-    pub(super) fn suspend(&mut self, node: &NodeId) -> Result<u64, LogError> {
+    pub(super) fn park(&mut self, node: &NodeId) -> Result<u64, LogError> {
         let slot = self.shared.core().state.slot(node).ok_or_else(|| LogError::Node(node.clone()))?;
-        if self.shared.core().state.node(slot).is_some_and(|node| node.suspended) {
+        if self.shared.core().state.node(slot).is_some_and(|node| node.parked) {
             return Ok(0);
         }
         redelivery::end_dead_letter_retries(&self.shared, node)?;
-        let record = Record::Suspend { slot };
+        let record = Record::Park { slot };
         self.record(&record)?;
         Ok(self.drop_pending(slot, record))
     }

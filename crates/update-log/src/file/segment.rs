@@ -5,7 +5,7 @@ use crate::{DeliveryState, Progress};
 
 /// Where a write is in its segment's file, and how many nodes still need it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct UpdateEntry {
+pub(crate) struct WriteEntry {
     /// Where its record begins.
     pub(crate) offset: u32,
     /// The length of its record.
@@ -40,7 +40,7 @@ pub(crate) struct Segment {
     /// The sequence of its first write, even while it is empty.
     pub(crate) first: u64,
     /// Its writes, in order.
-    pub(crate) entries: Vec<UpdateEntry>,
+    pub(crate) entries: Vec<WriteEntry>,
     /// Number of writes that a node still needs.
     pub(crate) open: u32,
     /// When it was last needed, in log time: its last append, or when the last node finished it.
@@ -85,7 +85,7 @@ impl Segment {
         let after_base = i128::from(append.received_ms) - i128::from(self.base_ms);
         let received = after_base.clamp(i32::MIN.into(), i32::MAX.into()) as i32;
         let (len, delete) = (append.len, append.delete);
-        self.entries.push(UpdateEntry { offset, len, received, needed, delete, rejected: false });
+        self.entries.push(WriteEntry { offset, len, received, needed, delete, rejected: false });
         self.open += u32::from(needed > 0);
         self.last_needed_ms = at_ms;
         self.spooled += append.spooled.as_ref().map_or(0, |spooled| spooled.1);

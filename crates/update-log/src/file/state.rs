@@ -24,7 +24,7 @@ pub(crate) struct Node {
     /// The first sequence that it does not get any more.
     pub(crate) until: Option<u64>,
     /// It gets nothing for now, but is still subscribed.
-    pub(crate) suspended: bool,
+    pub(crate) parked: bool,
     /// If it is a clone target: the source's slot and the start time.
     pub(crate) source: Option<(Slot, u64)>,
     /// The range of sequences that rewinds have covered; the end is exclusive.
@@ -88,12 +88,10 @@ impl State {
         for (slot, name, since) in &snapshot.nodes {
             state.insert(*slot, name, *since)?;
         }
-        for (slot, until) in &snapshot.suspended {
-            let node = state
-                .nodes
-                .get_mut(slot)
-                .ok_or(Corrupt("the snapshot lists an unknown node as suspended"))?;
-            (node.until, node.suspended) = (Some(*until), true);
+        for (slot, until) in &snapshot.parked {
+            let node =
+                state.nodes.get_mut(slot).ok_or(Corrupt("the snapshot lists an unknown node as parked"))?;
+            (node.until, node.parked) = (Some(*until), true);
         }
         for (slot, from, at_ms) in &snapshot.clones {
             let node =
@@ -111,7 +109,7 @@ impl State {
             trim: 0,
             previous: None,
             nodes: Vec::new(),
-            suspended: Vec::new(),
+            parked: Vec::new(),
             clones: Vec::new(),
         };
         Self::new(&nothing).unwrap_or_else(|_| unreachable!("an empty snapshot is always valid"))
@@ -119,12 +117,12 @@ impl State {
 
     /// The snapshot for a segment that begins now.
     pub(crate) fn snapshot(&self, previous: Option<(u64, u64)>) -> Snapshot {
-        let known = || self.nodes.iter().filter(|(_, node)| node.until.is_none() || node.suspended);
-        let suspended =
-            known().filter(|(_, node)| node.suspended).filter_map(|(slot, node)| Some((*slot, node.until?)));
+        let known = || self.nodes.iter().filter(|(_, node)| node.until.is_none() || node.parked);
+        let parked =
+            known().filter(|(_, node)| node.parked).filter_map(|(slot, node)| Some((*slot, node.until?)));
         let clones = known().filter_map(|(slot, node)| node.source.map(|(from, at_ms)| (*slot, from, at_ms)));
         Snapshot {
-            suspended: suspended.collect(),
+            parked: parked.collect(),
             clones: clones.collect(),
             next: self.next,
             next_slot: self.next_slot,
@@ -168,7 +166,7 @@ impl State {
                 self.resume(slot);
             }
             Record::Rewind { slot, from } => self.rewind(slot, from),
-            Record::Suspend { slot } => self.suspend(slot),
+            Record::Park { slot } => self.park(slot),
             Record::Clone { slot, from, at_ms } => {
                 if let Some(node) = self.nodes.get_mut(&slot) {
                     node.source = from.map(|from| (from, at_ms));
@@ -285,9 +283,9 @@ impl State {
     /// Ends a subscription; returns how many writes were discarded.
     pub(crate) fn unsubscribe(&mut self, slot: Slot) -> u64 {
         let count = self.discard(slot, self.next);
-        if let Some(node) = self.nodes.get_mut(&slot).filter(|node| node.until.is_none() || node.suspended) {
+        if let Some(node) = self.nodes.get_mut(&slot).filter(|node| node.until.is_none() || node.parked) {
             node.until = node.until.or(Some(self.next));
-            (node.suspended, node.source) = (false, None);
+            (node.parked, node.source) = (false, None);
             self.names.remove(&node.name);
         }
         count
@@ -318,7 +316,7 @@ impl State {
             forgotten.extend(self.segments.pop_front());
         }
         let first = self.first();
-        self.nodes.retain(|_, node| node.suspended || node.until.is_none_or(|until| until > first));
+        self.nodes.retain(|_, node| node.parked || node.until.is_none_or(|until| until > first));
         self.spooled = self.spooled.split_off(&first);
         self.errors = self.errors.split_off(&(first, 0));
         forgotten
@@ -332,7 +330,7 @@ impl State {
             name,
             since,
             until: None,
-            suspended: false,
+            parked: false,
             source: None,
             rewound: (0, 0),
             cursor,

@@ -11,7 +11,7 @@ use super::inbox::Command;
 use super::journal::Journal;
 use super::record::{self, Record};
 use super::shared::{Shared, disk_error};
-use crate::{DeadLetter, LogError, Update, UpdateBody};
+use crate::{DeadLetter, LogError, Write, WriteBody};
 
 /// A frame is closed when it has grown to this.
 pub(super) const FRAME_BYTES: usize = 4 << 20;
@@ -69,7 +69,7 @@ pub(crate) struct Writer {
     /// Delivery records written since the last sync.
     unsynced: Vec<Record>,
     /// Bodies of refused writes that may be on disk nevertheless.
-    in_doubt: Vec<UpdateBody>,
+    in_doubt: Vec<WriteBody>,
     /// Since when delivery records have been waiting.
     waiting: Option<Instant>,
     /// After a disk error: the earliest time to retry.
@@ -350,8 +350,8 @@ impl Writer {
             // The lock makes a concurrent drop happen either before the lookup, or after the dead letter is
             // marked as written.
             let _alone = self.shared.letters();
-            let Some((slot, sequence, letter, update)) = self.next_dead() else { break };
-            if let Err(error) = dead_letters::write(&*self.shared.disk, slot, &letter, &update, None) {
+            let Some((slot, sequence, letter, write)) = self.next_dead() else { break };
+            if let Err(error) = dead_letters::write(&*self.shared.disk, slot, &letter, &write, None) {
                 let error =
                     disk_error(&*self.shared.disk, "write", &dead_letters::name(slot, sequence), error);
                 if self.dead_letters_at.replace(Instant::now() + MAINTENANCE_INTERVAL).is_none() {
@@ -375,7 +375,7 @@ impl Writer {
         }
     }
 
-    fn next_dead(&self) -> Option<(record::Slot, u64, DeadLetter, Arc<Update>)> {
+    fn next_dead(&self) -> Option<(record::Slot, u64, DeadLetter, Arc<Write>)> {
         let core = self.shared.core();
         let ((slot, sequence), dead_letter) = core.pending_dead_letters.first_key_value()?;
         let known = core.dead.get(&(*slot, *sequence));
@@ -383,6 +383,6 @@ impl Writer {
             core.state.node(*slot).map(|node| &node.name).or(known.map(|letter| &letter.node))?.clone();
         let mut letter = dead_letters::letter(node, dead_letter, self.clock.now_ms());
         letter.overtaken = known.and_then(|letter| letter.overtaken);
-        Some((*slot, *sequence, letter, dead_letter.update.clone()))
+        Some((*slot, *sequence, letter, dead_letter.write.clone()))
     }
 }

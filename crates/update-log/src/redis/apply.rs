@@ -10,7 +10,7 @@ use common::queue::Sequence;
 use super::op::{Batch, OnResult, Op, PendingAppend};
 use super::read;
 use super::shared::Inner;
-use crate::{AppendError, Appended, LogError, NewUpdate, Tracker, Unanswered, Update};
+use crate::{AppendError, Appended, LogError, NewWrite, Tracker, Unanswered, Write};
 
 type Fields<'a> = &'a [String];
 
@@ -86,12 +86,12 @@ fn diverged(inner: &Arc<Inner>, node: &NodeId, sequence: u64, is_new: bool) {
     inner.core().usage.divergences += u64::from(is_new);
     inner.handle.clone().spawn(async move {
         let Ok(found) = read::fetch(&inner, &[sequence]).await else { return };
-        let Some(update) = found.get(&sequence) else { return };
+        let Some(write) = found.get(&sequence) else { return };
         if is_new {
-            tracing::warn!(sequence, method = %update.method, path = %update.target, %node,
+            tracing::warn!(sequence, method = %write.method, path = %write.target, %node,
                 "nodes answered this write differently");
         }
-        let args = [sequence.to_string().as_str(), update.method.as_str(), &update.target]
+        let args = [sequence.to_string().as_str(), write.method.as_str(), &write.target]
             .map(|arg| arg.as_bytes().to_vec());
         // Not under a claim: token and sequence 0 mean none, so this cannot lose a claim.
         let then = OnResult::Record { node, token: 0, sequence: 0 };
@@ -110,9 +110,9 @@ fn appended(
     fields: Fields<'_>,
     beside: (&Arc<[NodeId]>, &Unanswered),
 ) -> Option<(Reply, Result<Appended, AppendError>)> {
-    let PendingAppend { update, size, reply } = append;
+    let PendingAppend { write, size, reply } = append;
     if code == "new" {
-        let (sequence, tracker) = remember(inner, update, size, number?, beside);
+        let (sequence, tracker) = remember(inner, write, size, number?, beside);
         return reply.map(|reply| (reply, Ok(Appended::New { sequence, tracker })));
     }
     let reply = reply?;
@@ -122,7 +122,7 @@ fn appended(
                 (fields.get(2).is_some_and(|f| f == "1"), fields.get(3).is_some_and(|f| f == "1"));
             let inner = inner.clone();
             inner.handle.clone().spawn(async move {
-                let known = read::known(&inner, sequence, update.key, open, last).await;
+                let known = read::known(&inner, sequence, write.key, open, last).await;
                 drop(reply.send(known.map_err(AppendError::Log)));
             });
             return None;
@@ -154,14 +154,14 @@ fn appended(
 
 fn remember(
     inner: &Inner,
-    update: NewUpdate,
+    write: NewWrite,
     size: u64,
     sequence: u64,
     (nodes, unanswered): (&Arc<[NodeId]>, &Unanswered),
 ) -> (Sequence, Arc<Tracker>) {
-    let NewUpdate { id, key, received_ms, method, target, headers, body } = update;
+    let NewWrite { id, key, received_ms, method, target, headers, body } = write;
     let tracker = Arc::new(Tracker::new(nodes.clone()));
-    let update = Update {
+    let write = Write {
         sequence: Sequence(sequence),
         id,
         key,
@@ -177,6 +177,6 @@ fn remember(
     let mut core = inner.core();
     core.usage.appends += 1;
     core.follow(sequence, &tracker);
-    core.cache.put(Arc::new(update), true, size);
+    core.cache.put(Arc::new(write), true, size);
     (Sequence(sequence), tracker)
 }

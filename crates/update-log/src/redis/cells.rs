@@ -11,7 +11,7 @@ pub(super) const CELL: usize = 21;
 
 /// A write's metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct UpdateEntry {
+pub(super) struct WriteEntry {
     /// Its size; 0 if the write was lost with the end of the log.
     pub(super) size: u64,
     /// When it was received, in milliseconds since the Unix epoch.
@@ -23,9 +23,9 @@ fn number(bytes: &[u8]) -> u64 {
 }
 
 /// The entry at an index.
-pub(super) fn entry(bytes: &[u8], index: usize) -> Option<UpdateEntry> {
+pub(super) fn entry(bytes: &[u8], index: usize) -> Option<WriteEntry> {
     let bytes = bytes.get(index * ENTRY..(index + 1) * ENTRY)?;
-    Some(UpdateEntry { size: number(&bytes[..8]), received_ms: number(&bytes[11..17]) })
+    Some(WriteEntry { size: number(&bytes[..8]), received_ms: number(&bytes[11..17]) })
 }
 
 /// The cell at an index; a missing one is untouched. `unreported` attempts may have been made in addition to

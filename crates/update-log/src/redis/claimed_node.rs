@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_letter_that_is_tried_again_has_its_old_place_and_a_suspended_node_gets_nothing_new() {
+    fn a_dead_letter_that_is_tried_again_has_its_old_place_and_a_parked_node_gets_nothing_new() {
         let dead = Progress { state: DeliveryState::Dead, attempts: 12, ..Progress::default() };
         let retried = BTreeMap::from([(2, (dead, "0:2".to_owned()))]);
         let again = LoadedNode { retried, till: 7, ..loaded(5, 9, &[], Vec::new()) };

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use super::claimed_node::ClaimedNode;
 use super::dead_letter_index::DeadLetterIndex;
 use super::op::{OnResult, Op};
-use crate::{LogUsage, NodeQueue, OngoingClone, Report, Tracker, Update, UpdateResponse};
+use crate::{LogUsage, NodeQueue, OngoingClone, Report, Tracker, Write, WriteResponse};
 
 /// A node's queue as it was last read.
 #[derive(Debug, Clone)]
@@ -21,7 +21,7 @@ pub(super) struct NodeSnapshot {
     pub(super) slot: String,
     /// A lower bound of its progress: read periodically, and advanced by notifications.
     pub(super) cursor: Cursor,
-    pub(super) suspended: bool,
+    pub(super) parked: bool,
     pub(super) pending: u64,
     pub(super) deletes: u64,
     pub(super) bytes: u64,
@@ -34,7 +34,7 @@ impl Default for NodeSnapshot {
     fn default() -> Self {
         let cursor = Cursor::new(Sequence::FIRST);
         let (slot, oldest_ms, cloning) = (String::new(), None, None);
-        Self { slot, cursor, suspended: false, pending: 0, deletes: 0, bytes: 0, oldest_ms, cloning }
+        Self { slot, cursor, parked: false, pending: 0, deletes: 0, bytes: 0, oldest_ms, cloning }
     }
 }
 
@@ -75,7 +75,7 @@ impl Core {
             view_waiters: Vec::new(),
             claimed_nodes: HashMap::new(),
             trackers: HashMap::new(),
-            cache: Cache { updates: BTreeMap::new(), bytes: 0, max: cache_bytes },
+            cache: Cache { writes: BTreeMap::new(), bytes: 0, max: cache_bytes },
             attempting: HashMap::new(),
             queued_records: VecDeque::new(),
             records_since: None,
@@ -226,48 +226,48 @@ pub(super) fn report_once(tracker: &Tracker, report: Report) {
 }
 
 /// A response with only a status; its body looks as if it had already been taken.
-pub(super) fn bare(status: u16) -> Option<Arc<UpdateResponse>> {
+pub(super) fn bare(status: u16) -> Option<Arc<WriteResponse>> {
     let status = http::StatusCode::from_u16(status).ok()?;
     let body = crate::ResponseBody::Streamed(std::sync::Mutex::new(None));
-    Some(Arc::new(UpdateResponse { status, headers: http1::Fields::default(), body }))
+    Some(Arc::new(WriteResponse { status, headers: http1::Fields::default(), body }))
 }
 
 /// The newest writes, in memory.
 pub(super) struct Cache {
     /// Each with whether this process appended it, and its size.
-    updates: BTreeMap<u64, (Arc<Update>, bool, u64)>,
+    writes: BTreeMap<u64, (Arc<Write>, bool, u64)>,
     bytes: u64,
     max: u64,
 }
 
 impl Cache {
     /// Caches a write, evicting the oldest ones if needed.
-    pub(super) fn put(&mut self, update: Arc<Update>, own: bool, len: u64) {
+    pub(super) fn put(&mut self, write: Arc<Write>, own: bool, len: u64) {
         // A write in memory is larger than its record: headers in a table, the tracker, the reports.
         let size = len + 2560;
-        let sequence = update.sequence.0;
-        if let Some((.., old)) = self.updates.insert(sequence, (update, own, size)) {
+        let sequence = write.sequence.0;
+        if let Some((.., old)) = self.writes.insert(sequence, (write, own, size)) {
             self.bytes -= old;
         }
         self.bytes += size;
         while self.bytes > self.max {
-            let Some((_, (.., size))) = self.updates.pop_first() else { return };
+            let Some((_, (.., size))) = self.writes.pop_first() else { return };
             self.bytes -= size;
         }
     }
 
     /// A write, if it is cached.
-    pub(super) fn get(&self, sequence: u64) -> Option<&Arc<Update>> {
-        self.updates.get(&sequence).map(|(update, ..)| update)
+    pub(super) fn get(&self, sequence: u64) -> Option<&Arc<Write>> {
+        self.writes.get(&sequence).map(|(write, ..)| write)
     }
 
     /// Whether a write is known to have been appended here.
     pub(super) fn is_own(&self, sequence: u64) -> bool {
-        self.updates.get(&sequence).is_some_and(|(_, own, _)| *own)
+        self.writes.get(&sequence).is_some_and(|(_, own, _)| *own)
     }
 
     fn forget_from(&mut self, sequence: u64) {
-        for (_, (.., size)) in self.updates.split_off(&sequence) {
+        for (_, (.., size)) in self.writes.split_off(&sequence) {
             self.bytes -= size;
         }
     }

@@ -11,7 +11,7 @@ use super::op::{OnResult, Op, number};
 use super::shared::Inner;
 use super::{RedisLog, core, flag, read};
 use crate::file::answers::{self, keepable};
-use crate::{DeliveryState, FailedAttempt, LogError, Progress, Report, Update, UpdateResponse};
+use crate::{DeliveryState, FailedAttempt, LogError, Progress, Report, Write, WriteResponse};
 
 /// Maximum length of an error text, in bytes.
 const MAX_ERROR: usize = 512;
@@ -112,15 +112,15 @@ impl RedisLog {
     pub(super) fn finish_delivered(
         &self,
         node: &NodeId,
-        update: &Arc<Update>,
-        finished: (u32, Arc<UpdateResponse>, u64, bool),
+        write: &Arc<Write>,
+        finished: (u32, Arc<WriteResponse>, u64, bool),
     ) -> Report {
         let (attempt, answer, digest, caught_up) = finished;
-        let (sequence, status) = (update.sequence.0, answer.status.as_u16());
+        let (sequence, status) = (write.sequence.0, answer.status.as_u16());
         if let Some(claim) = self.held_claim(node, sequence) {
             // A client of another process may wait for it, or repeat the request.
-            let needed = update.key.is_some() || !self.inner.core().cache.is_own(sequence);
-            let kept = (needed && keepable(&answer)).then(|| encoded_answer(&answer, update));
+            let needed = write.key.is_some() || !self.inner.core().cache.is_own(sequence);
+            let kept = (needed && keepable(&answer)).then(|| encoded_answer(&answer, write));
             let state = DeliveryState::Delivered;
             let progress = Progress { state, attempts: attempt, status, digest, ..Progress::default() };
             let args = vec![
@@ -270,7 +270,7 @@ impl RedisLog {
         Ok(())
     }
 
-    pub(super) async fn reject_everywhere(&self, sequence: u64, answer: Arc<UpdateResponse>) -> bool {
+    pub(super) async fn reject_everywhere(&self, sequence: u64, answer: Arc<WriteResponse>) -> bool {
         // Only a process that delivers may reject: use the token of any node that this one has claimed and
         // that still needs the write.
         let holder = {
@@ -283,7 +283,7 @@ impl RedisLog {
         };
         let Some(holder) = holder else { return false };
         let key = self.inner.core().cache.get(sequence).cloned();
-        let kept = key.filter(|_| keepable(&answer)).map(|update| encoded_answer(&answer, &update));
+        let kept = key.filter(|_| keepable(&answer)).map(|write| encoded_answer(&answer, &write));
         let args = [number(sequence), number(answer.status.as_u16().into()), kept.unwrap_or_default()];
         let mut timeout = PROMISED.into_iter();
         loop {
@@ -323,13 +323,13 @@ impl RedisLog {
     }
 }
 
-fn encoded_answer(answer: &Arc<UpdateResponse>, update: &Update) -> Vec<u8> {
-    let (scope, body) = update.key.map_or(([0; 16], [0; 16]), |key| (key.scope, key.body));
+fn encoded_answer(answer: &Arc<WriteResponse>, write: &Write) -> Vec<u8> {
+    let (scope, body) = write.key.map_or(([0; 16], [0; 16]), |key| (key.scope, key.body));
     let entry = answers::SavedAnswer {
         scope,
         body,
-        sequence: update.sequence.0,
-        at_ms: update.received_ms,
+        sequence: write.sequence.0,
+        at_ms: write.received_ms,
         rank: answers::Rank::Interim,
         answer: Some(answer.clone()),
     };

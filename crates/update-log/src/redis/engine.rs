@@ -11,13 +11,13 @@ use super::op::{Op, number};
 use super::{RedisLog, flag, queries, read, spooled_body};
 use crate::{
     AppendError, Appended, DeadLetter, DeliveryOutcome, Divergence, FailedAttempt, LogError, LogFuture,
-    LogUsage, NewUpdate, NodeQueue, OngoingClone, PendingUpdate, RetryResult, RewindError, Spool,
-    UnsubscribeError, Update, UpdateFilter, UpdateLog, UpdateResponse, UpdateStatus,
+    LogUsage, NewWrite, NodeQueue, OngoingClone, PendingWrite, RetryResult, RewindError, Spool,
+    UnsubscribeError, UpdateLog, Write, WriteFilter, WriteResponse, WriteStatus,
 };
 
 impl UpdateLog for RedisLog {
-    fn append(&self, update: NewUpdate) -> LogFuture<'_, Result<Appended, AppendError>> {
-        Box::pin(self.append_update(update))
+    fn append(&self, write: NewWrite) -> LogFuture<'_, Result<Appended, AppendError>> {
+        Box::pin(self.append_write(write))
     }
 
     fn spool(&self) -> LogFuture<'_, Result<Box<dyn Spool>, AppendError>> {
@@ -29,7 +29,7 @@ impl UpdateLog for RedisLog {
         node: &NodeId,
         from: Sequence,
         max: usize,
-    ) -> LogFuture<'_, Result<Vec<PendingUpdate>, LogError>> {
+    ) -> LogFuture<'_, Result<Vec<PendingWrite>, LogError>> {
         let node = node.clone();
         Box::pin(self.reading(move |inner| async move { read::pending(&inner, &node, from, max).await }))
     }
@@ -89,11 +89,11 @@ impl UpdateLog for RedisLog {
         self.inner.core().attempting.remove(&(node.clone(), sequence.0));
     }
 
-    fn record_outcome(&self, node: &NodeId, update: &Arc<Update>, finished: DeliveryOutcome) {
-        let sequence = update.sequence.0;
+    fn record_outcome(&self, node: &NodeId, write: &Arc<Write>, finished: DeliveryOutcome) {
+        let sequence = write.sequence.0;
         let report = match finished {
             DeliveryOutcome::Delivered { attempt, answer, digest, caught_up } => {
-                self.finish_delivered(node, update, (attempt, answer, digest, caught_up))
+                self.finish_delivered(node, write, (attempt, answer, digest, caught_up))
             }
             DeliveryOutcome::Dead { attempts, status, error } => {
                 self.finish_dead(node, sequence, (attempts, status, error))
@@ -101,14 +101,14 @@ impl UpdateLog for RedisLog {
         };
         let mut core = self.inner.core();
         core.attempting.remove(&(node.clone(), sequence));
-        let tracker = core.tracker(sequence).or_else(|| update.tracker.clone());
+        let tracker = core.tracker(sequence).or_else(|| write.tracker.clone());
         drop(core);
         if let Some(tracker) = tracker {
             tracker.report(report);
         }
     }
 
-    fn reject(&self, sequence: Sequence, answer: Arc<UpdateResponse>) -> LogFuture<'_, bool> {
+    fn reject(&self, sequence: Sequence, answer: Arc<WriteResponse>) -> LogFuture<'_, bool> {
         Box::pin(self.reject_everywhere(sequence.0, answer))
     }
 
@@ -164,7 +164,7 @@ impl UpdateLog for RedisLog {
                 }
             }
             if let Some(row) = self.inner.core().nodes.get_mut(&node) {
-                row.suspended = false;
+                row.parked = false;
             }
             self.reload_claim(&node).await;
             Ok(discarded)
@@ -176,7 +176,7 @@ impl UpdateLog for RedisLog {
         Box::pin(async move { self.rewind_to(&node, from).await })
     }
 
-    fn suspend(&self, node: &NodeId) -> LogFuture<'_, Result<u64, LogError>> {
+    fn park(&self, node: &NodeId) -> LogFuture<'_, Result<u64, LogError>> {
         let node = node.clone();
         Box::pin(async move {
             let (mut dropped, mut begun) = (0, false);
@@ -190,7 +190,7 @@ impl UpdateLog for RedisLog {
                 begun = true;
             }
             if let Some(row) = self.inner.core().nodes.get_mut(&node) {
-                row.suspended = true;
+                row.parked = true;
             }
             self.reload_claim(&node).await;
             // The caller wants to know how much space that has freed.
@@ -199,8 +199,8 @@ impl UpdateLog for RedisLog {
         })
     }
 
-    fn is_suspended(&self, node: &NodeId) -> bool {
-        self.inner.core().nodes.get(node).is_some_and(|row| row.suspended)
+    fn is_parked(&self, node: &NodeId) -> bool {
+        self.inner.core().nodes.get(node).is_some_and(|row| row.parked)
     }
 
     fn has_applied(&self, node: &NodeId, sequence: Sequence) -> bool {
@@ -244,11 +244,11 @@ impl UpdateLog for RedisLog {
         self.inner.core().queue(node, token)
     }
 
-    fn status(&self, sequence: Sequence) -> LogFuture<'_, Result<Option<UpdateStatus>, LogError>> {
+    fn status(&self, sequence: Sequence) -> LogFuture<'_, Result<Option<WriteStatus>, LogError>> {
         Box::pin(self.reading(move |inner| async move { queries::status(&inner, sequence).await }))
     }
 
-    fn list(&self, filter: UpdateFilter) -> LogFuture<'_, Result<Vec<UpdateStatus>, LogError>> {
+    fn list(&self, filter: WriteFilter) -> LogFuture<'_, Result<Vec<WriteStatus>, LogError>> {
         Box::pin(self.reading(move |inner| async move { queries::list(&inner, &filter).await }))
     }
 
@@ -264,7 +264,7 @@ impl UpdateLog for RedisLog {
         &self,
         node: &NodeId,
         sequence: Sequence,
-    ) -> LogFuture<'_, Result<Option<Arc<Update>>, LogError>> {
+    ) -> LogFuture<'_, Result<Option<Arc<Write>>, LogError>> {
         let node = node.clone();
         Box::pin(self.reading(move |inner| async move { queries::letter(&inner, &node, sequence).await }))
     }

@@ -45,7 +45,7 @@ use self::op::{OnResult, Op, PendingAppend, number};
 use self::shared::Inner;
 use crate::disk::{Disk, RealDisk};
 use crate::file::encode::{self, Parts};
-use crate::{AppendError, Appended, Lease, LogError, NewUpdate, UpdateBody};
+use crate::{AppendError, Appended, Lease, LogError, NewWrite, WriteBody};
 
 /// Capacity of the driver's queue; callers wait when it is full.
 const WAITING: usize = 1024;
@@ -149,7 +149,7 @@ impl RedisLog {
         let core = self.inner.core();
         let row = core.nodes.get(node)?;
         let low = row.cursor.low();
-        let caught_up = row.suspended || low >= *self.inner.tail.borrow();
+        let caught_up = row.parked || low >= *self.inner.tail.borrow();
         Some(NodePosition { low, caught_up, known_since: core.arrival(low.0), received_ms: row.oldest_ms })
     }
 
@@ -243,13 +243,13 @@ impl RedisLog {
         self.inner.handle.spawn(future).await.map_err(|_| LogError::Closed)?
     }
 
-    async fn append_update(&self, update: NewUpdate) -> Result<Appended, AppendError> {
+    async fn append_write(&self, write: NewWrite) -> Result<Appended, AppendError> {
         let outage = self.inner.outage.borrow().is_some();
-        let encoded = encode::encode_append(&Parts::from(&update)).ok_or_else(|| {
+        let encoded = encode::encode_append(&Parts::from(&write)).ok_or_else(|| {
             let what = "the write is too large for a record".to_owned();
             AppendError::Log(LogError::Answer { log: self.inner.options.address(), what })
         })?;
-        let op = append_op(update, encoded);
+        let op = append_op(write, encoded);
         let (reply, answer) = oneshot::channel();
         let op = op(reply);
         if outage && self.inner.commands.capacity() == 0 {
@@ -265,24 +265,24 @@ fn flag(set: bool) -> Vec<u8> {
 }
 
 fn append_op(
-    update: NewUpdate,
+    write: NewWrite,
     encoded: Vec<u8>,
 ) -> impl FnOnce(oneshot::Sender<Result<Appended, AppendError>>) -> Op {
-    let spooled = match &update.body {
-        UpdateBody::Spooled(spooled) => Some(spooled),
-        UpdateBody::Memory(_) => None,
+    let spooled = match &write.body {
+        WriteBody::Spooled(spooled) => Some(spooled),
+        WriteBody::Memory(_) => None,
     };
     let name = spooled.and_then(|spooled| spooled.path.file_name()?.to_str()).unwrap_or_default();
-    let flags = u64::from(update.method == http::Method::DELETE)
-        + 2 * u64::from(update.key.is_some())
+    let flags = u64::from(write.method == http::Method::DELETE)
+        + 2 * u64::from(write.key.is_some())
         + 4 * u64::from(spooled.is_some());
     let size = encoded.len() as u64 + spooled.map_or(0, |spooled| spooled.len);
     let key = |part: fn(&crate::ClientKey) -> crate::Digest| {
-        update.key.as_ref().map_or_else(Vec::new, |key| part(key).to_vec())
+        write.key.as_ref().map_or_else(Vec::new, |key| part(key).to_vec())
     };
     let args = vec![
         number(flags),
-        number(update.received_ms),
+        number(write.received_ms),
         number(size),
         key(|key| key.scope),
         key(|key| key.body),
@@ -290,7 +290,7 @@ fn append_op(
         encoded,
     ];
     move |reply| {
-        let append = PendingAppend { update, size, reply: Some(reply) };
+        let append = PendingAppend { write, size, reply: Some(reply) };
         Op { kind: "append", args, then: OnResult::Append(Box::new(append)) }
     }
 }

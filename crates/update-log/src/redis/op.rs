@@ -4,7 +4,7 @@
 use common::node::NodeId;
 use tokio::sync::oneshot;
 
-use crate::{AppendError, Appended, LogError, NewUpdate};
+use crate::{AppendError, Appended, LogError, NewWrite};
 
 /// One operation.
 pub(super) struct Op {
@@ -25,7 +25,7 @@ pub(super) enum OnResult {
 
 /// An append that waits for its result.
 pub(super) struct PendingAppend {
-    pub(super) update: NewUpdate,
+    pub(super) write: NewWrite,
     pub(super) size: u64,
     /// `None` once its caller got the error that the result is unknown.
     pub(super) reply: Option<oneshot::Sender<Result<Appended, AppendError>>>,

@@ -9,10 +9,10 @@ use super::cells::{self, CHUNK};
 use super::progress_rows::{ProgressRows, cells_of};
 use super::read;
 use super::shared::Inner;
-use crate::{DeadLetter, Divergence, LogError, Update, UpdateFilter, UpdateStatus};
+use crate::{DeadLetter, Divergence, LogError, Write, WriteFilter, WriteStatus};
 
 /// The state of one write; `None` when the log does not hold it.
-pub(super) async fn status(inner: &Inner, sequence: Sequence) -> Result<Option<UpdateStatus>, LogError> {
+pub(super) async fn status(inner: &Inner, sequence: Sequence) -> Result<Option<WriteStatus>, LogError> {
     let rows = cells_of(inner, sequence.0, sequence.0).await?;
     Ok(statuses(inner, &rows, &[sequence.0]).await?.pop())
 }
@@ -21,27 +21,27 @@ async fn statuses(
     inner: &Inner,
     rows: &ProgressRows,
     sequences: &[u64],
-) -> Result<Vec<UpdateStatus>, LogError> {
+) -> Result<Vec<WriteStatus>, LogError> {
     let held = |sequence: &u64| {
         let index = sequence.checked_sub(rows.first)? as usize;
         cells::entry(&rows.entries, index).filter(|entry| entry.size > 0)
     };
     let sequences: Vec<u64> = sequences.iter().copied().filter(|sequence| held(sequence).is_some()).collect();
-    let updates = read::fetch(inner, &sequences).await?;
+    let writes = read::fetch(inner, &sequences).await?;
     let status = |sequence: &u64| {
-        let (update, entry) = (updates.get(sequence)?, held(sequence)?);
+        let (write, entry) = (writes.get(sequence)?, held(sequence)?);
         let error = |slot: &str| rows.errors.get(&format!("{sequence}:{slot}")).cloned();
         let mut nodes: Vec<_> = rows
             .rows(*sequence)
             .map(|(row, progress)| (row.node.clone(), progress, error(&row.slot)))
             .collect();
         nodes.sort_by(|a, b| a.0.cmp(&b.0));
-        Some(UpdateStatus {
-            sequence: update.sequence,
-            id: update.id.to_string(),
-            method: update.method.clone(),
-            target: update.target.to_string(),
-            bytes: update.body.len(),
+        Some(WriteStatus {
+            sequence: write.sequence,
+            id: write.id.to_string(),
+            method: write.method.clone(),
+            target: write.target.to_string(),
+            bytes: write.body.len(),
             received_ms: entry.received_ms,
             nodes,
         })
@@ -50,7 +50,7 @@ async fn statuses(
 }
 
 /// The newest writes that match, newest first.
-pub(super) async fn list(inner: &Inner, filter: &UpdateFilter) -> Result<Vec<UpdateStatus>, LogError> {
+pub(super) async fn list(inner: &Inner, filter: &WriteFilter) -> Result<Vec<WriteStatus>, LogError> {
     let matches = |rows: &ProgressRows, sequence: u64| {
         rows.rows(sequence).any(|(row, progress)| {
             filter.node.as_ref().is_none_or(|node| row.node == *node)
@@ -111,7 +111,7 @@ pub(super) async fn letter(
     inner: &Inner,
     node: &NodeId,
     sequence: Sequence,
-) -> Result<Option<Arc<Update>>, LogError> {
+) -> Result<Option<Arc<Write>>, LogError> {
     for (field, name, .., record, _) in rows(inner, Some(node)).await? {
         if place(&field, &name).is_some_and(|(place, _)| place == sequence.0) {
             return Ok(Some(Arc::new(read::decode(inner, sequence.0, record, None).await?)));

@@ -19,10 +19,10 @@ use super::view;
 use crate::codec::{Decoded, Input};
 use crate::file::answers;
 use crate::file::encode;
-use crate::file::record::{self, DecodedUpdate};
+use crate::file::record::{self, DecodedWrite};
 use crate::{
-    Appended, ClientKey, DeliveryState, LogError, PendingUpdate, Progress, Report, Tracker, Unanswered,
-    Update, UpdateBody, UpdateResponse,
+    Appended, ClientKey, DeliveryState, LogError, PendingWrite, Progress, Report, Tracker, Unanswered, Write,
+    WriteBody, WriteResponse,
 };
 
 /// Writes read at once.
@@ -194,14 +194,14 @@ fn scope_key(inner: &Inner, scope: &[u8]) -> Vec<u8> {
 }
 
 /// The stored response to a write.
-pub(super) async fn answer(inner: &Inner, sequence: u64) -> Option<Arc<UpdateResponse>> {
+pub(super) async fn answer(inner: &Inner, sequence: u64) -> Option<Arc<WriteResponse>> {
     answer_with_rank(inner, sequence).await.map(|(answer, _)| answer)
 }
 
-async fn answer_with_rank(inner: &Inner, sequence: u64) -> Option<(Arc<UpdateResponse>, bool)> {
+async fn answer_with_rank(inner: &Inner, sequence: u64) -> Option<(Arc<WriteResponse>, bool)> {
     let cached = inner.core().cache.get(sequence).cloned();
     let key = match cached {
-        Some(update) => update.key,
+        Some(write) => write.key,
         None => fetch(inner, &[sequence]).await.ok()?.remove(&sequence)?.key,
     };
     kept(inner, sequence, key).await.ok()?
@@ -213,7 +213,7 @@ async fn kept(
     inner: &Inner,
     sequence: u64,
     key: Option<ClientKey>,
-) -> Result<Option<(Arc<UpdateResponse>, bool)>, LogError> {
+) -> Result<Option<(Arc<WriteResponse>, bool)>, LogError> {
     if let Some(key) = key
         && let Some(found) = stored(inner, &scope_key(inner, &key.scope), sequence).await?
     {
@@ -226,7 +226,7 @@ async fn stored(
     inner: &Inner,
     key: &[u8],
     sequence: u64,
-) -> Result<Option<(Arc<UpdateResponse>, bool)>, LogError> {
+) -> Result<Option<(Arc<WriteResponse>, bool)>, LogError> {
     let command = redis::cmd("HMGET").arg(key).arg("answer").arg("last").arg("seq").clone();
     let (answer, last, of): (Option<Vec<u8>>, Option<String>, Option<u64>) = inner.query(&command).await?;
     let Some(bytes) = answer.filter(|_| of.is_none_or(|of| of == sequence)) else { return Ok(None) };
@@ -240,7 +240,7 @@ pub(super) async fn pending(
     node: &NodeId,
     from: Sequence,
     max: usize,
-) -> Result<Vec<PendingUpdate>, LogError> {
+) -> Result<Vec<PendingWrite>, LogError> {
     let tail = inner.tail.borrow().0;
     let token = inner.lease.token(node);
     let claimed =
@@ -254,15 +254,15 @@ pub(super) async fn pending(
     };
     let open: Vec<PendingEntry> = open.into_iter().take(4 * RUN).collect();
     let held = open.iter().filter(|one| one.letter.is_none());
-    let updates = fetch(inner, &held.map(|one| one.sequence).collect::<Vec<u64>>()).await?;
+    let writes = fetch(inner, &held.map(|one| one.sequence).collect::<Vec<u64>>()).await?;
     let mut found = Vec::new();
     for PendingEntry { sequence, progress, letter } in open {
-        let update = match &letter {
-            None => updates.get(&sequence).cloned(),
-            Some(field) => dead_letter_update(inner, sequence, field).await?,
+        let write = match &letter {
+            None => writes.get(&sequence).cloned(),
+            Some(field) => dead_letter_write(inner, sequence, field).await?,
         };
-        let update = update.ok_or_else(|| damaged(inner, sequence, "it is missing"))?;
-        found.push(PendingUpdate { update, progress });
+        let write = write.ok_or_else(|| damaged(inner, sequence, "it is missing"))?;
+        found.push(PendingWrite { write, progress });
     }
     Ok(found)
 }
@@ -272,11 +272,11 @@ fn damaged(inner: &Inner, sequence: u64, what: &'static str) -> LogError {
 }
 
 /// The write of a dead letter, which the log itself may have removed.
-async fn dead_letter_update(
+async fn dead_letter_write(
     inner: &Inner,
     sequence: u64,
     field: &str,
-) -> Result<Option<Arc<Update>>, LogError> {
+) -> Result<Option<Arc<Write>>, LogError> {
     let key = inner.options.key(&format!("d:{field}"));
     let record: Option<Vec<u8>> = inner.query(redis::cmd("GET").arg(key)).await?;
     let Some(record) = record else { return Ok(None) };
@@ -284,14 +284,14 @@ async fn dead_letter_update(
 }
 
 /// These writes, from memory or from Redis; those that the log does not hold are left out.
-pub(super) async fn fetch(inner: &Inner, sequences: &[u64]) -> Result<BTreeMap<u64, Arc<Update>>, LogError> {
+pub(super) async fn fetch(inner: &Inner, sequences: &[u64]) -> Result<BTreeMap<u64, Arc<Write>>, LogError> {
     let mut found = BTreeMap::new();
     let mut missing = Vec::new();
     {
         let core = inner.core();
         for sequence in sequences {
             match core.cache.get(*sequence) {
-                Some(update) => drop(found.insert(*sequence, update.clone())),
+                Some(write) => drop(found.insert(*sequence, write.clone())),
                 None => missing.push(*sequence),
             }
         }
@@ -314,7 +314,7 @@ async fn read_run(
     first: u64,
     last: u64,
     requested: &[u64],
-    found: &mut BTreeMap<u64, Arc<Update>>,
+    found: &mut BTreeMap<u64, Arc<Write>>,
 ) -> Result<(), LogError> {
     let command = redis::cmd("XRANGE")
         .arg(inner.options.key("updates"))
@@ -334,9 +334,9 @@ async fn read_run(
         let own = field(b"o").is_some_and(|origin| origin == inner.instance.as_bytes());
         let together = field(b"u").and_then(|count| String::from_utf8(count).ok()?.parse::<u64>().ok());
         let len = bytes.len() as u64;
-        let mut update = decode(inner, sequence, bytes, Some(&nodes)).await?;
+        let mut write = decode(inner, sequence, bytes, Some(&nodes)).await?;
         if let Some(count) = together {
-            update.unanswered = Unanswered::from(sequence.saturating_sub(count));
+            write.unanswered = Unanswered::from(sequence.saturating_sub(count));
         }
         let mut core = inner.core();
         // The first reader's tracker is kept.
@@ -344,18 +344,18 @@ async fn read_run(
             found.insert(sequence, known);
             continue;
         }
-        if let Some(tracker) = &update.tracker {
+        if let Some(tracker) = &write.tracker {
             core.follow(sequence, tracker);
         }
-        let update = Arc::new(update);
-        core.cache.put(update.clone(), own, len);
-        found.insert(sequence, update);
+        let write = Arc::new(write);
+        core.cache.put(write.clone(), own, len);
+        found.insert(sequence, write);
     }
     Ok(())
 }
 
 /// Decodes a record. It was encoded without its sequence, which comes from the id that it is stored under.
-pub(super) fn whole(mut record: Vec<u8>, sequence: u64) -> Decoded<DecodedUpdate> {
+pub(super) fn whole(mut record: Vec<u8>, sequence: u64) -> Decoded<DecodedWrite> {
     if record.len() > record::RECORD_HEADER + 8 {
         encode::number_append(&mut record, sequence);
     }
@@ -368,22 +368,22 @@ pub(super) async fn decode(
     sequence: u64,
     record: Vec<u8>,
     nodes: Option<&Arc<[NodeId]>>,
-) -> Result<Update, LogError> {
+) -> Result<Write, LogError> {
     let whole = whole(record, sequence).map_err(|error| damaged(inner, sequence, error.0))?;
     let key = whole.key();
     let body = match whole.head.spooled {
         Some((name, len, crc)) => {
             let body = spooled_body::fetch(inner, &name, len, crc).await?;
             let wrong = || damaged(inner, sequence, "its body has the wrong length or checksum");
-            UpdateBody::Spooled(body.ok_or_else(wrong)?)
+            WriteBody::Spooled(body.ok_or_else(wrong)?)
         }
         // Copy it, so that the body does not pin the whole record.
-        None => UpdateBody::Memory(Bytes::copy_from_slice(&whole.body)),
+        None => WriteBody::Memory(Bytes::copy_from_slice(&whole.body)),
     };
     let core = inner.core();
     let tracker = nodes
         .map(|nodes| core.tracker(sequence).unwrap_or_else(|| Arc::new(Tracker::of_another(nodes.clone()))));
-    Ok(Update {
+    Ok(Write {
         sequence: Sequence(sequence),
         id: whole.id,
         key,

@@ -97,7 +97,7 @@ async fn text_over(inner: &Inner, connection: &mut MultiplexedConnection) -> Res
 
 fn rows_of(rows: Vec<Vec<String>>) -> BTreeMap<NodeId, NodeSnapshot> {
     let row = |row: Vec<String>| {
-        let [slot, name, low, pending, deletes, bytes, oldest, suspended, since, from, ready, elapsed] =
+        let [slot, name, low, pending, deletes, bytes, oldest, parked, since, from, ready, elapsed] =
             &row[..]
         else {
             return None;
@@ -117,7 +117,7 @@ fn rows_of(rows: Vec<Vec<String>>) -> BTreeMap<NodeId, NodeSnapshot> {
         let row = NodeSnapshot {
             slot: slot.clone(),
             cursor: Cursor::new(Sequence(number(low))),
-            suspended: suspended == "1",
+            parked: parked == "1",
             pending: number(pending),
             deletes: number(deletes),
             bytes: number(bytes),

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use common::queue::Sequence;
 use testkit::{Store, TempDir, eventually};
 use update_log::{
-    AppendError, Appended, DeliveryOutcome, DeliveryState, FailedAttempt, UnsubscribeError, UpdateBody,
-    UpdateFilter, UpdateLog,
+    AppendError, Appended, DeliveryOutcome, DeliveryState, FailedAttempt, UnsubscribeError, UpdateLog,
+    WriteBody, WriteFilter,
 };
 
 use clones::{
@@ -28,17 +28,17 @@ use refusals::{
 };
 use repairs::{
     a_dead_letter_is_durable_before_the_next_attempt, a_dead_letter_is_tried_again_in_its_old_place,
-    a_filled_node_keeps_no_dead_letters_of_its_own, a_rename_leaves_earlier_dead_letters_behind,
+    a_filled_node_keeps_no_dead_letters_of_its_own, a_parked_node_gets_nothing_until_a_sync_or_a_discard,
+    a_rename_leaves_earlier_dead_letters_behind,
     a_renamed_node_gets_no_dead_letters_of_the_one_that_it_replaces,
     a_renamed_node_has_overtaken_old_dead_letters_of_its_new_name,
-    a_suspended_node_gets_nothing_until_a_sync_or_a_discard,
     a_sync_covers_dead_letters_of_an_earlier_subscription,
     an_overtaken_dead_letter_is_tried_again_only_with_reorder, sync_resends_the_writes_in_the_log,
     what_nodes_answered_differently_is_listed,
 };
 
 use crate::support::{
-    LIMIT, NewUpdate, Place, answer, append, begin, delivered, keyed, node, open_at, sequences, update,
+    LIMIT, NewWrite, Place, answer, append, begin, delivered, keyed, new_write, node, open_at, sequences,
 };
 
 macro_rules! on_each_engine {
@@ -88,7 +88,7 @@ on_each_engine! {
     a_filled_node_keeps_no_dead_letters_of_its_own
     a_sync_covers_dead_letters_of_an_earlier_subscription
     sync_resends_the_writes_in_the_log
-    a_suspended_node_gets_nothing_until_a_sync_or_a_discard
+    a_parked_node_gets_nothing_until_a_sync_or_a_discard
     what_nodes_answered_differently_is_listed
     a_clone_goes_on_where_the_copied_data_ends
     a_clone_that_is_given_up_or_too_late_leaves_the_copied_node_as_it_was
@@ -113,26 +113,26 @@ async fn queue_of(log: &dyn UpdateLog, port: u16, pending: u64) {
 
 async fn writes_come_back_whole_and_in_order(place: Place) {
     let log = place.open(|_| {});
-    assert!(matches!(log.append(update("/0", b"")).await, Err(AppendError::NoNodes)));
+    assert!(matches!(log.append(new_write("/0", b"")).await, Err(AppendError::NoNodes)));
     log.subscribe(&node(1)).await.unwrap();
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
     assert_eq!(log.nodes(), [node(1)]);
     for number in 1..=3u8 {
-        let (sequence, tracker) = append(&*log, update(&format!("/{number}"), &[number; 5])).await;
+        let (sequence, tracker) = append(&*log, new_write(&format!("/{number}"), &[number; 5])).await;
         assert_eq!(sequence, Sequence(number.into()));
         assert_eq!(*tracker.nodes, [node(1)]);
         assert_eq!(*log.tail().borrow(), sequence.next());
     }
     log.subscribe(&node(2)).await.unwrap();
-    append(&*log, update("/4", b"last")).await;
+    append(&*log, new_write("/4", b"last")).await;
     assert_eq!(sequences(&open_at(&*log, &node(2)).await), [4]);
     let pending = log.read(&node(1), Sequence(2), 2).await.unwrap();
     assert_eq!(sequences(&pending), [2, 3]);
-    let (want, have) = (update("/2", &[2; 5]), &pending[0].update);
+    let (want, have) = (new_write("/2", &[2; 5]), &pending[0].write);
     assert_eq!((&*have.id, &*have.target, &have.method), (&*want.id, &*want.target, &want.method));
     assert_eq!((&have.headers, have.received_ms), (&want.headers, want.received_ms));
-    assert!(matches!(&have.body, UpdateBody::Memory(body) if body[..] == [2; 5]));
+    assert!(matches!(&have.body, WriteBody::Memory(body) if body[..] == [2; 5]));
     assert!(log.read(&node(9), Sequence::FIRST, 1).await.is_err());
 }
 
@@ -142,15 +142,15 @@ async fn nodes_finish_out_of_order_and_queues_say_so(place: Place) {
         log.subscribe(&node(port)).await.unwrap();
         log.claim(&node(port)).await.unwrap();
     }
-    let (_, tracker) = append(&*log, update("/1", b"1")).await;
-    append(&*log, update("/2", b"2")).await;
-    append(&*log, update("/3", b"3")).await;
+    let (_, tracker) = append(&*log, new_write("/1", b"1")).await;
+    append(&*log, new_write("/2", b"2")).await;
+    append(&*log, new_write("/3", b"3")).await;
     queue_of(&*log, 1, 3).await;
     let pending = open_at(&*log, &node(1)).await;
     for one in [&pending[2], &pending[0]] {
-        begin(&*log, &node(1), &one.update).await;
-        log.record_outcome(&node(1), &one.update, delivered(1));
-        assert!(!log.begin_attempt(&node(1), one.update.sequence).await, "it is finished");
+        begin(&*log, &node(1), &one.write).await;
+        log.record_outcome(&node(1), &one.write, delivered(1));
+        assert!(!log.begin_attempt(&node(1), one.write.sequence).await, "it is finished");
     }
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2]);
     queue_of(&*log, 1, 1).await;
@@ -178,8 +178,8 @@ async fn failed_attempts_and_dead_letters_are_kept(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
-    let (_, tracker) = append(&*log, update("/1", b"poison")).await;
-    append(&*log, update("/2", b"fine")).await;
+    let (_, tracker) = append(&*log, new_write("/1", b"poison")).await;
+    append(&*log, new_write("/2", b"fine")).await;
     for attempt in 1..=2 {
         assert!(log.begin_attempt(&node(1), Sequence(1)).await);
         log.failed(&node(1), Sequence(1), failure(attempt, 503)).await.unwrap();
@@ -193,7 +193,7 @@ async fn failed_attempts_and_dead_letters_are_kept(place: Place) {
     let reports = tracker.reports();
     assert_eq!((reports.len(), reports[1].attempt, reports[1].finished), (2, 2, false));
     let dead = DeliveryOutcome::Dead { attempts: 2, status: 503, error: "given up".into() };
-    log.record_outcome(&node(1), &pending[0].update, dead);
+    log.record_outcome(&node(1), &pending[0].write, dead);
     let letters = eventually("the dead letter", LIMIT, async || {
         Some(log.dead_letters(None).await.unwrap()).filter(|letters| !letters.is_empty())
     })
@@ -201,7 +201,7 @@ async fn failed_attempts_and_dead_letters_are_kept(place: Place) {
     assert_eq!((&letters[0].node, letters[0].sequence, letters[0].attempts), (&node(1), Sequence(1), 2));
     assert_eq!((&*letters[0].target, &*letters[0].error, letters[0].status), ("/1", "given up", 503));
     let kept = log.dead_letter(&node(1), Sequence(1)).await.unwrap().unwrap();
-    assert!(matches!(&kept.body, UpdateBody::Memory(body) if body == "poison"));
+    assert!(matches!(&kept.body, WriteBody::Memory(body) if body == "poison"));
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2]);
     assert!(log.dead_letters(Some(&node(2))).await.unwrap().is_empty());
     let status = log.status(Sequence(1)).await.unwrap().unwrap();
@@ -220,8 +220,8 @@ async fn queues_end_move_and_are_discarded(place: Place) {
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
     }
-    append(&*log, update("/1", b"1")).await;
-    append(&*log, update("/2", b"2")).await;
+    append(&*log, new_write("/1", b"1")).await;
+    append(&*log, new_write("/2", b"2")).await;
     assert!(matches!(log.unsubscribe(&node(2), false).await, Err(UnsubscribeError::Pending(2))));
     assert_eq!(log.unsubscribe(&node(2), true).await.unwrap(), 2);
     assert_eq!(log.unsubscribe(&node(2), false).await.unwrap_or(0), 0);
@@ -235,14 +235,14 @@ async fn queues_end_move_and_are_discarded(place: Place) {
     assert_eq!(pending[0].progress.attempts, 1, "one may have been under way to the old name");
     // A new subscription inherits nothing from an earlier one with the same name.
     log.subscribe(&node(2)).await.unwrap();
-    append(&*log, update("/3", b"3")).await;
+    append(&*log, new_write("/3", b"3")).await;
     assert_eq!(sequences(&open_at(&*log, &node(2)).await), [3]);
     assert_eq!(log.discard(&node(3)).await.unwrap(), 3);
     assert!(open_at(&*log, &node(3)).await.is_empty());
     assert!(!log.begin_attempt(&node(3), Sequence(1)).await);
     queue_of(&*log, 3, 0).await;
     queue_of(&*log, 2, 1).await;
-    append(&*log, update("/4", b"4")).await;
+    append(&*log, new_write("/4", b"4")).await;
     assert_eq!(sequences(&open_at(&*log, &node(3)).await), [4]);
     let status = log.status(Sequence(1)).await.unwrap().unwrap();
     let mut states: Vec<_> = status.nodes.iter().map(|(node, p, _)| (node.port(), p.state)).collect();
@@ -254,8 +254,8 @@ async fn what_does_not_fit_is_refused(place: Place) {
     let log = place.open(|limits| limits.max_pending_bytes = 3000);
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
-    append(&*log, update("/1", &[1; 2000])).await;
-    match log.append(update("/2", &[2; 2000])).await {
+    append(&*log, new_write("/1", &[1; 2000])).await;
+    match log.append(new_write("/2", &[2; 2000])).await {
         Err(AppendError::Full { pending_bytes, limit: 3000 }) => {
             assert!((2000..3000).contains(&pending_bytes))
         }
@@ -263,10 +263,10 @@ async fn what_does_not_fit_is_refused(place: Place) {
     }
     assert_eq!(*log.tail().borrow(), Sequence(2));
     let pending = open_at(&*log, &node(1)).await;
-    begin(&*log, &node(1), &pending[0].update).await;
-    log.record_outcome(&node(1), &pending[0].update, delivered(1));
+    begin(&*log, &node(1), &pending[0].write).await;
+    log.record_outcome(&node(1), &pending[0].write, delivered(1));
     eventually("space in the log", LIMIT, async || {
-        log.append(update("/2", &[2; 2000])).await.is_ok().then_some(())
+        log.append(new_write("/2", &[2; 2000])).await.is_ok().then_some(())
     })
     .await;
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2]);
@@ -282,22 +282,22 @@ async fn large_bodies_come_back(place: Place) {
         spool.write(Bytes::copy_from_slice(chunk)).await.unwrap();
     }
     let spooled = spool.finish().await.unwrap();
-    append(&*log, NewUpdate { body: UpdateBody::Spooled(spooled), ..update("/1", b"") }).await;
+    append(&*log, NewWrite { body: WriteBody::Spooled(spooled), ..new_write("/1", b"") }).await;
     log.close().await.unwrap();
     drop(log);
     let log = place.open(|_| {});
     log.claim(&node(1)).await.unwrap();
     let pending = open_at(&*log, &node(1)).await;
-    let UpdateBody::Spooled(spooled) = &pending[0].update.body else { panic!("it is large") };
+    let WriteBody::Spooled(spooled) = &pending[0].write.body else { panic!("it is large") };
     assert_eq!(spooled.len, body.len() as u64);
     assert!(std::fs::read(&spooled.path).unwrap() == body);
     // A dead letter keeps its body.
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 0, error: "x".into() };
-    log.record_outcome(&node(1), &pending[0].update, dead);
+    log.record_outcome(&node(1), &pending[0].write, dead);
     let kept =
         eventually("the dead letter", LIMIT, async || log.dead_letter(&node(1), Sequence(1)).await.unwrap())
             .await;
-    let UpdateBody::Spooled(spooled) = &kept.body else { panic!("it is large") };
+    let WriteBody::Spooled(spooled) = &kept.body else { panic!("it is large") };
     assert!(std::fs::read(&spooled.path).unwrap() == body);
 }
 
@@ -305,7 +305,7 @@ async fn a_refused_piece_of_a_body_is_written_again(place: Place) {
     let log = place.open(|limits| limits.max_pending_bytes = 200_000);
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
-    append(&*log, update("/1", &[1; 100_000])).await;
+    append(&*log, new_write("/1", &[1; 100_000])).await;
     eventually("the log to count it", LIMIT, async || (log.usage().pending_bytes >= 100_000).then_some(()))
         .await;
     let body: Vec<u8> = (0..120_000u32).map(|number| (number >> 9) as u8).collect();
@@ -315,8 +315,8 @@ async fn a_refused_piece_of_a_body_is_written_again(place: Place) {
     let second = Bytes::copy_from_slice(second);
     assert!(matches!(spool.write(second.clone()).await, Err(AppendError::Full { limit: 200_000, .. })));
     let pending = open_at(&*log, &node(1)).await;
-    begin(&*log, &node(1), &pending[0].update).await;
-    log.record_outcome(&node(1), &pending[0].update, delivered(1));
+    begin(&*log, &node(1), &pending[0].write).await;
+    log.record_outcome(&node(1), &pending[0].write, delivered(1));
     queue_of(&*log, 1, 0).await;
     let mut written = spool.write(second.clone()).await;
     while let Err(AppendError::Full { .. }) = written {
@@ -335,17 +335,17 @@ async fn states_are_listed(place: Place) {
         log.claim(&node(port)).await.unwrap();
     }
     for number in 1..=5 {
-        append(&*log, update(&format!("/{number}"), b"x")).await;
+        append(&*log, new_write(&format!("/{number}"), b"x")).await;
     }
     // Counts lag, and two were pending between the appends as well.
     queue_of(&*log, 2, 5).await;
     for one in open_at(&*log, &node(2)).await.iter().take(3) {
-        begin(&*log, &node(2), &one.update).await;
-        log.record_outcome(&node(2), &one.update, delivered(1));
+        begin(&*log, &node(2), &one.write).await;
+        log.record_outcome(&node(2), &one.write, delivered(1));
     }
     queue_of(&*log, 2, 2).await;
     let list = async |node, state, limit| {
-        let listed = log.list(UpdateFilter { node, state, limit }).await.unwrap();
+        let listed = log.list(WriteFilter { node, state, limit }).await.unwrap();
         listed.iter().map(|status| status.sequence.0).collect::<Vec<_>>()
     };
     assert_eq!(list(None, None, 3).await, [5, 4, 3]);
@@ -361,12 +361,12 @@ async fn all_of_it_is_there_after_a_restart(place: Place) {
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
     append(&*log, keyed("/1", b"1", 1)).await;
-    append(&*log, update("/2", b"2")).await;
-    append(&*log, update("/3", b"3")).await;
+    append(&*log, new_write("/2", b"2")).await;
+    append(&*log, new_write("/3", b"3")).await;
     let pending = open_at(&*log, &node(1)).await;
     for one in [&pending[0], &pending[2]] {
-        begin(&*log, &node(1), &one.update).await;
-        log.record_outcome(&node(1), &one.update, delivered(1));
+        begin(&*log, &node(1), &one.write).await;
+        log.record_outcome(&node(1), &one.write, delivered(1));
     }
     assert!(log.begin_attempt(&node(1), Sequence(2)).await);
     log.failed(&node(1), Sequence(2), failure(1, 500)).await.unwrap();
@@ -388,7 +388,7 @@ async fn all_of_it_is_there_after_a_restart(place: Place) {
         }
         _ => panic!("the key is remembered"),
     }
-    let (sequence, _) = append(&*log, update("/4", b"4")).await;
+    let (sequence, _) = append(&*log, new_write("/4", b"4")).await;
     assert_eq!(sequence, Sequence(4));
 }
 
@@ -397,7 +397,7 @@ async fn unneeded_writes_are_removed(place: Place) {
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
     for number in 0..1500u32 {
-        append(&*log, update(&format!("/{number}"), &[0; 64])).await;
+        append(&*log, new_write(&format!("/{number}"), &[0; 64])).await;
     }
     queue_of(&*log, 1, 1500).await;
     let full = log.usage().disk_bytes;
@@ -405,10 +405,10 @@ async fn unneeded_writes_are_removed(place: Place) {
     while from < Sequence(1500) {
         let pending = log.read(&node(1), from, 500).await.unwrap();
         let Some(last) = pending.last() else { break };
-        from = last.update.sequence.next();
-        for one in pending.iter().filter(|one| one.update.sequence.0 < 1500) {
-            begin(&*log, &node(1), &one.update).await;
-            log.record_outcome(&node(1), &one.update, delivered(1));
+        from = last.write.sequence.next();
+        for one in pending.iter().filter(|one| one.write.sequence.0 < 1500) {
+            begin(&*log, &node(1), &one.write).await;
+            log.record_outcome(&node(1), &one.write, delivered(1));
         }
     }
     queue_of(&*log, 1, 1).await;

@@ -13,8 +13,8 @@ use common::queue::Sequence;
 use http::{Method, StatusCode};
 use http1::Fields;
 use update_log::{
-    AppendError, Appended, DeliveryOutcome, FileLog, FileLogOptions, NewUpdate, OpenError, PendingUpdate,
-    ResponseBody, UpdateBody, UpdateLog, UpdateResponse,
+    AppendError, Appended, DeliveryOutcome, FileLog, FileLogOptions, NewWrite, OpenError, PendingWrite,
+    ResponseBody, UpdateLog, WriteBody, WriteResponse,
 };
 
 /// Set in the process that is to be killed: the log's directory.
@@ -34,31 +34,31 @@ fn node(name: &str) -> NodeId {
     NodeId::new(name, 80).unwrap()
 }
 
-fn update(id: &str, len: usize) -> NewUpdate {
-    NewUpdate {
+fn new_write(id: &str, len: usize) -> NewWrite {
+    NewWrite {
         id: id.into(),
         key: None,
         received_ms: 1,
         method: Method::POST,
         target: "/things".into(),
         headers: Fields::default(),
-        body: UpdateBody::Memory(id.bytes().cycle().take(len).collect()),
+        body: WriteBody::Memory(id.bytes().cycle().take(len).collect()),
     }
 }
 
-fn answer() -> Arc<UpdateResponse> {
+fn answer() -> Arc<WriteResponse> {
     let body = ResponseBody::Whole(Bytes::from_static(b"made"));
-    Arc::new(UpdateResponse { status: StatusCode::CREATED, headers: Fields::default(), body })
+    Arc::new(WriteResponse { status: StatusCode::CREATED, headers: Fields::default(), body })
 }
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
-async fn read_all(log: &FileLog, name: &str) -> Vec<PendingUpdate> {
-    let mut all: Vec<PendingUpdate> = Vec::new();
+async fn read_all(log: &FileLog, name: &str) -> Vec<PendingWrite> {
+    let mut all: Vec<PendingWrite> = Vec::new();
     loop {
-        let from = all.last().map_or(Sequence(0), |last| last.update.sequence.next());
+        let from = all.last().map_or(Sequence(0), |last| last.write.sequence.next());
         let batch = log.read(&node(name), from, 1000).await.unwrap();
         if batch.is_empty() {
             return all;
@@ -81,7 +81,7 @@ fn child_process() {
             tokio::spawn(async move {
                 for number in 0.. {
                     let id = format!("{}-{task}-{number}", std::process::id());
-                    let Ok(Appended::New { sequence, .. }) = log.append(update(&id, 300)).await else {
+                    let Ok(Appended::New { sequence, .. }) = log.append(new_write(&id, 300)).await else {
                         return;
                     };
                     say(&format!("append {sequence} {id}"));
@@ -92,12 +92,12 @@ fn child_process() {
         loop {
             for pending in log.read(&node("fast"), from, 100).await.unwrap() {
                 let attempt = pending.progress.attempts + 1;
-                let sequence = pending.update.sequence;
+                let sequence = pending.write.sequence;
                 // Print before recording: a recorded delivery must have been made.
                 say(&format!("send {sequence} {attempt}"));
                 let delivered =
                     DeliveryOutcome::Delivered { attempt, answer: answer(), digest: 0, caught_up: true };
-                log.record_outcome(&node("fast"), &pending.update, delivered);
+                log.record_outcome(&node("fast"), &pending.write, delivered);
                 from = sequence.next();
             }
             tokio::task::yield_now().await;
@@ -152,13 +152,13 @@ fn kills_lose_nothing_that_was_acknowledged() {
     let runtime = runtime();
     let slow = runtime.block_on(read_all(&log, "slow"));
     for (index, pending) in slow.iter().enumerate() {
-        assert_eq!(pending.update.sequence.0, index as u64 + 1, "a sequence is left out");
+        assert_eq!(pending.write.sequence.0, index as u64 + 1, "a sequence is left out");
     }
     for (sequence, id) in &acknowledged {
-        assert_eq!(&*slow[*sequence as usize - 1].update.id, id.as_str(), "{sequence} was acknowledged");
+        assert_eq!(&*slow[*sequence as usize - 1].write.id, id.as_str(), "{sequence} was acknowledged");
     }
     let fast: Vec<u64> =
-        runtime.block_on(read_all(&log, "fast")).iter().map(|p| p.update.sequence.0).collect();
+        runtime.block_on(read_all(&log, "fast")).iter().map(|p| p.write.sequence.0).collect();
     let undelivered = (1..=slow.len() as u64).filter(|sequence| !sent.contains_key(sequence));
     for sequence in undelivered {
         assert!(fast.contains(&sequence), "{sequence} is finished and was never sent");
@@ -221,7 +221,7 @@ fn a_full_file_system_refuses_and_takes_again() {
     runtime.block_on(log.subscribe(&node("a"))).unwrap();
     let mut taken = 0u64;
     let error = loop {
-        match runtime.block_on(log.append(update(&format!("u{taken}"), 2000))) {
+        match runtime.block_on(log.append(new_write(&format!("u{taken}"), 2000))) {
             Ok(_) => taken += 1,
             Err(error) => break error,
         }
@@ -233,18 +233,18 @@ fn a_full_file_system_refuses_and_takes_again() {
     for pending in &pending[..5] {
         let delivered =
             DeliveryOutcome::Delivered { attempt: 1, answer: answer(), digest: 0, caught_up: true };
-        log.record_outcome(&node("a"), &pending.update, delivered);
+        log.record_outcome(&node("a"), &pending.write, delivered);
     }
     std::fs::remove_file(&ballast).unwrap();
     let end = Instant::now() + Duration::from_secs(20);
-    while runtime.block_on(log.append(update(&format!("u{taken}"), 2000))).is_err() {
+    while runtime.block_on(log.append(new_write(&format!("u{taken}"), 2000))).is_err() {
         assert!(Instant::now() < end, "it never recovers");
     }
     runtime.block_on(log.close()).unwrap();
     drop(log);
     let log = FileLog::open(options(&dir)).unwrap();
     let ids: Vec<_> =
-        runtime.block_on(read_all(&log, "a")).iter().map(|pending| pending.update.id.to_string()).collect();
+        runtime.block_on(read_all(&log, "a")).iter().map(|pending| pending.write.id.to_string()).collect();
     assert_eq!(ids, (5..=taken).map(|number| format!("u{number}")).collect::<Vec<_>>());
     drop(log);
 }
@@ -261,17 +261,17 @@ fn a_log_that_filled_its_file_system_cleans_up_after_itself() {
     runtime.block_on(log.subscribe(&node("a"))).unwrap();
     for round in 0..3 {
         let mut taken = 0;
-        while runtime.block_on(log.append(update(&format!("u{round}-{taken}"), 20_000))).is_ok() {
+        while runtime.block_on(log.append(new_write(&format!("u{round}-{taken}"), 20_000))).is_ok() {
             taken += 1;
         }
         assert!(taken > 300, "round {round}: {taken}");
         for pending in runtime.block_on(read_all(&log, "a")) {
             let delivered =
                 DeliveryOutcome::Delivered { attempt: 1, answer: answer(), digest: 0, caught_up: true };
-            log.record_outcome(&node("a"), &pending.update, delivered);
+            log.record_outcome(&node("a"), &pending.write, delivered);
         }
         let end = Instant::now() + Duration::from_secs(30);
-        while runtime.block_on(log.append(update(&format!("again{round}"), 20_000))).is_err() {
+        while runtime.block_on(log.append(new_write(&format!("again{round}"), 20_000))).is_err() {
             assert!(Instant::now() < end, "round {round}: it never recovers");
             std::thread::sleep(Duration::from_millis(20));
         }

@@ -7,12 +7,12 @@ use common::queue::Sequence;
 use testkit::{Program, RedisServer, Store, TempDir, eventually, free_port};
 use update_log::{
     Appended, DeliveryOutcome, DeliveryState, LogError, RedisLog, RedisLogOptions, ResponseBody, ShareError,
-    Tracker, UpdateBody, UpdateLog,
+    Tracker, UpdateLog, WriteBody,
 };
 
 use crate::support::proxy::{Proxy, ask, failure};
 use crate::support::{
-    LIMIT, NewUpdate, Tokens, answer, append, begin, delivered, keyed, node, open_at, sequences, update,
+    LIMIT, NewWrite, Tokens, answer, append, begin, delivered, keyed, new_write, node, open_at, sequences,
 };
 
 #[tokio::test]
@@ -25,19 +25,19 @@ async fn client_gets_the_answer_received_by_another_process() {
     b.claim(&node(1), 1).await;
     b.claim(&node(2), 1).await;
     let mut tail = b.log.tail();
-    let (sequence, tracker) = append(&*a.log, update("/1", b"x")).await;
+    let (sequence, tracker) = append(&*a.log, new_write("/1", b"x")).await;
     assert_eq!(tracker.nodes.len(), 2);
     tokio::time::timeout(LIMIT, tail.wait_for(|tail| *tail > sequence)).await.unwrap().unwrap();
     let pending = open_at(&*b.log, &node(1)).await;
-    assert!(pending[0].update.appended.is_some(), "it has only just come");
+    assert!(pending[0].write.appended.is_some(), "it has only just come");
     // A streamed response is only for a client that is waiting or about to.
     let own = |tracker: &Tracker| (tracker.own, tracker.is_awaited(tracker.own));
     assert_eq!(own(&tracker), (true, true));
-    assert_eq!(pending[0].update.tracker.as_deref().map(own), Some((false, false)));
+    assert_eq!(pending[0].write.tracker.as_deref().map(own), Some((false, false)));
     assert!(b.log.begin_attempt(&node(2), sequence).await);
     b.log.failed(&node(2), sequence, failure(1)).await.unwrap();
-    begin(&*b.log, &node(1), &pending[0].update).await;
-    b.log.record_outcome(&node(1), &pending[0].update, delivered(1));
+    begin(&*b.log, &node(1), &pending[0].write).await;
+    b.log.record_outcome(&node(1), &pending[0].write, delivered(1));
     let received = tracker.wait_for(|reports| {
         let finished = reports.iter().find(|report| report.finished)?;
         Some((finished.caught_up, finished.digest, finished.answer.clone().unwrap()))
@@ -48,12 +48,12 @@ async fn client_gets_the_answer_received_by_another_process() {
     assert!(matches!(&response.body, ResponseBody::Whole(body) if body == "done"));
     assert!(tracker.reports().iter().any(|report| !report.finished && report.node == node(2)));
     // The other way around, and once more while the link is down: what was missed is read later.
-    let (sequence, tracker) = append(&*a.log, update("/2", b"x")).await;
+    let (sequence, tracker) = append(&*a.log, new_write("/2", b"x")).await;
     eventually("the write to come", LIMIT, async || (*b.log.tail().borrow() > sequence).then_some(())).await;
     a.link.cut();
     let pending = open_at(&*b.log, &node(1)).await;
-    begin(&*b.log, &node(1), &pending[0].update).await;
-    b.log.record_outcome(&node(1), &pending[0].update, delivered(1));
+    begin(&*b.log, &node(1), &pending[0].write).await;
+    b.log.record_outcome(&node(1), &pending[0].write, delivered(1));
     eventually("the finishing to be recorded", LIMIT, async || {
         (b.log.queue(&node(1))?.pending == 0).then_some(())
     })
@@ -100,8 +100,8 @@ async fn processes_that_race_for_a_key_make_one_write() {
     };
     proxies[2].claim(&node(1), 1).await;
     let pending = open_at(&*proxies[2].log, &node(1)).await;
-    begin(&*proxies[2].log, &node(1), &pending[0].update).await;
-    proxies[2].log.record_outcome(&node(1), &pending[0].update, delivered(1));
+    begin(&*proxies[2].log, &node(1), &pending[0].write).await;
+    proxies[2].log.record_outcome(&node(1), &pending[0].write, delivered(1));
     let received = tracker.wait_for(|reports| reports.iter().find(|report| report.finished)?.answer.clone());
     assert_eq!(tokio::time::timeout(LIMIT, received).await.unwrap().status, 200);
 }
@@ -114,23 +114,23 @@ async fn stale_lease_cannot_record_results() {
     assert!(matches!(a.log.claim(&node(1)).await, Err(LogError::Stale(_))), "there is no lease");
     a.claim(&node(1), 5).await;
     for number in 1..=3 {
-        append(&*a.log, update(&format!("/{number}"), b"x")).await;
+        append(&*a.log, new_write(&format!("/{number}"), b"x")).await;
     }
     let pending = open_at(&*a.log, &node(1)).await;
     for one in &pending {
-        begin(&*a.log, &node(1), &one.update).await;
+        begin(&*a.log, &node(1), &one.write).await;
     }
     let claims = a.log.claims();
     b.claim(&node(1), 6).await;
     assert!(a.log.is_claimed(&node(1)), "it does not know of it yet");
-    a.log.record_outcome(&node(1), &pending[0].update, delivered(1));
+    a.log.record_outcome(&node(1), &pending[0].write, delivered(1));
     assert!(matches!(a.log.failed(&node(1), Sequence(2), failure(1)).await, Err(LogError::Stale(_))));
     eventually("the lost claim to be noticed", LIMIT, async || {
         (!a.log.is_claimed(&node(1)) && claims.has_changed().unwrap()).then_some(())
     })
     .await;
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 0, error: "x".into() };
-    a.log.record_outcome(&node(1), &pending[2].update, dead);
+    a.log.record_outcome(&node(1), &pending[2].write, dead);
     assert!(!a.log.reject(Sequence(2), answer(500, b"")).await);
     assert!(!a.log.begin_attempt(&node(1), Sequence(2)).await);
     assert!(matches!(a.log.claim(&node(1)).await, Err(LogError::Stale(_))), "its token is old");
@@ -161,10 +161,10 @@ async fn logs_of_one_name_in_two_databases_do_not_affect_each_other() {
         proxy.log.subscribe(&node(1)).await.unwrap();
     }
     for _ in 0..3 {
-        append(&*busy.log, update("/busy", b"x")).await;
+        append(&*busy.log, new_write("/busy", b"x")).await;
     }
     // Its answer arrives after the other log's notifications.
-    let (sequence, _) = append(&*quiet.log, update("/quiet", b"x")).await;
+    let (sequence, _) = append(&*quiet.log, new_write("/quiet", b"x")).await;
     assert_eq!((sequence.0, quiet.log.tail().borrow().0), (1, 2));
 }
 
@@ -190,7 +190,7 @@ async fn a_write_is_rejected_or_sent_and_never_both() {
     b.claim(&node(2), 1).await;
     let (mut rejected, mut sent) = (0, 0);
     for round in 0..40u64 {
-        let (sequence, _) = append(&*a.log, update(&format!("/{round}"), b"x")).await;
+        let (sequence, _) = append(&*a.log, new_write(&format!("/{round}"), b"x")).await;
         assert!(a.log.begin_attempt(&node(1), sequence).await);
         a.log.failed(&node(1), sequence, failure(1)).await.unwrap();
         b.log.tail().wait_for(|tail| *tail > sequence).await.unwrap();
@@ -263,11 +263,11 @@ async fn a_user_with_few_rights_is_enough() {
     append(&*log, keyed("/1", b"x", 1)).await;
     let mut spool = log.spool().await.unwrap();
     spool.write(vec![7; 200_000].into()).await.unwrap();
-    let body = UpdateBody::Spooled(spool.finish().await.unwrap());
-    append(&*log, NewUpdate { body, ..update("/2", b"") }).await;
+    let body = WriteBody::Spooled(spool.finish().await.unwrap());
+    append(&*log, NewWrite { body, ..new_write("/2", b"") }).await;
     for one in open_at(&*log, &node(1)).await {
-        begin(&*log, &node(1), &one.update).await;
-        log.record_outcome(&node(1), &one.update, delivered(1));
+        begin(&*log, &node(1), &one.write).await;
+        log.record_outcome(&node(1), &one.write, delivered(1));
     }
     eventually("all to be recorded", LIMIT, async || (log.queue(&node(1))?.pending == 0).then_some(())).await;
     log.share(0, b"text").await.unwrap();
@@ -302,11 +302,11 @@ async fn all_keys_are_in_one_slot_of_a_cluster() {
     tokens.set(&node(1), Some(1));
     log.claim(&node(1)).await.unwrap();
     append(&*log, keyed("/1", b"x", 1)).await;
-    append(&*log, update("/2", b"x")).await;
+    append(&*log, new_write("/2", b"x")).await;
     let pending = open_at(&*log, &node(1)).await;
-    log.record_outcome(&node(1), &pending[0].update, delivered(1));
+    log.record_outcome(&node(1), &pending[0].write, delivered(1));
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 500, error: "x".into() };
-    log.record_outcome(&node(1), &pending[1].update, dead);
+    log.record_outcome(&node(1), &pending[1].write, dead);
     eventually("all to be recorded", LIMIT, async || {
         // None was pending before the appends either.
         log.refresh().await;
@@ -334,14 +334,14 @@ async fn what_a_node_has_is_not_sent_again_while_others_change_its_queue() {
     });
     let mut last = Sequence(0);
     for number in 1..=1000 {
-        let (_, tracker) = append(&*a.log, update(&format!("/{number}"), b"x")).await;
+        let (_, tracker) = append(&*a.log, new_write(&format!("/{number}"), b"x")).await;
         // Its client does not wait for more.
         tracker.wait_for(|_| Some(())).await;
         for one in open_at(&*a.log, &node(1)).await {
-            let sequence = one.update.sequence;
+            let sequence = one.write.sequence;
             assert!(sequence > last, "write {sequence} is open again after {last} was delivered");
             if a.log.begin_attempt(&node(1), sequence).await {
-                a.log.record_outcome(&node(1), &one.update, delivered(1));
+                a.log.record_outcome(&node(1), &one.write, delivered(1));
             }
             last = sequence;
         }
@@ -356,12 +356,12 @@ async fn deliverer_rereads_when_another_process_reopens_its_queue() {
     a.log.subscribe(&node(1)).await.unwrap();
     a.log.subscribe(&node(2)).await.unwrap();
     a.claim(&node(1), 1).await;
-    b.log.suspend(&node(1)).await.unwrap();
-    append(&*a.log, update("/1", b"x")).await;
-    eventually("the node to be suspended", LIMIT, async || a.log.is_suspended(&node(1)).then_some(())).await;
+    b.log.park(&node(1)).await.unwrap();
+    append(&*a.log, new_write("/1", b"x")).await;
+    eventually("the node to be parked", LIMIT, async || a.log.is_parked(&node(1)).then_some(())).await;
     while a.log.take_admin_request(&node(1)) {}
     b.log.discard(&node(1)).await.unwrap();
-    append(&*b.log, update("/2", b"x")).await;
+    append(&*b.log, new_write("/2", b"x")).await;
     // A deliverer that had read this far would miss the discard without a notification.
     eventually("the deliverer to be notified", LIMIT, async || {
         a.log.take_admin_request(&node(1)).then_some(())
@@ -381,30 +381,30 @@ async fn leftover_attempts_do_not_block_recording() {
         a.log.subscribe(&node(port)).await.unwrap();
         a.claim(&node(port), 1).await;
     }
-    append(&*a.log, update("/1", b"x")).await;
+    append(&*a.log, new_write("/1", b"x")).await;
     let pending = open_at(&*a.log, &node(1)).await;
     // One attempt is aborted with its claim; the next claim dead-letters the write without another attempt.
-    begin(&*a.log, &node(1), &pending[0].update).await;
+    begin(&*a.log, &node(1), &pending[0].write).await;
     a.claim(&node(1), 2).await;
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 503, error: "x".into() };
-    a.log.record_outcome(&node(1), &pending[0].update, dead);
+    a.log.record_outcome(&node(1), &pending[0].write, dead);
     eventually("the dead letter", LIMIT, async || {
         (a.log.dead_letters(Some(&node(1))).await.ok()?.len() == 1).then_some(())
     })
     .await;
     // A write that was discarded while it was being sent ends no claim.
-    begin(&*a.log, &node(2), &pending[0].update).await;
-    b.log.suspend(&node(2)).await.unwrap();
+    begin(&*a.log, &node(2), &pending[0].write).await;
+    b.log.park(&node(2)).await.unwrap();
     b.log.discard(&node(2)).await.unwrap();
-    a.log.record_outcome(&node(2), &pending[0].update, delivered(1));
-    append(&*a.log, update("/2", b"x")).await;
-    // The end of the suspension becomes known a moment later.
+    a.log.record_outcome(&node(2), &pending[0].write, delivered(1));
+    append(&*a.log, new_write("/2", b"x")).await;
+    // The end of the parking becomes known a moment later.
     let pending = eventually("the next one to be open", LIMIT, async || {
         Some(open_at(&*a.log, &node(2)).await).filter(|pending| !pending.is_empty())
     })
     .await;
-    begin(&*a.log, &node(2), &pending[0].update).await;
-    a.log.record_outcome(&node(2), &pending[0].update, delivered(1));
+    begin(&*a.log, &node(2), &pending[0].write).await;
+    a.log.record_outcome(&node(2), &pending[0].write, delivered(1));
     eventually("the next one to be recorded", LIMIT, async || {
         let status = b.log.status(Sequence(2)).await.ok()??;
         status.nodes.iter().any(|(_, progress, _)| progress.state == DeliveryState::Delivered).then_some(())
@@ -418,8 +418,8 @@ async fn damage_is_reported_with_the_sequence_of_the_write() {
     let server = Store::Redis.share().await;
     let writer = Proxy::with_long_timeouts(&server);
     writer.log.subscribe(&node(1)).await.unwrap();
-    append(&*writer.log, update("/1", b"x")).await;
-    append(&*writer.log, update("/2", b"x")).await;
+    append(&*writer.log, new_write("/1", b"x")).await;
+    append(&*writer.log, new_write("/2", b"x")).await;
     let keys: Vec<String> = ask(&server, &["KEYS", "*:updates"]).await;
     let _: u64 = ask(&server, &["XDEL", &keys[0], "2-0"]).await;
     // The writer still has the write in memory.

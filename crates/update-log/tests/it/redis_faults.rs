@@ -13,7 +13,7 @@ use update_log::{
     AppendError, Appended, FailedAttempt, Lease, LogError, RedisLog, RedisLogOptions, UpdateLog,
 };
 
-use crate::support::{LIMIT, Tokens, delivered, keyed, node, update};
+use crate::support::{LIMIT, Tokens, delivered, keyed, new_write, node};
 
 const PROXIES: usize = 3;
 const NODES: u16 = 2;
@@ -58,12 +58,12 @@ async fn write(world: Arc<World>, writer: usize, mut rng: Rng) {
         let with_key = rng.percent(30);
         let make = || match with_key {
             true => {
-                let mut update = keyed(&target, &body, writer as u8);
-                let key = update.key.as_mut().unwrap();
+                let mut write = keyed(&target, &body, writer as u8);
+                let key = write.key.as_mut().unwrap();
                 key.scope[..8].copy_from_slice(&u64::to_be_bytes(count));
-                update
+                write
             }
-            false => update(&target, &body),
+            false => new_write(&target, &body),
         };
         let mut outcome = proxy.log.append(make()).await;
         // A client may send a key again, to any proxy, and gets one write.
@@ -124,7 +124,7 @@ async fn deliver(world: Arc<World>, proxy: usize, index: usize, mut rng: Rng) {
             continue;
         }
         for one in pending {
-            let (sequence, mut number) = (one.update.sequence, one.progress.attempts + 1);
+            let (sequence, mut number) = (one.write.sequence, one.progress.attempts + 1);
             loop {
                 let allowed = log.begin_attempt(&node, sequence).await;
                 if !mine() {
@@ -134,10 +134,10 @@ async fn deliver(world: Arc<World>, proxy: usize, index: usize, mut rng: Rng) {
                 if !allowed {
                     break;
                 }
-                let target = one.update.target.to_string();
+                let target = one.write.target.to_string();
                 world.arrivals[index].lock().unwrap().push((sequence.0, target, number));
                 if rng.percent(90) {
-                    log.record_outcome(&node, &one.update, delivered(number));
+                    log.record_outcome(&node, &one.write, delivered(number));
                     break;
                 }
                 let error = "no".to_owned();

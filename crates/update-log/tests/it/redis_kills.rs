@@ -10,7 +10,7 @@ use common::queue::Sequence;
 use testkit::{RedisServer, Rng, TempDir, eventually};
 use update_log::{Appended, RedisLog, RedisLogOptions, UpdateLog};
 
-use crate::support::{LIMIT, Tokens, append, delivered, node, update};
+use crate::support::{LIMIT, Tokens, append, delivered, new_write, node};
 
 /// Set in the processes that are to be killed: where Redis is, a directory, and the token of their lease.
 const CHILD: &str = "MUSTER_TEST_LOG_REDIS";
@@ -39,7 +39,8 @@ async fn child_process() {
         tokio::spawn(async move {
             for number in 0.. {
                 let target = format!("/{}/{writer}/{number}", std::process::id());
-                let Ok(Appended::New { sequence, .. }) = log.append(update(&target, &[1; 300])).await else {
+                let Ok(Appended::New { sequence, .. }) = log.append(new_write(&target, &[1; 300])).await
+                else {
                     return;
                 };
                 say(&format!("append {sequence} {target}"));
@@ -52,13 +53,13 @@ async fn child_process() {
     let mut from = Sequence::FIRST;
     loop {
         for pending in log.read(&node(1), from, 100).await.unwrap() {
-            let (sequence, number) = (pending.update.sequence, pending.progress.attempts + 1);
+            let (sequence, number) = (pending.write.sequence, pending.progress.attempts + 1);
             if !log.begin_attempt(&node(1), sequence).await {
                 return std::future::pending().await;
             }
             // Print before recording: a recorded delivery must have been made.
             say(&format!("send {sequence} {number}"));
-            log.record_outcome(&node(1), &pending.update, delivered(number));
+            log.record_outcome(&node(1), &pending.write, delivered(number));
             from = sequence.next();
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -121,7 +122,7 @@ async fn kills_lose_nothing_that_was_acknowledged_and_deliveries_move_on() {
     drop(log);
     let log = open(&server.url(), &dir.join("spool"), Some(kills + 100));
     log.claim(&node(1)).await.unwrap();
-    let (end, _) = append(&*log, update("/end", b"")).await;
+    let (end, _) = append(&*log, new_write("/end", b"")).await;
     for sequence in 1..end.0 {
         let target = log.status(Sequence(sequence)).await.unwrap().expect("no sequence is left out").target;
         if let Some(known) = acknowledged.remove(&sequence) {
@@ -133,9 +134,9 @@ async fn kills_lose_nothing_that_was_acknowledged_and_deliveries_move_on() {
     loop {
         let pending = log.read(&node(1), from, 1000).await.unwrap();
         let Some(last) = pending.last() else { break };
-        from = last.update.sequence.next();
+        from = last.write.sequence.next();
         for one in &pending {
-            let (sequence, number) = (one.update.sequence.0, one.progress.attempts + 1);
+            let (sequence, number) = (one.write.sequence.0, one.progress.attempts + 1);
             sent.entry(sequence).or_default().push(number);
         }
     }

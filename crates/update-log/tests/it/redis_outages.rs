@@ -7,12 +7,12 @@ use common::queue::Sequence;
 use testkit::{Program, RedisServer, Share, Store, TempDir, eventually, free_port};
 use update_log::{
     AppendError, Appended, DeliveryState, Durability, LogError, RedisLog, RedisLogOptions, RedisOpenError,
-    UpdateBody, UpdateLog,
+    UpdateLog, WriteBody,
 };
 
 use crate::support::proxy::{Database, Proxy, ask, failure};
 use crate::support::{
-    LIMIT, NewUpdate, Tokens, append, begin, delivered, keyed, node, open_at, sequences, update,
+    LIMIT, NewWrite, Tokens, append, begin, delivered, keyed, new_write, node, open_at, sequences,
 };
 
 #[tokio::test]
@@ -21,32 +21,37 @@ async fn without_redis_writes_are_refused_at_once_and_all_goes_on_when_it_is_bac
     let a = Proxy::with(&server, |options| options.timeout = LIMIT);
     a.log.subscribe(&node(1)).await.unwrap();
     a.claim(&node(1), 1).await;
-    append(&*a.log, update("/1", b"x")).await;
+    append(&*a.log, new_write("/1", b"x")).await;
     let pending = open_at(&*a.log, &node(1)).await;
-    begin(&*a.log, &node(1), &pending[0].update).await;
+    begin(&*a.log, &node(1), &pending[0].write).await;
     server.process().kill9();
     let mut outage = a.log.outage();
     tokio::time::timeout(LIMIT, outage.wait_for(Option::is_some)).await.unwrap().unwrap();
     // A moment later, appends no longer wait for a reconnect.
     eventually("refusals", LIMIT, async || {
-        matches!(a.log.append(update("/no", b"x")).await, Err(AppendError::Log(LogError::Unavailable { .. })))
-            .then_some(())
+        matches!(
+            a.log.append(new_write("/no", b"x")).await,
+            Err(AppendError::Log(LogError::Unavailable { .. }))
+        )
+        .then_some(())
     })
     .await;
     let begun = Instant::now();
     for _ in 0..20 {
-        let refused = a.log.append(update("/no", b"x")).await;
+        let refused = a.log.append(new_write("/no", b"x")).await;
         assert!(matches!(refused, Err(AppendError::Log(LogError::Unavailable { .. }))));
     }
     assert!(begun.elapsed() < LIMIT, "refused {:?} later", begun.elapsed());
     // What was delivered meanwhile is recorded later; what is in memory can be read.
     assert_eq!(sequences(&open_at(&*a.log, &node(1)).await), [1]);
     assert_eq!((a.log.nodes(), a.log.queue(&node(1)).is_some()), (vec![node(1)], true));
-    a.log.record_outcome(&node(1), &pending[0].update, delivered(1));
+    a.log.record_outcome(&node(1), &pending[0].write, delivered(1));
     assert!(a.log.failed(&node(1), Sequence(1), failure(1)).await.is_err());
     server.restart().await;
-    eventually("the log to be back", LIMIT, async || a.log.append(update("/2", b"x")).await.ok().map(drop))
-        .await;
+    eventually("the log to be back", LIMIT, async || {
+        a.log.append(new_write("/2", b"x")).await.ok().map(drop)
+    })
+    .await;
     assert_eq!(sequences(&open_at(&*a.log, &node(1)).await), [2], "no refused write is there");
     eventually("the finishing to be recorded", LIMIT, async || {
         let status = a.log.status(Sequence(1)).await.ok()??;
@@ -61,7 +66,7 @@ async fn a_write_whose_answer_is_lost_is_there_once_or_never() {
     let server = Store::Redis.share().await;
     let a = Proxy::new(&server);
     a.log.subscribe(&node(1)).await.unwrap();
-    append(&*a.log, update("/1", b"x")).await;
+    append(&*a.log, new_write("/1", b"x")).await;
     // A disconnect or stall shorter than the reconnect timeout: the append is answered once the link is back.
     // On a busy machine that may take longer, and the append is then refused or in doubt.
     let (mut refused, mut in_doubt) = (Vec::new(), Vec::new());
@@ -73,7 +78,7 @@ async fn a_write_whose_answer_is_lost_is_there_once_or_never() {
                 a.link.blackhole();
             }
             let target = format!("/{wait}/{round}");
-            let next = update(&target, b"x");
+            let next = new_write(&target, b"x");
             let appending = tokio::spawn(async move { log.append(next).await });
             tokio::time::sleep(Duration::from_millis(wait)).await;
             a.link.reset();
@@ -86,7 +91,7 @@ async fn a_write_whose_answer_is_lost_is_there_once_or_never() {
             }
             // Otherwise a busy machine is still connecting when the next round breaks the link.
             eventually("the log to be back", LIMIT, async || {
-                a.log.append(update("/sound", b"x")).await.ok().map(drop)
+                a.log.append(new_write("/sound", b"x")).await.ok().map(drop)
             })
             .await;
         }
@@ -98,7 +103,7 @@ async fn a_write_whose_answer_is_lost_is_there_once_or_never() {
         assert!(round < 40, "none was in doubt");
         a.link.blackhole();
         let target = format!("/in-doubt/{round}");
-        match a.log.append(update(&target, b"x")).await {
+        match a.log.append(new_write(&target, b"x")).await {
             Err(AppendError::InDoubt { .. }) => in_doubt.push(target),
             // It had not been sent when the link was found dead.
             Err(AppendError::Log(LogError::Unavailable { .. })) => refused.push(target),
@@ -106,7 +111,7 @@ async fn a_write_whose_answer_is_lost_is_there_once_or_never() {
         }
         a.link.heal();
         eventually("the log to be back", LIMIT, async || {
-            a.log.append(update("/sound", b"x")).await.ok().map(drop)
+            a.log.append(new_write("/sound", b"x")).await.ok().map(drop)
         })
         .await;
         if in_doubt.len() == before + 3 {
@@ -114,9 +119,9 @@ async fn a_write_whose_answer_is_lost_is_there_once_or_never() {
         }
     }
     let pending = open_at(&*a.log, &node(1)).await;
-    let times = |target: &str| pending.iter().filter(|one| *one.update.target == *target).count();
-    for one in pending.iter().filter(|one| &*one.update.target != "/sound") {
-        assert_eq!(times(&one.update.target), 1, "{}", one.update.target);
+    let times = |target: &str| pending.iter().filter(|one| *one.write.target == *target).count();
+    for one in pending.iter().filter(|one| &*one.write.target != "/sound") {
+        assert_eq!(times(&one.write.target), 1, "{}", one.write.target);
     }
     for target in &refused {
         assert_eq!(times(target), 0, "{target} was known not to be taken");
@@ -130,12 +135,12 @@ async fn a_redis_that_lost_its_end_is_noticed_and_no_sequence_is_given_twice() {
     a.log.subscribe(&node(1)).await.unwrap();
     a.claim(&node(1), 1).await;
     for number in 1..=5 {
-        append(&*a.log, update(&format!("/{number}"), b"x")).await;
+        append(&*a.log, new_write(&format!("/{number}"), b"x")).await;
     }
     let kept = TempDir::new();
     copy(server.folder(), &kept);
     for number in 6..=9 {
-        append(&*a.log, update(&format!("/{number}"), b"lost")).await;
+        append(&*a.log, new_write(&format!("/{number}"), b"lost")).await;
     }
     eventually("b to know them", LIMIT, async || (b.log.tail().borrow().0 == 10).then_some(())).await;
     // Another server with the same data, except for the end of the log.
@@ -147,7 +152,7 @@ async fn a_redis_that_lost_its_end_is_noticed_and_no_sequence_is_given_twice() {
         eventually("the loss to be reported", LIMIT, async || (log.usage().lost > 0).then_some(())).await;
         assert_eq!(log.usage().lost, 4);
     }
-    let (sequence, _) = append(&*b.log, update("/10", b"new")).await;
+    let (sequence, _) = append(&*b.log, new_write("/10", b"new")).await;
     assert_eq!(sequence, Sequence(10));
     eventually("the claim to be read anew", LIMIT, async || {
         let pending = a.log.read(&node(1), Sequence::FIRST, 100).await.ok()?;
@@ -157,8 +162,8 @@ async fn a_redis_that_lost_its_end_is_noticed_and_no_sequence_is_given_twice() {
     let pending = open_at(&*a.log, &node(1)).await;
     assert!(pending[0].progress.attempts >= 1, "an attempt may have been lost with the end");
     for one in &pending {
-        begin(&*a.log, &node(1), &one.update).await;
-        a.log.record_outcome(&node(1), &one.update, delivered(one.progress.attempts + 1));
+        begin(&*a.log, &node(1), &one.write).await;
+        a.log.record_outcome(&node(1), &one.write, delivered(one.progress.attempts + 1));
     }
     eventually("all to be delivered", LIMIT, async || {
         let queue = b.log.queue(&node(1))?;
@@ -168,8 +173,10 @@ async fn a_redis_that_lost_its_end_is_noticed_and_no_sequence_is_given_twice() {
     assert!(a.log.status(Sequence(7)).await.unwrap().is_none());
     // A restart that loses nothing does not report it again.
     server.restart().await;
-    eventually("the log to be back", LIMIT, async || a.log.append(update("/11", b"x")).await.ok().map(drop))
-        .await;
+    eventually("the log to be back", LIMIT, async || {
+        a.log.append(new_write("/11", b"x")).await.ok().map(drop)
+    })
+    .await;
     assert_eq!(a.log.usage().lost, 4);
 }
 
@@ -181,7 +188,7 @@ async fn a_clock_that_is_set_back_after_a_failover_keeps_nobody_waiting() {
     let time: Vec<u64> = ask(&server, &["TIME"]).await;
     let in_a_minute = ((time[0] + 60) * 1000).to_string();
     let _: u64 = ask(&server, &["HSET", &server.key("meta"), "gather_until", &in_a_minute]).await;
-    tokio::time::timeout(LIMIT, append(&*a.log, update("/1", b"x"))).await.unwrap();
+    tokio::time::timeout(LIMIT, append(&*a.log, new_write("/1", b"x"))).await.unwrap();
 }
 
 fn copy(from: &std::path::Path, to: &std::path::Path) {
@@ -194,14 +201,16 @@ async fn a_process_whose_session_has_expired_has_lost_nothing() {
     let server = Store::Redis.share().await;
     let a = Proxy::with_long_timeouts(&server);
     a.log.subscribe(&node(1)).await.unwrap();
-    append(&*a.log, update("/1", b"x")).await;
+    append(&*a.log, new_write("/1", b"x")).await;
     a.link.cut();
     let sessions: Vec<String> = ask(&server, &["KEYS", &server.key("s:*")]).await;
     assert_eq!(sessions.len(), 1);
     let _: u64 = ask(&server, &["DEL", &sessions[0], &server.key("sessions")]).await;
     a.link.heal();
-    eventually("the log to be back", LIMIT, async || a.log.append(update("/2", b"x")).await.ok().map(drop))
-        .await;
+    eventually("the log to be back", LIMIT, async || {
+        a.log.append(new_write("/2", b"x")).await.ok().map(drop)
+    })
+    .await;
     assert_eq!(a.log.usage().lost, 0);
     assert_eq!(sequences(&open_at(&*a.log, &node(1)).await), [1, 2]);
 }
@@ -211,10 +220,10 @@ async fn lost_log_is_reported_not_recreated() {
     let server = RedisServer::start().await;
     let a = Proxy::with(&server, |options| options.timeout = LIMIT);
     a.log.subscribe(&node(1)).await.unwrap();
-    append(&*a.log, update("/1", b"x")).await;
+    append(&*a.log, new_write("/1", b"x")).await;
     let _: String = ask(&server, &["FLUSHALL"]).await;
     eventually("refusals", LIMIT, async || {
-        let refused = a.log.append(update("/2", b"x")).await.err()?.to_string();
+        let refused = a.log.append(new_write("/2", b"x")).await.err()?.to_string();
         refused.contains("not in this Redis any more").then_some(())
     })
     .await;
@@ -270,12 +279,12 @@ async fn what_waits_for_a_replica_survives_the_failover() {
     .await;
     log.subscribe(&node(1)).await.unwrap();
     eventually("the replica to have caught up", LIMIT, async || {
-        log.append(update("/0", b"x")).await.ok().map(drop)
+        log.append(new_write("/0", b"x")).await.ok().map(drop)
     })
     .await;
     let before = log.tail().borrow().0;
     for number in before..before + 20 {
-        let (sequence, _) = append(&*log, update(&format!("/{number}"), b"x")).await;
+        let (sequence, _) = append(&*log, new_write(&format!("/{number}"), b"x")).await;
         assert_eq!(sequence.0, number);
     }
     let client = redis::Client::open(format!("redis://127.0.0.1:{sentinel_port}")).unwrap();
@@ -299,7 +308,7 @@ async fn what_waits_for_a_replica_survives_the_failover() {
     .await;
     // The new master has no replicas, so its writes are reported as in doubt.
     let missing_replicas = eventually("the new master to take writes", LIMIT * 2, async || {
-        match log.append(update("/after", b"x")).await {
+        match log.append(new_write("/after", b"x")).await {
             Err(AppendError::InDoubt { what }) if what.contains("0 of 1 replicas") => Some(what),
             _ => None,
         }
@@ -319,14 +328,14 @@ async fn a_redis_without_memory_refuses_writes_and_what_was_delivered_is_recorde
     a.claim(&node(1), 1).await;
     append(&*a.log, keyed("/1", b"x", 1)).await;
     let pending = open_at(&*a.log, &node(1)).await;
-    begin(&*a.log, &node(1), &pending[0].update).await;
+    begin(&*a.log, &node(1), &pending[0].write).await;
     let _: String = ask(&server, &["CONFIG", "SET", "maxmemory", "1"]).await;
     eventually("a refusal that says why", LIMIT, async || {
         let refused = a.log.append(keyed("/2", b"x", 2)).await.err()?.to_string();
         refused.contains("maxmemory").then_some(())
     })
     .await;
-    a.log.record_outcome(&node(1), &pending[0].update, delivered(1));
+    a.log.record_outcome(&node(1), &pending[0].write, delivered(1));
     let refused = a.log.append(keyed("/3", b"x", 3)).await;
     assert!(matches!(refused, Err(AppendError::Log(LogError::Unavailable { .. }))));
     let _: String = ask(&server, &["CONFIG", "SET", "maxmemory", "0"]).await;
@@ -334,8 +343,8 @@ async fn a_redis_without_memory_refuses_writes_and_what_was_delivered_is_recorde
     eventually("the log to be back", LIMIT, async || a.log.append(keyed("/4", b"x", 4)).await.ok().map(drop))
         .await;
     let pending = open_at(&*a.log, &node(1)).await;
-    let targets: Vec<_> = pending.iter().map(|one| &*one.update.target).collect();
-    assert_eq!((targets, pending[0].update.sequence), (vec!["/4"], Sequence(2)));
+    let targets: Vec<_> = pending.iter().map(|one| &*one.write.target).collect();
+    assert_eq!((targets, pending[0].write.sequence), (vec!["/4"], Sequence(2)));
     eventually("the finishing to be recorded", LIMIT, async || {
         let queue = a.log.queue(&node(1))?;
         // With memory short, the log drops what every node has.
@@ -353,13 +362,13 @@ async fn results_after_a_loss_are_not_recorded_without_the_lost_ones() {
     a.log.subscribe(&node(1)).await.unwrap();
     a.claim(&node(1), 1).await;
     for number in 1..=2 {
-        append(&*a.log, update(&format!("/{number}"), b"x")).await;
+        append(&*a.log, new_write(&format!("/{number}"), b"x")).await;
     }
     let kept = TempDir::new();
     copy(server.folder(), &kept);
     let pending = open_at(&*a.log, &node(1)).await;
-    begin(&*a.log, &node(1), &pending[0].update).await;
-    a.log.record_outcome(&node(1), &pending[0].update, delivered(1));
+    begin(&*a.log, &node(1), &pending[0].write).await;
+    a.log.record_outcome(&node(1), &pending[0].write, delivered(1));
     eventually("the first to be recorded", LIMIT, async || {
         // One was pending between the two appends as well.
         a.log.refresh().await;
@@ -370,8 +379,8 @@ async fn results_after_a_loss_are_not_recorded_without_the_lost_ones() {
     std::fs::remove_dir_all(server.folder().join("appendonlydir")).unwrap();
     copy(&kept, server.folder());
     // Delivered while Redis is unavailable: recording it and resending the first write would undo it.
-    begin(&*a.log, &node(1), &pending[1].update).await;
-    a.log.record_outcome(&node(1), &pending[1].update, delivered(1));
+    begin(&*a.log, &node(1), &pending[1].write).await;
+    a.log.record_outcome(&node(1), &pending[1].write, delivered(1));
     server.restart().await;
     eventually("the claim to end", LIMIT, async || (!a.log.is_claimed(&node(1))).then_some(())).await;
     a.claim(&node(1), 2).await;
@@ -390,7 +399,7 @@ async fn full_redis_recovers_once_pending_writes_are_delivered() {
     let _: String = ask(&server, &["CONFIG", "SET", "maxmemory", &limit.to_string()]).await;
     let body = [7; 50_000];
     let refused = loop {
-        match a.log.append(update("/k", &body)).await {
+        match a.log.append(new_write("/k", &body)).await {
             Ok(_) => {}
             Err(error) => break error.to_string(),
         }
@@ -399,11 +408,11 @@ async fn full_redis_recovers_once_pending_writes_are_delivered() {
     // A new process can still connect.
     let b = Proxy::with_long_timeouts(&server);
     for one in open_at(&*a.log, &node(1)).await {
-        begin(&*a.log, &node(1), &one.update).await;
-        a.log.record_outcome(&node(1), &one.update, delivered(1));
+        begin(&*a.log, &node(1), &one.write).await;
+        a.log.record_outcome(&node(1), &one.write, delivered(1));
     }
     eventually("writes to be taken again", LIMIT, async || {
-        b.log.append(update("/k", &body)).await.ok().map(drop)
+        b.log.append(new_write("/k", &body)).await.ok().map(drop)
     })
     .await;
 }
@@ -412,10 +421,10 @@ async fn bodies(server: &Share) -> usize {
     ask::<Vec<String>>(server, &["KEYS", "*:b:*"]).await.len()
 }
 
-async fn spooled(log: &RedisLog) -> UpdateBody {
+async fn spooled(log: &RedisLog) -> WriteBody {
     let mut spool = log.spool().await.unwrap();
     spool.write(vec![7; 2 << 20].into()).await.unwrap();
-    UpdateBody::Spooled(spool.finish().await.unwrap())
+    WriteBody::Spooled(spool.finish().await.unwrap())
 }
 
 #[tokio::test]
@@ -423,17 +432,17 @@ async fn a_large_body_that_no_write_has_takes_no_space() {
     let server = Store::Redis.share().await;
     let a = Proxy::with_long_timeouts(&server);
     a.log.subscribe(&node(1)).await.unwrap();
-    let taken = append(&*a.log, NewUpdate { body: spooled(&a.log).await, ..keyed("/1", b"x", 1) }).await;
+    let taken = append(&*a.log, NewWrite { body: spooled(&a.log).await, ..keyed("/1", b"x", 1) }).await;
     // A duplicate; one refused because its key belongs to another write; and one aborted halfway.
-    let again = a.log.append(NewUpdate { body: spooled(&a.log).await, ..keyed("/1", b"x", 1) }).await;
+    let again = a.log.append(NewWrite { body: spooled(&a.log).await, ..keyed("/1", b"x", 1) }).await;
     assert!(matches!(again, Ok(Appended::Known { .. })));
-    let other = a.log.append(NewUpdate { body: spooled(&a.log).await, ..keyed("/1", b"y", 1) }).await;
+    let other = a.log.append(NewWrite { body: spooled(&a.log).await, ..keyed("/1", b"y", 1) }).await;
     assert!(matches!(other, Ok(Appended::KeyReused { .. })));
     let mut broken_off = a.log.spool().await.unwrap();
     broken_off.write(vec![7; 2 << 20].into()).await.unwrap();
     drop(broken_off);
     eventually("one body to be left", LIMIT, async || (bodies(&server).await == 1).then_some(())).await;
-    assert_eq!((taken.0, open_at(&*a.log, &node(1)).await[0].update.body.len()), (Sequence(1), 2 << 20));
+    assert_eq!((taken.0, open_at(&*a.log, &node(1)).await[0].write.body.len()), (Sequence(1), 2 << 20));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -446,22 +455,22 @@ async fn what_was_delivered_is_recorded_however_much_is_written() {
     });
     a.log.subscribe(&node(1)).await.unwrap();
     a.claim(&node(1), 1).await;
-    append(&*a.log, update("/1", b"x")).await;
+    append(&*a.log, new_write("/1", b"x")).await;
     let pending = open_at(&*a.log, &node(1)).await;
-    begin(&*a.log, &node(1), &pending[0].update).await;
+    begin(&*a.log, &node(1), &pending[0].write).await;
     let writers: Vec<_> = (0..250)
         .map(|_| {
             let log = a.log.clone();
             tokio::spawn(async move {
                 loop {
                     // Full or not: it goes into a batch.
-                    let _ = log.append(update("/k", &[7; 60_000])).await;
+                    let _ = log.append(new_write("/k", &[7; 60_000])).await;
                 }
             })
         })
         .collect();
     eventually("the writers to write", LIMIT, async || (a.log.tail().borrow().0 > 250).then_some(())).await;
-    a.log.record_outcome(&node(1), &pending[0].update, delivered(1));
+    a.log.record_outcome(&node(1), &pending[0].write, delivered(1));
     eventually("the finishing to be recorded", LIMIT, async || {
         let status = a.log.status(Sequence(1)).await.ok()??;
         (status.nodes[0].1.state == DeliveryState::Delivered).then_some(())

@@ -6,10 +6,10 @@ use std::time::Duration;
 use common::queue::Sequence;
 use testkit::{RedisServer, Store, eventually};
 use tokio::task::JoinSet;
-use update_log::{DeliveryState, LogError, PendingUpdate, RedisLog, RewindError, UpdateLog};
+use update_log::{DeliveryState, LogError, PendingWrite, RedisLog, RewindError, UpdateLog};
 
 use crate::support::proxy::{Database, Proxy, ask};
-use crate::support::{LIMIT, append, delivered, node, sequences, update};
+use crate::support::{LIMIT, append, delivered, new_write, node, sequences};
 
 /// Scripts over thousands of writes would stall the other clients of a shared server.
 async fn server_for_bulk() -> RedisServer {
@@ -40,16 +40,16 @@ async fn fill(log: &Arc<RedisLog>, count: usize) {
     let mut appends = JoinSet::new();
     for _ in 0..count {
         let log = log.clone();
-        appends.spawn(async move { append(&*log, update("/a", b"x")).await });
+        appends.spawn(async move { append(&*log, new_write("/a", b"x")).await });
     }
     appends.join_all().await;
 }
 
 /// Reads the pending writes of node 1, expecting `count`.
-async fn pending(log: &Arc<RedisLog>, count: usize) -> Vec<PendingUpdate> {
-    let mut pending: Vec<PendingUpdate> = Vec::new();
+async fn pending(log: &Arc<RedisLog>, count: usize) -> Vec<PendingWrite> {
+    let mut pending: Vec<PendingWrite> = Vec::new();
     while pending.len() < count {
-        let from = pending.last().map_or(Sequence::FIRST, |last| last.update.sequence.next());
+        let from = pending.last().map_or(Sequence::FIRST, |last| last.write.sequence.next());
         let more = log.read(&node(1), from, count).await.unwrap();
         assert!(!more.is_empty(), "writes from {from} on are missing");
         pending.extend(more);
@@ -61,7 +61,7 @@ async fn pending(log: &Arc<RedisLog>, count: usize) -> Vec<PendingUpdate> {
 async fn deliver(log: &Arc<RedisLog>, count: usize) {
     fill(log, count).await;
     for one in pending(log, count).await {
-        log.record_outcome(&node(1), &one.update, delivered(1));
+        log.record_outcome(&node(1), &one.write, delivered(1));
     }
 }
 
@@ -96,7 +96,7 @@ async fn a_batch_records_more_deliveries_than_it_appends() {
     let server = server_for_bulk().await;
     let a = lazy(&server).await;
     deliver(&a.log, 1000).await;
-    append(&*a.log, update("/a", b"x")).await;
+    append(&*a.log, new_write("/a", b"x")).await;
     let status = a.log.status(Sequence(1000)).await.unwrap().unwrap();
     assert_eq!(status.nodes[0].1.state, DeliveryState::Delivered);
 }
@@ -109,7 +109,7 @@ async fn the_cursor_passes_all_that_was_delivered_behind_an_open_write() {
     let pending = pending(&a.log, 2500).await;
     // The first one last, and never the last one.
     for one in pending[1..2499].iter().chain(&pending[..1]) {
-        a.log.record_outcome(&node(1), &one.update, delivered(1));
+        a.log.record_outcome(&node(1), &one.write, delivered(1));
     }
     eventually("the cursor to follow", LIMIT, async || {
         a.log.refresh().await;
@@ -195,37 +195,36 @@ async fn a_sync_is_finished_after_an_outage_while_the_lease_is_held() {
 }
 
 #[tokio::test]
-async fn a_sync_of_a_node_that_is_being_suspended_counts_every_write_once() {
+async fn a_sync_of_a_node_that_is_being_parked_counts_every_write_once() {
     let server = server_for_bulk().await;
     let a = lazy(&server).await;
     fill(&a.log, 2500).await;
-    // Another process has begun to suspend it, and has dropped nothing yet.
+    // Another process has begun to park it, and has dropped nothing yet.
     let _: u64 = ask(&server, &["HSET", &server.key("slot:0"), "parked", "2501"]).await;
     assert_eq!(a.log.rewind(&node(1), None).await.unwrap(), 2500);
     for one in pending(&a.log, 2500).await {
-        a.log.record_outcome(&node(1), &one.update, delivered(one.progress.attempts + 1));
+        a.log.record_outcome(&node(1), &one.write, delivered(one.progress.attempts + 1));
     }
     all_recorded(&a.log).await;
     assert_eq!(a.log.usage().pending_bytes, 0);
 }
 
 #[tokio::test]
-async fn a_node_that_is_synced_while_it_is_being_suspended_is_not_suspended_again() {
+async fn a_node_that_is_synced_while_it_is_being_parked_is_not_parked_again() {
     let server = server_for_bulk().await;
     let (a, b) = (lazy(&server).await, Proxy::with_long_timeouts(&server));
     // More than one step can drop.
     fill(&a.log, 2500).await;
     b.link.delay(Duration::from_secs(1));
     let sync = async {
-        eventually("the node to be suspended", LIMIT, async || a.log.is_suspended(&node(1)).then_some(()))
-            .await;
+        eventually("the node to be parked", LIMIT, async || a.log.is_parked(&node(1)).then_some(())).await;
         assert_eq!(a.log.rewind(&node(1), None).await.unwrap(), 2500);
         b.link.heal();
     };
-    let (suspended, ()) = tokio::join!(b.log.suspend(&node(1)), sync);
-    suspended.unwrap();
+    let (parked, ()) = tokio::join!(b.log.park(&node(1)), sync);
+    parked.unwrap();
     a.log.refresh().await;
-    assert!(!a.log.is_suspended(&node(1)));
+    assert!(!a.log.is_parked(&node(1)));
     assert_eq!(a.log.queue(&node(1)).unwrap().pending, 2500);
 }
 

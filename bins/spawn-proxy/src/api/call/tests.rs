@@ -70,7 +70,7 @@ fn another_method_is_405_with_what_there_is_in_order() {
 #[test]
 fn lists_are_filtered_and_bounded() {
     let filter = |target: &str| match parse("GET", target) {
-        Ok(Call::Updates(filter)) => (filter.node.map(|id| id.to_string()), filter.state, filter.limit),
+        Ok(Call::Writes(filter)) => (filter.node.map(|id| id.to_string()), filter.state, filter.limit),
         other => panic!("{target}: {other:?}"),
     };
     assert_eq!(filter("/updates"), (None, None, 100));

@@ -103,9 +103,9 @@ async fn no_change_of_a_node_holds_up_traffic_or_the_api() {
     let maintain = r#"{"maintenance":true}"#;
     for body in [r#"{"priority":3}"#, maintain, maintain, r#"{"priority":4}"#, r#"{"maintenance":false}"#] {
         let started = Instant::now();
-        let (change, read, update) =
+        let (change, read, write) =
             tokio::join!(call(&proxy, "PUT", &route, body), proxy.get("/"), proxy.put("/other", "x"));
-        assert_eq!((change.status, read.status, update.status), (202, 200, 200), "{body}");
+        assert_eq!((change.status, read.status, write.status), (202, 200, 200), "{body}");
         assert!(started.elapsed() < AT_ONCE, "{body} took {:?}", started.elapsed());
     }
 }
@@ -189,8 +189,8 @@ async fn nothing_is_discarded_silently_and_nothing_is_shown_of_it_afterwards() {
     assert_eq!((status, done), (200, json!({ "discarded": 0, "success": true })));
     assert!(!get(proxy.api, "/metrics").await.text().contains(&name));
     assert!(!get(proxy.api, "/metrics?format=table").await.text().contains(&name));
-    let update = &proxy.results("/updates/1").await[0];
-    assert_eq!(update["nodes"][&name]["state"], "discarded");
+    let write = &proxy.results("/updates/1").await[0];
+    assert_eq!(write["nodes"][&name]["state"], "discarded");
 }
 
 #[tokio::test]

@@ -141,7 +141,7 @@ async fn a_client_error_to_a_repeated_attempt_is_marked() {
     // Either node may be first.
     assert!([200, 409].contains(&ask("POST", "/things").body("x").of(proxy.addr).await.status));
     proxy.caught_up().await;
-    let update = proxy.results("/updates/1").await.remove(0);
-    let there = &update["nodes"][nodes[1].addr().to_string()];
-    assert_eq!(there["error"], "maybe-duplicate: 409 to attempt 2", "{update}");
+    let write = proxy.results("/updates/1").await.remove(0);
+    let there = &write["nodes"][nodes[1].addr().to_string()];
+    assert_eq!(there["error"], "maybe-duplicate: 409 to attempt 2", "{write}");
 }

@@ -90,21 +90,21 @@ async fn a_write_is_found_by_its_number_by_node_and_by_state() {
     let sent = ask("PUT", "/k?x=1").header("Idempotency-Key", "mine").body("four").of(proxy.addr).await;
     assert_eq!((sent.status, sent.header("spawn-sequence")), (200, Some("1")));
     assert_eq!(ask("DELETE", "/other").of(proxy.addr).await.status, 200);
-    let update = &proxy.results("/updates/1").await[0];
+    let write = &proxy.results("/updates/1").await[0];
     let (well, unreachable) = (nodes[0].addr().to_string(), nodes[1].addr().to_string());
     let shown = json!({ "sequence": 1, "id": "mine", "method": "PUT", "path": "/k?x=1", "bytes": 4 });
     for (key, value) in shown.as_object().unwrap() {
-        assert_eq!(&update[key], value, "{key}");
+        assert_eq!(&write[key], value, "{key}");
     }
-    assert!(update["received"].as_str().is_some_and(|time| time.ends_with('Z')), "{update}");
+    assert!(write["received"].as_str().is_some_and(|time| time.ends_with('Z')), "{write}");
     assert_eq!(
-        update["nodes"][&well],
+        write["nodes"][&well],
         json!({ "state": "delivered", "attempts": 1, "status": 200, "error": null })
     );
-    assert_eq!(update["nodes"][&unreachable]["state"], "pending");
+    assert_eq!(write["nodes"][&unreachable]["state"], "pending");
     let found = async |query: &str| {
         let results = proxy.results(&format!("/updates?{query}")).await;
-        results.iter().filter_map(|update| update["sequence"].as_u64()).collect::<Vec<_>>()
+        results.iter().filter_map(|write| write["sequence"].as_u64()).collect::<Vec<_>>()
     };
     assert_eq!(found("").await, [2, 1], "newest first");
     assert_eq!(found("limit=1").await, [2]);

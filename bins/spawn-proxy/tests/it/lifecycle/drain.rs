@@ -38,7 +38,7 @@ async fn requests_in_flight_are_finished_and_new_ones_refused() {
     assert_eq!(idle.answer().await.unwrap().status, 200);
     let mut fresh = Raw::connect(proxy.addr).await;
     let mut read = under_way(&proxy, &node, "GET /slow HTTP/1.1\r\nHost: h\r\n\r\n").await;
-    let mut update =
+    let mut write =
         under_way(&proxy, &node, "PUT /slow HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n").await;
     proxy.process.signal(Signal::TERM);
     eventually("readiness to fail", SOON, async || {
@@ -54,7 +54,7 @@ async fn requests_in_flight_are_finished_and_new_ones_refused() {
     })
     .await;
     assert!(proxy.process.exit_status().is_none(), "the slow requests are still under way");
-    for raw in [&mut read, &mut update] {
+    for raw in [&mut read, &mut write] {
         let answer = raw.answer().await.unwrap();
         assert_eq!((answer.status, answer.header("connection")), (200, Some("close")));
     }
@@ -71,13 +71,13 @@ async fn requests_are_cut_at_the_drain_timeout_and_writes_delivered_after_restar
     let mut proxy = Flags::new().node(node.addr()).and(&flags).spawn().await;
     checked(&node).await;
     let mut read = under_way(&proxy, &node, "GET /hangs HTTP/1.1\r\nHost: h\r\n\r\n").await;
-    let mut update =
+    let mut write =
         under_way(&proxy, &node, "PUT /hangs HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n").await;
     let begun = Instant::now();
     let ended = proxy.process.stop().await;
     assert_eq!(ended.code(), Some(0), "{:?}", proxy.process.log());
     assert!(begun.elapsed() < Duration::from_secs(8), "it took {:?}", begun.elapsed());
-    assert!(read.answer().await.is_err() && update.answer().await.is_err());
+    assert!(read.answer().await.is_err() && write.answer().await.is_err());
     assert!(!proxy.process.log().iter().any(|line| line.contains("panicked")), "{:?}", proxy.process.log());
     proxy.restart().await;
     proxy.caught_up().await;

@@ -270,8 +270,8 @@ async fn a_node_that_leaves_the_file_keeps_no_write_from_being_rejected() {
     let refused = proxy.put("/refused", "1").await;
     let target = format!("/updates/{}", refused.header("spawn-sequence").unwrap());
     eventually("it to be rejected", SOON, async || {
-        let update = proxy.results(&target).await.remove(0);
-        update["nodes"].as_object()?.values().all(|node| node["state"] == "rejected").then_some(())
+        let write = proxy.results(&target).await.remove(0);
+        write["nodes"].as_object()?.values().all(|node| node["state"] == "rejected").then_some(())
     })
     .await;
 }

@@ -79,7 +79,7 @@ async fn any_proxy_can_sync_a_new_node() {
     eventually("the last two again", SOON, async || (taken(&nodes[1]).len() == 32).then_some(())).await;
 }
 
-/// Stops the second node and fills the log until that node is suspended.
+/// Stops the second node and fills the log until that node is parked.
 async fn park(proxies: &[Proxy], nodes: &mut [RecorderNode]) {
     nodes[1].stop();
     for proxy in proxies {
@@ -104,13 +104,13 @@ async fn park(proxies: &[Proxy], nodes: &mut [RecorderNode]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resumed_node_misses_nothing_from_then_on() {
     let (server, mut nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
-    // A briefly slow node must not be suspended.
+    // A briefly slow node must not be parked.
     let flags = ["--max-pending-bytes", "40KiB", "--max-lag", "30s"];
     let proxies = two(&server, &nodes, &flags).await;
     park(&proxies, &mut nodes).await;
     nodes[1].restart();
     let parked = nodes[1].addr();
-    // A node still considered unhealthy would refill the small log and be suspended again.
+    // A node still considered unhealthy would refill the small log and be parked again.
     for proxy in &proxies {
         proxy.healthy(parked, true).await;
     }

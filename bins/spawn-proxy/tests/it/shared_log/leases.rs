@@ -41,7 +41,7 @@ async fn cuttable(
 /// An event at a mock node that never answers its first write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Event {
-    Update {
+    Write {
         attempt: u32,
         term: u64,
     },
@@ -68,7 +68,7 @@ async fn serve(mut stream: TcpStream, record: NodeRecord) -> Option<()> {
             let attempt = u32::try_from(number("spawn-attempt:")?).ok()?;
             let first = {
                 let mut record = record.lock().unwrap();
-                record.push(Event::Update { attempt, term: number("spawn-term:")? });
+                record.push(Event::Write { attempt, term: number("spawn-term:")? });
                 record.len() == 1
             };
             if first {
@@ -112,11 +112,8 @@ async fn open_delivery_is_dropped_before_another_proxy_takes_over() {
         Some(record.lock().unwrap().clone()).filter(|events| events.len() >= 3)
     })
     .await;
-    let [
-        Event::Update { attempt: 1, term: before },
-        Event::Dropped,
-        Event::Update { attempt: 2, term: after },
-    ] = events[..]
+    let [Event::Write { attempt: 1, term: before }, Event::Dropped, Event::Write { attempt: 2, term: after }] =
+        events[..]
     else {
         panic!("{events:?}")
     };

@@ -34,8 +34,8 @@ async fn reads_and_writes_come_by_both_versions_and_nodes_learn_which() {
         // One body that is buffered in memory, and one that is spooled to disk.
         for length in [9u64, 300_000] {
             let body = vec![b'x'; usize::try_from(length).unwrap()];
-            let update = client.ask(ask("POST", "/kv/a").body(body)).await.unwrap();
-            assert_eq!((update.status, update.text()), (200, "ok\n".to_owned()), "{http2} {length}");
+            let write = client.ask(ask("POST", "/kv/a").body(body)).await.unwrap();
+            assert_eq!((write.status, write.text()), (200, "ok\n".to_owned()), "{http2} {length}");
         }
         let unread = client.ask(ask("BREW", "/pot")).await.unwrap();
         assert_eq!(unread.status, 501);

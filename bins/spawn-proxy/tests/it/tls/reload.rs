@@ -39,8 +39,8 @@ async fn under_load_new_connections_show_the_new_certificate_and_old_ones_live_o
             tokio::spawn(async move {
                 let mut kept = pki.open(addr, writer % 2 == 0, None).await.unwrap();
                 while !stop.load(Relaxed) {
-                    let update = ask("PUT", &format!("/kv/{writer}")).body("v");
-                    assert_eq!(kept.ask(update).await.expect("a connection that lives on").status, 200);
+                    let write = ask("PUT", &format!("/kv/{writer}")).body("v");
+                    assert_eq!(kept.ask(write).await.expect("a connection that lives on").status, 200);
                     let (fresh, _) = pki.ask(addr, ask("GET", "/x"), false).await.expect("a new one");
                     assert_eq!(fresh.status, 200);
                     done.fetch_add(1, Relaxed);

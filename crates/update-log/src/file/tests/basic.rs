@@ -4,7 +4,7 @@ use super::mem::Op;
 use super::*;
 use crate::disk::Disk;
 use crate::file::recover::recover;
-use crate::{AppendError, DeliveryState, FailedAttempt, LogError, UnsubscribeError, UpdateFilter};
+use crate::{AppendError, DeliveryState, FailedAttempt, LogError, UnsubscribeError, WriteFilter};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -26,24 +26,24 @@ fn every_part_of_a_write_comes_back_from_memory_and_from_disk() {
     let (disk, log) = two_nodes();
     let names: Vec<String> = (0..40).map(|n| format!("thing-{n}")).collect();
     for (index, name) in names.iter().enumerate() {
-        assert_eq!(append(&log, update(name, 20 * index)), index as u64 + 1);
+        assert_eq!(append(&log, new_write(name, 20 * index)), index as u64 + 1);
     }
     assert_eq!(log.tail().borrow().0, 41);
     let check = |log: &FileLog| {
         for (index, found) in read(log, "a").iter().enumerate() {
-            let (name, found) = (&names[index], &found.update);
+            let (name, found) = (&names[index], &found.write);
             assert_eq!((&*found.id, found.sequence.0), (name.as_str(), index as u64 + 1));
             assert_eq!(&*found.target, format!("/things/{name}?x=1"));
             assert_eq!(found.headers.all("x-two").count(), 2);
             assert_eq!(found.headers.text("x-name"), Some(name.as_str()));
-            let UpdateBody::Memory(body) = &found.body else { panic!("not in memory") };
+            let WriteBody::Memory(body) = &found.body else { panic!("not in memory") };
             assert_eq!(*body, body_of(name, 20 * index));
         }
     };
     check(&log);
     assert!(log.usage().segments > 3);
     wait(log.close()).unwrap();
-    assert!(matches!(wait(log.append(update("late", 1))), Err(AppendError::Log(LogError::Closed))));
+    assert!(matches!(wait(log.append(new_write("late", 1))), Err(AppendError::Log(LogError::Closed))));
     drop(log);
     let log = open(&disk).unwrap();
     assert_eq!(read(&log, "a").len(), 40);
@@ -54,10 +54,10 @@ fn every_part_of_a_write_comes_back_from_memory_and_from_disk() {
 fn a_node_gets_what_comes_after_it_subscribed_and_finishes_in_any_order() {
     let (disk, log) = two_nodes();
     for n in 0..5 {
-        append(&log, update(&format!("del-{n}"), 9));
+        append(&log, new_write(&format!("del-{n}"), 9));
     }
     wait(log.subscribe(&node("c"))).unwrap();
-    append(&log, update("six", 9));
+    append(&log, new_write("six", 9));
     assert_eq!(sequences(&log, "c"), [6]);
     for sequence in [4, 2, 1] {
         let found = get(&log, "a", sequence);
@@ -82,8 +82,8 @@ fn a_node_gets_what_comes_after_it_subscribed_and_finishes_in_any_order() {
 #[test]
 fn attempts_are_counted_through_a_kill_and_not_through_a_close() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 9));
-    append(&log, update("two", 9));
+    append(&log, new_write("one", 9));
+    append(&log, new_write("two", 9));
     wait(log.failed(&node("a"), Sequence(1), failure(1))).unwrap();
     let killed = open(&disk.killed()).unwrap();
     let progress: Vec<_> =
@@ -110,7 +110,7 @@ fn a_close_is_the_last_record_also_when_an_old_segment_is_due_to_go() {
     let options = FileLogOptions { retain: short, segment_bytes: 400, outcome_delay: LONG, ..options() };
     let log = FileLog::open_on(Arc::new(disk.clone()), options, None).unwrap();
     wait(log.subscribe(&node("a"))).unwrap();
-    append(&log, update("one", 900));
+    append(&log, new_write("one", 900));
     log.record_outcome(&node("a"), &get(&log, "a", 1), delivered(1));
     // The writer looks for old segments every half second, and the close makes this one old.
     std::thread::sleep(Duration::from_millis(600));
@@ -123,7 +123,7 @@ fn a_close_is_the_last_record_also_when_an_old_segment_is_due_to_go() {
 #[test]
 fn a_known_key_gets_the_first_answer_across_restarts() {
     let (disk, log) = two_nodes();
-    let keyed = |number, body| NewUpdate { key: Some(key(number, body)), ..update("keyed", 10) };
+    let keyed = |number, body| NewWrite { key: Some(key(number, body)), ..new_write("keyed", 10) };
     assert_eq!(append(&log, keyed(1, 1)), 1);
     let Appended::Known { sequence, answer: None, tracker: Some(tracker) } =
         wait(log.append(keyed(1, 1))).unwrap()
@@ -164,7 +164,7 @@ fn a_known_key_gets_the_first_answer_across_restarts() {
 #[test]
 fn two_requests_with_one_key_at_once_make_one_write() {
     let (_, log) = two_nodes();
-    let keyed = || NewUpdate { key: Some(key(1, 1)), ..update("keyed", 10) };
+    let keyed = || NewWrite { key: Some(key(1, 1)), ..new_write("keyed", 10) };
     let outcomes = wait(async {
         let (a, b, c) = tokio::join!(log.append(keyed()), log.append(keyed()), log.append(keyed()));
         [a.unwrap(), b.unwrap(), c.unwrap()]
@@ -183,13 +183,13 @@ fn keys_are_forgotten_in_time_but_not_while_a_node_waits() {
     let log = reopen();
     wait(log.subscribe(&node("a"))).unwrap();
     for number in 1..=30 {
-        append(&log, NewUpdate { key: Some(key(number, 1)), ..update(&format!("k{number}"), 200) });
+        append(&log, NewWrite { key: Some(key(number, 1)), ..new_write(&format!("k{number}"), 200) });
     }
     for sequence in 2..=30 {
         log.record_outcome(&node("a"), &get(&log, "a", sequence), delivered(1));
     }
     until("29 keys are old", || (log.usage().keys == 1).then_some(()));
-    let again = || NewUpdate { key: Some(key(1, 1)), ..update("k1", 200) };
+    let again = || NewWrite { key: Some(key(1, 1)), ..new_write("k1", 200) };
     assert!(matches!(wait(log.append(again())).unwrap(), Appended::Known { tracker: Some(_), .. }));
     wait(log.close()).unwrap();
     drop(log);
@@ -209,14 +209,14 @@ fn keys_outlive_their_segments() {
     let log = reopen(&disk);
     wait(log.subscribe(&node("a"))).unwrap();
     for number in 1..=30 {
-        append(&log, NewUpdate { key: Some(key(number, 1)), ..update(&format!("k{number}"), 200) });
+        append(&log, NewWrite { key: Some(key(number, 1)), ..new_write(&format!("k{number}"), 200) });
         log.record_outcome(&node("a"), &get(&log, "a", number.into()), delivered(1));
     }
     until("old segments are gone", || (log.shared.core().state.first() > 20).then_some(()));
     let crashed = reopen(&disk.crashed(&mut Dice(1)));
     for log in [&log, &crashed] {
         for number in 1..=20 {
-            let again = NewUpdate { key: Some(key(number, 1)), ..update("again", 200) };
+            let again = NewWrite { key: Some(key(number, 1)), ..new_write("again", 200) };
             let Appended::Known { sequence, answer: Some(_), .. } = wait(log.append(again)).unwrap() else {
                 panic!("key {number} was forgotten")
             };
@@ -230,31 +230,31 @@ fn limits_refuse_and_let_in_again() {
     let disk = MemDisk::default();
     let options = FileLogOptions { max_pending_bytes: 1500, max_keys: 2, ..options() };
     let log = FileLog::open_on(Arc::new(disk.clone()), options, None).unwrap();
-    assert!(matches!(wait(log.append(update("x", 1))), Err(AppendError::NoNodes)));
+    assert!(matches!(wait(log.append(new_write("x", 1))), Err(AppendError::NoNodes)));
     wait(log.subscribe(&node("a"))).unwrap();
     wait(log.subscribe(&node("b"))).unwrap();
-    append(&log, update("one", 1000));
-    assert!(matches!(wait(log.append(update("two", 1000))), Err(AppendError::Full { limit: 1500, .. })));
+    append(&log, new_write("one", 1000));
+    assert!(matches!(wait(log.append(new_write("two", 1000))), Err(AppendError::Full { limit: 1500, .. })));
     log.record_outcome(&node("a"), &get(&log, "a", 1), delivered(1));
-    assert!(wait(log.append(update("two", 1000))).is_err(), "b still needs the first");
+    assert!(wait(log.append(new_write("two", 1000))).is_err(), "b still needs the first");
     log.record_outcome(&node("b"), &get(&log, "b", 1), delivered(1));
     assert_eq!(log.usage().pending_bytes, 0);
-    assert_eq!(append(&log, update("two", 1000)), 2);
+    assert_eq!(append(&log, new_write("two", 1000)), 2);
     wait(log.discard(&node("a"))).unwrap();
     wait(log.discard(&node("b"))).unwrap();
     for number in [1, 2] {
-        append(&log, NewUpdate { key: Some(key(number, 1)), ..update("k", 1) });
+        append(&log, NewWrite { key: Some(key(number, 1)), ..new_write("k", 1) });
     }
-    let third = NewUpdate { key: Some(key(3, 1)), ..update("k", 1) };
+    let third = NewWrite { key: Some(key(3, 1)), ..new_write("k", 1) };
     assert!(matches!(wait(log.append(third)), Err(AppendError::TooManyKeys { limit: 2 })));
-    assert_eq!(append(&log, update("keyless", 1)), 5);
+    assert_eq!(append(&log, new_write("keyless", 1)), 5);
 }
 
 #[test]
 fn membership_is_durable_and_says_what_is_discarded() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 9));
-    append(&log, update("two", 9));
+    append(&log, new_write("one", 9));
+    append(&log, new_write("two", 9));
     assert!(matches!(wait(log.unsubscribe(&node("a"), false)), Err(UnsubscribeError::Pending(2))));
     wait(log.rename(&node("b"), &node("c"))).unwrap();
     assert!(matches!(wait(log.rename(&node("b"), &node("d"))), Err(LogError::Node(_))));
@@ -262,7 +262,7 @@ fn membership_is_durable_and_says_what_is_discarded() {
     let found = get(&log, "a", 2);
     assert_eq!(wait(log.unsubscribe(&node("a"), true)).unwrap(), 2);
     wait(log.subscribe(&node("a"))).unwrap();
-    append(&log, update("three", 9));
+    append(&log, new_write("three", 9));
     log.record_outcome(&node("a"), &found, delivered(1));
     let log = open(&disk.crashed(&mut Dice(3))).unwrap();
     assert_eq!(log.nodes().iter().map(|n| n.host().to_owned()).collect::<Vec<_>>(), ["c", "a"]);
@@ -271,12 +271,12 @@ fn membership_is_durable_and_says_what_is_discarded() {
     assert_eq!(status.nodes[0].1.state, DeliveryState::Discarded);
     assert_eq!(wait(log.discard(&node("c"))).unwrap(), 3);
     let discarded =
-        UpdateFilter { state: Some(DeliveryState::Discarded), limit: 10, ..UpdateFilter::default() };
+        WriteFilter { state: Some(DeliveryState::Discarded), limit: 10, ..WriteFilter::default() };
     assert_eq!(
         wait(log.list(discarded)).unwrap().iter().map(|s| s.sequence.0).collect::<Vec<_>>(),
         [3, 2, 1]
     );
-    let named = UpdateFilter { node: Some(node("a")), limit: 10, ..UpdateFilter::default() };
+    let named = WriteFilter { node: Some(node("a")), limit: 10, ..WriteFilter::default() };
     assert_eq!(wait(log.list(named)).unwrap().len(), 3);
 }
 
@@ -288,16 +288,16 @@ fn dead_letters_outlive_their_segments() {
     wait(log.subscribe(&node("a"))).unwrap();
     let big = spooled(&log, "big", 5000);
     append(&log, big);
-    append(&log, update("small", 900));
+    append(&log, new_write("small", 900));
     for sequence in [1, 2] {
         let dead = DeliveryOutcome::Dead { attempts: 12, status: 500, error: "it broke".into() };
         log.record_outcome(&node("a"), &get(&log, "a", sequence), dead);
         assert!(!wait(log.begin_attempt(&node("a"), Sequence(sequence))));
     }
     assert!(sequences(&log, "a").is_empty());
-    append(&log, update("fill", 2000));
+    append(&log, new_write("fill", 2000));
     log.record_outcome(&node("a"), &get(&log, "a", 3), delivered(1));
-    append(&log, update("fill", 2000));
+    append(&log, new_write("fill", 2000));
     until("the segments are gone", || (log.shared.core().state.first() > 2).then_some(()));
     until("the spooled body is gone", || disk.files("spool/").is_empty().then_some(()));
     let log = open(&disk.crashed(&mut Dice(9))).unwrap();
@@ -309,7 +309,7 @@ fn dead_letters_outlive_their_segments() {
     );
     assert_eq!((letters[0].error.as_str(), letters[0].id.as_str()), ("it broke", "big"));
     let big = wait(log.dead_letter(&node("z"), Sequence(1))).unwrap().unwrap();
-    let UpdateBody::Spooled(body) = &big.body else { panic!("not spooled") };
+    let WriteBody::Spooled(body) = &big.body else { panic!("not spooled") };
     assert_eq!(body.len, 5000);
     assert_eq!(disk.files("dead/").iter().filter(|(name, _)| name.ends_with(".body")).count(), 1);
     let small = wait(log.dead_letter(&node("z"), Sequence(2))).unwrap().unwrap();
@@ -333,9 +333,9 @@ fn a_spooled_body_stays_while_anyone_reads_it_and_leaves_nothing_behind() {
     append(&log, spooled(&log, "big", 3000));
     let held = get(&log, "a", 1);
     log.record_outcome(&node("a"), &held, delivered(1));
-    append(&log, update("fill", 3000));
+    append(&log, new_write("fill", 3000));
     log.record_outcome(&node("a"), &get(&log, "a", 2), delivered(1));
-    append(&log, update("fill", 3000));
+    append(&log, new_write("fill", 3000));
     until("the segment is gone", || (log.shared.core().state.first() > 1).then_some(()));
     assert_eq!(disk.files("spool/").len(), 1, "somebody still holds the write");
     drop(held);
@@ -353,7 +353,7 @@ fn a_spooled_body_stays_while_anyone_reads_it_and_leaves_nothing_behind() {
 #[test]
 fn rejecting_waits_for_no_one_and_excludes_retries() {
     let (disk, log) = two_nodes();
-    let keyed = NewUpdate { key: Some(key(1, 1)), ..update("one", 9) };
+    let keyed = NewWrite { key: Some(key(1, 1)), ..new_write("one", 9) };
     let Appended::New { tracker, .. } = wait(log.append(keyed)).unwrap() else { panic!("not new") };
     for name in ["a", "b"] {
         wait(log.failed(&node(name), Sequence(1), failure(1))).unwrap();
@@ -368,7 +368,7 @@ fn rejecting_waits_for_no_one_and_excludes_retries() {
     assert!(sequences(&log, "a").is_empty());
     let status = wait(log.status(Sequence(1))).unwrap().unwrap();
     assert!(status.nodes.iter().all(|(_, progress, _)| progress.state == DeliveryState::Rejected));
-    append(&log, update("two", 9));
+    append(&log, new_write("two", 9));
     log.record_outcome(&node("a"), &get(&log, "a", 2), delivered(1));
     assert!(!wait(log.reject(Sequence(2), answer(500, "no"))), "a has it already");
 }
@@ -389,7 +389,7 @@ fn many_appends_share_a_sync() {
         let mut all = tokio::task::JoinSet::new();
         for n in 0..200 {
             let log = log.clone();
-            all.spawn(async move { log.append(update(&format!("u{n}"), 20)).await.map(drop) });
+            all.spawn(async move { log.append(new_write(&format!("u{n}"), 20)).await.map(drop) });
         }
         for _ in 0..all.len() {
             tokio::task::yield_now().await;

@@ -5,7 +5,7 @@ use basic::two_nodes;
 
 fn deliver_all(log: &FileLog, name: &str) {
     for one in read(log, name) {
-        log.record_outcome(&node(name), &one.update, delivered(1));
+        log.record_outcome(&node(name), &one.write, delivered(1));
     }
 }
 
@@ -13,22 +13,22 @@ fn deliver_all(log: &FileLog, name: &str) {
 fn a_clone_outlives_the_segment_in_which_it_began() {
     let (disk, log) = two_nodes();
     for _ in 0..30 {
-        append(&log, update("filler", 200));
+        append(&log, new_write("filler", 200));
     }
     ["a", "b"].iter().for_each(|name| deliver_all(&log, name));
-    wait(log.suspend(&node("b"))).unwrap();
+    wait(log.park(&node("b"))).unwrap();
     wait(log.begin_clone(&node("a"), &node("new"))).unwrap();
     wait(log.close()).unwrap();
     drop(log);
     let options = FileLogOptions { retain: Duration::ZERO, retain_bytes: 0, ..options() };
     let log = FileLog::open_on(Arc::new(disk.clone()), options, None).unwrap();
     until("all before it to go", || wait(log.status(Sequence(30))).unwrap().is_none().then_some(()));
-    append(&log, update("late", 10));
+    append(&log, new_write("late", 10));
     let again = open(&disk.killed()).unwrap();
     for log in [&log, &again] {
         let clones = log.clones();
         assert!(clones.len() == 1 && clones[0].ready && clones[0].sequence == Sequence(30), "{clones:?}");
-        assert!(sequences(log, "a").is_empty() && log.is_suspended(&node("b")));
+        assert!(sequences(log, "a").is_empty() && log.is_parked(&node("b")));
         assert!(wait(log.finish_clone(&node("new"))).unwrap());
         assert_eq!((sequences(log, "a"), sequences(log, "new")), (vec![31], vec![31]));
     }
@@ -55,7 +55,7 @@ fn interrupted_clone_leaves_no_dead_letters() {
     let log = open(&disk.killed()).unwrap();
     assert!(wait(log.drop_dead_letter(&node("a"), Sequence(1))).unwrap());
     let letter = wait(log.dead_letter(&node("new"), Sequence(1))).unwrap().unwrap();
-    let UpdateBody::Spooled(body) = &letter.body else { panic!("it has a file of its own") };
+    let WriteBody::Spooled(body) = &letter.body else { panic!("it has a file of its own") };
     let name = body.path.strip_prefix("/log").unwrap().to_str().unwrap().to_owned();
     assert_eq!(disk_of(&log, &name), body_of("large", 5000));
 }
@@ -65,7 +65,7 @@ fn writes_go_on_while_a_dead_letter_is_copied() {
     let (_disk, log) = two_nodes();
     let _copying = log.shared.letters();
     let appending =
-        async { tokio::time::timeout(Duration::from_secs(20), log.append(update("one", 10))).await };
+        async { tokio::time::timeout(Duration::from_secs(20), log.append(new_write("one", 10))).await };
     assert!(matches!(wait(appending), Ok(Ok(Appended::New { .. }))));
 }
 

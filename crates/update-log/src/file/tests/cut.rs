@@ -123,7 +123,7 @@ fn a_crash_in_the_middle_of_many_appends_loses_nothing_that_was_acknowledged() {
                 runtime.spawn(async move {
                     for number in 0.. {
                         let id = format!("t{task}-{number}");
-                        let Ok(Appended::New { sequence, .. }) = log.append(update(&id, 50)).await else {
+                        let Ok(Appended::New { sequence, .. }) = log.append(new_write(&id, 50)).await else {
                             return;
                         };
                         known.lock().unwrap().insert(sequence.0, id);
@@ -136,12 +136,12 @@ fn a_crash_in_the_middle_of_many_appends_loses_nothing_that_was_acknowledged() {
         let log = open(&image).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         let found = read(&log, "a");
         for (index, pending) in found.iter().enumerate() {
-            assert_eq!(pending.update.sequence.0, index as u64 + 1, "seed {seed}: a sequence is left out");
-            let UpdateBody::Memory(body) = &pending.update.body else { panic!("not in memory") };
-            assert_eq!(*body, body_of(&pending.update.id, 50));
+            assert_eq!(pending.write.sequence.0, index as u64 + 1, "seed {seed}: a sequence is left out");
+            let WriteBody::Memory(body) = &pending.write.body else { panic!("not in memory") };
+            assert_eq!(*body, body_of(&pending.write.id, 50));
         }
         for (sequence, id) in known.lock().unwrap().iter() {
-            let there = found.get(*sequence as usize - 1).map(|pending| &*pending.update.id);
+            let there = found.get(*sequence as usize - 1).map(|pending| &*pending.write.id);
             assert_eq!(there, Some(id.as_str()), "seed {seed}: {sequence} was acknowledged");
             acknowledged += 1;
         }

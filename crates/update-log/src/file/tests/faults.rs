@@ -10,11 +10,11 @@ use crate::{AppendError, LogError};
 #[test]
 fn a_full_disk_refuses_appends_and_recovers_by_itself() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 100));
+    append(&log, new_write("one", 100));
     disk.capacity(Some(disk.used() + 500));
     let mut taken = vec![1];
     let error = loop {
-        match wait(log.append(update("more", 200))) {
+        match wait(log.append(new_write("more", 200))) {
             Ok(Appended::New { sequence, .. }) => taken.push(sequence.0),
             Ok(_) => panic!("not new"),
             Err(error) => break error,
@@ -24,11 +24,11 @@ fn a_full_disk_refuses_appends_and_recovers_by_itself() {
     // Everything else keeps working.
     log.record_outcome(&node("a"), &get(&log, "a", 1), delivered(1));
     assert_eq!(sequences(&log, "b"), taken);
-    assert!(wait(log.append(update("more", 2000))).is_err());
+    assert!(wait(log.append(new_write("more", 2000))).is_err());
     let full = disk.killed();
     full.capacity(None);
     disk.capacity(None);
-    let next = append(&log, update("again", 2000));
+    let next = append(&log, new_write("again", 2000));
     assert_eq!(next, taken.len() as u64 + 1, "no sequence is left out");
     taken.push(next);
     assert_eq!(sequences(&log, "b"), taken);
@@ -42,7 +42,7 @@ fn a_full_disk_refuses_appends_and_recovers_by_itself() {
 #[test]
 fn a_write_that_was_not_synced_is_never_read_and_its_file_never_used_again() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 100));
+    append(&log, new_write("one", 100));
     log.record_outcome(&node("a"), &get(&log, "a", 1), delivered(1));
     until("the outcome is written", || log.shared.core().outcomes.is_empty().then_some(()));
     let failed = Arc::new(AtomicBool::new(false));
@@ -51,10 +51,10 @@ fn a_write_that_was_not_synced_is_never_read_and_its_file_never_used_again() {
         let now = op == Op::Sync && name.starts_with("log/") && !once.swap(true, Ordering::Relaxed);
         now.then_some(Fault::Error(EIO))
     });
-    assert!(matches!(wait(log.append(update("two", 100))), Err(AppendError::Log(LogError::Disk { .. }))));
+    assert!(matches!(wait(log.append(new_write("two", 100))), Err(AppendError::Log(LogError::Disk { .. }))));
     assert!(failed.load(Ordering::Relaxed));
     assert_eq!((log.tail().borrow().0, sequences(&log, "b")), (2, vec![1]));
-    assert_eq!(append(&log, update("three", 100)), 2);
+    assert_eq!(append(&log, new_write("three", 100)), 2);
     for seed in 0..50 {
         let log = open(&disk.crashed(&mut Dice(seed))).unwrap();
         assert_eq!(&*get(&log, "b", 2).id, "three");
@@ -65,7 +65,7 @@ fn a_write_that_was_not_synced_is_never_read_and_its_file_never_used_again() {
 #[test]
 fn a_failed_attempt_that_was_not_written_can_be_reported_again() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 100));
+    append(&log, new_write("one", 100));
     disk.faults(|op, _| (op == Op::Write).then_some(Fault::Short(ENOSPC)));
     assert!(wait(log.failed(&node("a"), Sequence(1), failure(1))).is_err());
     assert_eq!(read(&log, "a")[0].progress.attempts, 0);

@@ -29,18 +29,17 @@ fn a_log_of_format_1_opens_whole_and_goes_on() {
         let log = FileLog::open(options()).unwrap();
         assert_eq!(log.nodes().len(), 3);
         let pending = wait(log.read(&unreachable, Sequence::FIRST, 9)).unwrap();
-        let targets: Vec<_> =
-            pending.iter().map(|one| (&*one.update.target, one.update.body.len())).collect();
+        let targets: Vec<_> = pending.iter().map(|one| (&*one.write.target, one.write.body.len())).collect();
         let expected = [("/a", 3), ("/poison", 3), ("/b", 5), ("/a", 0), ("/large", 70_000)];
         assert_eq!(targets[..5], expected, "opened {opened} times");
-        assert!(pending[..5].iter().all(|one| one.update.unanswered == Unanswered::NONE));
-        assert_eq!(&*pending[0].update.id, "key-1");
+        assert!(pending[..5].iter().all(|one| one.write.unanswered == Unanswered::NONE));
+        assert_eq!(&*pending[0].write.id, "key-1");
         let letters = wait(log.dead_letters(None)).unwrap();
         assert_eq!(letters.iter().map(|letter| letter.sequence.0).collect::<Vec<_>>(), [2]);
         if opened == 1 {
-            append(&log, update("new", 0));
+            append(&log, new_write("new", 0));
         } else {
-            assert_eq!(&*pending[5].update.target, "/things/new?x=1");
+            assert_eq!(&*pending[5].write.target, "/things/new?x=1");
         }
         wait(log.close()).unwrap();
     }

@@ -4,17 +4,17 @@ use super::mem::{EIO, Fault, Op};
 use super::*;
 use basic::two_nodes;
 
-fn keyed() -> NewUpdate {
-    NewUpdate { key: Some(key(1, 1)), ..update("keyed", 10) }
+fn keyed() -> NewWrite {
+    NewWrite { key: Some(key(1, 1)), ..new_write("keyed", 10) }
 }
 
 fn answered(log: &FileLog, status: u16) {
     for name in ["a", "b"] {
-        for PendingUpdate { update, progress } in read(log, name) {
+        for PendingWrite { write, progress } in read(log, name) {
             let (attempt, answer) = (progress.attempts + 1, answer(status, ""));
             log.record_outcome(
                 &node(name),
-                &update,
+                &write,
                 DeliveryOutcome::Delivered { attempt, answer, digest: 0, caught_up: true },
             );
         }
@@ -60,8 +60,8 @@ fn letting_go(disk: &MemDisk, outcome_delay: Duration) -> Arc<FileLog> {
     let options = FileLogOptions { retain: Duration::ZERO, retain_bytes: 0, outcome_delay, ..options() };
     let log = FileLog::open_on(Arc::new(disk.clone()), options, None).unwrap();
     wait(log.subscribe(&node("a"))).unwrap();
-    append(&log, NewUpdate { key: Some(key(1, 1)), ..update("keyed", 3000) });
-    append(&log, update("next", 10));
+    append(&log, NewWrite { key: Some(key(1, 1)), ..new_write("keyed", 3000) });
+    append(&log, new_write("next", 10));
     log
 }
 
@@ -72,7 +72,7 @@ fn let_go(log: &FileLog) {
 
 fn is_known_after(disk: &MemDisk) -> bool {
     matches!(
-        wait(open(disk).unwrap().append(NewUpdate { key: Some(key(1, 1)), ..update("keyed", 3000) })),
+        wait(open(disk).unwrap().append(NewWrite { key: Some(key(1, 1)), ..new_write("keyed", 3000) })),
         Ok(Appended::Known { .. })
     )
 }

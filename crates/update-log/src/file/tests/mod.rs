@@ -25,8 +25,8 @@ use http1::Fields;
 
 use self::mem::MemDisk;
 use crate::{
-    Appended, ClientKey, DeliveryOutcome, FileLog, FileLogOptions, NewUpdate, OpenError, PendingUpdate,
-    ResponseBody, Spool, Update, UpdateBody, UpdateLog, UpdateResponse,
+    Appended, ClientKey, DeliveryOutcome, FileLog, FileLogOptions, NewWrite, OpenError, PendingWrite,
+    ResponseBody, Spool, UpdateLog, Write, WriteBody, WriteResponse,
 };
 
 /// Runs a future to completion.
@@ -96,19 +96,19 @@ fn node(name: &str) -> NodeId {
 }
 
 /// A write that carries its name in every part.
-fn update(name: &str, body: usize) -> NewUpdate {
+fn new_write(name: &str, body: usize) -> NewWrite {
     let mut headers = Fields::default();
     headers.push("x-name", name);
     headers.push("x-two", "a");
     headers.push("x-two", "b");
-    NewUpdate {
+    NewWrite {
         id: name.into(),
         key: None,
         received_ms: 1_700_000_000_000 + name.len() as u64,
         method: if name.contains("del") { Method::DELETE } else { Method::POST },
         target: format!("/things/{name}?x=1").into(),
         headers,
-        body: UpdateBody::Memory(body_of(name, body)),
+        body: WriteBody::Memory(body_of(name, body)),
     }
 }
 
@@ -120,52 +120,52 @@ fn key(number: u8, body: u8) -> ClientKey {
     ClientKey { scope: [number; 16], body: [body; 16] }
 }
 
-fn answer(status: u16, body: &str) -> Arc<UpdateResponse> {
+fn answer(status: u16, body: &str) -> Arc<WriteResponse> {
     let mut headers = Fields::default();
     headers.push("location", "/things/1");
     let body = ResponseBody::Whole(Bytes::copy_from_slice(body.as_bytes()));
-    Arc::new(UpdateResponse { status: StatusCode::from_u16(status).unwrap(), headers, body })
+    Arc::new(WriteResponse { status: StatusCode::from_u16(status).unwrap(), headers, body })
 }
 
 fn delivered(attempt: u32) -> DeliveryOutcome {
     DeliveryOutcome::Delivered { attempt, answer: answer(201, "made"), digest: 7, caught_up: true }
 }
 
-fn append(log: &FileLog, update: NewUpdate) -> u64 {
-    match wait(log.append(update)).unwrap() {
+fn append(log: &FileLog, write: NewWrite) -> u64 {
+    match wait(log.append(write)).unwrap() {
         Appended::New { sequence, .. } => sequence.0,
         Appended::Known { sequence, .. } => panic!("known as {sequence}"),
         Appended::KeyReused { sequence } => panic!("key of {sequence}"),
     }
 }
 
-fn read(log: &FileLog, name: &str) -> Vec<PendingUpdate> {
+fn read(log: &FileLog, name: &str) -> Vec<PendingWrite> {
     let mut all = Vec::new();
     let mut from = Sequence(0);
     loop {
         let batch = wait(log.read(&node(name), from, 100)).unwrap();
         let Some(last) = batch.last() else { return all };
-        from = last.update.sequence.next();
+        from = last.write.sequence.next();
         all.extend(batch);
     }
 }
 
 fn sequences(log: &FileLog, name: &str) -> Vec<u64> {
-    read(log, name).iter().map(|pending| pending.update.sequence.0).collect()
+    read(log, name).iter().map(|pending| pending.write.sequence.0).collect()
 }
 
-fn get(log: &FileLog, name: &str, sequence: u64) -> Arc<Update> {
-    let found = wait(log.read(&node(name), Sequence(sequence), 1)).unwrap().remove(0).update;
+fn get(log: &FileLog, name: &str, sequence: u64) -> Arc<Write> {
+    let found = wait(log.read(&node(name), Sequence(sequence), 1)).unwrap().remove(0).write;
     assert_eq!(found.sequence.0, sequence);
     found
 }
 
 /// A spooled write.
-fn spooled(log: &FileLog, name: &str, len: usize) -> NewUpdate {
+fn spooled(log: &FileLog, name: &str, len: usize) -> NewWrite {
     let mut spool: Box<dyn Spool> = wait(log.spool()).unwrap();
     for chunk in body_of(name, len).chunks(100) {
         wait(spool.write(Bytes::copy_from_slice(chunk))).unwrap();
     }
     let body = wait(spool.finish()).unwrap();
-    NewUpdate { body: UpdateBody::Spooled(body), ..update(name, 0) }
+    NewWrite { body: WriteBody::Spooled(body), ..new_write(name, 0) }
 }

@@ -8,11 +8,11 @@ use crate::{DeliveryOutcome, DeliveryState, LogError, RetryResult};
 use basic::{failure, two_nodes};
 
 fn give_up(log: &FileLog, name: &str, sequence: u64) {
-    let update = get(log, name, sequence);
+    let write = get(log, name, sequence);
     wait(log.failed(&node(name), Sequence(sequence), failure(1))).unwrap();
     log.record_outcome(
         &node(name),
-        &update,
+        &write,
         DeliveryOutcome::Dead { attempts: 1, status: 503, error: "no".into() },
     );
     until("the dead letter", || letters(log, name).contains(&sequence).then_some(()));
@@ -35,7 +35,7 @@ fn state(log: &FileLog, name: &str, sequence: u64) -> DeliveryState {
 fn retried_dead_letter_is_pending_in_its_old_place_until_delivered() {
     let (_disk, log) = two_nodes();
     for name in ["one", "two", "three"] {
-        append(&log, update(name, 10));
+        append(&log, new_write(name, 10));
     }
     give_up(&log, "a", 2);
     assert_eq!(sequences(&log, "a"), [1, 3]);
@@ -44,11 +44,11 @@ fn retried_dead_letter_is_pending_in_its_old_place_until_delivered() {
     assert_eq!(sequences(&log, "a"), [1, 2, 3]);
     let again = &read(&log, "a")[1];
     assert_eq!((again.progress.attempts, again.progress.failures), (1, 0));
-    assert_eq!(&*again.update.id, "two");
+    assert_eq!(&*again.write.id, "two");
     assert_eq!((log.queue(&node("a")).unwrap().pending, state(&log, "a", 2)), (3, DeliveryState::Pending));
     assert!(letters(&log, "a").is_empty() && log.usage().dead_letters == 0);
     assert!(wait(log.begin_attempt(&node("a"), Sequence(2))));
-    log.record_outcome(&node("a"), &again.update, delivered(2));
+    log.record_outcome(&node("a"), &again.write, delivered(2));
     assert_eq!((log.queue(&node("a")).unwrap().pending, state(&log, "a", 2)), (2, DeliveryState::Delivered));
     assert!(!wait(log.begin_attempt(&node("a"), Sequence(2))));
 }
@@ -61,7 +61,7 @@ fn a_retry_outlives_kills_segments_and_a_second_failure() {
     give_up(&log, "a", 1);
     // Its segment is trimmed.
     for number in 2..80 {
-        append(&log, update("filler", 200));
+        append(&log, new_write("filler", 200));
         for name in ["a", "b"] {
             log.record_outcome(&node(name), &get(&log, name, number), delivered(1));
         }
@@ -71,12 +71,12 @@ fn a_retry_outlives_kills_segments_and_a_second_failure() {
     drop(log);
     let log = open(&disk.killed()).unwrap();
     let again = read(&log, "a").remove(0);
-    assert_eq!((again.update.sequence.0, again.progress.attempts), (1, 2), "one may have been under way");
-    assert_eq!(again.update.body.len(), 5000);
+    assert_eq!((again.write.sequence.0, again.progress.attempts), (1, 2), "one may have been under way");
+    assert_eq!(again.write.body.len(), 5000);
     wait(log.failed(&node("a"), Sequence(1), failure(3))).unwrap();
     log.record_outcome(
         &node("a"),
-        &again.update,
+        &again.write,
         DeliveryOutcome::Dead { attempts: 3, status: 500, error: "still".into() },
     );
     let letter = until("the letter", || wait(log.dead_letters(None)).unwrap().pop());
@@ -91,7 +91,7 @@ fn a_retry_outlives_kills_segments_and_a_second_failure() {
 #[test]
 fn delivered_dead_letters_leave_no_file_and_are_not_sent_again() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 10));
+    append(&log, new_write("one", 10));
     give_up(&log, "a", 1);
     assert_eq!(disk.files("dead").len(), 1);
     assert!(retry(&log, "a", 1));
@@ -108,7 +108,7 @@ fn delivered_dead_letters_leave_no_file_and_are_not_sent_again() {
 fn many_dead_letters_are_removed_with_one_sync() {
     let (disk, log) = two_nodes();
     for sequence in 1..=3 {
-        append(&log, update("one", 10));
+        append(&log, new_write("one", 10));
         ["a", "b"].iter().for_each(|name| give_up(&log, name, sequence));
     }
     wait(log.unsubscribe(&node("b"), false)).unwrap();
@@ -129,7 +129,7 @@ fn many_dead_letters_are_removed_with_one_sync() {
 fn unremovable_dead_letter_does_not_block_others() {
     let (disk, log) = two_nodes();
     for sequence in [1, 2] {
-        append(&log, update("one", 10));
+        append(&log, new_write("one", 10));
         give_up(&log, "b", sequence);
     }
     wait(log.unsubscribe(&node("b"), false)).unwrap();
@@ -149,32 +149,32 @@ fn delivered_dead_letter_is_not_resent_after_a_later_write() {
     for name in ["a", "b"] {
         wait(log.subscribe(&node(name))).unwrap();
     }
-    append(&log, update("one", 10));
+    append(&log, new_write("one", 10));
     give_up(&log, "a", 1);
     log.record_outcome(&node("b"), &get(&log, "b", 1), delivered(1));
     for number in [2, 3] {
-        append(&log, update("filler", 2000));
+        append(&log, new_write("filler", 2000));
         for name in ["a", "b"] {
             log.record_outcome(&node(name), &get(&log, name, number), delivered(1));
         }
     }
     until("its segment to go", || (log.shared.core().state.first() > 1).then_some(()));
     assert!(retry(&log, "a", 1));
-    append(&log, update("four", 10));
+    append(&log, new_write("four", 10));
     // Another node's dead letter cannot be written meanwhile.
     disk.faults(|op, name| (op == Op::Write && name.starts_with("dead/")).then_some(Fault::Error(ENOSPC)));
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 503, error: "no".into() };
     log.record_outcome(&node("b"), &get(&log, "b", 4), dead);
     log.record_outcome(&node("a"), &get(&log, "a", 1), delivered(2));
     log.record_outcome(&node("a"), &get(&log, "a", 4), delivered(1));
-    append(&log, update("five", 10));
+    append(&log, new_write("five", 10));
     assert_eq!(sequences(&open(&disk.killed()).unwrap(), "a"), [5]);
 }
 
 #[test]
 fn a_dead_letter_that_is_dropped_while_it_is_given_up_again_does_not_come_back() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 10));
+    append(&log, new_write("one", 10));
     give_up(&log, "a", 1);
     assert!(retry(&log, "a", 1));
     let again = get(&log, "a", 1);
@@ -195,7 +195,7 @@ fn a_dead_letter_that_is_dropped_while_it_is_given_up_again_does_not_come_back()
 #[test]
 fn overtaken_mark_survives_restart_and_discard_keeps_dead_letters() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 10));
+    append(&log, new_write("one", 10));
     give_up(&log, "a", 1);
     wait(log.overtake_dead_letters(&node("a"), &[Sequence(1), Sequence(9)], Sequence(7))).unwrap();
     wait(log.overtake_dead_letters(&node("a"), &[Sequence(1)], Sequence(8))).unwrap();
@@ -216,7 +216,7 @@ fn overtaken_mark_survives_restart_and_discard_keeps_dead_letters() {
 #[test]
 fn damaged_dead_letter_prevents_opening() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 10));
+    append(&log, new_write("one", 10));
     give_up(&log, "a", 1);
     let disk = disk.killed();
     let (name, bytes) = disk.files("dead").remove(0);
@@ -233,8 +233,8 @@ fn damaged_dead_letter_prevents_opening() {
 #[test]
 fn rename_counts_an_attempt_of_a_retried_dead_letter() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 10));
-    append(&log, update("two", 10));
+    append(&log, new_write("one", 10));
+    append(&log, new_write("two", 10));
     give_up(&log, "a", 1);
     assert!(retry(&log, "a", 1));
     for sequence in [1, 2] {

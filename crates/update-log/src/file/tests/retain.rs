@@ -11,8 +11,8 @@ fn a_segment_is_kept_for_a_while_after_the_last_node_has_it() {
     let mut state = State::empty();
     state.begin_segment(1);
     state.apply(Record::Subscribe { slot: 0, name: node("a").to_string() }).unwrap();
-    let update = Append { sequence: 1, received_ms: 0, key: None, spooled: None, delete: false, len: 100 };
-    state.append(&update, 0, 1_000).unwrap();
+    let write = Append { sequence: 1, received_ms: 0, key: None, spooled: None, delete: false, len: 100 };
+    state.append(&write, 0, 1_000).unwrap();
     state.begin_segment(2);
     let before = |state: &State, now_ms| state.trimmable(now_ms, 10_000, 1 << 20);
     assert_eq!(before(&state, 60_000), 0, "a node still needs it");
@@ -25,7 +25,7 @@ fn a_segment_is_kept_for_a_while_after_the_last_node_has_it() {
 #[test]
 fn a_restart_knows_when_the_last_node_had_a_segment() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 10));
+    append(&log, new_write("one", 10));
     let appended_ms = log.clock.now_ms();
     until("time to pass", || (log.clock.now_ms() > appended_ms).then_some(()));
     for name in ["a", "b"] {

@@ -1,4 +1,4 @@
-//! Rewinding and suspending a node's queue.
+//! Rewinding and parking a node's queue.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,8 @@ fn rewind(log: &FileLog, name: &str, from: Option<u64>) -> Result<u64, RewindErr
 }
 
 fn deliver_all(log: &FileLog, name: &str) {
-    for PendingUpdate { update, progress } in read(log, name) {
-        log.record_outcome(&node(name), &update, delivered(progress.attempts + 1));
+    for PendingWrite { write, progress } in read(log, name) {
+        log.record_outcome(&node(name), &write, delivered(progress.attempts + 1));
     }
 }
 
@@ -26,7 +26,7 @@ fn queue(log: &FileLog, name: &str) -> (u64, u64) {
 fn everything_from_there_on_is_pending_again_and_counts_on() {
     let (disk, log) = two_nodes();
     for number in 0..6 {
-        append(&log, update(if number == 2 { "del" } else { "put" }, 10));
+        append(&log, new_write(if number == 2 { "del" } else { "put" }, 10));
     }
     ["a", "b"].iter().for_each(|name| deliver_all(&log, name));
     assert_eq!((queue(&log, "a"), log.usage().pending_bytes), ((0, 7), 0));
@@ -38,7 +38,7 @@ fn everything_from_there_on_is_pending_again_and_counts_on() {
     assert_eq!(log.queue(&node("a")).unwrap().deletes, 1);
     assert!(log.usage().pending_bytes > 0);
     assert_eq!(read(&log, "a")[0].progress.attempts, 1);
-    append(&log, update("new", 10));
+    append(&log, new_write("new", 10));
     for log in [&log, &open(&disk.killed()).unwrap()] {
         assert_eq!(sequences(log, "a"), [3, 4, 5, 6, 7]);
         deliver_all(log, "a");
@@ -61,14 +61,14 @@ fn everything_from_there_on_is_pending_again_and_counts_on() {
 fn sync_makes_dead_letters_pending_again() {
     let (disk, log) = two_nodes();
     for _ in 0..3 {
-        append(&log, update("put", 10));
+        append(&log, new_write("put", 10));
     }
     for sequence in [1, 2] {
-        let update = get(&log, "a", sequence);
+        let write = get(&log, "a", sequence);
         wait(log.failed(&node("a"), Sequence(sequence), failure(1))).unwrap();
         log.record_outcome(
             &node("a"),
-            &update,
+            &write,
             DeliveryOutcome::Dead { attempts: 1, status: 503, error: "no".into() },
         );
     }
@@ -82,7 +82,7 @@ fn sync_makes_dead_letters_pending_again() {
 #[test]
 fn kill_before_dead_letters_are_removed_undoes_no_part_of_a_sync() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 10));
+    append(&log, new_write("one", 10));
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 503, error: "no".into() };
     log.record_outcome(&node("a"), &get(&log, "a", 1), dead);
     until("the dead letter", || (log.usage().dead_letters == 1).then_some(()));
@@ -104,7 +104,7 @@ fn trimmed_writes_are_gone_and_snapshots_agree() {
     // Segments are small here: many of them, some trimmed, with rewinding in between.
     for round in 0..6 {
         for _ in 0..12 {
-            append(&log, update("filler", 200));
+            append(&log, new_write("filler", 200));
         }
         ["a", "b"].iter().for_each(|name| (0..3).for_each(|_| deliver_all(&log, name)));
         assert!(matches!(rewind(&log, "b", None), Ok(1..)), "round {round}");
@@ -133,8 +133,8 @@ fn trimmed_writes_are_gone_and_snapshots_agree() {
 #[test]
 fn different_first_answers_are_kept_also_those_of_a_node_that_catches_up() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 10));
-    append(&log, update("two", 10));
+    append(&log, new_write("one", 10));
+    append(&log, new_write("two", 10));
     let answered = |log: &FileLog, name: &str, sequence: u64, status: u16, digest: u64| {
         let (answer, caught_up) = (answer(status, "x"), true);
         let finished = DeliveryOutcome::Delivered { attempt: 1, answer, digest, caught_up };
@@ -165,7 +165,7 @@ fn a_log_that_lost_its_beginning_after_a_rewinding_still_reads_back() {
     ["a", "b"].iter().for_each(|name| wait(log.subscribe(&node(name))).unwrap());
     let fill = || {
         for _ in 0..30 {
-            append(&log, update("filler", 200));
+            append(&log, new_write("filler", 200));
         }
     };
     fill();
@@ -173,8 +173,8 @@ fn a_log_that_lost_its_beginning_after_a_rewinding_still_reads_back() {
     rewind(&log, "late", Some(5)).unwrap();
     fill();
     // One pending write pins the middle of the log, where the rewind is recorded.
-    for one in read(&log, "a").into_iter().filter(|one| one.update.sequence.0 != 20) {
-        log.record_outcome(&node("a"), &one.update, delivered(1));
+    for one in read(&log, "a").into_iter().filter(|one| one.write.sequence.0 != 20) {
+        log.record_outcome(&node("a"), &one.write, delivered(1));
     }
     ["b", "late"].iter().for_each(|name| deliver_all(&log, name));
     let first = until("the beginning to go", || match rewind(&log, "late", Some(5)) {
@@ -191,18 +191,18 @@ fn a_log_that_lost_its_beginning_after_a_rewinding_still_reads_back() {
 }
 
 #[test]
-fn a_suspended_node_gets_nothing_until_a_sync_or_a_discard() {
+fn a_parked_node_gets_nothing_until_a_sync_or_a_discard() {
     let (disk, log) = two_nodes();
-    append(&log, update("one", 10));
-    assert_eq!(wait(log.suspend(&node("a"))).unwrap(), 1);
-    assert_eq!(wait(log.suspend(&node("a"))).unwrap(), 0);
-    append(&log, update("two", 10));
+    append(&log, new_write("one", 10));
+    assert_eq!(wait(log.park(&node("a"))).unwrap(), 1);
+    assert_eq!(wait(log.park(&node("a"))).unwrap(), 0);
+    append(&log, new_write("two", 10));
     // New segments have it in their snapshots.
     for _ in 0..30 {
-        append(&log, update("filler", 200));
+        append(&log, new_write("filler", 200));
     }
     for log in [&log, &open(&disk.killed()).unwrap()] {
-        assert!(log.is_suspended(&node("a")) && !log.is_suspended(&node("b")));
+        assert!(log.is_parked(&node("a")) && !log.is_parked(&node("b")));
         assert_eq!(
             wait(log.status(Sequence(1))).unwrap().unwrap().nodes[0].1.state,
             DeliveryState::Discarded
@@ -211,29 +211,29 @@ fn a_suspended_node_gets_nothing_until_a_sync_or_a_discard() {
         assert_eq!(log.queue(&node("a")).unwrap().oldest_ms, None);
         assert_eq!(wait(log.status(Sequence(2))).unwrap().unwrap().nodes.len(), 1);
         wait(log.subscribe(&node("a"))).unwrap();
-        assert!(log.is_suspended(&node("a")));
+        assert!(log.is_parked(&node("a")));
     }
     let killed = open(&disk.killed()).unwrap();
     assert_eq!(rewind(&killed, "a", Some(2)).unwrap(), 31);
-    assert!(!killed.is_suspended(&node("a")) && sequences(&killed, "a")[..2] == [2, 3]);
+    assert!(!killed.is_parked(&node("a")) && sequences(&killed, "a")[..2] == [2, 3]);
     drop(killed);
-    // Resuming beyond the suspension point skips the writes in between.
+    // Resuming beyond the parking point skips the writes in between.
     assert_eq!(rewind(&log, "a", Some(20)).unwrap(), 13);
     assert_eq!(sequences(&log, "a")[0], 20);
-    wait(log.suspend(&node("a"))).unwrap();
+    wait(log.park(&node("a"))).unwrap();
     assert_eq!(wait(log.discard(&node("a"))).unwrap(), 0);
-    append(&log, update("new", 10));
+    append(&log, new_write("new", 10));
     for log in [&log, &open(&disk.killed()).unwrap()] {
         assert_eq!(sequences(log, "a"), [33]);
     }
-    wait(log.suspend(&node("a"))).unwrap();
+    wait(log.park(&node("a"))).unwrap();
     wait(log.unsubscribe(&node("a"), false)).unwrap();
     for log in [&log, &open(&disk.killed()).unwrap()] {
         assert_eq!(log.nodes(), [node("b")]);
     }
 }
 
-/// Each node's pending writes; `None` for a suspended node.
+/// Each node's pending writes; `None` for a parked node.
 type Waiting = std::collections::BTreeMap<&'static str, Option<BTreeSet<u64>>>;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -243,7 +243,7 @@ fn agrees(log: &FileLog, waiting: &Waiting, next: u64, killed: bool, seed: u64) 
     let subscribed: BTreeSet<_> = log.nodes().into_iter().collect();
     assert_eq!(subscribed, waiting.keys().map(|name| node(name)).collect(), "seed {seed}");
     for (name, pending) in waiting {
-        assert_eq!(log.is_suspended(&node(name)), pending.is_none(), "seed {seed}");
+        assert_eq!(log.is_parked(&node(name)), pending.is_none(), "seed {seed}");
         let have: BTreeSet<u64> = sequences(log, name).into_iter().collect();
         let expected = pending.clone().unwrap_or_default();
         assert!(
@@ -283,15 +283,15 @@ fn random_operations_with_kills_agree_with_a_plain_model() {
             let name = NAMES[dice.below(3)];
             match dice.below(20) {
                 0..8 if waiting.values().any(Option::is_some) => {
-                    append(&log, update("one", dice.below(300)));
+                    append(&log, new_write("one", dice.below(300)));
                     waiting.values_mut().flatten().for_each(|pending| pending.extend([next]));
                     next += 1;
                 }
                 8..13 => {
                     let Some(Some(pending)) = waiting.get_mut(name) else { continue };
                     for one in read(&log, name).into_iter().take(dice.below(12)) {
-                        log.record_outcome(&node(name), &one.update, delivered(one.progress.attempts + 1));
-                        pending.remove(&one.update.sequence.0);
+                        log.record_outcome(&node(name), &one.write, delivered(one.progress.attempts + 1));
+                        pending.remove(&one.write.sequence.0);
                     }
                 }
                 13..15 => {
@@ -309,7 +309,7 @@ fn random_operations_with_kills_agree_with_a_plain_model() {
                 }
                 15 => {
                     let Some(pending) = waiting.get_mut(name) else { continue };
-                    wait(log.suspend(&node(name))).unwrap();
+                    wait(log.park(&node(name))).unwrap();
                     *pending = None;
                 }
                 16 => {

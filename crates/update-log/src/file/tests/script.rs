@@ -147,7 +147,7 @@ impl Script {
         let id = format!("u{}-{}", self.names, self.next);
         self.names += 1;
         let spool = self.dice.one_in(12) && !self.faulty;
-        let mut new = if spool { spooled(&self.log, &id, len) } else { update(&id, len) };
+        let mut new = if spool { spooled(&self.log, &id, len) } else { new_write(&id, len) };
         let number = self.dice.one_in(3).then(|| self.void.pop().unwrap_or(self.names as u8));
         new.key = number.filter(|number| !self.keys.contains_key(number)).map(|number| key(number, 1));
         let keyed = new.key.map(|key| key.scope[0]);
@@ -184,13 +184,13 @@ impl Script {
     }
 
     /// Reads a write from the log, checks its attempt number, and counts the attempt as sent.
-    fn send(&mut self, index: usize, sequence: u64) -> Option<(NodeId, PendingUpdate, u32)> {
+    fn send(&mut self, index: usize, sequence: u64) -> Option<(NodeId, PendingWrite, u32)> {
         let node = node(&self.nodes[index].name);
         if self.nodes[index].pending[&sequence].unreported {
             return None;
         }
         let found = wait(self.log.read(&node, Sequence(sequence), 1)).unwrap().remove(0);
-        assert_eq!(found.update.sequence.0, sequence, "a pending write is not given to {node}");
+        assert_eq!(found.write.sequence.0, sequence, "a pending write is not given to {node}");
         let attempt = found.progress.attempts + 1;
         let known = self.nodes[index].pending.get_mut(&sequence).unwrap();
         assert!(attempt > known.sent, "attempt {attempt} of {sequence} is sent twice to {node}: {known:?}");
@@ -211,7 +211,7 @@ impl Script {
         let caught_up = !self.dice.one_in(4);
         self.log.record_outcome(
             &node,
-            &found.update,
+            &found.write,
             DeliveryOutcome::Delivered {
                 attempt,
                 answer: answer(status, "made"),
@@ -273,7 +273,7 @@ impl Script {
         let Some((index, sequence)) = self.pick() else { return };
         let Some((node, found, attempt)) = self.send(index, sequence) else { return };
         let dead = DeliveryOutcome::Dead { attempts: attempt, status: 500, error: "given up".into() };
-        self.log.record_outcome(&node, &found.update, dead);
+        self.log.record_outcome(&node, &found.write, dead);
         self.finished(index, sequence);
         self.nodes[index].pending_dead_letters.insert(sequence);
         self.count("dead");
@@ -389,7 +389,7 @@ impl Script {
         let nth = self.dice.below(self.keys.len());
         let Some((number, known)) = self.keys.iter().nth(nth).map(|(n, k)| (*n, k.clone())) else { return };
         let body = if self.dice.one_in(4) { known.body + 1 } else { known.body };
-        let again = NewUpdate { key: Some(key(number, body)), ..update("again", 5) };
+        let again = NewWrite { key: Some(key(number, body)), ..new_write("again", 5) };
         match wait(self.log.append(again)).unwrap() {
             Appended::New { .. } => panic!("key {number} was forgotten"),
             Appended::KeyReused { sequence } => {

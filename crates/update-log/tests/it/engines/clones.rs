@@ -4,12 +4,12 @@ use common::queue::Sequence;
 use testkit::eventually;
 use update_log::{DeliveryOutcome, LogError, OngoingClone, RewindError, UpdateLog};
 
-use crate::support::{LIMIT, Place, append, begin, delivered, node, open_at, sequences, update};
+use crate::support::{LIMIT, Place, append, begin, delivered, new_write, node, open_at, sequences};
 
 async fn deliver(log: &dyn UpdateLog, port: u16) {
     for one in open_at(log, &node(port)).await {
-        begin(log, &node(port), &one.update).await;
-        log.record_outcome(&node(port), &one.update, delivered(one.progress.attempts + 1));
+        begin(log, &node(port), &one.write).await;
+        log.record_outcome(&node(port), &one.write, delivered(one.progress.attempts + 1));
     }
 }
 
@@ -30,12 +30,12 @@ pub(crate) async fn a_clone_goes_on_where_the_copied_data_ends(place: Place) {
         log.claim(&node(port)).await.unwrap();
     }
     for number in 1..=3 {
-        append(&*log, update(&format!("/{number}"), b"x")).await;
+        append(&*log, new_write(&format!("/{number}"), b"x")).await;
     }
     let open = open_at(&*log, &node(1)).await;
-    begin(&*log, &node(1), &open[0].update).await;
+    begin(&*log, &node(1), &open[0].write).await;
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 503, error: "no".into() };
-    log.record_outcome(&node(1), &open[0].update, dead);
+    log.record_outcome(&node(1), &open[0].write, dead);
     eventually("the dead letter", LIMIT, async || (letters(&*log, 1).await == [1]).then_some(())).await;
 
     log.begin_clone(&node(1), &node(3)).await.unwrap();
@@ -49,7 +49,7 @@ pub(crate) async fn a_clone_goes_on_where_the_copied_data_ends(place: Place) {
         let refused = log.begin_clone(&node(from), &node(to)).await;
         assert!(matches!(refused, Err(LogError::Node(_))), "{from} to {to}: {refused:?}");
     }
-    let (_, tracker) = append(&*log, update("/4", b"x")).await;
+    let (_, tracker) = append(&*log, new_write("/4", b"x")).await;
     assert_eq!(*tracker.nodes, [node(1), node(2)], "nobody waits for one that is being filled");
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2, 3]);
     assert!(!log.finish_clone(&node(3)).await.unwrap(), "it lacks two writes");
@@ -94,7 +94,7 @@ pub(crate) async fn a_clone_that_is_given_up_or_too_late_leaves_the_copied_node_
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
     log.begin_clone(&node(1), &node(2)).await.unwrap();
-    append(&*log, update("/1", b"x")).await;
+    append(&*log, new_write("/1", b"x")).await;
     assert!(open_at(&*log, &node(1)).await.is_empty());
     assert_eq!(log.unsubscribe(&node(2), true).await.unwrap(), 1);
     let goes_on = async |log: &dyn UpdateLog, expected: &[u64]| {
@@ -111,23 +111,23 @@ pub(crate) async fn a_clone_that_is_given_up_or_too_late_leaves_the_copied_node_
     deliver(&*log, 1).await;
     log.begin_clone(&node(1), &node(2)).await.unwrap();
     ready(&*log).await;
-    append(&*log, update("/2", b"x")).await;
+    append(&*log, new_write("/2", b"x")).await;
     assert!(open_at(&*log, &node(1)).await.is_empty());
     let next = log.read(&node(2), Sequence::FIRST, 9).await.unwrap().remove(0);
-    assert_eq!((late.update.sequence, next.update.sequence), (Sequence(1), Sequence(2)));
-    log.record_outcome(&node(1), &next.update, delivered(1));
+    assert_eq!((late.write.sequence, next.write.sequence), (Sequence(1), Sequence(2)));
+    log.record_outcome(&node(1), &next.write, delivered(1));
     eventually("that to be known", LIMIT, async || {
         (!log.finish_clone(&node(2)).await.unwrap()).then_some(())
     })
     .await;
     log.unsubscribe(&node(2), true).await.unwrap();
 
-    // The source node is suspended, and then unsubscribed.
-    for suspended in [true, false] {
+    // The source node is parked, and then unsubscribed.
+    for parked in [true, false] {
         log.begin_clone(&node(1), &node(2)).await.unwrap();
-        append(&*log, update("/3", b"x")).await;
-        if suspended {
-            log.suspend(&node(1)).await.unwrap();
+        append(&*log, new_write("/3", b"x")).await;
+        if parked {
+            log.park(&node(1)).await.unwrap();
         } else {
             log.unsubscribe(&node(1), true).await.unwrap();
         }
@@ -136,7 +136,7 @@ pub(crate) async fn a_clone_that_is_given_up_or_too_late_leaves_the_copied_node_
         })
         .await;
         assert!(!log.finish_clone(&node(2)).await.unwrap());
-        if suspended {
+        if parked {
             log.unsubscribe(&node(2), true).await.unwrap();
             log.discard(&node(1)).await.unwrap();
         }

@@ -10,7 +10,7 @@ use update_log::{AppendError, Appended, DeliveryOutcome, DeliveryState, Response
 
 use super::failure;
 use crate::support::{
-    LIMIT, Place, answer, append, begin, delivered, keyed, node, open_at, sequences, update,
+    LIMIT, Place, answer, append, begin, delivered, keyed, new_write, node, open_at, sequences,
 };
 
 pub(crate) async fn a_key_makes_one_write(place: Place) {
@@ -48,8 +48,8 @@ pub(crate) async fn a_key_makes_one_write(place: Place) {
     };
     let pending = open_at(&*log, &node(1)).await;
     for one in &pending {
-        begin(&*log, &node(1), &one.update).await;
-        log.record_outcome(&node(1), &one.update, delivered(1));
+        begin(&*log, &node(1), &one.write).await;
+        log.record_outcome(&node(1), &one.write, delivered(1));
     }
     let response = tracker.wait_for(|reports| reports.first().map(|report| report.answer.clone())).await;
     assert_eq!(response.unwrap().status, 200);
@@ -87,12 +87,12 @@ pub(crate) async fn a_key_is_forgotten_after_its_time(place: Place) {
 /// A node gives its final response to a write.
 async fn answers(log: &dyn UpdateLog, port: u16, sequence: Sequence, attempt: u32, status: u16) {
     let open = open_at(log, &node(port)).await;
-    let one = open.iter().find(|one| one.update.sequence == sequence).expect("it is open");
-    begin(log, &node(port), &one.update).await;
+    let one = open.iter().find(|one| one.write.sequence == sequence).expect("it is open");
+    begin(log, &node(port), &one.write).await;
     let (answer, caught_up) = (answer(status, b"no"), true);
     log.record_outcome(
         &node(port),
-        &one.update,
+        &one.write,
         DeliveryOutcome::Delivered { attempt, answer, digest: 0, caught_up },
     );
 }
@@ -166,7 +166,7 @@ pub(crate) async fn a_key_makes_another_write_when_no_node_carried_the_first_out
     fails(&*log, 1, letter, 1, 503).await;
     let open = open_at(&*log, &node(1)).await;
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 503, error: "given up".into() };
-    log.record_outcome(&node(1), &open[0].update, dead);
+    log.record_outcome(&node(1), &open[0].write, dead);
     answers(&*log, 2, letter, 1, 401).await;
     assert_eq!(repeat_finished(&*log, 3, letter).await, Err(Some(401)));
     // All of this survives a restart.
@@ -238,8 +238,8 @@ pub(crate) async fn what_every_node_refuses_is_rejected_once(place: Place) {
         log.subscribe(&node(port)).await.unwrap();
         log.claim(&node(port)).await.unwrap();
     }
-    let (_, tracker) = append(&*log, update("/1", b"bad")).await;
-    append(&*log, update("/2", b"good")).await;
+    let (_, tracker) = append(&*log, new_write("/1", b"bad")).await;
+    append(&*log, new_write("/2", b"good")).await;
     for port in [1, 2] {
         assert!(log.begin_attempt(&node(port), Sequence(1)).await);
         log.failed(&node(port), Sequence(1), failure(1, 500)).await.unwrap();
@@ -262,8 +262,8 @@ pub(crate) async fn what_every_node_refuses_is_rejected_once(place: Place) {
     let status = log.status(Sequence(1)).await.unwrap().unwrap();
     assert!(status.nodes.iter().all(|(_, progress, _)| progress.state == DeliveryState::Rejected));
     let pending = open_at(&*log, &node(1)).await;
-    begin(&*log, &node(1), &pending[0].update).await;
-    log.record_outcome(&node(1), &pending[0].update, delivered(1));
+    begin(&*log, &node(1), &pending[0].write).await;
+    log.record_outcome(&node(1), &pending[0].write, delivered(1));
     assert!(!log.reject(Sequence(2), answer(500, b"no")).await, "it was delivered");
     assert!(!log.reject(Sequence(1), answer(500, b"no")).await, "it was rejected");
 }
@@ -272,7 +272,7 @@ pub(crate) async fn what_a_node_took_is_not_rejected_after_a_sync(place: Place) 
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
-    let (sequence, _) = append(&*log, update("/1", b"x")).await;
+    let (sequence, _) = append(&*log, new_write("/1", b"x")).await;
     fails(&*log, 1, sequence, 1, 503).await;
     answers(&*log, 1, sequence, 2, 200).await;
     assert_eq!(log.rewind(&node(1), None).await.unwrap(), 1);
@@ -292,8 +292,8 @@ pub(crate) async fn a_rejection_covers_nodes_that_it_was_never_sent_to(place: Pl
         }
     }
     let reject = async |sequence| log.reject(sequence, answer(503, b"no")).await;
-    let (first, _) = append(&*log, update("/1", b"x")).await;
-    let (second, _) = append(&*log, update("/2", b"x")).await;
+    let (first, _) = append(&*log, new_write("/1", b"x")).await;
+    let (second, _) = append(&*log, new_write("/2", b"x")).await;
     fails(&*log, 1, first, 1, 503).await;
     assert!(log.begin_attempt(&node(2), first).await);
     assert!(!reject(first).await, "a first attempt is under way");

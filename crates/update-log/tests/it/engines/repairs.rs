@@ -5,19 +5,19 @@ use std::time::Duration;
 use common::queue::Sequence;
 use testkit::eventually;
 use update_log::{
-    AppendError, DeliveryOutcome, DeliveryState, RetryResult, RewindError, UpdateBody, UpdateLog,
+    AppendError, DeliveryOutcome, DeliveryState, RetryResult, RewindError, UpdateLog, WriteBody,
 };
 
 use super::{failure, queue_of};
-use crate::support::{LIMIT, Place, answer, append, begin, delivered, node, open_at, sequences, update};
+use crate::support::{LIMIT, Place, answer, append, begin, delivered, new_write, node, open_at, sequences};
 
 /// Dead-letters a pending write of a node, and waits until that is recorded.
 async fn give_up(log: &dyn UpdateLog, port: u16, sequence: u64, attempts: u32) {
     let open = open_at(log, &node(port)).await;
-    let one = open.iter().find(|one| one.update.sequence.0 == sequence).expect("it is open");
-    begin(log, &node(port), &one.update).await;
+    let one = open.iter().find(|one| one.write.sequence.0 == sequence).expect("it is open");
+    begin(log, &node(port), &one.write).await;
     let dead = DeliveryOutcome::Dead { attempts, status: 503, error: "given up".into() };
-    log.record_outcome(&node(port), &one.update, dead);
+    log.record_outcome(&node(port), &one.write, dead);
     eventually("the dead letter", LIMIT, async || {
         let letters = log.dead_letters(Some(&node(port))).await.unwrap();
         letters.iter().any(|letter| letter.sequence.0 == sequence).then_some(())
@@ -27,9 +27,9 @@ async fn give_up(log: &dyn UpdateLog, port: u16, sequence: u64, attempts: u32) {
 
 async fn deliver(log: &dyn UpdateLog, port: u16, sequence: u64) {
     let open = open_at(log, &node(port)).await;
-    let one = open.iter().find(|one| one.update.sequence.0 == sequence).expect("it is open");
-    begin(log, &node(port), &one.update).await;
-    log.record_outcome(&node(port), &one.update, delivered(one.progress.attempts + 1));
+    let one = open.iter().find(|one| one.write.sequence.0 == sequence).expect("it is open");
+    begin(log, &node(port), &one.write).await;
+    log.record_outcome(&node(port), &one.write, delivered(one.progress.attempts + 1));
 }
 
 pub(crate) async fn a_dead_letter_is_tried_again_in_its_old_place(place: Place) {
@@ -38,7 +38,7 @@ pub(crate) async fn a_dead_letter_is_tried_again_in_its_old_place(place: Place) 
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
     for number in 1..=3 {
-        append(&*log, update(&format!("/{number}"), b"x")).await;
+        append(&*log, new_write(&format!("/{number}"), b"x")).await;
     }
     give_up(&*log, 1, 1, 12).await;
     deliver(&*log, 1, 2).await;
@@ -56,7 +56,7 @@ pub(crate) async fn a_dead_letter_is_tried_again_in_its_old_place(place: Place) 
     let open = open_at(&*log, &node(1)).await;
     assert_eq!(sequences(&open), [1, 3]);
     assert_eq!((open[0].progress.state, open[0].progress.attempts), (DeliveryState::Dead, 12));
-    assert!(matches!(&open[0].update.body, UpdateBody::Memory(body) if body == "x"));
+    assert!(matches!(&open[0].write.body, WriteBody::Memory(body) if body == "x"));
     assert!(log.dead_letters(None).await.unwrap().is_empty(), "it is not listed while it is tried");
     queue_of(&*log, 1, 2).await;
     // Failures are still counted, and a failed retry makes it a dead letter again.
@@ -83,7 +83,7 @@ pub(crate) async fn a_dead_letter_is_tried_again_in_its_old_place(place: Place) 
     assert!(log.dead_letter(&node(1), Sequence(1)).await.unwrap().is_none());
     assert_eq!(log.retry_dead_letter(&node(1), Sequence(1), true).await.unwrap(), RetryResult::Unknown);
     // Discarding the queue during a retry makes it a dead letter again.
-    append(&*log, update("/4", b"x")).await;
+    append(&*log, new_write("/4", b"x")).await;
     give_up(&*log, 1, 4, 2).await;
     assert_eq!(log.retry_dead_letter(&node(1), Sequence(4), false).await.unwrap(), RetryResult::Back);
     queue_of(&*log, 1, 1).await;
@@ -98,7 +98,7 @@ pub(crate) async fn an_overtaken_dead_letter_is_tried_again_only_with_reorder(pl
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
     for _ in 0..3 {
-        append(&*log, update("/a", b"x")).await;
+        append(&*log, new_write("/a", b"x")).await;
     }
     give_up(&*log, 1, 1, 1).await;
     for by in [2, 3] {
@@ -119,7 +119,7 @@ pub(crate) async fn a_rename_leaves_earlier_dead_letters_behind(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
-    append(&*log, update("/1", b"x")).await;
+    append(&*log, new_write("/1", b"x")).await;
     give_up(&*log, 1, 1, 1).await;
     log.unsubscribe(&node(1), false).await.unwrap();
     log.subscribe(&node(1)).await.unwrap();
@@ -142,7 +142,7 @@ pub(crate) async fn a_renamed_node_gets_no_dead_letters_of_the_one_that_it_repla
         log.claim(&node(port)).await.unwrap();
     }
     for _ in 0..2 {
-        append(&*log, update("/a", b"x")).await;
+        append(&*log, new_write("/a", b"x")).await;
     }
     for (port, sequence) in [(1, 1), (2, 1), (2, 2)] {
         give_up(&*log, port, sequence, 1).await;
@@ -158,12 +158,12 @@ pub(crate) async fn a_renamed_node_has_overtaken_old_dead_letters_of_its_new_nam
     let log = place.open(|_| {});
     log.subscribe(&node(2)).await.unwrap();
     log.claim(&node(2)).await.unwrap();
-    append(&*log, update("/a", b"old")).await;
+    append(&*log, new_write("/a", b"old")).await;
     give_up(&*log, 2, 1, 1).await;
     log.unsubscribe(&node(2), false).await.unwrap();
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
-    append(&*log, update("/a", b"new")).await;
+    append(&*log, new_write("/a", b"new")).await;
     deliver(&*log, 1, 2).await;
     queue_of(&*log, 1, 0).await;
     log.rename(&node(1), &node(2)).await.unwrap();
@@ -179,24 +179,24 @@ pub(crate) async fn a_dead_letter_is_durable_before_the_next_attempt(place: Plac
     log.claim(&node(1)).await.unwrap();
     for round in 0..6 {
         let (dead, by) = (Sequence(round * 2 + 1), Sequence(round * 2 + 2));
-        append(&*log, update("/a", b"x")).await;
-        append(&*log, update("/a", b"x")).await;
+        append(&*log, new_write("/a", b"x")).await;
+        append(&*log, new_write("/a", b"x")).await;
         let open = open_at(&*log, &node(1)).await;
-        begin(&*log, &node(1), &open[0].update).await;
+        begin(&*log, &node(1), &open[0].write).await;
         log.failed(&node(1), dead, failure(1, 503)).await.unwrap();
         let given_up = DeliveryOutcome::Dead { attempts: 1, status: 503, error: "given up".into() };
         if round % 2 == 0 {
-            log.record_outcome(&node(1), &open[0].update, given_up);
-            begin(&*log, &node(1), &open[1].update).await;
+            log.record_outcome(&node(1), &open[0].write, given_up);
+            begin(&*log, &node(1), &open[1].write).await;
             let letters = log.dead_letters(None).await.unwrap();
             assert_eq!(letters.last().map(|letter| letter.sequence), Some(dead));
         } else {
             // The node accepted the next write, which showed that it was healthy.
-            begin(&*log, &node(1), &open[1].update).await;
-            log.record_outcome(&node(1), &open[0].update, given_up);
+            begin(&*log, &node(1), &open[1].write).await;
+            log.record_outcome(&node(1), &open[0].write, given_up);
         }
         log.overtake_dead_letters(&node(1), &[dead], by).await.unwrap();
-        log.record_outcome(&node(1), &open[1].update, delivered(1));
+        log.record_outcome(&node(1), &open[1].write, delivered(1));
         let refused = log.retry_dead_letter(&node(1), dead, false).await.unwrap();
         assert_eq!(refused, RetryResult::Overtaken(by));
     }
@@ -209,7 +209,7 @@ pub(crate) async fn a_filled_node_keeps_no_dead_letters_of_its_own(place: Place)
         log.claim(&node(port)).await.unwrap();
     }
     for _ in 0..2 {
-        append(&*log, update("/a", b"x")).await;
+        append(&*log, new_write("/a", b"x")).await;
     }
     give_up(&*log, 1, 1, 1).await;
     deliver(&*log, 1, 2).await;
@@ -228,7 +228,7 @@ pub(crate) async fn a_sync_covers_dead_letters_of_an_earlier_subscription(place:
     log.subscribe(&node(1)).await.unwrap();
     log.claim(&node(1)).await.unwrap();
     for sequence in [1, 2] {
-        append(&*log, update("/a", b"x")).await;
+        append(&*log, new_write("/a", b"x")).await;
         give_up(&*log, 1, sequence, 1).await;
     }
     log.unsubscribe(&node(1), false).await.unwrap();
@@ -247,7 +247,7 @@ pub(crate) async fn sync_resends_the_writes_in_the_log(place: Place) {
         log.claim(&node(port)).await.unwrap();
     }
     for number in 1..=6 {
-        append(&*log, update(&format!("/{number}"), b"x")).await;
+        append(&*log, new_write(&format!("/{number}"), b"x")).await;
     }
     give_up(&*log, 1, 4, 3).await;
     for sequence in [1, 2, 3, 5] {
@@ -267,13 +267,13 @@ pub(crate) async fn sync_resends_the_writes_in_the_log(place: Place) {
     // A node that subscribed later gets earlier writes too.
     log.subscribe(&node(3)).await.unwrap();
     log.claim(&node(3)).await.unwrap();
-    append(&*log, update("/7", b"x")).await;
+    append(&*log, new_write("/7", b"x")).await;
     assert_eq!(log.rewind(&node(3), None).await.unwrap(), 7);
     assert_eq!(sequences(&open_at(&*log, &node(3)).await), [1, 2, 3, 4, 5, 6, 7]);
     for port in [1, 2, 3] {
         for one in open_at(&*log, &node(port)).await {
-            begin(&*log, &node(port), &one.update).await;
-            log.record_outcome(&node(port), &one.update, delivered(one.progress.attempts + 1));
+            begin(&*log, &node(port), &one.write).await;
+            log.record_outcome(&node(port), &one.write, delivered(one.progress.attempts + 1));
         }
         queue_of(&*log, port, 0).await;
     }
@@ -289,7 +289,7 @@ pub(crate) async fn sync_resends_the_writes_in_the_log(place: Place) {
     let log = place.open(|limits| (limits.retain, limits.retain_bytes) = (Duration::from_millis(1), 0));
     log.claim(&node(1)).await.unwrap();
     for number in 8..=60 {
-        let (sequence, _) = append(&*log, update(&format!("/{number}"), &[0; 200])).await;
+        let (sequence, _) = append(&*log, new_write(&format!("/{number}"), &[0; 200])).await;
         for port in [1, 2, 3] {
             log.claim(&node(port)).await.unwrap();
             deliver(&*log, port, sequence.0).await;
@@ -305,22 +305,22 @@ pub(crate) async fn sync_resends_the_writes_in_the_log(place: Place) {
     }
 }
 
-pub(crate) async fn a_suspended_node_gets_nothing_until_a_sync_or_a_discard(place: Place) {
+pub(crate) async fn a_parked_node_gets_nothing_until_a_sync_or_a_discard(place: Place) {
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
         log.claim(&node(port)).await.unwrap();
     }
     for number in 1..=2 {
-        append(&*log, update(&format!("/{number}"), b"x")).await;
+        append(&*log, new_write(&format!("/{number}"), b"x")).await;
     }
     deliver(&*log, 1, 1).await;
     queue_of(&*log, 1, 1).await;
-    assert!(!log.is_suspended(&node(1)));
-    assert_eq!(log.suspend(&node(1)).await.unwrap(), 1);
-    assert!(log.is_suspended(&node(1)) && !log.is_suspended(&node(2)));
-    assert_eq!(log.suspend(&node(1)).await.unwrap(), 0, "it is already");
-    let (_, tracker) = append(&*log, update("/3", b"x")).await;
+    assert!(!log.is_parked(&node(1)));
+    assert_eq!(log.park(&node(1)).await.unwrap(), 1);
+    assert!(log.is_parked(&node(1)) && !log.is_parked(&node(2)));
+    assert_eq!(log.park(&node(1)).await.unwrap(), 0, "it is already");
+    let (_, tracker) = append(&*log, new_write("/3", b"x")).await;
     assert_eq!(*tracker.nodes, [node(2)], "nobody waits for its answer");
     assert!(open_at(&*log, &node(1)).await.is_empty());
     assert!(!log.begin_attempt(&node(1), Sequence(3)).await);
@@ -330,28 +330,28 @@ pub(crate) async fn a_suspended_node_gets_nothing_until_a_sync_or_a_discard(plac
     // A rewind restores the writes that it missed.
     assert_eq!(log.rewind(&node(1), Some(Sequence(2))).await.unwrap(), 2);
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2, 3]);
-    eventually("it to accumulate again", LIMIT, async || (!log.is_suspended(&node(1))).then_some(())).await;
-    append(&*log, update("/4", b"x")).await;
+    eventually("it to accumulate again", LIMIT, async || (!log.is_parked(&node(1))).then_some(())).await;
+    append(&*log, new_write("/4", b"x")).await;
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2, 3, 4]);
     // A discard resumes it from the current position.
-    log.suspend(&node(1)).await.unwrap();
-    append(&*log, update("/5", b"x")).await;
+    log.park(&node(1)).await.unwrap();
+    append(&*log, new_write("/5", b"x")).await;
     assert_eq!(log.discard(&node(1)).await.unwrap(), 0);
-    assert!(!log.is_suspended(&node(1)));
-    append(&*log, update("/6", b"x")).await;
+    assert!(!log.is_parked(&node(1)));
+    append(&*log, new_write("/6", b"x")).await;
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [6]);
-    // It stays suspended across a restart.
-    log.suspend(&node(1)).await.unwrap();
+    // It stays parked across a restart.
+    log.park(&node(1)).await.unwrap();
     log.close().await.unwrap();
     drop(log);
     let log = place.open(|_| {});
     log.claim(&node(1)).await.unwrap();
-    assert!(log.is_suspended(&node(1)));
-    append(&*log, update("/7", b"x")).await;
+    assert!(log.is_parked(&node(1)));
+    append(&*log, new_write("/7", b"x")).await;
     assert!(open_at(&*log, &node(1)).await.is_empty());
-    log.suspend(&node(2)).await.unwrap();
+    log.park(&node(2)).await.unwrap();
     assert!(
-        matches!(log.append(update("/8", b"x")).await, Err(AppendError::NoNodes)),
+        matches!(log.append(new_write("/8", b"x")).await, Err(AppendError::NoNodes)),
         "it would be for nobody"
     );
     assert_eq!(log.unsubscribe(&node(1), false).await.unwrap(), 0);
@@ -364,7 +364,7 @@ pub(crate) async fn what_nodes_answered_differently_is_listed(place: Place) {
         log.claim(&node(port)).await.unwrap();
     }
     for number in 1..=2 {
-        append(&*log, update(&format!("/{number}"), b"x")).await;
+        append(&*log, new_write(&format!("/{number}"), b"x")).await;
     }
     // The second node is rewound and now responds like the others; its first response must stay listed.
     for (port, attempt, status, digest) in [(1, 1, 201, 5), (2, 1, 409, 6), (2, 2, 201, 0), (3, 1, 201, 5)] {
@@ -377,12 +377,12 @@ pub(crate) async fn what_nodes_answered_differently_is_listed(place: Place) {
             log.rewind(&node(port), None).await.unwrap();
         }
         for one in open_at(&*log, &node(port)).await {
-            begin(&*log, &node(port), &one.update).await;
-            let (status, digest) = if one.update.sequence.0 == 1 { (status, digest) } else { (200, 9) };
+            begin(&*log, &node(port), &one.write).await;
+            let (status, digest) = if one.write.sequence.0 == 1 { (status, digest) } else { (200, 9) };
             let answer = answer(status, b"");
             log.record_outcome(
                 &node(port),
-                &one.update,
+                &one.write,
                 DeliveryOutcome::Delivered { attempt, answer, digest, caught_up: true },
             );
         }

@@ -12,10 +12,10 @@ use common::queue::Sequence;
 use http::{Method, StatusCode};
 use http1::Fields;
 use testkit::{Share, TempDir};
-pub(crate) use update_log::NewUpdate;
+pub(crate) use update_log::NewWrite;
 use update_log::{
-    Appended, ClientKey, DeliveryOutcome, FileLog, FileLogOptions, Lease, PendingUpdate, RedisLog,
-    RedisLogOptions, ResponseBody, Tracker, Update, UpdateBody, UpdateLog, UpdateResponse,
+    Appended, ClientKey, DeliveryOutcome, FileLog, FileLogOptions, Lease, PendingWrite, RedisLog,
+    RedisLogOptions, ResponseBody, Tracker, UpdateLog, Write, WriteBody, WriteResponse,
 };
 
 use proxy::Database;
@@ -55,34 +55,34 @@ pub(crate) fn node(port: u16) -> NodeId {
     NodeId::new("h", port).unwrap()
 }
 
-pub(crate) fn update(target: &str, body: &[u8]) -> NewUpdate {
+pub(crate) fn new_write(target: &str, body: &[u8]) -> NewWrite {
     let mut headers = Fields::default();
     headers.push("x-one", "a");
     headers.push("x-one", b"\xff b");
-    NewUpdate {
+    NewWrite {
         id: format!("id of {target}").into(),
         key: None,
         received_ms: 1_700_000_000_000,
         method: Method::POST,
         target: target.into(),
         headers,
-        body: UpdateBody::Memory(Bytes::copy_from_slice(body)),
+        body: WriteBody::Memory(Bytes::copy_from_slice(body)),
     }
 }
 
-pub(crate) fn keyed(target: &str, body: &[u8], key: u8) -> NewUpdate {
+pub(crate) fn keyed(target: &str, body: &[u8], key: u8) -> NewWrite {
     let digest = body.iter().fold([7; 16], |mut digest, byte| {
         digest[usize::from(*byte) % 16] ^= byte;
         digest
     });
-    NewUpdate { key: Some(ClientKey { scope: [key; 16], body: digest }), ..update(target, body) }
+    NewWrite { key: Some(ClientKey { scope: [key; 16], body: digest }), ..new_write(target, body) }
 }
 
-pub(crate) fn answer(status: u16, body: &'static [u8]) -> Arc<UpdateResponse> {
+pub(crate) fn answer(status: u16, body: &'static [u8]) -> Arc<WriteResponse> {
     let mut headers = Fields::default();
     headers.push("x-answer", "yes");
     let body = ResponseBody::Whole(Bytes::from_static(body));
-    Arc::new(UpdateResponse { status: StatusCode::from_u16(status).unwrap(), headers, body })
+    Arc::new(WriteResponse { status: StatusCode::from_u16(status).unwrap(), headers, body })
 }
 
 pub(crate) fn delivered(attempt: u32) -> DeliveryOutcome {
@@ -94,24 +94,24 @@ pub(crate) fn delivered(attempt: u32) -> DeliveryOutcome {
     }
 }
 
-pub(crate) async fn append(log: &dyn UpdateLog, update: NewUpdate) -> (Sequence, Arc<Tracker>) {
-    match log.append(update).await.unwrap() {
+pub(crate) async fn append(log: &dyn UpdateLog, write: NewWrite) -> (Sequence, Arc<Tracker>) {
+    match log.append(write).await.unwrap() {
         Appended::New { sequence, tracker } => (sequence, tracker),
         Appended::Known { sequence, .. } => panic!("known as {sequence}"),
         Appended::KeyReused { sequence } => panic!("the key of {sequence}"),
     }
 }
 
-pub(crate) fn sequences(pending: &[PendingUpdate]) -> Vec<u64> {
-    pending.iter().map(|one| one.update.sequence.0).collect()
+pub(crate) fn sequences(pending: &[PendingWrite]) -> Vec<u64> {
+    pending.iter().map(|one| one.write.sequence.0).collect()
 }
 
-pub(crate) async fn open_at(log: &dyn UpdateLog, node: &NodeId) -> Vec<PendingUpdate> {
+pub(crate) async fn open_at(log: &dyn UpdateLog, node: &NodeId) -> Vec<PendingWrite> {
     log.read(node, Sequence::FIRST, 10_000).await.unwrap()
 }
 
-pub(crate) async fn begin(log: &dyn UpdateLog, node: &NodeId, update: &Arc<Update>) {
-    assert!(log.begin_attempt(node, update.sequence).await, "an attempt at {}", update.sequence);
+pub(crate) async fn begin(log: &dyn UpdateLog, node: &NodeId, write: &Arc<Write>) {
+    assert!(log.begin_attempt(node, write.sequence).await, "an attempt at {}", write.sequence);
 }
 
 /// Storage for a log that can be reopened.

@@ -28,13 +28,13 @@ impl Script {
             }
             let found = read(log, &known.name);
             for pending in &found {
-                let (id, len) = &self.ids[&pending.update.sequence.0];
-                assert_eq!(&*pending.update.id, id.as_str(), "{what}");
-                if let UpdateBody::Memory(body) = &pending.update.body {
+                let (id, len) = &self.ids[&pending.write.sequence.0];
+                assert_eq!(&*pending.write.id, id.as_str(), "{what}");
+                if let WriteBody::Memory(body) = &pending.write.body {
                     assert_eq!(*body, body_of(id, *len), "{what}");
                 }
             }
-            let found: BTreeSet<_> = found.iter().map(|pending| pending.update.sequence.0).collect();
+            let found: BTreeSet<_> = found.iter().map(|pending| pending.write.sequence.0).collect();
             let lost: Vec<_> = known.pending.keys().filter(|s| **s < tail && !found.contains(s)).collect();
             assert!(
                 lost.is_empty(),
@@ -55,18 +55,18 @@ impl Script {
             let found = read(&self.log, &known.name);
             let expected: Vec<_> = known.pending.keys().copied().collect();
             assert_eq!(
-                found.iter().map(|p| p.update.sequence.0).collect::<Vec<_>>(),
+                found.iter().map(|p| p.write.sequence.0).collect::<Vec<_>>(),
                 expected,
                 "{}",
                 known.name
             );
             for pending in &found {
-                let sequence = pending.update.sequence.0;
+                let sequence = pending.write.sequence.0;
                 let (id, len) = &self.ids[&sequence];
-                assert_eq!((&*pending.update.id, pending.update.body.len()), (id.as_str(), *len as u64));
-                match &pending.update.body {
-                    UpdateBody::Memory(body) => assert_eq!(*body, body_of(id, *len)),
-                    UpdateBody::Spooled(body) => {
+                assert_eq!((&*pending.write.id, pending.write.body.len()), (id.as_str(), *len as u64));
+                match &pending.write.body {
+                    WriteBody::Memory(body) => assert_eq!(*body, body_of(id, *len)),
+                    WriteBody::Spooled(body) => {
                         let name = body.path.strip_prefix("/log").unwrap().to_str().unwrap();
                         assert_eq!(self.disk.files(name)[0].1, body_of(id, *len));
                     }

@@ -68,7 +68,7 @@ impl Script {
                 (std::mem::take(&mut node.weak), std::mem::take(&mut node.pending_dead_letters));
             let before = std::mem::take(&mut node.pending);
             for pending in &found {
-                let (sequence, progress) = (pending.update.sequence.0, pending.progress);
+                let (sequence, progress) = (pending.write.sequence.0, pending.progress);
                 let known = before.get(&sequence).copied().or_else(|| weak.remove(&sequence));
                 let known =
                     known.unwrap_or_else(|| panic!("{sequence} came back on {} from nowhere", node.name));

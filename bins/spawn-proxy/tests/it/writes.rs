@@ -125,11 +125,8 @@ async fn write_refused_by_all_nodes_is_answered_and_rejected() {
     let answer = proxy.put("/full", "1").await;
     assert_eq!(answer.status, 507);
     proxy.caught_up().await;
-    let update = &proxy.results(&format!("/updates/{}", sequence(&answer))).await[0];
-    assert!(
-        update["nodes"].as_object().unwrap().values().all(|node| node["state"] == "rejected"),
-        "{update}"
-    );
+    let write = &proxy.results(&format!("/updates/{}", sequence(&answer))).await[0];
+    assert!(write["nodes"].as_object().unwrap().values().all(|node| node["state"] == "rejected"), "{write}");
     // A node may have had a retry before the last one refused, but there are none after that.
     let before: Vec<_> = nodes.iter().map(RecorderNode::count).collect();
     assert_eq!(proxy.put("/other", "1").await.status, 200);
@@ -193,13 +190,13 @@ async fn a_late_answer_is_202_and_the_write_can_be_followed() {
     let location = answer.header("location").unwrap().to_owned();
     assert_eq!(location, format!("http://{}/updates/{}", proxy.api, sequence(&answer)));
     let path = location.strip_prefix(&format!("http://{}", proxy.api)).unwrap().to_owned();
-    let update = &proxy.results(&path).await[0];
-    assert_eq!(update["nodes"][node.addr().to_string()]["state"], "pending", "{update}");
-    assert_eq!((&update["method"], &update["path"]), (&json!("PUT"), &json!("/slow")));
+    let write = &proxy.results(&path).await[0];
+    assert_eq!(write["nodes"][node.addr().to_string()]["state"], "pending", "{write}");
+    assert_eq!((&write["method"], &write["path"]), (&json!("PUT"), &json!("/slow")));
     node.resume();
     proxy.caught_up().await;
-    let update = &proxy.results(&path).await[0];
-    assert_eq!(update["nodes"][node.addr().to_string()]["state"], "delivered");
+    let write = &proxy.results(&path).await[0];
+    assert_eq!(write["nodes"][node.addr().to_string()]["state"], "delivered");
     // The client's time-out never cancelled the delivery.
     assert_eq!(node.count(), 1);
 }
@@ -419,10 +416,10 @@ async fn write_is_not_rejected_while_an_attempt_at_a_node_in_maintenance_is_open
     assert_eq!(changed, 202);
     proxy.caught_up().await;
     // The first node has applied the write, so the second must get it despite its refusals.
-    let update = &proxy.results(&format!("/updates/{}", sequence(&answer))).await[0];
+    let write = &proxy.results(&format!("/updates/{}", sequence(&answer))).await[0];
     let states: Vec<_> =
-        nodes.iter().map(|node| update["nodes"][node.addr().to_string()]["state"].clone()).collect();
-    assert!(states.iter().all(|state| state == "delivered"), "{update}");
+        nodes.iter().map(|node| write["nodes"][node.addr().to_string()]["state"].clone()).collect();
+    assert!(states.iter().all(|state| state == "delivered"), "{write}");
 }
 
 #[tokio::test]

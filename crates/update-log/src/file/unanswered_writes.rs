@@ -10,9 +10,9 @@ const MOST: usize = 4096;
 
 /// Writes since startup whose result no client can know yet, by sequence.
 #[derive(Default)]
-pub(crate) struct UnansweredUpdates(VecDeque<(u64, Arc<Tracker>)>);
+pub(crate) struct UnansweredWrites(VecDeque<(u64, Arc<Tracker>)>);
 
-impl UnansweredUpdates {
+impl UnansweredWrites {
     /// Adds the newest write.
     pub(crate) fn push(&mut self, sequence: u64, tracker: Arc<Tracker>) {
         if self.0.len() == MOST {

@@ -16,8 +16,8 @@ use rand::RngExt;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use update_log::{
-    AppendError, Appended, ClientKey, Digest, NewUpdate, Report, ResponseBody, Spool, Tracker, UpdateBody,
-    UpdateResponse,
+    AppendError, Appended, ClientKey, Digest, NewWrite, Report, ResponseBody, Spool, Tracker, WriteBody,
+    WriteResponse,
 };
 
 use super::ack::{AckDecision, RequiredAcks, decide};
@@ -32,8 +32,8 @@ use crate::upstream::trailers::{self, WithTrailers};
 
 /// Bodies up to this size stay in memory; larger ones are spooled to the data directory.
 const MAX_BUFFERED_BODY: u64 = 64 * 1024;
-/// Maximum number of nodes suspended to make space for one write.
-const MAX_SUSPENDED: usize = 8;
+/// Maximum number of nodes parked to make space for one write.
+const MAX_PARKED: usize = 8;
 /// Maximum length of an `Idempotency-Key`.
 const MAX_KEY: usize = 256;
 /// The header that marks the answer to a repeated request.
@@ -58,11 +58,11 @@ impl Drop for AwaitedTracker {
 }
 
 /// A write that is in the log.
-pub struct StoredUpdate {
+pub struct StoredWrite {
     config: Arc<ReloadableConfig>,
     sequence: Sequence,
     /// The first answer, if the client sent this write before.
-    answer: Option<Arc<UpdateResponse>>,
+    answer: Option<Arc<WriteResponse>>,
     /// Follows the nodes' answers.
     tracker: Option<AwaitedTracker>,
     /// The nodes that must answer first, if one answer is not enough.
@@ -75,7 +75,7 @@ pub struct StoredUpdate {
 ///
 /// # Errors
 /// If the write was not stored, so that no node gets it, or if that is not known.
-pub async fn store(nodes: &Nodes, request: Request) -> Result<StoredUpdate, Refusal> {
+pub async fn store(nodes: &Nodes, request: Request) -> Result<StoredWrite, Refusal> {
     let shared = &nodes.shared;
     let config = shared.config.load_full();
     let Request { head, body, early } = request;
@@ -83,7 +83,7 @@ pub async fn store(nodes: &Nodes, request: Request) -> Result<StoredUpdate, Refu
     let mut reserved = shared.buffer.reserve();
     let received = receive(nodes, &config, body, own_key, &mut reserved).await?;
     let key = received.digest.map(|body| ClientKey { scope: scope(&head.method, &head.target, &id), body });
-    let update = NewUpdate {
+    let write = NewWrite {
         id,
         key,
         received_ms: unix_ms(SystemTime::now()),
@@ -92,9 +92,9 @@ pub async fn store(nodes: &Nodes, request: Request) -> Result<StoredUpdate, Refu
         headers: to_store(head.fields, received.trailers),
         body: received.body,
     };
-    let excluded_nodes = excluded_nodes(shared, config.updates.ack);
-    let (keyed, size) = (update.key.is_some(), size(&update));
-    let appended = append(nodes, update).await;
+    let excluded_nodes = excluded_nodes(shared, config.writes.ack);
+    let (keyed, size) = (write.key.is_some(), size(&write));
+    let appended = append(nodes, write).await;
     shared.log_health.note(!matches!(appended, Err(AppendError::Log(_))));
     let (sequence, answer, tracker, repeated) =
         match appended.map_err(|error| not_appended(error, keyed, size))? {
@@ -112,7 +112,7 @@ pub async fn store(nodes: &Nodes, request: Request) -> Result<StoredUpdate, Refu
             }
         };
     let required = tracker.as_ref().and_then(|tracker| required(&config, tracker, &excluded_nodes));
-    Ok(StoredUpdate {
+    Ok(StoredWrite {
         config,
         sequence,
         answer,
@@ -124,8 +124,8 @@ pub async fn store(nodes: &Nodes, request: Request) -> Result<StoredUpdate, Refu
 }
 
 /// Answers the client of a stored write.
-pub async fn answer(shared: &Shared, stored: StoredUpdate, span: &tracing::Span) -> reply::Answer {
-    let StoredUpdate { config, sequence, answer, tracker, required, repeated, early } = stored;
+pub async fn answer(shared: &Shared, stored: StoredWrite, span: &tracing::Span) -> reply::Answer {
+    let StoredWrite { config, sequence, answer, tracker, required, repeated, early } = stored;
     span.record("sequence", sequence.0);
     let mut given = match (answer, tracker) {
         (Some(answer), _) => {
@@ -161,11 +161,11 @@ fn excluded_nodes(shared: &Shared, ack: Ack) -> Vec<NodeId> {
 }
 
 fn required(config: &ReloadableConfig, tracker: &Tracker, excluded_nodes: &[NodeId]) -> Option<RequiredAcks> {
-    if matches!(config.updates.ack, Ack::First | Ack::Queued) {
+    if matches!(config.writes.ack, Ack::First | Ack::Queued) {
         return None;
     }
     let counted = tracker.nodes.iter().filter(|node| !excluded_nodes.contains(node)).cloned();
-    RequiredAcks::new(config.updates.ack, counted.collect())
+    RequiredAcks::new(config.writes.ack, counted.collect())
 }
 
 /// The key of a write, and whether the client chose it.
@@ -217,7 +217,7 @@ fn to_store(mut fields: Fields, trailers: Option<HeaderMap>) -> Fields {
 }
 
 struct Received {
-    body: UpdateBody,
+    body: WriteBody,
     /// The digest of the body, if the client sent a key.
     digest: Option<Digest>,
     trailers: Option<HeaderMap>,
@@ -248,11 +248,11 @@ async fn receive(
         }
         let whole = length.max(declared);
         if let Some(spool) = &mut spool {
-            write(nodes, &mut **spool, chunk, whole).await?;
+            spool_part(nodes, &mut **spool, chunk, whole).await?;
         } else if whole > MAX_BUFFERED_BODY {
             let mut begun = begin(nodes, whole).await?;
             for part in [held.join(), chunk].into_iter().filter(|part| !part.is_empty()) {
-                write(nodes, &mut *begun, part, whole).await?;
+                spool_part(nodes, &mut *begun, part, whole).await?;
             }
             spool = Some(begun);
         } else {
@@ -261,23 +261,23 @@ async fn receive(
     }
     let body = match spool {
         Some(spool) => {
-            UpdateBody::Spooled(spool.finish().await.map_err(|error| not_appended(error, true, length))?)
+            WriteBody::Spooled(spool.finish().await.map_err(|error| not_appended(error, true, length))?)
         }
-        None => UpdateBody::Memory(Bytes::copy_from_slice(&held.join())),
+        None => WriteBody::Memory(Bytes::copy_from_slice(&held.join())),
     };
     let trailers = intake.take_trailers().as_ref().map(prepare_trailers);
     Ok(Received { body, digest: hash.map(short), trailers })
 }
 
-/// Appends a write to the log. While the log is full, suspends the nodes that block it one by one, and tries
+/// Appends a write to the log. While the log is full, parks the nodes that block it one by one, and tries
 /// again.
-async fn append(nodes: &Nodes, update: NewUpdate) -> Result<Appended, AppendError> {
+async fn append(nodes: &Nodes, write: NewWrite) -> Result<Appended, AppendError> {
     let log = &nodes.shared.log;
     // Copied only if the log may be full, to save memory.
-    let copy = nodes.pressure.is_high().then(|| copy_of(&update));
-    let mut appended = log.append(update).await;
+    let copy = nodes.pressure.is_high().then(|| copy_of(&write));
+    let mut appended = log.append(write).await;
     let Some(copy) = copy else { return appended };
-    for _ in 0..MAX_SUSPENDED {
+    for _ in 0..MAX_PARKED {
         let Err(AppendError::Full { limit, .. }) = appended else { break };
         if !nodes.free_log_space(size(&copy), limit).await {
             break;
@@ -288,15 +288,15 @@ async fn append(nodes: &Nodes, update: NewUpdate) -> Result<Appended, AppendErro
 }
 
 /// The approximate size of a write in the log.
-fn size(update: &NewUpdate) -> u64 {
-    let headers: usize = update.headers.iter().map(|(name, value)| name.len() + value.len() + 4).sum();
-    update.body.len() + (headers + update.target.len() + update.id.len() + 128) as u64
+fn size(write: &NewWrite) -> u64 {
+    let headers: usize = write.headers.iter().map(|(name, value)| name.len() + value.len() + 4).sum();
+    write.body.len() + (headers + write.target.len() + write.id.len() + 128) as u64
 }
 
-fn copy_of(update: &NewUpdate) -> NewUpdate {
-    let NewUpdate { id, key, received_ms, method, target, headers, body } = update;
+fn copy_of(write: &NewWrite) -> NewWrite {
+    let NewWrite { id, key, received_ms, method, target, headers, body } = write;
     let (id, target, headers, body) = (id.clone(), target.clone(), headers.clone(), body.clone());
-    NewUpdate { id, key: *key, received_ms: *received_ms, method: method.clone(), target, headers, body }
+    NewWrite { id, key: *key, received_ms: *received_ms, method: method.clone(), target, headers, body }
 }
 
 /// Begins to store a body on disk. If the log is full, tries once more when there is space.
@@ -310,7 +310,7 @@ async fn begin(nodes: &Nodes, length: u64) -> Result<Box<dyn Spool>, Refusal> {
     begun.map_err(|error| not_appended(error, true, length))
 }
 
-async fn write(nodes: &Nodes, spool: &mut dyn Spool, chunk: Bytes, length: u64) -> Result<(), Refusal> {
+async fn spool_part(nodes: &Nodes, spool: &mut dyn Spool, chunk: Bytes, length: u64) -> Result<(), Refusal> {
     let mut written = spool.write(chunk.clone()).await;
     if let Err(AppendError::Full { limit, .. }) = written
         && nodes.free_log_space(length, limit).await
@@ -356,7 +356,7 @@ async fn answer_when(
     early: &Early,
 ) -> reply::Answer {
     let metrics = &shared.metrics;
-    if config.updates.ack == Ack::Queued {
+    if config.writes.ack == Ack::Queued {
         metrics.accepted.inc();
         // The client does not wait for a node.
         return accepted(shared, config, sequence, &tracker.wait_for(|reports| Some(reports.to_vec())).await);
@@ -388,7 +388,7 @@ async fn answer_when(
 }
 
 /// A node's answer for the client; `None` if it was too large to be kept, and another client got it.
-fn to_client(answer: &UpdateResponse, sequence: Sequence) -> Option<reply::Answer> {
+fn to_client(answer: &WriteResponse, sequence: Sequence) -> Option<reply::Answer> {
     let mut body = match &answer.body {
         ResponseBody::Whole(bytes) if bytes.is_empty() => ClientBody::Whole(None),
         ResponseBody::Whole(bytes) => ClientBody::Whole(Some(bytes.clone())),
@@ -414,7 +414,7 @@ fn accepted(
     sequence: Sequence,
     reports: &[Report],
 ) -> reply::Answer {
-    let base = config.updates.status_url.as_ref().unwrap_or(&shared.api_url);
+    let base = config.writes.status_url.as_ref().unwrap_or(&shared.api_url);
     let location = format!("{base}/updates/{sequence}");
     let answered: serde_json::Map<String, serde_json::Value> = reports
         .iter()

@@ -18,7 +18,7 @@ pub type Digest = [u8; 16];
 /// A client's write, before it has a sequence.
 ///
 /// It stays in memory for a while: its headers and body must not be views into larger buffers.
-pub struct NewUpdate {
+pub struct NewWrite {
     /// The Idempotency-Key that every delivery carries: the client's own or a generated one.
     pub id: Arc<str>,
     /// Set when the id is the client's own, so that a repeated request is answered from the log.
@@ -32,7 +32,7 @@ pub struct NewUpdate {
     /// The end-to-end headers to deliver.
     pub headers: Fields,
     /// The body.
-    pub body: UpdateBody,
+    pub body: WriteBody,
 }
 
 /// What makes two requests with the same Idempotency-Key the same request.
@@ -46,14 +46,14 @@ pub struct ClientKey {
 
 /// A request body, in memory or spooled.
 #[derive(Debug, Clone)]
-pub enum UpdateBody {
+pub enum WriteBody {
     /// In memory, and inside the log's record.
     Memory(Bytes),
     /// In a file of its own.
     Spooled(SpooledBody),
 }
 
-impl UpdateBody {
+impl WriteBody {
     /// Its length in bytes.
     pub fn len(&self) -> u64 {
         match self {
@@ -82,7 +82,7 @@ pub struct SpooledBody {
 }
 
 /// A write in the log.
-pub struct Update {
+pub struct Write {
     /// Its position in the log.
     pub sequence: Sequence,
     /// The Idempotency-Key that every delivery carries.
@@ -98,7 +98,7 @@ pub struct Update {
     /// The end-to-end headers to deliver.
     pub headers: Fields,
     /// The body.
-    pub body: UpdateBody,
+    pub body: WriteBody,
     /// The earlier writes that were unanswered when it arrived.
     pub unanswered: Unanswered,
     /// When this process appended it or first saw it; `None` when it was read back, and so is older.
