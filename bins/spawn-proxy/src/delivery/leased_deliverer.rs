@@ -8,7 +8,8 @@ use std::time::Duration;
 use common::node::NodeId;
 use gone::keeper::{Stopper, Turn};
 use tokio::sync::{mpsc, watch};
-use update_log::{LogError, UpdateLog};
+use update_log::LogError;
+use update_log::roles::{Claims, Queues};
 
 use super::deliverer::{Deliverer, DeliveryMode, IdleJob};
 use super::remote_progress::RemoteProgress;

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use update_log::roles::Inspection;
+
 use crate::shared_log::SharedLog;
 use crate::upstream::state::NodeState;
 use crate::worker::Worker;
@@ -42,7 +44,6 @@ impl RemoteProgress {
 
     /// Reads the last error of the oldest undelivered write, at most once per interval.
     pub(super) async fn fetch_error(&mut self, shared_log: &SharedLog, live: &NodeState) {
-        use update_log::UpdateLog;
         if self.last_fetch.elapsed() < FETCH_ERROR_INTERVAL {
             return;
         }

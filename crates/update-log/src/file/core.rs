@@ -83,7 +83,7 @@ impl Core {
         }
     }
 
-    /// See [`UpdateLog::record_outcome`](crate::UpdateLog::record_outcome).
+    /// See [`Deliveries::record_outcome`](crate::roles::Deliveries::record_outcome).
     pub(crate) fn record_outcome(&mut self, node: &NodeId, write: &Arc<Write>, finished: DeliveryOutcome) {
         let sequence = write.sequence.0;
         let own = self.state.slot(node);
@@ -156,7 +156,7 @@ impl Core {
         self.outcomes.push(Record::Finished { slot, sequence, state, attempts, status, digest, error });
     }
 
-    /// See [`UpdateLog::begin_attempt`](crate::UpdateLog::begin_attempt).
+    /// See [`Deliveries::begin_attempt`](crate::roles::Deliveries::begin_attempt).
     pub(crate) fn begin_attempt(&mut self, node: &NodeId, sequence: u64) -> bool {
         let Some(slot) = self.state.slot(node) else { return false };
         let pending = self.state.progress(slot, sequence).is_some_and(|p| p.state == DeliveryState::Pending);
@@ -170,14 +170,14 @@ impl Core {
         true
     }
 
-    /// See [`UpdateLog::end_attempt`](crate::UpdateLog::end_attempt).
+    /// See [`Deliveries::end_attempt`](crate::roles::Deliveries::end_attempt).
     pub(crate) fn end_attempt(&mut self, node: &NodeId, sequence: u64) {
         if let Some(slot) = self.state.slot(node) {
             self.attempting.remove(&(slot, sequence));
         }
     }
 
-    /// See [`UpdateLog::reject`](crate::UpdateLog::reject).
+    /// See [`Deliveries::reject`](crate::roles::Deliveries::reject).
     pub(crate) fn reject(&mut self, sequence: u64, status: u16) -> Option<Rejection> {
         let pending = |progress: &Progress| progress.state == DeliveryState::Pending;
         let stands = |(slot, progress): &(Slot, Progress)| {

@@ -47,6 +47,7 @@ use self::encode::Parts;
 use self::inbox::{AppendOutcome, Command, Reply, StoredAnswer};
 use self::shared::{Shared, disk_error};
 use self::writer::LogClock;
+use crate::roles::{Claims, Clones, DeadLetters, Deliveries, Inspection, Intake, Queues};
 use crate::{
     AppendError, Appended, DeadLetter, DeliveryOutcome, Divergence, FailedAttempt, LogError, LogFuture,
     LogUsage, NewWrite, NodeQueue, OngoingClone, PendingWrite, RetryResult, RewindError, Spool,
@@ -120,6 +121,12 @@ impl FileLog {
 }
 
 impl UpdateLog for FileLog {
+    fn close(&self) -> LogFuture<'_, Result<(), LogError>> {
+        Box::pin(async move { self.ask(|reply| Command::Close { reply }).await? })
+    }
+}
+
+impl Intake for FileLog {
     fn append(&self, write: NewWrite) -> LogFuture<'_, Result<Appended, AppendError>> {
         Box::pin(self.append_write(write))
     }
@@ -127,7 +134,9 @@ impl UpdateLog for FileLog {
     fn spool(&self) -> LogFuture<'_, Result<Box<dyn Spool>, AppendError>> {
         Box::pin(spool::SpoolFile::begin(self.shared.clone()))
     }
+}
 
+impl Deliveries for FileLog {
     fn read(
         &self,
         node: &NodeId,
@@ -140,6 +149,27 @@ impl UpdateLog for FileLog {
 
     fn tail(&self) -> watch::Receiver<Sequence> {
         self.shared.tail.subscribe()
+    }
+
+    fn held_from(&self, node: &NodeId) -> Option<Sequence> {
+        let core = self.shared.core();
+        core.state.slot(node).and_then(|slot| core.state.held_from(slot)).map(Sequence)
+    }
+
+    fn begin_attempt(&self, node: &NodeId, sequence: Sequence) -> LogFuture<'_, bool> {
+        if !self.shared.core().has_unwritten_dead_letter(node) {
+            let begun = self.shared.core().begin_attempt(node, sequence.0);
+            return Box::pin(std::future::ready(begun));
+        }
+        let node = node.clone();
+        Box::pin(async move {
+            redelivery::wait_for_dead_letters(&self.shared, &node).await;
+            self.shared.core().begin_attempt(&node, sequence.0)
+        })
+    }
+
+    fn end_attempt(&self, node: &NodeId, sequence: Sequence) {
+        self.shared.core().end_attempt(node, sequence.0);
     }
 
     fn failed(
@@ -158,22 +188,6 @@ impl UpdateLog for FileLog {
                 None => self.ask(|reply| Command::Failed { node, sequence, failure, reply }).await?,
             }
         })
-    }
-
-    fn begin_attempt(&self, node: &NodeId, sequence: Sequence) -> LogFuture<'_, bool> {
-        if !self.shared.core().has_unwritten_dead_letter(node) {
-            let begun = self.shared.core().begin_attempt(node, sequence.0);
-            return Box::pin(std::future::ready(begun));
-        }
-        let node = node.clone();
-        Box::pin(async move {
-            redelivery::wait_for_dead_letters(&self.shared, &node).await;
-            self.shared.core().begin_attempt(&node, sequence.0)
-        })
-    }
-
-    fn end_attempt(&self, node: &NodeId, sequence: Sequence) {
-        self.shared.core().end_attempt(node, sequence.0);
     }
 
     fn record_outcome(&self, node: &NodeId, write: &Arc<Write>, finished: DeliveryOutcome) {
@@ -202,7 +216,11 @@ impl UpdateLog for FileLog {
             true
         })
     }
+}
 
+impl Claims for FileLog {}
+
+impl Queues for FileLog {
     fn subscribe(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let node = node.clone();
         Box::pin(async move { self.ask(|reply| Command::Subscribe { node, reply }).await? })
@@ -238,6 +256,22 @@ impl UpdateLog for FileLog {
         core.state.slot(node).and_then(|slot| core.state.node(slot)).is_some_and(|node| node.parked)
     }
 
+    fn nodes(&self) -> Vec<NodeId> {
+        self.shared.core().state.subscribed()
+    }
+
+    fn queue(&self, node: &NodeId) -> Option<NodeQueue> {
+        self.shared.core().queue(node)
+    }
+
+    fn has_applied(&self, node: &NodeId, sequence: Sequence) -> bool {
+        let core = self.shared.core();
+        core.queue(node).is_some_and(|queue| queue.cursor.is_finished(sequence))
+            && core.dead_letter_slot(node, sequence.0).is_none()
+    }
+}
+
+impl Clones for FileLog {
     fn begin_clone(&self, from: &NodeId, to: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let (from, to) = (from.clone(), to.clone());
         Box::pin(async move { self.ask(|reply| Command::BeginClone { from, to, reply }).await? })
@@ -254,34 +288,9 @@ impl UpdateLog for FileLog {
     fn clones(&self) -> Vec<OngoingClone> {
         self.shared.core().clones(self.clock.now_ms())
     }
+}
 
-    fn held_from(&self, node: &NodeId) -> Option<Sequence> {
-        let core = self.shared.core();
-        core.state.slot(node).and_then(|slot| core.state.held_from(slot)).map(Sequence)
-    }
-
-    fn nodes(&self) -> Vec<NodeId> {
-        self.shared.core().state.subscribed()
-    }
-
-    fn queue(&self, node: &NodeId) -> Option<NodeQueue> {
-        self.shared.core().queue(node)
-    }
-
-    fn has_applied(&self, node: &NodeId, sequence: Sequence) -> bool {
-        let core = self.shared.core();
-        core.queue(node).is_some_and(|queue| queue.cursor.is_finished(sequence))
-            && core.dead_letter_slot(node, sequence.0).is_none()
-    }
-
-    fn status(&self, sequence: Sequence) -> LogFuture<'_, Result<Option<WriteStatus>, LogError>> {
-        Box::pin(async move { Ok(read::statuses(self.shared.clone(), vec![sequence.0]).await?.pop()) })
-    }
-
-    fn list(&self, filter: WriteFilter) -> LogFuture<'_, Result<Vec<WriteStatus>, LogError>> {
-        Box::pin(read::list(self.shared.clone(), filter))
-    }
-
+impl DeadLetters for FileLog {
     fn dead_letters(&self, node: Option<&NodeId>) -> LogFuture<'_, Result<Vec<DeadLetter>, LogError>> {
         let core = self.shared.core();
         let named = |((slot, _), letter): (&(record::Slot, u64), &DeadLetter)| DeadLetter {
@@ -336,6 +345,16 @@ impl UpdateLog for FileLog {
             threads::blocking(move || redelivery::drop_dead_letters(&shared, &[(slot, sequence.0)])).await
         })
     }
+}
+
+impl Inspection for FileLog {
+    fn status(&self, sequence: Sequence) -> LogFuture<'_, Result<Option<WriteStatus>, LogError>> {
+        Box::pin(async move { Ok(read::statuses(self.shared.clone(), vec![sequence.0]).await?.pop()) })
+    }
+
+    fn list(&self, filter: WriteFilter) -> LogFuture<'_, Result<Vec<WriteStatus>, LogError>> {
+        Box::pin(read::list(self.shared.clone(), filter))
+    }
 
     fn divergences(&self) -> LogFuture<'_, Result<Vec<Divergence>, LogError>> {
         let found = self.shared.core().diverged.list();
@@ -358,9 +377,5 @@ impl UpdateLog for FileLog {
             lost: 0,
             divergences: core.diverged.count,
         }
-    }
-
-    fn close(&self) -> LogFuture<'_, Result<(), LogError>> {
-        Box::pin(async move { self.ask(|reply| Command::Close { reply }).await? })
     }
 }

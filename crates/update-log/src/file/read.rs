@@ -40,7 +40,7 @@ enum Item {
     There(RecordLocation),
 }
 
-/// See [`UpdateLog::read`](crate::UpdateLog::read).
+/// See [`Deliveries::read`](crate::roles::Deliveries::read).
 pub(crate) async fn pending(
     shared: Arc<Shared>,
     node: &NodeId,
@@ -197,7 +197,7 @@ fn read_run(shared: &Shared, run: Vec<RecordLocation>, writes: &mut Vec<Arc<Writ
     Ok(())
 }
 
-/// See [`UpdateLog::list`](crate::UpdateLog::list).
+/// See [`Inspection::list`](crate::roles::Inspection::list).
 pub(crate) async fn list(shared: Arc<Shared>, filter: WriteFilter) -> Result<Vec<WriteStatus>, LogError> {
     let mut matching = Vec::new();
     let mut end = u64::MAX;

@@ -115,7 +115,7 @@ fn rewrite(
     Ok(true)
 }
 
-/// See [`UpdateLog::retry_dead_letter`](crate::UpdateLog::retry_dead_letter).
+/// See [`DeadLetters::retry_dead_letter`](crate::roles::DeadLetters::retry_dead_letter).
 pub(crate) async fn retry(
     shared: Arc<Shared>,
     node: NodeId,
@@ -161,7 +161,7 @@ pub(crate) async fn wait_for_dead_letters(shared: &Shared, node: &NodeId) {
     }
 }
 
-/// See [`UpdateLog::overtake_dead_letters`](crate::UpdateLog::overtake_dead_letters).
+/// See [`DeadLetters::overtake_dead_letters`](crate::roles::DeadLetters::overtake_dead_letters).
 pub(crate) async fn overtake(
     shared: Arc<Shared>,
     node: NodeId,

@@ -7,7 +7,8 @@ use common::node::NodeId;
 use common::queue::Sequence;
 
 use super::{RedisLog, random};
-use crate::{LogError, RetryResult, RewindError, UpdateLog};
+use crate::roles::Clones;
+use crate::{LogError, RetryResult, RewindError};
 
 /// How long to wait for the delivering process, which has to finish its deliveries in flight first.
 const LIMIT: Duration = Duration::from_secs(120);

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use super::claimed_node::ClaimedNode;
 use super::op::{Op, number};
 use super::{RedisLog, flag, queries, read, spooled_body};
+use crate::roles::{Claims, Clones, DeadLetters, Deliveries, Inspection, Intake, Queues};
 use crate::{
     AppendError, Appended, DeadLetter, DeliveryOutcome, Divergence, FailedAttempt, LogError, LogFuture,
     LogUsage, NewWrite, NodeQueue, OngoingClone, PendingWrite, RetryResult, RewindError, Spool,
@@ -16,6 +17,23 @@ use crate::{
 };
 
 impl UpdateLog for RedisLog {
+    fn close(&self) -> LogFuture<'_, Result<(), LogError>> {
+        Box::pin(async move {
+            let claimed: Vec<NodeId> = self.inner.core().claimed_nodes.keys().cloned().collect();
+            let mut outcome = Ok(());
+            for node in claimed {
+                match self.release(&node).await {
+                    Ok(()) | Err(LogError::Stale(_) | LogError::Node(_)) => {}
+                    Err(error) => outcome = Err(error),
+                }
+            }
+            self.inner.stop.send_replace(true);
+            outcome
+        })
+    }
+}
+
+impl Intake for RedisLog {
     fn append(&self, write: NewWrite) -> LogFuture<'_, Result<Appended, AppendError>> {
         Box::pin(self.append_write(write))
     }
@@ -23,7 +41,9 @@ impl UpdateLog for RedisLog {
     fn spool(&self) -> LogFuture<'_, Result<Box<dyn Spool>, AppendError>> {
         Box::pin(spooled_body::RedisSpool::begin(self.inner.clone()))
     }
+}
 
+impl Deliveries for RedisLog {
     fn read(
         &self,
         node: &NodeId,
@@ -38,6 +58,60 @@ impl UpdateLog for RedisLog {
         self.inner.tail.subscribe()
     }
 
+    fn held_from(&self, node: &NodeId) -> Option<Sequence> {
+        self.inner.core().claimed_nodes.get(node)?.held_from().map(Sequence)
+    }
+
+    fn begin_attempt(&self, node: &NodeId, sequence: Sequence) -> LogFuture<'_, bool> {
+        let node = node.clone();
+        Box::pin(async move { self.begin(&node, sequence.0).await })
+    }
+
+    fn end_attempt(&self, node: &NodeId, sequence: Sequence) {
+        let is_announced = |claimed_node: &ClaimedNode| claimed_node.is_announced(sequence.0);
+        let announced = self.inner.core().claimed_nodes.get(node).is_some_and(is_announced);
+        if announced && let Some(claim) = self.held_claim(node, sequence.0) {
+            let args = claim.args([number(sequence.0), flag(false)]);
+            self.inner.record(Op { kind: "try", args, then: claim.record(0) }, false);
+        }
+        self.inner.core().attempting.remove(&(node.clone(), sequence.0));
+    }
+
+    fn failed(
+        &self,
+        node: &NodeId,
+        sequence: Sequence,
+        failure: FailedAttempt,
+    ) -> LogFuture<'_, Result<(), LogError>> {
+        let node = node.clone();
+        Box::pin(async move { self.record_failure(&node, sequence.0, failure).await })
+    }
+
+    fn record_outcome(&self, node: &NodeId, write: &Arc<Write>, finished: DeliveryOutcome) {
+        let sequence = write.sequence.0;
+        let report = match finished {
+            DeliveryOutcome::Delivered { attempt, answer, digest, caught_up } => {
+                self.finish_delivered(node, write, (attempt, answer, digest, caught_up))
+            }
+            DeliveryOutcome::Dead { attempts, status, error } => {
+                self.finish_dead(node, sequence, (attempts, status, error))
+            }
+        };
+        let mut core = self.inner.core();
+        core.attempting.remove(&(node.clone(), sequence));
+        let tracker = core.tracker(sequence).or_else(|| write.tracker.clone());
+        drop(core);
+        if let Some(tracker) = tracker {
+            tracker.report(report);
+        }
+    }
+
+    fn reject(&self, sequence: Sequence, answer: Arc<WriteResponse>) -> LogFuture<'_, bool> {
+        Box::pin(self.reject_everywhere(sequence.0, answer))
+    }
+}
+
+impl Claims for RedisLog {
     fn claim(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let node = node.clone();
         Box::pin(async move { self.claim_node(&node).await })
@@ -63,55 +137,9 @@ impl UpdateLog for RedisLog {
         let token = self.inner.lease.token(node);
         self.inner.core().claimed(node, token).is_some()
     }
+}
 
-    fn failed(
-        &self,
-        node: &NodeId,
-        sequence: Sequence,
-        failure: FailedAttempt,
-    ) -> LogFuture<'_, Result<(), LogError>> {
-        let node = node.clone();
-        Box::pin(async move { self.record_failure(&node, sequence.0, failure).await })
-    }
-
-    fn begin_attempt(&self, node: &NodeId, sequence: Sequence) -> LogFuture<'_, bool> {
-        let node = node.clone();
-        Box::pin(async move { self.begin(&node, sequence.0).await })
-    }
-
-    fn end_attempt(&self, node: &NodeId, sequence: Sequence) {
-        let is_announced = |claimed_node: &ClaimedNode| claimed_node.is_announced(sequence.0);
-        let announced = self.inner.core().claimed_nodes.get(node).is_some_and(is_announced);
-        if announced && let Some(claim) = self.held_claim(node, sequence.0) {
-            let args = claim.args([number(sequence.0), flag(false)]);
-            self.inner.record(Op { kind: "try", args, then: claim.record(0) }, false);
-        }
-        self.inner.core().attempting.remove(&(node.clone(), sequence.0));
-    }
-
-    fn record_outcome(&self, node: &NodeId, write: &Arc<Write>, finished: DeliveryOutcome) {
-        let sequence = write.sequence.0;
-        let report = match finished {
-            DeliveryOutcome::Delivered { attempt, answer, digest, caught_up } => {
-                self.finish_delivered(node, write, (attempt, answer, digest, caught_up))
-            }
-            DeliveryOutcome::Dead { attempts, status, error } => {
-                self.finish_dead(node, sequence, (attempts, status, error))
-            }
-        };
-        let mut core = self.inner.core();
-        core.attempting.remove(&(node.clone(), sequence));
-        let tracker = core.tracker(sequence).or_else(|| write.tracker.clone());
-        drop(core);
-        if let Some(tracker) = tracker {
-            tracker.report(report);
-        }
-    }
-
-    fn reject(&self, sequence: Sequence, answer: Arc<WriteResponse>) -> LogFuture<'_, bool> {
-        Box::pin(self.reject_everywhere(sequence.0, answer))
-    }
-
+impl Queues for RedisLog {
     fn subscribe(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let node = node.clone();
         Box::pin(async move {
@@ -203,11 +231,23 @@ impl UpdateLog for RedisLog {
         self.inner.core().nodes.get(node).is_some_and(|row| row.parked)
     }
 
+    fn nodes(&self) -> Vec<NodeId> {
+        let core = self.inner.core();
+        core.nodes.iter().filter(|(_, row)| row.cloning.is_none()).map(|(node, _)| node.clone()).collect()
+    }
+
+    fn queue(&self, node: &NodeId) -> Option<NodeQueue> {
+        let token = self.inner.lease.token(node);
+        self.inner.core().queue(node, token)
+    }
+
     fn has_applied(&self, node: &NodeId, sequence: Sequence) -> bool {
         let token = self.inner.lease.token(node);
         self.inner.core().has_applied(node, token, sequence)
     }
+}
 
+impl Clones for RedisLog {
     fn begin_clone(&self, from: &NodeId, to: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let (from, to) = (from.clone(), to.clone());
         Box::pin(async move { self.begin_clone_of(&from, &to).await })
@@ -229,29 +269,9 @@ impl UpdateLog for RedisLog {
             .map(|(one, read_at)| OngoingClone { elapsed: one.elapsed + read_at.elapsed(), ..one })
             .collect()
     }
+}
 
-    fn held_from(&self, node: &NodeId) -> Option<Sequence> {
-        self.inner.core().claimed_nodes.get(node)?.held_from().map(Sequence)
-    }
-
-    fn nodes(&self) -> Vec<NodeId> {
-        let core = self.inner.core();
-        core.nodes.iter().filter(|(_, row)| row.cloning.is_none()).map(|(node, _)| node.clone()).collect()
-    }
-
-    fn queue(&self, node: &NodeId) -> Option<NodeQueue> {
-        let token = self.inner.lease.token(node);
-        self.inner.core().queue(node, token)
-    }
-
-    fn status(&self, sequence: Sequence) -> LogFuture<'_, Result<Option<WriteStatus>, LogError>> {
-        Box::pin(self.reading(move |inner| async move { queries::status(&inner, sequence).await }))
-    }
-
-    fn list(&self, filter: WriteFilter) -> LogFuture<'_, Result<Vec<WriteStatus>, LogError>> {
-        Box::pin(self.reading(move |inner| async move { queries::list(&inner, &filter).await }))
-    }
-
+impl DeadLetters for RedisLog {
     fn dead_letters(&self, node: Option<&NodeId>) -> LogFuture<'_, Result<Vec<DeadLetter>, LogError>> {
         let node = node.cloned();
         Box::pin(self.reading(move |inner| async move {
@@ -267,19 +287,6 @@ impl UpdateLog for RedisLog {
     ) -> LogFuture<'_, Result<Option<Arc<Write>>, LogError>> {
         let node = node.clone();
         Box::pin(self.reading(move |inner| async move { queries::letter(&inner, &node, sequence).await }))
-    }
-
-    fn drop_dead_letter(&self, node: &NodeId, sequence: Sequence) -> LogFuture<'_, Result<bool, LogError>> {
-        let node = node.clone();
-        Box::pin(async move {
-            let named = node.clone();
-            let letters =
-                self.reading(move |inner| async move { queries::letters(&inner, Some(&named)).await });
-            let found = letters.await?.into_iter().find(|(_, letter)| letter.sequence == sequence);
-            let Some((field, _)) = found else { return Ok(false) };
-            let args = vec![field.into_bytes(), node.as_str().into()];
-            Ok(self.done(&node, "drop_letter", args).await?[0] == "ok")
-        })
     }
 
     fn retry_dead_letter(
@@ -308,26 +315,34 @@ impl UpdateLog for RedisLog {
         })
     }
 
+    fn drop_dead_letter(&self, node: &NodeId, sequence: Sequence) -> LogFuture<'_, Result<bool, LogError>> {
+        let node = node.clone();
+        Box::pin(async move {
+            let named = node.clone();
+            let letters =
+                self.reading(move |inner| async move { queries::letters(&inner, Some(&named)).await });
+            let found = letters.await?.into_iter().find(|(_, letter)| letter.sequence == sequence);
+            let Some((field, _)) = found else { return Ok(false) };
+            let args = vec![field.into_bytes(), node.as_str().into()];
+            Ok(self.done(&node, "drop_letter", args).await?[0] == "ok")
+        })
+    }
+}
+
+impl Inspection for RedisLog {
+    fn status(&self, sequence: Sequence) -> LogFuture<'_, Result<Option<WriteStatus>, LogError>> {
+        Box::pin(self.reading(move |inner| async move { queries::status(&inner, sequence).await }))
+    }
+
+    fn list(&self, filter: WriteFilter) -> LogFuture<'_, Result<Vec<WriteStatus>, LogError>> {
+        Box::pin(self.reading(move |inner| async move { queries::list(&inner, &filter).await }))
+    }
+
     fn divergences(&self) -> LogFuture<'_, Result<Vec<Divergence>, LogError>> {
         Box::pin(self.reading(move |inner| async move { queries::divergences(&inner).await }))
     }
 
     fn usage(&self) -> LogUsage {
         self.inner.core().usage
-    }
-
-    fn close(&self) -> LogFuture<'_, Result<(), LogError>> {
-        Box::pin(async move {
-            let claimed: Vec<NodeId> = self.inner.core().claimed_nodes.keys().cloned().collect();
-            let mut outcome = Ok(());
-            for node in claimed {
-                match self.release(&node).await {
-                    Ok(()) | Err(LogError::Stale(_) | LogError::Node(_)) => {}
-                    Err(error) => outcome = Err(error),
-                }
-            }
-            self.inner.stop.send_replace(true);
-            outcome
-        })
     }
 }

@@ -12,9 +12,10 @@ use common::node::NodeId;
 use common::queue::Sequence;
 use http::{Method, StatusCode};
 use http1::Fields;
+use update_log::roles::*;
 use update_log::{
     AppendError, Appended, DeliveryOutcome, FileLog, FileLogOptions, NewWrite, OpenError, PendingWrite,
-    ResponseBody, UpdateLog, WriteBody, WriteResponse,
+    ResponseBody, WriteBody, WriteResponse,
 };
 
 /// Set in the process that is to be killed: the log's directory.

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use common::queue::Sequence;
 use testkit::{Program, RedisServer, Store, TempDir, eventually, free_port};
+use update_log::roles::*;
 use update_log::{
     Appended, DeliveryOutcome, DeliveryState, LogError, RedisLog, RedisLogOptions, ResponseBody, ShareError,
-    Tracker, UpdateLog, WriteBody,
+    Tracker, WriteBody,
 };
 
 use crate::support::proxy::{Proxy, ask, failure};

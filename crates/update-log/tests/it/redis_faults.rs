@@ -9,9 +9,8 @@ use std::time::Duration;
 use common::node::NodeId;
 use common::queue::Sequence;
 use testkit::{FaultLink, RedisServer, Rng, TempDir, eventually};
-use update_log::{
-    AppendError, Appended, FailedAttempt, Lease, LogError, RedisLog, RedisLogOptions, UpdateLog,
-};
+use update_log::roles::*;
+use update_log::{AppendError, Appended, FailedAttempt, Lease, LogError, RedisLog, RedisLogOptions};
 
 use crate::support::{LIMIT, Tokens, delivered, keyed, new_write, node};
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use common::queue::Sequence;
 use testkit::{RedisServer, Rng, TempDir, eventually};
-use update_log::{Appended, RedisLog, RedisLogOptions, UpdateLog};
+use update_log::roles::*;
+use update_log::{Appended, RedisLog, RedisLogOptions};
 
 use crate::support::{LIMIT, Tokens, append, delivered, new_write, node};
 

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use common::queue::Sequence;
 use testkit::{Program, RedisServer, Share, Store, TempDir, eventually, free_port};
+use update_log::roles::*;
 use update_log::{
     AppendError, Appended, DeliveryState, Durability, LogError, RedisLog, RedisLogOptions, RedisOpenError,
-    UpdateLog, WriteBody,
+    WriteBody,
 };
 
 use crate::support::proxy::{Database, Proxy, ask, failure};

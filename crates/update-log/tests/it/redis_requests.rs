@@ -6,7 +6,8 @@ use std::time::Duration;
 use common::queue::Sequence;
 use testkit::{RedisServer, Store, eventually};
 use tokio::task::JoinSet;
-use update_log::{DeliveryState, LogError, PendingWrite, RedisLog, RewindError, UpdateLog};
+use update_log::roles::*;
+use update_log::{DeliveryState, LogError, PendingWrite, RedisLog, RewindError};
 
 use crate::support::proxy::{Database, Proxy, ask};
 use crate::support::{LIMIT, append, delivered, new_write, node, sequences};

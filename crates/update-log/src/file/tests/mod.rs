@@ -24,9 +24,10 @@ use http::{Method, StatusCode};
 use http1::Fields;
 
 use self::mem::MemDisk;
+use crate::roles::*;
 use crate::{
     Appended, ClientKey, DeliveryOutcome, FileLog, FileLogOptions, NewWrite, OpenError, PendingWrite,
-    ResponseBody, Spool, UpdateLog, Write, WriteBody, WriteResponse,
+    ResponseBody, Spool, Write, WriteBody, WriteResponse,
 };
 
 /// Runs a future to completion.

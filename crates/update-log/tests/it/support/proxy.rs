@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use common::node::NodeId;
 use testkit::{FaultLink, RedisServer, Share, TempDir};
-use update_log::{FailedAttempt, RedisLog, RedisLogOptions, UpdateLog};
+use update_log::roles::*;
+use update_log::{FailedAttempt, RedisLog, RedisLogOptions};
 
 use super::{LIMIT, Tokens};
 
