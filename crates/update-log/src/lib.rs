@@ -10,10 +10,10 @@
 
 mod body_file;
 mod cloning;
-mod codec;
 mod disk;
 mod error;
 mod file;
+mod format;
 mod lease;
 mod progress;
 mod redis;

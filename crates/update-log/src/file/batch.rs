@@ -8,13 +8,13 @@ use common::node::NodeId;
 use common::queue::Sequence;
 
 use super::core::{Core, clip};
-use super::encode;
 use super::frame::{self, FRAME_HEADER};
 use super::inbox::{AppendOutcome, Command, Reply};
 use super::keys::{Key, KeyLookup};
-use super::record::{Append, Record, Slot};
 use super::shared::Shared;
 use super::state;
+use crate::format::encode;
+use crate::format::record::{Append, Record, Slot};
 use crate::{
     AppendError, DeliveryState, Digest, FailedAttempt, LogError, NewWrite, Tracker, Unanswered, Write,
     WriteBody,

@@ -8,12 +8,12 @@ use common::queue::Sequence;
 
 use super::core::Core;
 use super::dead_letters;
-use super::record::{Record, Slot};
 use super::redelivery;
 use super::shared::{Shared, disk_error};
 use super::state::State;
 use super::writer::Writer;
 use crate::body_file::BodyFileGuard;
+use crate::format::record::{Record, Slot};
 use crate::{DeadLetter, DeliveryState, LogError, OngoingClone, WriteBody};
 
 /// Pause between copying two dead letters. Without it, the copying thread retakes the lock before the writer

@@ -7,15 +7,15 @@ use common::node::NodeId;
 use common::queue::Sequence;
 use foldhash::{HashMap as FastMap, HashSet as FastSet};
 
-use super::answers::{Rank, SavedAnswer, keepable};
 use super::dead_letters::{PendingDeadLetter, RetriedDeadLetter};
 use super::divergences::Divergences;
 use super::inbox::StoredAnswer;
 use super::keys::Keys;
-use super::record::{Record, Slot};
 use super::state::{FinalProgress, State};
 use super::unanswered_writes::UnansweredWrites;
 use crate::disk::DiskFile;
+use crate::format::answers::{Rank, SavedAnswer, keepable};
+use crate::format::record::{Record, Slot};
 use crate::{
     DeadLetter, DeliveryOutcome, DeliveryState, FailedAttempt, Progress, Report, SpooledBody, Tracker, Write,
     WriteResponse,

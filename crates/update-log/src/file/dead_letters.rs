@@ -7,13 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use common::queue::Sequence;
 
-use super::encode::{self, Parts};
 use super::files::{self, RecoverError};
 use super::frame::{self, End, FileHead, HeadError, Kind};
 use super::journal::random;
-use super::record::{self, DecodedWrite, Slot};
-use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::disk::{self, Disk, write_all};
+use crate::format::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
+use crate::format::encode::{self, Parts};
+use crate::format::record::{self, DecodedWrite, Slot};
 use crate::{DeadLetter, LogError, Progress, SpooledBody, Write, WriteBody};
 
 /// The folder of the dead letters.

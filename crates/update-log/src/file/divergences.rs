@@ -9,10 +9,10 @@ use common::node::NodeId;
 use common::queue::Sequence;
 use http::Method;
 
-use super::record::Slot;
 use super::state::State;
-use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::disk::{self, Disk, write_all};
+use crate::format::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
+use crate::format::record::Slot;
 use crate::{DeliveryState, Divergence, Write};
 
 const FILE: &str = "divergences";

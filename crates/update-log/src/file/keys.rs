@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::answers::Rank;
 use crate::Digest;
+use crate::format::answers::Rank;
 
 /// Where a key and its response are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

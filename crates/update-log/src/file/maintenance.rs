@@ -1,19 +1,19 @@
 //! The writer's background work: writing answers files and removing old files.
 
-use super::answers;
 use super::divergences;
 use super::files::{ANSWERS, LOG};
 use super::frame;
 use super::journal::EMPTY_FILE;
 use super::keys::AnswerLocation;
-use super::record::Record;
 use super::recover;
 use super::segment::Segment;
 use super::shared::Shared;
 use super::writer::{FRAME_BYTES, Writer};
 use crate::LogError;
-use crate::codec::Input;
 use crate::disk;
+use crate::format::answers;
+use crate::format::codec::Input;
+use crate::format::record::Record;
 
 /// An answers file is closed when it has grown to this.
 const ANSWERS_BYTES: u64 = 64 << 20;

@@ -2,12 +2,12 @@
 
 use common::node::NodeId;
 
-use super::encode;
 use super::frame;
 use super::inbox::{Command, Reply};
-use super::record::{Record, Slot};
 use super::redelivery;
 use super::writer::Writer;
+use crate::format::encode;
+use crate::format::record::{Record, Slot};
 use crate::{LogError, UnsubscribeError};
 
 impl Writer {

@@ -1,12 +1,10 @@
 //! The file engine: a write-ahead log in a local directory.
 
-pub(crate) mod answers;
 mod batch;
 mod clone;
 mod core;
 mod dead_letters;
 mod divergences;
-pub(crate) mod encode;
 pub(crate) mod files;
 mod frame;
 mod inbox;
@@ -17,7 +15,6 @@ mod members;
 mod open;
 mod query;
 mod read;
-pub(crate) mod record;
 mod recover;
 mod redelivery;
 mod rewind;
@@ -43,10 +40,11 @@ use tokio::sync::{oneshot, watch};
 
 pub use open::{FileLogOptions, OpenError};
 
-use self::encode::Parts;
 use self::inbox::{AppendOutcome, Command, Reply, StoredAnswer};
 use self::shared::{Shared, disk_error};
 use self::writer::LogClock;
+use crate::format::encode::{self, Parts};
+use crate::format::record;
 use crate::roles::{Claims, Clones, DeadLetters, Deliveries, Inspection, Intake, Queues};
 use crate::{
     AppendError, Appended, DeadLetter, DeliveryOutcome, Divergence, FailedAttempt, LogError, LogFuture,

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use common::node::NodeId;
 
-use super::record::Slot;
 use super::segment::Segment;
 use super::state::{Node, State};
+use crate::format::record::Slot;
 use crate::{DeliveryState, NodeQueue, Progress};
 
 impl State {

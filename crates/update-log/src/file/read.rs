@@ -9,9 +9,9 @@ use common::queue::Sequence;
 use super::core::Core;
 use super::dead_letters;
 use super::files::LOG;
-use super::record::{self, Slot};
 use super::shared::{Shared, disk_error};
 use crate::disk::{self, DiskFile};
+use crate::format::record::{self, Slot};
 use crate::{
     DeliveryState, LogError, PendingWrite, Progress, SpooledBody, Tracker, Write, WriteBody, WriteFilter,
     WriteStatus,

@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::sync::Arc;
 
-use super::answers;
 use super::dead_letters::{self, RetriedDeadLetter, StoredDeadLetter};
 use super::files::{ANSWERS, LOG, RecoverError, damaged, file_head, io_error, numbered, read_file};
 use super::frame::{self, End, FILE_HEADER, FRAME_HEADER, Frame};
 use super::journal::FileNaming;
 use super::keys::{AnswerLocation, Key, Keys};
-use super::record::{self, Record, Slot, Snapshot};
 use super::spool;
 use super::state::State;
-use crate::codec::{Corrupt, Decoded, Input, put_number};
 use crate::disk::{self, Disk, DiskFile};
+use crate::format::answers;
+use crate::format::codec::{Corrupt, Decoded, Input, put_number};
+use crate::format::record::{self, Record, Slot, Snapshot};
 use crate::{DeadLetter, DeliveryState, SpooledBody};
 
 /// The result of recovery.

@@ -9,8 +9,8 @@ use common::queue::Sequence;
 
 use super::core::Core;
 use super::dead_letters::{self, RetriedDeadLetter, StoredDeadLetter};
-use super::record::Slot;
 use super::shared::{Shared, disk_error};
+use crate::format::record::Slot;
 use crate::{DeadLetter, DeliveryState, FailedAttempt, LogError, NodeQueue, Progress, RetryResult};
 
 /// Interval for checking whether a dead letter is written.

@@ -3,10 +3,10 @@
 use common::node::NodeId;
 use common::queue::{Cursor, Sequence};
 
-use super::record::{Record, Slot};
 use super::redelivery;
 use super::state::State;
 use super::writer::Writer;
+use crate::format::record::{Record, Slot};
 use crate::{DeliveryState, LogError, Progress, RewindError};
 
 impl State {

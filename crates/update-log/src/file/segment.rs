@@ -1,6 +1,6 @@
 //! The in-memory index of a segment: the offsets of its writes, and each node's progress. Pure.
 
-use super::record::{Append, Slot};
+use crate::format::record::{Append, Slot};
 use crate::{DeliveryState, Progress};
 
 /// Where a write is in its segment's file, and how many nodes still need it.

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, VecDeque};
 use common::node::NodeId;
 use common::queue::{Cursor, Sequence};
 
-use super::record::{Append, Record, Slot, Snapshot};
 use super::segment::Segment;
-use crate::codec::{Corrupt, Decoded};
+use crate::format::codec::{Corrupt, Decoded};
+use crate::format::record::{Append, Record, Slot, Snapshot};
 use crate::{DeliveryState, FailedAttempt, Progress};
 
 /// Number of error texts kept; those of the oldest writes are dropped.

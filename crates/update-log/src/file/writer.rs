@@ -5,12 +5,12 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::batch::Batch;
 use super::dead_letters;
-use super::encode;
 use super::frame;
 use super::inbox::Command;
 use super::journal::Journal;
-use super::record::{self, Record};
 use super::shared::{Shared, disk_error};
+use crate::format::encode;
+use crate::format::record::{self, Record};
 use crate::{DeadLetter, LogError, Write, WriteBody};
 
 /// A frame is closed when it has grown to this.

@@ -10,7 +10,7 @@ use super::claimed_node::ClaimedNode;
 use super::op::{OnResult, Op, number};
 use super::shared::Inner;
 use super::{RedisLog, core, flag, read};
-use crate::file::answers::{self, keepable};
+use crate::format::answers::{self, keepable};
 use crate::{DeliveryState, FailedAttempt, LogError, Progress, Report, Write, WriteResponse};
 
 /// Maximum length of an error text, in bytes.

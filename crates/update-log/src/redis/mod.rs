@@ -44,7 +44,7 @@ pub use shared::SharedText;
 use self::op::{OnResult, Op, PendingAppend, number};
 use self::shared::Inner;
 use crate::disk::{Disk, RealDisk};
-use crate::file::encode::{self, Parts};
+use crate::format::encode::{self, Parts};
 use crate::{AppendError, Appended, Lease, LogError, NewWrite, WriteBody};
 
 /// Capacity of the driver's queue; callers wait when it is full.

@@ -16,10 +16,10 @@ use super::progress_rows::{ProgressRows, cells_of};
 use super::shared::Inner;
 use super::spooled_body;
 use super::view;
-use crate::codec::{Decoded, Input};
-use crate::file::answers;
-use crate::file::encode;
-use crate::file::record::{self, DecodedWrite};
+use crate::format::answers;
+use crate::format::codec::{Decoded, Input};
+use crate::format::encode;
+use crate::format::record::{self, DecodedWrite};
 use crate::{
     Appended, ClientKey, DeliveryState, LogError, PendingWrite, Progress, Report, Tracker, Unanswered, Write,
     WriteBody, WriteResponse,

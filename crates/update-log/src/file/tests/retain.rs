@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::DeliveryState;
-use crate::file::record::{Append, Record};
 use crate::file::state::{FinalProgress, State};
+use crate::format::record::{Append, Record};
 use basic::two_nodes;
 
 #[test]

@@ -3,8 +3,8 @@
 use http::Method;
 use http1::Fields;
 
+use super::codec::{put_bytes, put_number};
 use super::record::{APPEND, DELETE, KEYED, RECORD_HEADER, Record, SPOOLED, Snapshot, UNANSWERED};
-use crate::codec::{put_bytes, put_number};
 use crate::{ClientKey, DeliveryState, NewWrite, Unanswered, Write, WriteBody};
 
 /// The borrowed fields of a [`NewWrite`] or an [`Write`].
