@@ -156,7 +156,7 @@ impl World {
                 for refused in before.filter(|_| self.schedule.is_instead(sequence)).collect::<Vec<_>>() {
                     self.give_up(refused);
                 }
-                AttemptOutcome::Answered
+                AttemptOutcome::Finished
             }
         };
         self.schedule.done(sequence, outcome, self.now, &mut self.rng);
@@ -303,13 +303,13 @@ fn causal_order_replays_with_the_concurrency_of_the_clients() {
         .collect()
     };
     assert_eq!(sent(&mut schedule), [1, 2, 3]);
-    schedule.done(Sequence(1), AttemptOutcome::Answered, now, &mut rng);
+    schedule.done(Sequence(1), AttemptOutcome::Finished, now, &mut rng);
     assert_eq!(sent(&mut schedule), [] as [u64; 0]);
-    schedule.done(Sequence(2), AttemptOutcome::Answered, now, &mut rng);
+    schedule.done(Sequence(2), AttemptOutcome::Finished, now, &mut rng);
     assert_eq!(sent(&mut schedule), [4]);
-    schedule.done(Sequence(3), AttemptOutcome::Answered, now, &mut rng);
+    schedule.done(Sequence(3), AttemptOutcome::Finished, now, &mut rng);
     assert_eq!(sent(&mut schedule), [] as [u64; 0]);
-    schedule.done(Sequence(4), AttemptOutcome::Answered, now, &mut rng);
+    schedule.done(Sequence(4), AttemptOutcome::Finished, now, &mut rng);
     assert_eq!(sent(&mut schedule), [5]);
 }
 

@@ -121,7 +121,7 @@ impl Tracker {
     }
 
     /// Marks the write as answered: its client is getting a response, or has gone.
-    pub fn answer(&self) {
+    pub fn mark_answered(&self) {
         self.answered.store(true, SeqCst);
     }
 
@@ -140,7 +140,7 @@ impl Tracker {
     /// Adds a report and wakes waiting callers.
     pub fn report(&self, report: Report) {
         if report.answer.is_some() {
-            self.answer();
+            self.mark_answered();
         }
         let mut inner = self.lock();
         let answer = report.answer.clone().filter(|_| inner.wants_answers());

@@ -90,7 +90,7 @@ async fn make(attempt: Attempt) -> AttemptResult {
     let log = &attempt.worker.shared.log;
     if !log.begin_attempt(&attempt.live.id, sequence).await {
         if log.is_claimed(&attempt.live.id) {
-            return finished(AttemptOutcome::Answered, 0, String::new());
+            return finished(AttemptOutcome::Finished, 0, String::new());
         }
         // Another proxy delivers to this node now. This deliverer is about to be stopped, and the write stays
         // pending.
@@ -160,7 +160,7 @@ impl Attempt {
         if let Some(tracker) = &self.write.tracker {
             tracker.sent(&self.live.reads);
             if self.live.is_watched() {
-                tracker.answer();
+                tracker.mark_answered();
             }
         }
         let answer = self.worker.pool.exchange(&self.live, request, timeout).await?;
@@ -250,7 +250,7 @@ impl Attempt {
         let (sequence, overtaken) = (self.write.sequence, self.overtakes);
         AttemptResult {
             sequence,
-            outcome: AttemptOutcome::Answered,
+            outcome: AttemptOutcome::Finished,
             status: 0,
             error: String::new(),
             overtaken,
@@ -283,7 +283,7 @@ impl Attempt {
         let mut outcome = AttemptOutcome::Failed { retry_after };
         if self.all_refuse().await && self.worker.shared.log.reject(self.write.sequence, answer).await {
             self.worker.shared.metrics.rejected.inc();
-            outcome = AttemptOutcome::Answered;
+            outcome = AttemptOutcome::Finished;
         }
         let (sequence, status) = (self.write.sequence, status.as_u16());
         let (overtaken, dead_letters) = Default::default();

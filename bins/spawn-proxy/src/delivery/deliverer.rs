@@ -50,6 +50,27 @@ pub type IdleJob = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 type Attempts = FuturesUnordered<Pin<Box<dyn Future<Output = AttemptResult>>>>;
 
+/// How the window relates to the node's queue in the log. `since` is the time from which writes may have been
+/// waiting unsent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// The window is the beginning of the queue.
+    Flowing,
+    /// The window has only the attempts in flight, and must be read again before anything is sent.
+    Paused { since: Instant },
+    /// The node is the source of a clone, and has every write that it may get before the clone ends.
+    Held { since: Instant },
+}
+
+impl State {
+    fn waiting_since(self) -> Option<Instant> {
+        match self {
+            Self::Flowing => None,
+            Self::Paused { since } | Self::Held { since } => Some(since),
+        }
+    }
+}
+
 /// Delivers to one node until it is stopped.
 pub struct Deliverer {
     worker: Rc<Worker>,
@@ -72,15 +93,9 @@ pub struct Deliverer {
     read_from: Sequence,
     rng: SmallRng,
     epoch: Instant,
-    /// Set while paused: the time since which writes may have been waiting unsent.
-    paused_since: Option<Instant>,
-    /// The node is the source of a clone, and every write that it may get before the clone ends has been
-    /// read.
-    is_held: bool,
+    state: State,
     ordering_rules: Arc<OrderingRules>,
     generation: u64,
-    /// The mode channel is closed, so the mode no longer changes.
-    orphaned: bool,
 }
 
 fn bounds(worker: &Worker) -> (DeliveryPolicy, Arc<OrderingRules>) {
@@ -115,11 +130,9 @@ impl Deliverer {
             rng: SmallRng::from_rng(&mut rand::rng()),
             epoch: Instant::now(),
             // The window has to be read from the log first, as after a pause.
-            paused_since: Some(Instant::now()),
-            is_held: false,
+            state: State::Paused { since: Instant::now() },
             ordering_rules,
             generation: live.generation(),
-            orphaned: false,
             worker,
             live,
         }
@@ -134,7 +147,10 @@ impl Deliverer {
             self.run_job(mode).await;
             let readable = match mode {
                 DeliveryMode::Run => self.load().await,
-                DeliveryMode::Pause | DeliveryMode::Stop => self.pause(),
+                DeliveryMode::Pause | DeliveryMode::Stop => {
+                    self.pause();
+                    true
+                }
                 DeliveryMode::Abandon => return,
             };
             if mode == DeliveryMode::Stop && self.attempts.is_empty() {
@@ -168,7 +184,7 @@ impl Deliverer {
                 self.finished(finished);
                 self.take_finished();
             }
-            changed = self.mode.changed(), if !self.orphaned => self.orphaned = changed.is_err(),
+            Ok(()) = self.mode.changed() => {}
             Some(job) = self.jobs.recv(), if self.job.is_none() => self.job = Some(job),
             _ = self.tail.changed(), if !self.has_enough() => {}
             _ = self.checks.changed() => self.apply_health_check(),
@@ -203,7 +219,9 @@ impl Deliverer {
             // The job may have made older writes pending again. The node counts as behind until the window is
             // read again. A node in maintenance stays behind until its maintenance ends.
             self.read_from = low;
-            self.paused_since = self.paused_since.min(Some(self.behind_since(Duration::ZERO)));
+            let behind = self.behind_since(Duration::ZERO);
+            self.state =
+                State::Paused { since: self.state.waiting_since().map_or(behind, |since| since.min(behind)) };
             self.publish(mode);
         }
     }
@@ -214,13 +232,13 @@ impl Deliverer {
 
     /// Fills the window from the log; false if the log could not be read.
     async fn load(&mut self) -> bool {
-        if self.is_held {
+        if let State::Held { .. } = self.state {
             if self.held_from() == Some(self.read_from) {
                 return true;
             }
             self.pause();
         }
-        let since = self.paused_since;
+        let since = self.state.waiting_since();
         if since.is_some() {
             // Pending writes may have been discarded or rejected during the pause: read all of them again.
             if !self.attempts.is_empty() {
@@ -229,7 +247,7 @@ impl Deliverer {
             if !self.load_dead_letters().await {
                 return false;
             }
-            self.paused_since = None;
+            self.state = State::Flowing;
             self.schedule = Schedule::new(bounds(&self.worker).0);
             self.window = Window::default();
             self.retried.clear();
@@ -253,8 +271,7 @@ impl Deliverer {
                     self.read_from = held.unwrap_or(tail);
                     if held.is_some() && self.first().is_none() {
                         // The rest counts as pending. Retried dead letters are still sent.
-                        self.paused_since = Some(since.unwrap_or_else(Instant::now));
-                        self.is_held = true;
+                        self.state = State::Held { since: since.unwrap_or_else(Instant::now) };
                     }
                     return true;
                 }
@@ -356,17 +373,17 @@ impl Deliverer {
         self.schedule.unfinished().find(|sequence| !self.retried.contains(sequence))
     }
 
-    /// Drops the window except for attempts in flight. The log still has the rest. Always returns true.
-    fn pause(&mut self) -> bool {
-        if self.paused_since.is_none() || self.is_held {
-            let since = self.paused_since.or_else(|| self.oldest());
-            self.paused_since = Some(since.unwrap_or_else(Instant::now));
-            self.is_held = false;
-            self.read_from = self.first().unwrap_or(self.read_from);
-            let kept = self.schedule.forget_waiting();
-            self.window.retain(&kept);
-        }
-        true
+    /// Drops the window except for attempts in flight. The log still has the rest.
+    fn pause(&mut self) {
+        let since = match self.state {
+            State::Paused { .. } => return,
+            State::Held { since } => since,
+            State::Flowing => self.oldest().unwrap_or_else(Instant::now),
+        };
+        self.state = State::Paused { since };
+        self.read_from = self.first().unwrap_or(self.read_from);
+        let kept = self.schedule.forget_waiting();
+        self.window.retain(&kept);
     }
 
     /// Sends the writes that are due. Returns the time until the next one is due.
@@ -418,7 +435,7 @@ impl Deliverer {
         }
         let now = self.now();
         self.schedule.done(sequence, outcome, now, &mut self.rng);
-        if outcome == AttemptOutcome::Answered {
+        if outcome == AttemptOutcome::Finished {
             self.take_out(sequence);
             dead_letters.into_iter().for_each(|refused| self.give_up(refused));
             if !overtaken.is_empty() {
@@ -461,7 +478,7 @@ impl Deliverer {
     }
 
     fn publish(&self, mode: DeliveryMode) {
-        let oldest = match self.paused_since {
+        let oldest = match self.state.waiting_since() {
             None => self.oldest(),
             // A node that is being removed does not count as behind; one that another proxy takes over may be
             // behind.

@@ -35,7 +35,7 @@ const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(3600);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AttemptOutcome {
     /// The write is finished at this node: accepted, rejected or dropped.
-    Answered,
+    Finished,
     /// The node refused the write or did not answer: it is sent again, not before `retry_after` if the node
     /// sent one.
     Failed {

@@ -231,7 +231,7 @@ impl Schedule {
     pub fn done(&mut self, sequence: Sequence, outcome: AttemptOutcome, now: Duration, rng: &mut SmallRng) {
         self.under_way = self.under_way.saturating_sub(1);
         if self.instead.take_if(|instead| *instead == sequence).is_some()
-            && outcome != AttemptOutcome::Answered
+            && outcome != AttemptOutcome::Finished
             && let Some(entry) = self.entries.get_mut(&sequence)
         {
             // It still waits for the earlier writes.
@@ -243,7 +243,7 @@ impl Schedule {
             return;
         }
         match outcome {
-            AttemptOutcome::Answered => {
+            AttemptOutcome::Finished => {
                 self.node_failures.answered();
                 self.finish(sequence, now);
             }

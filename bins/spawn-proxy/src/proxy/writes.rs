@@ -53,7 +53,7 @@ impl std::ops::Deref for AwaitedTracker {
 
 impl Drop for AwaitedTracker {
     fn drop(&mut self) {
-        self.0.answer();
+        self.0.mark_answered();
     }
 }
 
