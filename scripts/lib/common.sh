@@ -92,13 +92,18 @@ need_nextest() {
 daemons=(spawn-proxy keyrouter gone-runner reception-agent cluster-node)
 programs=(demo "${daemons[@]}")
 
-# build ARGUMENTS...: builds all programs together, because cargo rebuilds them when the set of packages changes. Shows
-# progress on a terminal, and only errors in a log.
+# build ARGUMENTS...: builds all programs together, because cargo rebuilds them when the set of packages changes. cargo
+# names each crate as it begins, so a log shows progress too.
 build() {
-    local quiet=()
-    [ -t 2 ] || quiet=(--quiet)
-    say "building (the first time takes some minutes)"
-    cargo build "${quiet[@]}" "$@" "${programs[@]/#/--package=}"
+    say "building; only the first build takes long"
+    cargo build "$@" "${programs[@]/#/--package=}"
+}
+
+# build_as_tests_do: builds all programs into $target/debug, not optimised, so that scripts/test reuses every crate.
+# Tests turn on more features of tokio and others. cargo does the same only if it builds an example: this is the smallest.
+build_as_tests_do() {
+    say "building without optimisation; only the first build takes long"
+    cargo build --workspace "${programs[@]/#/--bin=}" --example lookup_rate
 }
 
 # check_programs NAME...: ends unless MUSTER_BIN, where it is given, has them all.

@@ -8,12 +8,14 @@ use super::{Action, Arguments, Call, service};
 use crate::settings::{Flags, Kind, Program, Setting, Subcommand, nearest};
 
 const COMMON_HEADING: &str = "Common options";
+/// Follows the version, so that nobody measures or deploys a development build unawares.
+const BUILD_NOTE: &str = if cfg!(debug_assertions) { " (not optimised)" } else { "" };
 
 /// The whole command tree of a program, for parsing, help, completions and the man page.
 pub fn command(program: &'static Program) -> Command {
     let mut root = Command::new(program.name)
         .about(program.about)
-        .version(program.version)
+        .version(format!("{}{BUILD_NOTE}", program.version))
         .max_term_width(100)
         .args(program.settings_for(None).into_iter().filter_map(|s| setting_arg(program, s)))
         .args(common_args(program))

@@ -179,7 +179,9 @@ fn help_names_defaults_variables_and_examples() {
             "{part} in {help}"
         );
     }
-    assert_eq!(outcome(&call(&["--version"])).1, format!("daemon-example {}\n", env!("CARGO_PKG_VERSION")));
+    let note = if cfg!(debug_assertions) { " (not optimised)" } else { "" };
+    let version = format!("daemon-example {}{note}\n", env!("CARGO_PKG_VERSION"));
+    assert_eq!(outcome(&call(&["--version"])).1, version);
     for shell in ["bash", "zsh", "fish"] {
         let words = outcome(&call(&["completions", shell])).1;
         assert!(words.contains("greeting") && words.contains("critical"), "{shell}");
