@@ -1,9 +1,10 @@
 //! Measures which keys move when the set of nodes changes.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 
 use super::ranking::Ranking;
-use super::rings::{Rings, Router};
+use super::rings::{Rings, Router as _};
 
 /// How the first-ranked node changed for a set of keys. All counts are numbers of keys.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -51,53 +52,73 @@ impl Diff {
 ///
 /// The rings may use different algorithms. The sampling error of a share p is about sqrt(p / number of keys).
 pub fn diff<K: AsRef<[u8]>>(old: &Rings, new: &Rings, keys: impl IntoIterator<Item = K>) -> Diff {
-    let mut diff = Diff::default();
-    let mut places = HashMap::new();
-    let old_places = enroll(old, &mut places, &mut diff.nodes);
-    let new_places = enroll(new, &mut places, &mut diff.nodes);
-    diff.needed = needed(&[(old, &old_places), (new, &new_places)], diff.nodes.len());
-    let mut ranking = Ranking::new();
-    let mut first = |rings: &Rings, places: &[usize], key: &[u8]| {
-        rings.route(key, 1, &mut ranking);
-        ranking.owner().map(|index| places[index as usize])
-    };
+    let mut comparison = Comparison::new([old, new], |_, name| name);
     for key in keys {
-        let before = first(old, &old_places, key.as_ref());
-        let after = first(new, &new_places, key.as_ref());
+        comparison.add(key.as_ref());
+    }
+    comparison.diff
+}
+
+/// A [`Diff`] that grows key by key.
+#[derive(Debug)]
+pub struct Comparison<'a> {
+    /// The old and the new ring, each with the indices of its nodes in [`Diff::nodes`].
+    sides: [(&'a Rings, Vec<usize>); 2],
+    ranking: Ranking,
+    /// The counts for the keys so far.
+    pub diff: Diff,
+}
+
+impl<'a> Comparison<'a> {
+    /// Compares an old ring with a new one. Two nodes are the same if `identity` gives the same value for
+    /// them, from their side (0: old, 1: new) and their name.
+    pub fn new<I: Hash + Eq>(rings: [&'a Rings; 2], identity: impl Fn(usize, &'a str) -> I) -> Self {
+        let (mut diff, mut known) = (Diff::default(), HashMap::new());
+        let sides = [0, 1].map(|side| {
+            let place = |name: &'a str| {
+                *known.entry(identity(side, name)).or_insert_with(|| {
+                    diff.nodes.push(NodeDiff { name: name.into(), ..NodeDiff::default() });
+                    diff.nodes.len() - 1
+                })
+            };
+            (rings[side], (0u32..).map_while(|index| rings[side].name(index)).map(place).collect())
+        });
+        diff.needed = needed(&sides, diff.nodes.len());
+        Self { sides, ranking: Ranking::new(), diff }
+    }
+
+    /// The indices in [`Diff::nodes`] of the old (0) or new (1) ring's nodes, in that ring's order.
+    #[must_use]
+    pub fn places(&self, side: usize) -> &[usize] {
+        &self.sides[side].1
+    }
+
+    /// Counts a key. If it moves, returns its old and new owner as indices in [`Diff::nodes`]; an empty ring
+    /// has no owner.
+    pub fn add(&mut self, key: &[u8]) -> Option<[Option<usize>; 2]> {
+        let [before, after] = self.sides.each_ref().map(|(rings, places)| {
+            rings.route(key, 1, &mut self.ranking);
+            self.ranking.owner().map(|index| places[index as usize])
+        });
+        let (diff, moves) = (&mut self.diff, before != after);
         diff.keys += 1;
-        diff.moved += u64::from(before != after);
+        diff.moved += u64::from(moves);
         if let Some(place) = before {
             diff.nodes[place].before += 1;
-            diff.nodes[place].lost += u64::from(before != after);
+            diff.nodes[place].lost += u64::from(moves);
         }
         if let Some(place) = after {
             diff.nodes[place].after += 1;
-            diff.nodes[place].gained += u64::from(before != after);
+            diff.nodes[place].gained += u64::from(moves);
         }
+        moves.then_some([before, after])
     }
-    diff
-}
-
-/// Maps each node of `rings` to its index in `nodes`, adding names that are missing.
-fn enroll<'a>(
-    rings: &'a Rings,
-    places: &mut HashMap<&'a str, usize>,
-    nodes: &mut Vec<NodeDiff>,
-) -> Vec<usize> {
-    let names = (0..rings.len() as u32).filter_map(|index| rings.name(index));
-    let place = |name: &'a str| {
-        *places.entry(name).or_insert_with(|| {
-            nodes.push(NodeDiff { name: name.into(), ..NodeDiff::default() });
-            nodes.len() - 1
-        })
-    };
-    names.map(place).collect()
 }
 
 /// The larger of the nodes' total excess and total deficit in the old ring. The two are equal unless a ring
 /// is empty.
-fn needed(sides: &[(&Rings, &[usize]); 2], nodes: usize) -> f64 {
-    let [before, after] = sides.map(|(rings, places)| {
+fn needed(sides: &[(&Rings, Vec<usize>); 2], nodes: usize) -> f64 {
+    let [before, after] = sides.each_ref().map(|(rings, places)| {
         let weights = || (0u32..).map_while(|index| rings.weight(index));
         let total: f64 = weights().sum();
         let mut shares = vec![0.0; nodes];

@@ -2,8 +2,8 @@
 //!
 //! [`RoundRobin`] rotates through nodes. [`Rings`] ranks the nodes for a key with one of three
 //! [algorithms](Algorithm). Each is a pure function of the nodes' names and weights: a ranking does not
-//! depend on node order, edit history or the machine. See `docs/design/rings.md` for the mathematics and
-//! measurements.
+//! depend on node order, edit history or the machine. [`Spread`] reorders a ranking by hosts and zones. See
+//! `docs/design/rings.md` for the mathematics and measurements.
 
 mod bounded;
 mod diff;
@@ -15,10 +15,12 @@ mod rendezvous;
 mod rings;
 mod roster;
 mod round_robin;
+mod spread;
 
-pub use diff::{Diff, NodeDiff, diff};
+pub use diff::{Comparison, Diff, NodeDiff, diff};
 pub use keyrouter02::MAX_NODES_KEYROUTER_02;
 pub use ranking::Ranking;
 pub use rings::{Algorithm, Rings, Router, UnknownAlgorithm};
 pub use roster::{MAX_NODES, MAX_WEIGHT, MIN_WEIGHT, RosterError};
 pub use round_robin::RoundRobin;
+pub use spread::Spread;

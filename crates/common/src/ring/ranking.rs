@@ -14,6 +14,7 @@ pub struct Ranking {
     pub(super) list: Shortlist,
     /// The best score found for each node, by rank. All infinite between lookups.
     pub(super) nearest: Vec<f64>,
+    pub(super) spread: SpreadScratch,
 }
 
 impl Ranking {
@@ -45,6 +46,17 @@ impl AsRef<[u32]> for Ranking {
     fn as_ref(&self) -> &[u32] {
         &self.nodes
     }
+}
+
+/// Scratch memory for spreading a ranking over hosts and zones.
+#[derive(Debug, Default, Clone)]
+pub(super) struct SpreadScratch {
+    /// Round, position in the ring's ranking, and node index.
+    pub(super) dealt: Vec<(u32, u32, u32)>,
+    /// By host, whether it was met. All false between lookups.
+    pub(super) met: Vec<bool>,
+    /// By zone, how many of its hosts were met. All 0 between lookups.
+    pub(super) hosts_met: Vec<u32>,
 }
 
 /// A scored node. The lowest score wins, then the lowest `tie`, then the name that sorts first.

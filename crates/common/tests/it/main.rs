@@ -3,5 +3,6 @@
 mod keyrouter02;
 mod ring_properties;
 mod ring_quality;
+mod spread;
 #[path = "../support/mod.rs"]
 mod support;
