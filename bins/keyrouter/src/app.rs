@@ -14,6 +14,7 @@ use daemon::tls::Tls;
 use daemon::{Failure, Start};
 
 use crate::config::Config;
+use crate::key_file::KeyFile;
 use crate::metrics::Metrics;
 use crate::server::{Client, ReloadableConfig, Shared, Worker, refuse};
 use crate::services::watch::{POLL_INTERVAL, watch};
@@ -162,11 +163,15 @@ fn look_up(start: &Start<Config>) -> anyhow::Result<()> {
     let values = start.loaded.values();
     let min: i64 = values.integer(key!("min"));
     let argument = |name| start.arguments.get(name).unwrap_or_default();
+    let keys = match argument("key") {
+        "-" => lookup::Keys::File(KeyFile::open("-")?),
+        key => lookup::Keys::One(key.as_bytes()),
+    };
     lookup::run(
         &start.config.services,
         &start.config.reading,
         argument("service"),
-        argument("key").as_bytes(),
+        keys,
         (min, values.opt_integer(key!("max")).unwrap_or(min.max(1))),
         &mut std::io::stdout().lock(),
     )
@@ -177,11 +182,11 @@ fn compare(start: &Start<Config>) -> anyhow::Result<()> {
     let values = start.loaded.values();
     let argument = |name| PathBuf::from(start.arguments.get(name).unwrap_or_default());
     diff::run(
-        &argument("old"),
-        &argument("new"),
+        [&argument("old"), &argument("new")],
         &start.config.reading,
-        values.integer(key!("keys")),
+        diff::Keys::open(&values.text(key!("keys")))?,
         values.switch(key!("json")),
         &mut std::io::stdout().lock(),
+        &mut std::io::stderr(),
     )
 }

@@ -14,15 +14,18 @@
 //!     {"address": "b:1", "before": 0.0, "after": 0.5, "lost": 0.0, "gained": 0.5}]}]}
 //! ```
 //!
-//! - `keys`: number of keys looked up in each changed service: `key-0`, `key-1`, and so on.
+//! - `moves`: only with a file of keys; each has `key`, `from`, `to` and `service`.
+//! - `keys`: number of keys looked up in each changed service: those of the file, or `key-0`, `key-1`, ...
 //! - `services`: those of the old file in its order, then the added ones in the order of the new file.
 //! - `status`: `changed`, `unchanged` (even if reordered), `added` or `removed`.
 //! - `algorithm_...`, `nodes_...`: `null` for the file that lacks the service.
 //! - `moved`, `needed`: fractions of all keys, 0 to 1, that move, and that must move to give each node its
 //!   share. `null` for added and removed services.
-//! - `nodes`: for changed services only. Each has its `name` (if any), its newest `address`, and the
-//!   fractions of all keys that it owns before and after, loses and gains.
+//! - `nodes`: for changed services only. Each has its `name` or `shard` (if any), its newest `address` and
+//!   `zone` (if any), `zone_before` if that was another, and the fractions of all keys that it owns before
+//!   and after, loses and gains. A shard that changes its address is listed once for each, since its keys move.
 
+mod moves;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -30,35 +33,83 @@ mod tests;
 use std::io::Write;
 use std::path::Path;
 
-use common::ring::{self, Router as _};
+use common::ring::{Comparison, Router as _};
+use daemon::Failure;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::lookup::print;
+use crate::key_file::KeyFile;
+use crate::lookup::{print, print_with};
 use crate::services::{self, Catalog, LoadOptions, Service};
 
-/// Compares `old` and `new` by sampling `keys` keys in each changed service, and writes the report to `out`.
+const MAX_SAMPLE: u64 = 100_000_000;
+
+/// The keys to compare by.
+pub enum Keys<'a> {
+    /// This many made-up keys.
+    Sample(u64),
+    /// Real keys; those that move are listed.
+    File(KeyFile<'a>),
+}
+
+impl Keys<'_> {
+    /// Interprets the value of `--keys`: a number, or else a path.
+    ///
+    /// # Errors
+    /// The number is out of range, or the file cannot be opened.
+    pub fn open(value: &str) -> Result<Self, Failure> {
+        match value.trim().parse::<i128>().map(u64::try_from) {
+            Ok(Ok(count @ 1..=MAX_SAMPLE)) => Ok(Self::Sample(count)),
+            Ok(_) => Err(Failure::usage(format!(
+                "--keys: {value} is not between 1 and {MAX_SAMPLE}; for a file of that name, write ./{value}"
+            ))),
+            Err(_) => KeyFile::open(value).map(Self::File),
+        }
+    }
+}
+
+/// Compares `old` and `new` by looking up `keys` in each changed service, and writes the report to `out`.
+/// When `out` gets the lines of real keys, the table goes to `aside`, so that a script can read them.
 ///
 /// # Errors
-/// Exit code 78 if either file is invalid; the problems of both are reported.
+/// Exit code 78 if either file is invalid; the problems of both are reported. 1 for unreadable keys.
 pub fn run(
-    old: &Path,
-    new: &Path,
+    [old, new]: [&Path; 2],
     options: &LoadOptions,
-    keys: u64,
+    keys: Keys<'_>,
     json: bool,
     out: &mut dyn Write,
+    aside: &mut dyn Write,
 ) -> anyhow::Result<()> {
     let (old, new) = (services::require(old, options), services::require(new, options));
     let (old, new) = (old?, new?);
     let old = Catalog::build(&old, options.algorithm, None, Timestamp::UNIX_EPOCH)?;
     let new = Catalog::build(&new, options.algorithm, Some(&old), Timestamp::UNIX_EPOCH)?;
-    let report = compare(&old, &new, keys);
-    let mut text = if json { serde_json::to_vec(&report)? } else { table::render(&report).into_bytes() };
-    if json {
-        text.push(b'\n');
-    }
-    print(out, &text)
+    let mut services = pair_up(&old, &new);
+    print_with(out, |out| match keys {
+        Keys::Sample(count) => {
+            for comparison in services.iter_mut().filter_map(|service| service.keys.as_mut()) {
+                for number in 0..count {
+                    comparison.add(format!("key-{number}").as_bytes());
+                }
+            }
+            let report = Report::new(count, &services);
+            let text = if json { serde_json::to_string(&report)? + "\n" } else { table::render(&report) };
+            Ok(out.write_all(text.as_bytes())?)
+        }
+        Keys::File(mut file) if json => {
+            // The moves come first, because they are written as they are found.
+            write!(out, "{{\"moves\":[")?;
+            let count = moves::list(&mut file, &mut services, true, out)?;
+            let Report { keys, services } = Report::new(count, &services);
+            Ok(writeln!(out, "],\"keys\":{keys},\"services\":{}}}", serde_json::to_string(&services)?)?)
+        }
+        Keys::File(mut file) => {
+            let count = moves::list(&mut file, &mut services, false, out)?;
+            out.flush()?;
+            print(aside, table::render(&Report::new(count, &services)).as_bytes())
+        }
+    })
 }
 
 /// The key movement caused by an edit.
@@ -66,6 +117,12 @@ pub fn run(
 struct Report {
     keys: u64,
     services: Vec<ServiceDiff>,
+}
+
+impl Report {
+    fn new(keys: u64, services: &[ServiceComparison<'_>]) -> Self {
+        Self { keys, services: services.iter().map(ServiceComparison::summary).collect() }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -95,59 +152,103 @@ enum Status {
 struct NodeShares {
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<Box<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shard: Option<Box<str>>,
     address: Box<str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone: Option<Box<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone_before: Option<Box<str>>,
     before: f64,
     after: f64,
     lost: f64,
     gained: f64,
 }
 
-fn compare(old: &Catalog, new: &Catalog, keys: u64) -> Report {
-    let kept = old.services().iter().map(|before| {
-        let after = new.service(&before.name).map(|service| &**service);
-        service(Some(before), after, keys)
-    });
-    let added = new.services().iter().filter(|service| old.service(&service.name).is_none());
-    let added = added.map(|after| service(None, Some(after), keys));
-    Report { keys, services: kept.chain(added).collect() }
+/// One service in the old and the new file.
+struct ServiceComparison<'a> {
+    sides: [Option<&'a Service>; 2],
+    /// Set if both files have the service, and it changed.
+    keys: Option<Comparison<'a>>,
 }
 
-fn service(before: Option<&Service>, after: Option<&Service>, keys: u64) -> ServiceDiff {
-    let name = before.or(after).map(|service| service.name.clone()).unwrap_or_default();
-    let algorithm = |side: Option<&Service>| side.map(|service| service.algorithm.name());
-    let nodes = |side: Option<&Service>| side.map(|service| service.rings.len());
-    let mut diff = ServiceDiff {
-        name,
-        status: if before.is_some() { Status::Removed } else { Status::Added },
-        algorithm_before: algorithm(before),
-        algorithm_after: algorithm(after),
-        nodes_before: nodes(before),
-        nodes_after: nodes(after),
-        moved: None,
-        needed: None,
-        nodes: Vec::new(),
-    };
-    let (Some(before), Some(after)) = (before, after) else { return diff };
-    if before.generation == after.generation {
-        diff.status = Status::Unchanged;
-        (diff.moved, diff.needed) = (Some(0.0), Some(0.0));
-        return diff;
+/// The services of the old file, then the added ones.
+fn pair_up<'a>(old: &'a Catalog, new: &'a Catalog) -> Vec<ServiceComparison<'a>> {
+    let added = new.services().iter().filter(|service| old.service(&service.name).is_none());
+    let sides = |name: &str| [old, new].map(|catalog| catalog.service(name).map(|service| &**service));
+    old.services().iter().chain(added).map(|service| ServiceComparison::new(sides(&service.name))).collect()
+}
+
+impl<'a> ServiceComparison<'a> {
+    fn new(sides: [Option<&'a Service>; 2]) -> Self {
+        let changed = sides[0].zip(sides[1]).filter(|(old, new)| old.generation != new.generation);
+        let keys = changed.map(|(old, new)| {
+            // A named node takes its data to a new address. A shard's data has to be moved there.
+            Comparison::new([&old.rings, &new.rings], |side, name| {
+                let is_shard = old.spec.shards.contains(name) || new.spec.shards.contains(name);
+                (name, is_shard.then(|| [old, new][side].address(name)))
+            })
+        });
+        Self { sides, keys }
     }
-    diff.status = Status::Changed;
-    let found = ring::diff(&before.rings, &after.rings, (0..keys).map(|number| format!("key-{number}")));
-    diff.moved = Some(found.moved_share());
-    diff.needed = Some(found.needed);
-    let shares = |node: &ring::NodeDiff| {
-        let address = [after, before].into_iter().find_map(|side| side.spec.addresses.get(&node.name));
-        NodeShares {
-            name: address.map(|_| node.name.clone()),
-            address: address.unwrap_or(&node.name).clone(),
-            before: found.share(node.before),
-            after: found.share(node.after),
-            lost: found.share(node.lost),
-            gained: found.share(node.gained),
+
+    fn name(&self) -> &'a str {
+        self.sides[0].or(self.sides[1]).map_or("", |service| &service.name)
+    }
+
+    /// The address, in the old (0) or new (1) file, of the comparison's node `place`.
+    fn address(&self, side: usize, place: usize) -> &str {
+        let both = self.sides[side].zip(self.keys.as_ref());
+        both.map_or("", |(service, keys)| service.address(&keys.diff.nodes[place].name))
+    }
+
+    fn summary(&self) -> ServiceDiff {
+        let [algorithm_before, algorithm_after] = self.sides.map(|side| Some(side?.algorithm.name()));
+        let [nodes_before, nodes_after] = self.sides.map(|side| Some(side?.rings.len()));
+        let (status, shares) = match (self.sides, &self.keys) {
+            ([None, _], _) => (Status::Added, None),
+            ([_, None], _) => (Status::Removed, None),
+            (_, None) => (Status::Unchanged, Some((0.0, 0.0))),
+            (_, Some(keys)) => (Status::Changed, Some((keys.diff.moved_share(), keys.diff.needed))),
+        };
+        let (moved, needed) = shares.unzip();
+        ServiceDiff {
+            name: self.name().into(),
+            status,
+            algorithm_before,
+            algorithm_after,
+            nodes_before,
+            nodes_after,
+            moved,
+            needed,
+            nodes: self.keys.as_ref().map(|keys| self.nodes(keys)).unwrap_or_default(),
         }
-    };
-    diff.nodes = found.nodes.iter().map(shares).collect();
-    diff
+    }
+
+    fn nodes(&self, keys: &Comparison<'_>) -> Vec<NodeShares> {
+        // For each node, the sides on which it owns keys.
+        let mut homes = vec![[None; 2]; keys.diff.nodes.len()];
+        for side in [0, 1] {
+            keys.places(side).iter().for_each(|&place| homes[place][side] = self.sides[side]);
+        }
+        let shares = keys.diff.nodes.iter().zip(homes).filter_map(|(node, [old, new])| {
+            let (name, newest) = (&*node.name, &new.or(old)?.spec);
+            let is_shard = newest.shards.contains(name);
+            let is_named = [old, new].iter().flatten().any(|side| side.address(name) != name);
+            let zone = newest.zone(name);
+            let zone_before = old.and_then(|old| old.spec.zone(name)).filter(|before| Some(*before) != zone);
+            Some(NodeShares {
+                name: (is_named && !is_shard).then(|| name.into()),
+                shard: is_shard.then(|| name.into()),
+                address: newest.address(name).into(),
+                zone: zone.map(Into::into),
+                zone_before: zone_before.map(Into::into),
+                before: keys.diff.share(node.before),
+                after: keys.diff.share(node.after),
+                lost: keys.diff.share(node.lost),
+                gained: keys.diff.share(node.gained),
+            })
+        });
+        shares.collect()
+    }
 }

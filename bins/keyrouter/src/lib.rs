@@ -8,6 +8,7 @@
 //! | [`services_file`] | connects reloads to readiness and metrics |
 //! | [`server`] | HTTP routing, handlers and JSON responses |
 //! | [`diff`], [`lookup`], [`confirm`] | the subcommands |
+//! | [`key_file`] | reads the real keys that `diff` and `lookup` take |
 //! | [`app`] | startup and shutdown |
 
 pub mod app;
@@ -15,6 +16,7 @@ pub mod arguments;
 pub mod config;
 pub mod confirm;
 pub mod diff;
+pub mod key_file;
 pub mod lookup;
 pub mod metrics;
 pub mod server;

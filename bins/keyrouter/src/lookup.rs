@@ -1,28 +1,36 @@
-//! `keyrouter lookup`: looks up a key offline, without a daemon.
+//! `keyrouter lookup`: looks up keys offline, without a daemon.
 
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use common::ring::Ranking;
 use daemon::Failure;
 use jiff::Timestamp;
 
+use crate::key_file::KeyFile;
 use crate::services::quote::quoted;
-use crate::services::{self, Catalog, LoadOptions, Spec, select};
+use crate::services::{self, Catalog, LoadOptions, Service, Spec, count};
 
 /// Longer names get no "did you mean" suggestion: computing the edit distance would take too much memory.
 const MAX_TYPO_LENGTH: usize = 64;
 
-/// Writes the nodes for `key` in `service` to `out`, one per line, best first. `min` and `max` apply as in an
-/// HTTP lookup.
+/// What to look up.
+pub enum Keys<'a> {
+    /// One key: its nodes are printed one per line.
+    One(&'a [u8]),
+    /// Many keys: each gets a line with the key and its nodes, separated by tabs.
+    File(KeyFile<'a>),
+}
+
+/// Writes the nodes for `keys` in `service` to `out`, best first. `min` and `max` apply as in an HTTP lookup.
 ///
 /// # Errors
-/// Exit code 78 for an invalid file, 1 for an unknown service or not enough nodes.
+/// Exit code 78 for an invalid file, 1 for an unknown service, not enough nodes or unreadable keys.
 pub fn run(
     file: &Path,
     options: &LoadOptions,
     service: &str,
-    key: &[u8],
+    mut keys: Keys<'_>,
     (min, max): (i64, i64),
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
@@ -36,24 +44,51 @@ pub fn run(
     // The rings of other services are not needed.
     spec.services.retain(|known| &*known.name == service);
     let catalog = Catalog::build(&spec, options.algorithm, None, Timestamp::UNIX_EPOCH)?;
+    let Some(found) = catalog.service(service) else { return Ok(()) };
+    let count = count(found.hosts(), min, max)
+        .map_err(|shortage| Failure::running(format!("service {}: {shortage}", quoted(service))))?;
     let mut ranking = Ranking::new();
-    let mut text = Vec::new();
-    for found in catalog.services() {
-        select(found, key, min, max, &mut ranking)
-            .map_err(|shortage| Failure::running(format!("service {}: {shortage}", quoted(service))))?;
-        for name in ranking.nodes().iter().filter_map(|&index| found.rings.name(index)) {
-            text.extend_from_slice(found.address(name).as_bytes());
-            text.push(b'\n');
+    print_with(out, |out| match &mut keys {
+        Keys::One(key) => {
+            found.route(key, count, &mut ranking);
+            Ok(addresses(found, &ranking).try_for_each(|address| writeln!(out, "{address}"))?)
         }
-    }
-    print(out, &text)
+        Keys::File(file) => {
+            while let Some(key) = file.next_key()? {
+                found.route(key, count, &mut ranking);
+                out.write_all(key)?;
+                addresses(found, &ranking).try_for_each(|address| write!(out, "\t{address}"))?;
+                writeln!(out)?;
+                // The writer of the keys may be waiting for this answer.
+                if file.may_block() {
+                    out.flush()?;
+                }
+            }
+            Ok(())
+        }
+    })
+}
+
+fn addresses<'a>(service: &'a Service, ranking: &'a Ranking) -> impl Iterator<Item = &'a str> {
+    ranking.nodes().iter().filter_map(|&index| service.rings.name(index)).map(|name| service.address(name))
 }
 
 /// Writes `text` to `out`, ignoring a broken pipe.
 pub(crate) fn print(out: &mut dyn Write, text: &[u8]) -> anyhow::Result<()> {
-    match out.write_all(text).and_then(|()| out.flush()) {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        result => result.map_err(|error| Failure::running(format!("standard output: {error}")).into()),
+    print_with(out, |out| Ok(out.write_all(text)?))
+}
+
+/// Lets `write` write to `out` through a buffer. Its I/O errors count as those of `out`; a broken pipe ends it
+/// without a failure.
+pub(crate) fn print_with(
+    out: &mut dyn Write,
+    write: impl FnOnce(&mut dyn Write) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let mut out = BufWriter::new(out);
+    let Err(error) = write(&mut out).and_then(|()| Ok(out.flush()?)) else { return Ok(()) };
+    match error.downcast::<io::Error>()? {
+        error if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        error => Err(Failure::running(format!("standard output: {error}")).into()),
     }
 }
 
@@ -86,7 +121,7 @@ mod tests {
         let dir = TempDir::new();
         let file = dir.write("services.toml", FILE);
         let mut out = Vec::new();
-        match run(&file, &OPTIONS, service, key.as_bytes(), limits, &mut out) {
+        match run(&file, &OPTIONS, service, Keys::One(key.as_bytes()), limits, &mut out) {
             Ok(()) => Ok(String::from_utf8(out).unwrap()),
             Err(error) => {
                 let failure: Failure = error.downcast().unwrap();
@@ -121,7 +156,8 @@ mod tests {
             lookup("bar", "k", (2, 1)),
             failed("service \"bar\": max cannot be less than min: max is 1, min is 2")
         );
-        let missing = run(Path::new("/nowhere/f"), &OPTIONS, "a", b"k", (1, 1), &mut Vec::new()).unwrap_err();
+        let missing = run(Path::new("/nowhere/f"), &OPTIONS, "a", Keys::One(b"k"), (1, 1), &mut Vec::new())
+            .unwrap_err();
         assert_eq!(missing.downcast_ref().map(Failure::exit_code), Some(78));
     }
 

@@ -8,7 +8,8 @@ pub static PROGRAM: Program = Program {
     examples: "keyrouter --services /etc/keyrouter/services.toml --watch\n\
                keyrouter --services services.toml --check-config\n\
                keyrouter lookup --services services.toml sessions user-7 --max 2\n\
-               keyrouter diff services.toml services.toml.new",
+               keyrouter diff services.toml services.toml.new\n\
+               keyrouter diff services.toml services.toml.new --keys keys.txt",
     settings: SETTINGS,
     shared: &[LISTENER_SETTINGS],
     subcommands: &[LOOKUP, DIFF, CONFIRM_EMPTY],
@@ -133,17 +134,25 @@ const LOOKUP: Subcommand = Subcommand {
             .default_note("the greater of min and 1")
             .flag_only(),
     ],
-    arguments: &[Argument::required("service", "The service's name"), Argument::required("key", "The key")],
+    arguments: &[
+        Argument::required("service", "The service's name"),
+        Argument::required("key", "The key; - reads keys from stdin, one per line"),
+    ],
 };
 
 const DIFF: Subcommand = Subcommand {
     name: "diff",
     about: "Print the share of keys that an edit of the file moves, per service and node",
     settings: &[
-        Setting::new("keys", Kind::Integer { min: 1, max: 100_000_000 }, "How many keys to try per service")
-            .flag("keys")
-            .default("100000")
-            .flag_only(),
+        Setting::new(
+            "keys",
+            Kind::Text,
+            "How many keys to try per service, or a file of real keys, one per line (-: stdin)",
+        )
+        .flag("keys")
+        .value_name("N|FILE")
+        .default("100000")
+        .flag_only(),
         Setting::new("json", Kind::Switch, "Print JSON").flag("json").flag_only(),
     ],
     arguments: &[

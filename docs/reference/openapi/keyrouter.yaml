@@ -63,6 +63,11 @@ paths:
           description: The key, any bytes
           schema:
             type: string
+        - name: Keyrouter-Key
+          in: header
+          description: The key, byte for byte; overrides any other
+          schema:
+            type: string
         - name: min
           in: query
           description: Minimum number of nodes; fewer is an error
@@ -78,6 +83,19 @@ paths:
       responses:
         '200':
           description: The nodes
+          headers:
+            Keyrouter-Node:
+              description: The owner's address
+              schema:
+                type: string
+            Keyrouter-Next-Node:
+              description: The second address, if the list has one
+              schema:
+                type: string
+            Keyrouter-Shard:
+              description: The owner's shard, if it is one
+              schema:
+                type: string
           content:
             application/json:
               schema:
@@ -112,6 +130,11 @@ paths:
           description: The service name, percent-encoded; the whole rest of the path is the name
           schema:
             type: string
+        - name: Keyrouter-Key
+          in: header
+          description: The key, byte for byte; overrides any other
+          schema:
+            type: string
       requestBody:
         required: false
         content:
@@ -127,6 +150,19 @@ paths:
       responses:
         '200':
           description: The nodes
+          headers:
+            Keyrouter-Node:
+              description: The owner's address
+              schema:
+                type: string
+            Keyrouter-Next-Node:
+              description: The second address, if the list has one
+              schema:
+                type: string
+            Keyrouter-Shard:
+              description: The owner's shard, if it is one
+              schema:
+                type: string
           content:
             application/json:
               schema:
@@ -432,6 +468,12 @@ components:
               name:
                 type: string
                 description: Present only if the file names the node.
+              shard:
+                type: string
+                description: Present only if the node is a shard.
+              zone:
+                type: string
+                description: Present only if the file gives the node a zone.
               address:
                 type: string
               weight:

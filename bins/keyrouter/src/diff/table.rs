@@ -44,16 +44,32 @@ fn nodes(nodes: &[NodeShares], text: &mut String) {
     if nodes.is_empty() {
         return;
     }
-    // Escape names: control characters would break the table.
-    let names = nodes.iter().map(|node| node.name.as_ref().unwrap_or(&node.address));
-    let names: Vec<String> = names.map(|name| name.escape_debug().to_string()).collect();
+    let names: Vec<String> = nodes.iter().map(label).collect();
     let width = names.iter().map(|name| name.chars().count()).chain([4]).max().unwrap_or_default();
     let heads = ["before", "after", "lost", "gained"].map(|head| format!("{head:>9}")).concat();
-    let _ = writeln!(text, "  {:width$}{heads}", "node");
+    let has_zones = nodes.iter().any(|node| node.zone.is_some() || node.zone_before.is_some());
+    let _ = writeln!(text, "  {:width$}{heads}{}", "node", if has_zones { "  zone" } else { "" });
     for (name, node) in names.iter().zip(nodes) {
         let shares = [node.before, node.after, node.lost, node.gained];
         let shares = shares.map(|share| format!("{:>9}", percent(share))).concat();
-        let _ = writeln!(text, "  {name:width$}{shares}");
+        let zone = if has_zones { format!("  {}", zone(node)) } else { String::new() };
+        let _ = writeln!(text, "  {name:width$}{shares}{zone}");
+    }
+}
+
+/// Escapes names: control characters would break the table.
+fn label(node: &NodeShares) -> String {
+    match &node.shard {
+        Some(shard) => format!("{} on {}", shard.escape_debug(), node.address.escape_debug()),
+        None => node.name.as_ref().unwrap_or(&node.address).escape_debug().to_string(),
+    }
+}
+
+fn zone(node: &NodeShares) -> String {
+    let now = node.zone.as_deref().unwrap_or("-").escape_debug();
+    match &node.zone_before {
+        Some(before) => format!("{} -> {now}", before.escape_debug()),
+        None => now.to_string(),
     }
 }
 

@@ -8,10 +8,17 @@ const OPTIONS: LoadOptions = LoadOptions { algorithm: Algorithm::Ring, hold_empt
 const KEYS: u64 = 20_000;
 
 fn diff(old: &str, new: &str, json: bool) -> String {
+    let [out, aside] = diff_by(old, new, Keys::Sample(KEYS), json);
+    assert_eq!(aside, "");
+    out
+}
+
+fn diff_by(old: &str, new: &str, keys: Keys<'_>, json: bool) -> [String; 2] {
     let dir = TempDir::new();
-    let mut out = Vec::new();
-    run(&dir.write("old", old), &dir.write("new", new), &OPTIONS, KEYS, json, &mut out).unwrap();
-    String::from_utf8(out).unwrap()
+    let (mut out, mut aside) = (Vec::new(), Vec::new());
+    run([&dir.write("old", old), &dir.write("new", new)], &OPTIONS, keys, json, &mut out, &mut aside)
+        .unwrap();
+    [out, aside].map(|bytes| String::from_utf8(bytes).unwrap())
 }
 
 fn service(name: &str, nodes: &str) -> String {
@@ -104,7 +111,7 @@ fn a_side_may_be_a_pipe() {
     let mut out = Vec::new();
     std::thread::scope(|scope| {
         scope.spawn(|| std::fs::write(&pipe, service("s", "'b'")).unwrap());
-        run(&pipe, &new, &OPTIONS, KEYS, false, &mut out).unwrap();
+        run([&pipe, &new], &OPTIONS, Keys::Sample(KEYS), false, &mut out, &mut Vec::new()).unwrap();
     });
     assert!(String::from_utf8(out).unwrap().starts_with("service \"s\": 100.00 % of 20000 keys move"));
 }
@@ -114,7 +121,45 @@ fn a_bad_file_on_either_side_is_exit_78() {
     let dir = TempDir::new();
     let (good, bad) = (dir.write("good", ""), dir.write("bad", "x = 1"));
     for (old, new) in [(&good, &bad), (&bad, &good), (&bad, &bad)] {
-        let error = run(old, new, &OPTIONS, KEYS, false, &mut Vec::new()).unwrap_err();
+        let error = run([old, new], &OPTIONS, Keys::Sample(KEYS), false, &mut Vec::new(), &mut Vec::new())
+            .unwrap_err();
         assert_eq!(error.downcast_ref().map(Failure::exit_code), Some(78));
     }
+}
+
+#[test]
+fn zones_are_shown_and_a_moved_shard_moves_its_keys() {
+    let old = service("s", "{Shard='s1',Address='h1',Zone='a'}") + &service("t", "{Address='x',Zone='a'}");
+    let new = service("s", "{Shard='s1',Address='h2',Zone='b'}") + &service("t", "{Address='x',Zone='b'}");
+    assert_eq!(
+        diff(&old, &new, false),
+        "service \"s\": 100.00 % of 20000 keys move, 100.00 % have to (ring, 1 node -> ring, 1 node)\n\
+         \x20 node       before    after     lost   gained  zone\n\
+         \x20 s1 on h1 100.00 %   0.00 % 100.00 %   0.00 %  a\n\
+         \x20 s1 on h2   0.00 % 100.00 %   0.00 % 100.00 %  b\n\
+         service \"t\": 0.00 % of 20000 keys move, 0.00 % have to (ring, 1 node -> ring, 1 node)\n\
+         \x20 node   before    after     lost   gained  zone\n\
+         \x20 x    100.00 % 100.00 %   0.00 %   0.00 %  a -> b\n"
+    );
+    let json = diff(&old, &new, true);
+    assert!(json.contains(r#"{"shard":"s1","address":"h2","zone":"b","before":0.0,"#), "{json}");
+    assert!(json.contains(r#"{"address":"x","zone":"b","zone_before":"a","before":1.0,"#), "{json}");
+}
+
+#[test]
+fn real_keys_that_move_are_listed_for_each_changed_service() {
+    let old = [service("s", "'a'"), service("same", "'m'"), service("filled", "")].concat();
+    let new =
+        [service("s", "{Name='n',Address='b'}"), service("same", "'m'"), service("filled", "'f'")].concat();
+    let keys = || Keys::File(KeyFile::new("keys", &b"k 1\r\n\"\n"[..]));
+    let [out, aside] = diff_by(&old, &new, keys(), false);
+    assert_eq!(out, "k 1\ta\tb\ts\nk 1\t-\tf\tfilled\n\"\ta\tb\ts\n\"\t-\tf\tfilled\n");
+    assert!(aside.starts_with("service \"s\": 100.00 % of 2 keys move"), "{aside}");
+    let [out, aside] = diff_by(&old, &new, keys(), true);
+    let report: serde_json::Value = serde_json::from_str(&out).unwrap();
+    assert_eq!(
+        report["moves"][3],
+        serde_json::json!({"key": "\"", "from": null, "to": "f", "service": "filled"})
+    );
+    assert_eq!((&report["keys"], &report["services"][0]["moved"], &*aside), (&2.into(), &1.0.into(), ""));
 }

@@ -7,14 +7,45 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use daemon::http::Refusal;
 use http::Response;
-use http::header::{self, HeaderName, HeaderValue};
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http_body::{Body, Frame, SizeHint};
 use serde_json::json;
 
 use super::batch::BatchBody;
+use crate::services::Service;
 
 /// Header with a fingerprint of the service's nodes; it changes when they change.
 pub const GENERATION: HeaderName = HeaderName::from_static("keyrouter-generation");
+/// Request header with the key, byte for byte: proxies cannot percent-encode.
+pub const KEY: HeaderName = HeaderName::from_static("keyrouter-key");
+const NODE: HeaderName = HeaderName::from_static("keyrouter-node");
+const NEXT_NODE: HeaderName = HeaderName::from_static("keyrouter-next-node");
+const SHARD: HeaderName = HeaderName::from_static("keyrouter-shard");
+/// The response headers that a browser's script may read.
+pub const EXPOSED: &str = "Allow, Keyrouter-Generation, Keyrouter-Node, Keyrouter-Next-Node, Keyrouter-Shard";
+/// Longer values get no header: nginx and others refuse a response with a head of more than 4 KiB.
+const LONGEST_VALUE: usize = 1024;
+
+/// Names the first two of `nodes`, and the owner's shard, in headers, for proxies that do not read the body.
+pub fn name_nodes(service: &Service, nodes: &[u32], headers: &mut HeaderMap) {
+    let mut put = |header: HeaderName, text: &str| {
+        // The file allows any text, a header does not.
+        if text.len() <= LONGEST_VALUE
+            && let Ok(value) = HeaderValue::from_str(text)
+        {
+            headers.insert(header, value);
+        }
+    };
+    let mut names = nodes.iter().filter_map(|&index| service.rings.name(index));
+    let Some(owner) = names.next() else { return };
+    put(NODE, service.address(owner));
+    if let Some(next) = names.next() {
+        put(NEXT_NODE, service.address(next));
+    }
+    if service.spec.shards.contains(owner) {
+        put(SHARD, owner);
+    }
+}
 
 /// A response body.
 #[derive(Debug)]

@@ -174,18 +174,19 @@ impl Pieces {
 
     /// Extends the piece for one time slice. Returns whether it is finished.
     fn work(&mut self) -> bool {
-        let cost = match self.service.algorithm {
+        let overhead = match self.service.algorithm {
             // Rendezvous scores every node, but scoring one is cheaper than ranking one.
-            Algorithm::Rendezvous => self.service.rings.len() / 16 + self.count,
-            Algorithm::Ring | Algorithm::Keyrouter02 => self.count,
+            Algorithm::Rendezvous => self.service.rings.len() / 16 + 20,
+            Algorithm::Ring | Algorithm::Keyrouter02 => 20,
         };
-        for _ in 0..NODES_PER_SLICE / (cost + 20) + 1 {
+        let mut spent = 0;
+        while spent <= NODES_PER_SLICE {
             let Some(key) = self.keys.next() else {
                 self.piece.extend_from_slice(if self.begun { b"}\n" } else { b"{}\n" });
                 self.done = true;
                 return true;
             };
-            self.add(&key);
+            spent += self.add(&key) + overhead;
             if self.piece.len() >= PIECE {
                 return true;
             }
@@ -193,13 +194,15 @@ impl Pieces {
         false
     }
 
-    fn add(&mut self, key: &[u8]) {
+    /// Appends a key and its nodes. Returns how many nodes were ranked.
+    fn add(&mut self, key: &[u8]) -> usize {
         self.piece.push(if self.begun { b',' } else { b'{' });
         self.begun = true;
         // Batch keys come from JSON, so they are valid UTF-8.
         escape_into(&String::from_utf8_lossy(key), &mut self.piece);
         self.piece.push(b':');
-        self.service.rings.route(key, self.count, &mut self.ranking);
+        let ranked = self.service.route(key, self.count, &mut self.ranking);
         self.service.write_nodes(self.ranking.nodes(), &mut self.piece);
+        ranked
     }
 }

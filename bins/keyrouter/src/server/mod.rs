@@ -33,7 +33,7 @@ use crate::metrics::Metrics;
 use crate::services::select::{Shortage, count, select};
 use crate::services::{Catalog, Service};
 use crate::services_file::{ServicesFile, lock};
-use answer::{AnswerBody, GENERATION, json, refused};
+use answer::{AnswerBody, EXPOSED, GENERATION, KEY, json, name_nodes, refused};
 use batch::{BatchBody, BatchSlot};
 use route::{Route, route};
 
@@ -139,12 +139,7 @@ impl Worker {
             refused(&refusal)
         });
         let reloadable = self.shared.reloadable.load();
-        reloadable.guard.add_cors(
-            &head.headers,
-            allow,
-            "Allow, Keyrouter-Generation",
-            answered.headers_mut(),
-        );
+        reloadable.guard.add_cors(&head.headers, allow, EXPOSED, answered.headers_mut());
         if head.method == Method::HEAD { without_body(answered) } else { answered }
     }
 
@@ -264,19 +259,24 @@ impl Worker {
             // The services may have been reloaded while the body was read.
             service = self.service(name)?;
         }
-        let lenient = service.algorithm == Algorithm::Keyrouter02;
+        // The header wins: a proxy sets it, and may pass on its client's query, whatever key that has.
+        let key = head.headers.get(KEY).map(HeaderValue::as_bytes);
+        let lenient = key.is_some() || service.algorithm == Algorithm::Keyrouter02;
         let requested =
             arguments::parse(&head.uri, &form, &received, lenient).map_err(|error| match unread {
                 true => Refusal::bad(format!("{error}; {}", arguments::JSON_TYPE)),
                 false => Refusal::bad(error.to_string()),
             })?;
         let mut ranking = self.ranking.borrow_mut();
-        select(&service, &requested.key, requested.min, requested.max, &mut ranking).map_err(too_few)?;
+        select(&service, key.unwrap_or(&requested.key), requested.min, requested.max, &mut ranking)
+            .map_err(too_few)?;
         let mut nodes = Vec::new();
         service.write_nodes(ranking.nodes(), &mut nodes);
         nodes.push(b'\n');
         self.shared.metrics.lookups.inc();
-        self.whole(&service, nodes)
+        let mut response = self.whole(&service, nodes)?;
+        name_nodes(&service, ranking.nodes(), response.headers_mut());
+        Ok(response)
     }
 
     async fn batch(&self, body: Incoming, name: &str) -> Result<Response<AnswerBody>, Refusal> {
@@ -289,7 +289,7 @@ impl Worker {
             BatchError::Arguments(_) => Refusal::bad(error.to_string()),
             BatchError::TooMany(_) => Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()),
         })?;
-        let count = count(service.rings.len(), requested.min, requested.max).map_err(too_few)?;
+        let count = count(service.hosts(), requested.min, requested.max).map_err(too_few)?;
         let keys = requested.keys.len();
         // The key bytes are covered by the body's reservation; add the overhead per key.
         reserved.grow((keys * size_of::<Vec<u8>>()) as u64, bounds.max_buffer)?;

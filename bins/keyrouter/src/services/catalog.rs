@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::ring::{Algorithm, Rings, Router as _};
+use common::ring::{Algorithm, Ranking, Rings, Router as _, Spread};
 use http::HeaderValue;
 use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
@@ -19,7 +19,7 @@ use super::spec::{ServiceSpec, Spec};
 pub struct Catalog {
     /// In file order.
     services: Vec<Arc<Service>>,
-    by_name: HashMap<Box<str>, usize>,
+    by_name: foldhash::HashMap<Box<str>, usize>,
     names_json: Bytes,
     node_count: usize,
 }
@@ -105,6 +105,8 @@ pub struct Service {
     pub rings: Arc<Rings>,
     /// Its definition in the file.
     pub spec: Arc<ServiceSpec>,
+    /// Set if zones or shared addresses reorder the rankings of `rings`.
+    spread: Option<Spread>,
     /// Each node's address as a JSON string plus a comma, concatenated.
     fragments: Box<[u8]>,
     /// Start offset of each fragment, plus the end of the last.
@@ -138,6 +140,9 @@ impl Service {
                 Arc::new(built.map_err(|source| Error::Roster { service: spec.name.clone(), source })?)
             }
         };
+        let has_places = !(spec.zones.is_empty() && spec.shards.is_empty());
+        let places = nodes.iter().map(|(name, _)| (spec.address(name), spec.zone(name)));
+        let spread = if has_places { Spread::new(places) } else { None };
         let mut fragments = Vec::new();
         let mut offsets = vec![0];
         for (name, _) in &nodes {
@@ -153,9 +158,25 @@ impl Service {
             loaded_at,
             rings,
             spec: Arc::clone(spec),
+            spread,
             fragments: fragments.into(),
             offsets: offsets.into(),
         }))
+    }
+
+    /// The number of distinct addresses that own keys, which is the most that a lookup returns.
+    #[must_use]
+    pub fn hosts(&self) -> usize {
+        self.spread.as_ref().map_or(self.rings.len(), Spread::hosts)
+    }
+
+    /// Overwrites `ranking` with the first `count` nodes for `key`. Returns how many nodes it ranked for that.
+    pub fn route(&self, key: &[u8], count: usize, ranking: &mut Ranking) -> usize {
+        if let Some(spread) = &self.spread {
+            return spread.route(&self.rings, key, count, ranking);
+        }
+        self.rings.route(key, count, ranking);
+        count
     }
 
     /// The address of the node `name`.
@@ -172,6 +193,8 @@ impl Service {
         Arc::ptr_eq(&self.spec, spec)
             || self.nodes().eq(spec.with_keys().chain(spec.drained()))
                 && self.spec.addresses == spec.addresses
+                && self.spec.zones == spec.zones
+                && self.spec.shards == spec.shards
     }
 
     /// The address of the node at `index` as a JSON string.
@@ -221,13 +244,18 @@ impl Service {
         );
         for (name, weight) in self.nodes() {
             out.push(b'{');
-            if self.spec.addresses.contains_key(name) {
-                out.extend_from_slice(b"\"name\":");
+            let is_shard = self.spec.shards.contains(name);
+            if is_shard || self.spec.addresses.contains_key(name) {
+                out.extend_from_slice(if is_shard { b"\"shard\":" } else { b"\"name\":" });
                 escape_into(name, &mut out);
                 out.push(b',');
             }
             out.extend_from_slice(b"\"address\":");
             escape_into(self.address(name), &mut out);
+            if let Some(zone) = self.spec.zone(name) {
+                out.extend_from_slice(b",\"zone\":");
+                escape_into(zone, &mut out);
+            }
             let _ = write!(out, ",\"weight\":{weight}}},");
         }
         close_list(&mut out);
@@ -255,6 +283,13 @@ fn generation(algorithm: Algorithm, spec: &ServiceSpec) -> u64 {
         if let Some(address) = spec.addresses.get(name) {
             hash.update([0]);
             hash.update(address.as_bytes());
+        }
+        if let Some(zone) = spec.zone(name) {
+            hash.update([1]);
+            hash.update(zone.as_bytes());
+        }
+        if spec.shards.contains(name) {
+            hash.update([2]);
         }
     }
     let digest: [u8; 32] = hash.finalize().into();

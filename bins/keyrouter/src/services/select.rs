@@ -1,6 +1,6 @@
 //! Applies `min` and `max` to a lookup.
 
-use common::ring::{Ranking, Router as _};
+use common::ring::Ranking;
 
 use super::catalog::Service;
 
@@ -52,7 +52,7 @@ pub fn select(
     max: i64,
     ranking: &mut Ranking,
 ) -> Result<(), Shortage> {
-    let count = count(service.rings.len(), min, max)?;
-    service.rings.route(key, count, ranking);
+    let count = count(service.hosts(), min, max)?;
+    service.route(key, count, ranking);
     Ok(())
 }

@@ -12,6 +12,7 @@ mod fuzz;
 mod golden;
 mod harness;
 mod load;
+mod placement;
 mod reference;
 mod reload;
 mod watch;

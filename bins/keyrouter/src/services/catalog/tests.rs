@@ -24,7 +24,7 @@ fn services(lines: &[&str]) -> Spec {
             None => (word.into(), 1.0),
         };
         let nodes = words.map(node).collect();
-        Arc::new(ServiceSpec { name: name.into(), algorithm: None, nodes, addresses: HashMap::new() })
+        Arc::new(ServiceSpec { name: name.into(), nodes, ..ServiceSpec::default() })
     };
     Spec { algorithm: None, services: lines.iter().map(service).collect() }
 }

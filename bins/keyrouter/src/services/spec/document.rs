@@ -86,7 +86,6 @@ impl Reader<'_, '_> {
         let called = name.unwrap_or("without a name");
         let nodes = nodes.map(|field| self.nodes(called, field, own.unwrap_or(default)));
         let name = name?;
-        let (nodes, addresses) = nodes.unwrap_or_default();
-        Some((name, ServiceSpec { name: name.into(), algorithm: own.flatten(), nodes, addresses }))
+        Some((name, ServiceSpec { name: name.into(), algorithm: own.flatten(), ..nodes.unwrap_or_default() }))
     }
 }

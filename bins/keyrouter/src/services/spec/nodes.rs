@@ -10,9 +10,7 @@ use super::super::quote::quoted;
 use super::findings::Findings;
 use super::reader::Reader;
 use super::table::{Field, noun};
-
-/// Each node's name and weight, and the addresses of named nodes.
-pub(super) type Nodes = (Vec<(Box<str>, f64)>, HashMap<Box<str>, Box<str>>);
+use super::types::ServiceSpec;
 
 /// Whether `text` looks like several addresses in one string.
 fn is_list(text: &str) -> bool {
@@ -24,8 +22,11 @@ fn is_list(text: &str) -> bool {
 /// One node as written in the file.
 #[derive(Clone, Copy)]
 struct Node<'a> {
+    /// Its `Name` or `Shard`.
     name: Option<&'a str>,
+    is_shard: bool,
     address: &'a str,
+    zone: Option<&'a str>,
     weight: f64,
     line: usize,
 }
@@ -36,26 +37,51 @@ impl<'a> Node<'a> {
         self.name.unwrap_or(self.address)
     }
 
-    /// Its name and address, if they differ.
-    fn named(&self) -> Option<(Box<str>, Box<str>)> {
-        (self.key() != self.address).then(|| (self.key().into(), self.address.into()))
+    /// The strings that no other node may use. A shard does not claim its address.
+    fn claims(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        [Some(self.address).filter(|_| !self.is_shard), self.name].into_iter().flatten()
+    }
+
+    /// Whether `other`, which makes one of the same claims, is the same node listed again.
+    fn is_repeated_by(&self, other: &Self) -> bool {
+        (self.address, self.is_shard) == (other.address, other.is_shard)
+    }
+}
+
+/// A service that has these nodes and nothing else.
+fn service_of(nodes: &[Node<'_>]) -> ServiceSpec {
+    let named = nodes.iter().filter(|node| node.key() != node.address);
+    ServiceSpec {
+        nodes: nodes.iter().map(|node| (node.key().into(), node.weight)).collect(),
+        addresses: named.map(|node| (node.key().into(), node.address.into())).collect(),
+        zones: nodes
+            .iter()
+            .filter_map(|node| node.zone.map(|zone| (node.key().into(), zone.into())))
+            .collect(),
+        shards: nodes.iter().filter(|node| node.is_shard).map(|node| node.key().into()).collect(),
+        ..ServiceSpec::default()
     }
 }
 
 impl Reader<'_, '_> {
     /// Parses the nodes of `service`. If `algorithm` is `None`, skips the checks that depend on it.
-    pub(super) fn nodes(&mut self, service: &str, field: Field<'_>, algorithm: Option<Algorithm>) -> Nodes {
+    pub(super) fn nodes(
+        &mut self,
+        service: &str,
+        field: Field<'_>,
+        algorithm: Option<Algorithm>,
+    ) -> ServiceSpec {
         let DeValue::Array(items) = field.value.get_ref() else {
             let message = format!("'Nodes' must be a list, not {}", noun(field.value.get_ref()));
             self.findings.error(field.line, message);
-            return Default::default();
+            return ServiceSpec::default();
         };
         let limit = match algorithm {
             Some(Algorithm::Keyrouter02) => MAX_NODES_KEYROUTER_02,
             _ => MAX_NODES,
         };
         let expected = items.len().min(limit);
-        let (mut nodes, mut addresses) = (Vec::with_capacity(expected), HashMap::new());
+        let mut nodes: Vec<Node<'_>> = Vec::with_capacity(expected);
         // Nodes by name and by address, each with its index in `nodes`. Neither may map to two addresses.
         let mut seen: HashMap<&str, (Node<'_>, usize)> = HashMap::with_capacity(expected);
         for item in items.iter() {
@@ -63,21 +89,16 @@ impl Reader<'_, '_> {
                 break;
             }
             let Some(node) = self.node(item) else { continue };
-            let known = [Some(node.address), node.name].into_iter().flatten();
-            let known = known.filter_map(|text| seen.get(text).copied());
-            // Prefer a match with a different address, because that is an error.
-            let first = known.max_by_key(|(first, _)| first.address != node.address);
-            match first {
+            let known = node.claims().filter_map(|text| seen.get(text).copied());
+            // Prefer a match with a different node, because that is an error.
+            match known.max_by_key(|(first, _)| !first.is_repeated_by(&node)) {
                 Some((first, at)) => {
                     self.repeated(service, &node, &first);
                     seen.extend(node.name.map(|name| (name, (node, at))));
                     // The lowest name wins, so that reordering the file moves no keys.
-                    let (kept, _): &mut (Box<str>, f64) = &mut nodes[at];
-                    if node.key() < &**kept {
+                    if node.key() < nodes[at].key() {
                         self.check(&node, algorithm);
-                        addresses.remove(kept);
-                        addresses.extend(node.named());
-                        *kept = node.key().into();
+                        nodes[at] = node;
                     }
                 }
                 None if nodes.len() == limit => {
@@ -87,38 +108,44 @@ impl Reader<'_, '_> {
                     break;
                 }
                 None => {
-                    seen.insert(node.address, (node, nodes.len()));
-                    seen.extend(node.name.map(|name| (name, (node, nodes.len()))));
+                    seen.extend(node.claims().map(|text| (text, (node, nodes.len()))));
                     self.check(&node, algorithm);
-                    addresses.extend(node.named());
-                    nodes.push((node.key().into(), node.weight));
+                    nodes.push(node);
                 }
             }
         }
-        (nodes, addresses)
+        if nodes.iter().any(|node| node.zone.is_some()) {
+            self.check_zones(&nodes);
+        }
+        service_of(&nodes)
     }
 
     /// Parses `"a:1"` or `{ Name = "a", Address = "a:1", Weight = 2 }`.
     fn node<'t>(&mut self, item: &'t Spanned<DeValue<'t>>) -> Option<Node<'t>> {
         let line = self.line_of(item.span().start);
         match item.get_ref() {
-            DeValue::String(address) => Some(Node { name: None, address, weight: 1.0, line }),
+            DeValue::String(address) => {
+                Some(Node { name: None, is_shard: false, address, zone: None, weight: 1.0, line })
+            }
             DeValue::Table(table) => {
-                let [name, address, weight] = self.fields(table, ["Name", "Address", "Weight"]);
+                let [name, shard, address, zone, weight] =
+                    self.fields(table, ["Name", "Shard", "Address", "Zone", "Weight"]);
                 let weight = weight.map_or(Some(1.0), |field| self.weight(field));
                 let Some(address) = address else {
                     let message = "node has no address: write { Address = \"...\" }";
                     self.findings.error(line, message.to_owned());
                     return None;
                 };
-                let name = name.map(|field| self.text("Name", field));
+                let [name, shard, zone] = [("Name", name), ("Shard", shard), ("Zone", zone)]
+                    .map(|(key, field)| field.map_or(Some(None), |field| self.text(key, field).map(Some)));
                 let address = self.text("Address", address)?;
-                Some(Node {
-                    name: name.map_or(Some(None), |name| name.map(Some))?,
-                    address,
-                    weight: weight?,
-                    line,
-                })
+                let (name, shard) = (name?, shard?);
+                if name.is_some() && shard.is_some() {
+                    let message = "node has both Name and Shard: keep Shard if others share its address";
+                    self.findings.error(line, message.to_owned());
+                }
+                let (name, is_shard) = (shard.or(name), shard.is_some());
+                Some(Node { name, is_shard, address, zone: zone?, weight: weight?, line })
             }
             other => {
                 let message = format!("'Nodes' must contain addresses, not {}", noun(other));
@@ -191,13 +218,56 @@ impl Reader<'_, '_> {
             }
         }
         if node.name == Some("") {
-            self.findings.error(node.line, "node has an empty name: omit Name".to_owned());
+            let message = if node.is_shard {
+                "shard has an empty name: set one"
+            } else {
+                "node has an empty name: omit Name"
+            };
+            self.findings.error(node.line, message.to_owned());
         }
+    }
+
+    /// Finds what would put two copies of a key into one zone unnoticed.
+    fn check_zones(&mut self, nodes: &[Node<'_>]) {
+        let (mut hosts, mut spellings) = (HashMap::new(), HashMap::new());
+        for node in nodes {
+            let first = *hosts.entry(node.address).or_insert(node);
+            let Some(zone) = node.zone.filter(|_| first.zone == node.zone) else {
+                if first.zone == node.zone {
+                    let message = format!(
+                        "node {} has no Zone, but others do: the nodes without one count as one more zone",
+                        quoted(node.key())
+                    );
+                    self.findings.warning(node.line, message);
+                } else {
+                    self.two_zones(node, first);
+                }
+                continue;
+            };
+            let plain: String = zone.chars().filter(|sign| sign.is_alphanumeric()).collect();
+            let (other, line) = *spellings.entry(plain.to_lowercase()).or_insert((zone, node.line));
+            if zone.is_empty() {
+                self.findings.error(node.line, "node has an empty zone: set one, or omit Zone".to_owned());
+            } else if other != zone {
+                let message = format!(
+                    "zone {} looks like {} on line {line}, but counts as another zone: spell them alike",
+                    quoted(zone),
+                    quoted(other)
+                );
+                self.findings.warning(node.line, message);
+            }
+        }
+    }
+
+    fn two_zones(&mut self, node: &Node<'_>, first: &Node<'_>) {
+        let (address, line) = (quoted(node.address), first.line);
+        let message = format!("address {address} has another Zone on line {line}: give both the same");
+        self.findings.error(node.line, message);
     }
 
     fn repeated(&mut self, service: &str, node: &Node<'_>, first: &Node<'_>) {
         let (service, line) = (quoted(service), first.line);
-        if first.address != node.address {
+        if !first.is_repeated_by(node) {
             let name = quoted(node.key());
             let message = format!(
                 "node {name} of service {service} reuses a name or address from line {line}: keep one"
@@ -205,8 +275,10 @@ impl Reader<'_, '_> {
             return self.findings.error(node.line, message);
         }
         // An instance that was killed and restarted may be registered under two IDs.
-        let address = quoted(node.address);
-        if first.weight == node.weight {
+        let address = quoted(if node.is_shard { node.key() } else { node.address });
+        if first.zone != node.zone {
+            self.two_zones(node, first);
+        } else if first.weight == node.weight {
             let how = if first.key() == node.key() { "" } else { ", under its lowest name" };
             let message =
                 format!("node {address} of service {service} is already on line {line}: using it once{how}");

@@ -1,4 +1,3 @@
-use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -53,7 +52,7 @@ fn a_whole_file_is_read() {
         name: name.into(),
         algorithm,
         nodes: nodes.iter().map(|&(name, weight)| (name.into(), weight)).collect(),
-        addresses: HashMap::new(),
+        ..ServiceSpec::default()
     };
     let expected = [
         service("foo", None, &[("a:1", 1.0), ("b:1", 2.0), ("c:1", 1.0), ("d\"1", 0.5)]),
@@ -422,5 +421,28 @@ proptest::proptest! {
         let (spec, _) = good(text);
         let read: Vec<_> = spec.services.iter().map(|service| service.name.to_string()).collect();
         proptest::prop_assert_eq!(read, names);
+    }
+}
+
+#[test]
+fn mistakes_with_zones_and_shards_are_reported_by_line() {
+    for (first, second, is_error, message) in [
+        ("{Shard='s',Address='a'}", "{Shard='s',Address='b'}", true, "reuses a name or address from line 3"),
+        ("{Name='s',Address='a'}", "{Shard='s',Address='a'}", true, "reuses a name or address from line 3"),
+        ("{Shard='s',Address='a'}", "{Shard='s',Address='a'}", false, "\"s\" of service \"x\" is already on"),
+        ("'a'", "{Shard='s',Name='n',Address='b'}", true, "node has both Name and Shard"),
+        ("'a'", "{Shard='',Address='b'}", true, "shard has an empty name"),
+        ("'a'", "{Address='b',Zone=1}", true, "'Zone' must be a string"),
+        ("{Address='a',Zone='z'}", "{Address='b',Zone=''}", true, "node has an empty zone"),
+        ("{Address='a',Zone='z'}", "{Address='a',Zone='y'}", true, "has another Zone on line 3"),
+        ("{Shard='s',Address='a',Zone='z'}", "{Shard='t',Address='a'}", true, "has another Zone on line 3"),
+        ("{Address='a',Zone='z'}", "'b'", false, "node \"b\" has no Zone, but others do"),
+        ("{Address='a',Zone='eu-1'}", "{Address='b',Zone='EU-1 '}", false, "looks like \"eu-1\" on line 3"),
+    ] {
+        let file = format!("[[Services]]\nName='x'\nNodes=[{first},\n{second}]\n");
+        let (_, errors, warnings) = read(&file, Algorithm::Ring);
+        assert_eq!(errors.len() + warnings.len(), 1, "{file}{errors:?} {warnings:?}");
+        let found = if is_error { errors } else { warnings }.concat();
+        assert!(found.starts_with("f:4: ") && found.contains(message), "{file}{found}");
     }
 }

@@ -1,6 +1,6 @@
 //! The content of a services file, as plain data.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use common::ring::Algorithm;
@@ -15,7 +15,7 @@ pub struct Spec {
 }
 
 /// One service as defined in the file.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct ServiceSpec {
     /// Its name, which may be empty.
     pub name: Box<str>,
@@ -23,8 +23,12 @@ pub struct ServiceSpec {
     pub algorithm: Option<Algorithm>,
     /// Each node's name and weight, in file order. Names are unique; an unnamed node uses its address.
     pub nodes: Vec<(Box<str>, f64)>,
-    /// Addresses of the named nodes, by name. Addresses are unique.
+    /// Addresses of the named nodes, by name. Only shards share an address.
     pub addresses: HashMap<Box<str>, Box<str>>,
+    /// Zones of the nodes that have one, by name.
+    pub zones: HashMap<Box<str>, Box<str>>,
+    /// The names that the file gives as `Shard`.
+    pub shards: HashSet<Box<str>>,
 }
 
 impl ServiceSpec {
@@ -42,6 +46,12 @@ impl ServiceSpec {
     #[must_use]
     pub fn address<'a>(&'a self, name: &'a str) -> &'a str {
         self.addresses.get(name).map_or(name, |address| address)
+    }
+
+    /// The zone of the node `name`.
+    #[must_use]
+    pub fn zone(&self, name: &str) -> Option<&str> {
+        self.zones.get(name).map(|zone| &**zone)
     }
 }
 
