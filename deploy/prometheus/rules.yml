@@ -158,6 +158,11 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "messages from {{ $labels.instance }} to {{ $labels.peer }} are lost"
+      - alert: ClusterOnChangeFailed
+        expr: increase(cluster_node_on_change_failures_total[15m]) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "the on-change command of {{ $labels.instance }} failed: its log says how"
       - alert: ClusterStrangers
         expr: increase(cluster_node_denied_total[5m]) > 0
         labels: {severity: ticket}

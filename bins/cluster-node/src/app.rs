@@ -3,7 +3,7 @@
 use daemon::{Failure, Start};
 
 use crate::config::Config;
-use crate::{doctor, keygen, run};
+use crate::{doctor, keygen, print_members, run};
 
 /// Runs the requested subcommand, or the daemon.
 ///
@@ -16,6 +16,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     let mut out = std::io::stdout().lock();
     match (&start.config, start.subcommand) {
         (Config::Keygen { public_of }, _) => keygen::run(public_of.as_deref(), &mut out),
+        (Config::Members, _) => print_members::run(&start.loaded, &mut out),
         (Config::Node(config), Some("doctor")) => {
             doctor::run(config, start.arguments.get("peer").unwrap_or_default(), &mut out)
         }

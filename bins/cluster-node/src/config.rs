@@ -14,8 +14,10 @@ use daemon::tls::{ClientAuth, ListenerTls, TlsKeys};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
-use crate::members::Members;
+use crate::members::{Members, Store};
+use crate::on_change::OnChange;
 use crate::tunables::Tunables;
+use crate::two_quorums::two_quorums;
 
 /// A shorter password could be guessed.
 const SHORTEST_PASSWORD: usize = 16;
@@ -28,6 +30,8 @@ pub enum Config {
         /// Print the public key of this key file.
         public_of: Option<PathBuf>,
     },
+    /// `members`, which needs only the API's address: its caller may not be allowed to read the secrets.
+    Members,
     /// A node, or its `doctor`.
     Node(Box<NodeConfig>),
 }
@@ -51,6 +55,8 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     /// Settings that can change at run time.
     pub tunables: Tunables,
+    /// The command that follows members and quorum; `None` without `--on-change`.
+    pub on_change: Option<OnChange>,
     /// The endpoint for applications; `None` without `--app`.
     pub app: Option<AppConfig>,
     /// The API; `None` with `--no-api`.
@@ -114,6 +120,9 @@ impl DaemonConfig for Config {
         if values.knows(key!("public-of")) {
             return Some(Self::Keygen { public_of: values.opt_path(key!("public-of")) });
         }
+        if values.knows(key!("json")) {
+            return Some(Self::Members);
+        }
         let name = name(values, problems);
         let listen = listen(values, problems);
         let secrets = secrets(values, problems);
@@ -145,9 +154,22 @@ impl DaemonConfig for Config {
             nodes: nodes?,
             data_dir: values.opt_path(key!("data-dir"))?,
             tunables: tunables?,
+            on_change: on_change(values),
             app: app?,
             api: api?,
         })))
+    }
+
+    /// A running node gives this warning itself, whenever its members change.
+    fn check(values: &Values, problems: &mut Problems) {
+        let Some(name) = values.opt_text(key!("name")) else { return };
+        let Some(peers) = peers::read(values, &mut Problems::default(), Some(&name), None) else { return };
+        let configured = Members { peers, expect: values.opt_integer(key!("expect")) };
+        let store = values.opt_path(key!("data-dir")).and_then(|dir| Store::read(&dir, &name).ok());
+        let members = store.map(|store| store.members(&configured)).unwrap_or(configured);
+        if let Some(warning) = two_quorums(members.peers.len(), members.expect) {
+            problems.warn(values, key!("expect"), warning);
+        }
     }
 }
 
@@ -256,6 +278,11 @@ fn tunables(values: &Values, problems: &mut Problems) -> Option<Tunables> {
         problems.report_combination(values, Tunables::key_in(&problem).unwrap_or(key!("buffer")), problem);
     }
     Some(tunables)
+}
+
+fn on_change(values: &Values) -> Option<OnChange> {
+    let command = values.opt_text(key!("on-change")).filter(|command| !command.trim().is_empty())?;
+    Some(OnChange { command, timeout: values.opt_duration(key!("on-change-timeout"))? })
 }
 
 fn app(values: &Values, problems: &mut Problems) -> Option<Option<AppConfig>> {

@@ -63,7 +63,7 @@ impl EventDispatcher {
             if taken.is_empty() {
                 continue;
             }
-            let batch = self.ring.add(taken.drain(..), at);
+            let batch = self.ring.add(taken.drain(..), events.leave_reason(), at);
             if let Some(apps) = &self.apps {
                 // A full queue blocks events, and eventually their senders, as long as an application makes
                 // progress. An error means that the server has stopped, and everything else is stopping too.

@@ -1,5 +1,6 @@
 //! Encodes events for API callers and applications: a kind, and data as JSON. Pure.
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use base64::Engine;
@@ -43,6 +44,9 @@ pub fn data(event: &Event, at: SystemTime) -> Value {
                 "content_type": message.content_type.as_deref(),
             });
             put_bytes(&mut data, "payload", &message.payload);
+            if message.direct {
+                data["direct"] = true.into();
+            }
             if message.missed > 0 {
                 data["missed"] = message.missed.into();
             }
@@ -62,6 +66,13 @@ pub fn data(event: &Event, at: SystemTime) -> Value {
         Event::Gap(count) => json!({ "count": count }),
     };
     data["time"] = time(at).into();
+    data
+}
+
+/// The data of a `quorum` event that also lists all members, for a reader that does not know them.
+pub fn membership((members, quorum): &(Vec<Arc<str>>, bool), at: SystemTime) -> Value {
+    let mut data = data(&Event::Quorum(*quorum), at);
+    data["members"] = members.iter().map(|name| Value::from(&**name)).collect();
     data
 }
 

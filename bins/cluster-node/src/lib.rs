@@ -5,11 +5,13 @@
 //! | [`settings`], [`config`] | the table of settings; the typed, validated configuration |
 //! | [`tunables`] | the settings that can change at run time, by flag name |
 //! | [`members`] | the members of the cluster, and the file that stores them |
-//! | [`app`] | the subcommands; [`keygen`] and [`doctor`] are the small ones |
+//! | [`two_quorums`] | the warning about settings that allow two quorums |
+//! | [`app`] | the subcommands; [`keygen`], [`doctor`] and [`print_members`] are the small ones |
 //! | [`run`] | the daemon: start, reload, shutdown |
 //! | [`runtime_config`] | settings and peers that the API and reloads change |
 //! | [`event`], [`ring`] | the external form of events; the ring buffer for replay |
 //! | [`dispatcher`] | takes the cluster's events, keeps them for replay, passes them on to applications |
+//! | [`on_change`] | runs a command when members or quorum change |
 //! | [`status`] | the cluster's status, as JSON and for Prometheus |
 //! | [`api`] | the HTTP API: access control, responses, event streams |
 //! | [`apps`] | applications that connect by ZeroMQ |
@@ -25,9 +27,12 @@ pub mod doctor;
 pub mod event;
 pub mod keygen;
 pub mod members;
+pub mod on_change;
+pub mod print_members;
 pub mod ring;
 pub mod run;
 pub mod runtime_config;
 pub mod settings;
 pub mod status;
 pub mod tunables;
+pub mod two_quorums;

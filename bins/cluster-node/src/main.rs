@@ -3,5 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    supervise::enter();
     daemon::main(&cluster_node::settings::PROGRAM, cluster_node::app::run)
 }

@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
-use cluster::Event;
+use cluster::{Event, LeaveReason};
+use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::event::cost;
+use crate::event::{cost, data};
 
 /// Minimum number of events kept, unless they exceed `BYTES`.
 const EVENTS: usize = 10_000;
@@ -27,13 +28,24 @@ pub struct Batch {
     pub events: Box<[Event]>,
     /// Approximate memory that they occupy.
     pub bytes: usize,
+    /// The reason of the leave among them; there is at most one.
+    leave_reason: Option<LeaveReason>,
 }
 
 impl Batch {
     /// Events that came at this time, numbered from `first`.
     pub fn new(at: SystemTime, first: u64, events: Box<[Event]>) -> Self {
         let bytes = events.iter().map(cost).sum();
-        Self { at, first, events, bytes }
+        Self { at, first, events, bytes, leave_reason: None }
+    }
+
+    /// The data of the event at `index`, as JSON.
+    pub fn data(&self, index: usize) -> Value {
+        let mut data = data(&self.events[index], self.at);
+        if let (Event::Leave(_), Some(reason)) = (&self.events[index], self.leave_reason) {
+            data["reason"] = reason.as_str().into();
+        }
+        data
     }
 
     /// The number after the last event's.
@@ -137,12 +149,17 @@ impl Ring {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds one or more events, and wakes readers.
-    pub fn add(&self, events: impl IntoIterator<Item = Event>, at: SystemTime) -> Arc<Batch> {
+    /// Adds one or more events, and wakes readers. At most one may be a leave, which has `leave_reason`.
+    pub fn add(
+        &self,
+        events: impl IntoIterator<Item = Event>,
+        leave_reason: Option<LeaveReason>,
+        at: SystemTime,
+    ) -> Arc<Batch> {
         let events = events.into_iter().collect();
         let (batch, newest) = {
             let mut kept = self.lock();
-            let batch = Arc::new(Batch::new(at, kept.next, events));
+            let batch = Arc::new(Batch { leave_reason, ..Batch::new(at, kept.next, events) });
             batch.events.iter().for_each(|event| kept.note(event));
             kept.next = batch.end();
             kept.bytes += batch.bytes;
@@ -188,10 +205,11 @@ impl Ring {
         format!("{}-{number}", self.run)
     }
 
-    /// A reader that starts with the next event.
-    pub fn from_now(&self) -> Reader {
-        let progress = self.progress.subscribe();
-        Reader { ring: self.clone(), lost_place: false, next: self.lock().next, progress }
+    /// A reader that starts with the next event, and the members and quorum up to that event.
+    pub fn from_now(&self) -> (Reader, (Vec<Arc<str>>, bool)) {
+        let (progress, kept) = (self.progress.subscribe(), self.lock());
+        let reader = Reader { ring: self.clone(), lost_place: false, next: kept.next, progress };
+        (reader, (kept.members.clone(), kept.quorum))
     }
 
     /// A reader that starts after the event `id`: `RUN-NUMBER`, or a number from this run. For an id from
@@ -248,6 +266,11 @@ pub struct Reader {
 }
 
 impl Reader {
+    /// The id after which another reader would continue where this one is.
+    pub fn place(&self) -> String {
+        self.ring.id(self.next - 1)
+    }
+
     /// Reads up to `most` events and about 1 MiB; empty when there is nothing new.
     pub fn read(&mut self, most: usize) -> Vec<Piece> {
         self.progress.mark_unchanged();
@@ -289,103 +312,4 @@ impl Reader {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn received(pieces: &[Piece]) -> Vec<String> {
-        let text = |piece: &Piece| match piece {
-            Piece::Gap(count) => format!("gap {count}"),
-            Piece::Event(batch, at) => (batch.first + *at as u64).to_string(),
-        };
-        pieces.iter().map(text).collect()
-    }
-
-    fn add(ring: &Ring, count: u64) {
-        for _ in 0..count {
-            ring.add([Event::Quorum(true)], SystemTime::UNIX_EPOCH);
-        }
-    }
-
-    #[tokio::test]
-    async fn reader_resumes_and_gets_a_gap_for_dropped_events() {
-        let ring = Ring::with_bounds(7, 4, 1 << 20);
-        add(&ring, 2);
-        let mut now = ring.from_now();
-        assert!(now.read(10).is_empty());
-        add(&ring, 1);
-        assert!(now.wait().await);
-        assert_eq!(received(&now.read(10)), ["3"]);
-        assert_eq!(received(&ring.after("1").unwrap().read(1)), ["2"]);
-        assert_eq!(received(&ring.after(&ring.id(2)).unwrap().read(10)), ["3"]);
-        add(&ring, 5);
-        assert_eq!(received(&now.read(2)), ["gap 1", "5", "6"]);
-        assert_eq!(received(&now.read(10)), ["7", "8"]);
-        assert!(now.read(10).is_empty());
-        assert_eq!(received(&ring.after("0").unwrap().read(1)), ["gap 4", "5"]);
-        // An id from another run or from the future: all kept events, after a gap of unknown size.
-        for id in ["00000001-7", "99"] {
-            assert_eq!(received(&ring.after(id).unwrap().read(1)), ["gap 0", "gap 4", "5"], "{id}");
-        }
-        let mut early = Ring::new(8).after(&ring.id(1)).unwrap();
-        assert!(early.wait().await, "it is told before anything happens");
-        assert_eq!(received(&early.read(1)), ["gap 0"]);
-        assert!(ring.after("x").is_err() && ring.after("").is_err());
-    }
-
-    #[tokio::test]
-    async fn readers_end_when_they_have_read_all() {
-        let ring = Ring::with_bounds(7, 4, 1 << 20);
-        let mut reader = ring.from_now();
-        add(&ring, 1);
-        ring.close();
-        ring.closed().await;
-        assert!(reader.wait().await);
-        assert_eq!(reader.read(9).len(), 1);
-        assert!(!reader.wait().await);
-    }
-
-    #[test]
-    fn cursor_resumes_at_the_first_unread_event() {
-        let ring = Ring::with_bounds(7, 4, 1 << 20);
-        let add = |count| drop(ring.add(vec![Event::Quorum(true); count], SystemTime::UNIX_EPOCH));
-        add(3);
-        add(2);
-        let resumed = |cursor: &str| {
-            let Resumed { same_run, missed, batches, from, next } = ring.resume(cursor).unwrap();
-            let unread: Vec<u64> = batches.iter().map(|(batch, at)| batch.first + *at as u64).collect();
-            (same_run, missed, unread, from, next)
-        };
-        assert_eq!(resumed(""), (true, 0, vec![], 6, 6));
-        assert_eq!(resumed("00000007-1"), (true, 0, vec![2, 4], 2, 6));
-        assert_eq!(resumed("00000007-1+3"), (true, 0, vec![5], 5, 6));
-        assert_eq!(resumed("00000007-5"), (true, 0, vec![], 6, 6));
-        assert_eq!(resumed("00000001-4+1"), (false, 0, vec![1, 4], 1, 6), "of another run: all there is");
-        add(4);
-        assert_eq!(resumed("00000007-1"), (true, 4, vec![6], 2, 10));
-        assert!(ring.resume("x").is_err() && ring.resume("00000007-1+x").is_err());
-    }
-
-    #[test]
-    fn batches_are_read_in_parts_and_go_whole() {
-        let ring = Ring::with_bounds(7, 4, 1 << 20);
-        let add = |count| ring.add(vec![Event::Quorum(true); count], SystemTime::UNIX_EPOCH).first;
-        assert_eq!([add(3), add(2)], [1, 4]);
-        let mut reader = ring.after("1").unwrap();
-        assert_eq!(received(&reader.read(1)), ["2"]);
-        assert_eq!(received(&reader.read(2)), ["3", "4"]);
-        assert_eq!(add(2), 6);
-        assert_eq!(ring.usage().0, 4, "no fewer than the bound are kept");
-        assert_eq!(received(&reader.read(9)), ["5", "6", "7"]);
-        assert_eq!(received(&ring.after("2").unwrap().read(2)), ["gap 1", "4", "5"]);
-    }
-
-    #[test]
-    fn bytes_are_bounded_and_the_newest_stays() {
-        let ring = Ring::with_bounds(7, 100, 300);
-        add(&ring, 10);
-        assert_eq!(ring.usage(), (2, 256, 10));
-        let line = cluster::LogLine { level: cluster::Level::Info, message: "x".repeat(1000) };
-        ring.add([Event::Log(line)], SystemTime::UNIX_EPOCH);
-        assert_eq!(ring.usage().0, 1);
-    }
-}
+mod tests;

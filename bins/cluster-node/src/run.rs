@@ -19,6 +19,7 @@ use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use prometheus_client::metrics::gauge::Gauge;
+use rustix::process::{Resource, getrlimit};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, block_in_place};
 use zmq_link::Link;
@@ -32,7 +33,7 @@ use crate::members::{Members, Store};
 use crate::ring::{Batch, Ring};
 use crate::runtime_config::RuntimeConfig;
 use crate::status::ClusterCollector;
-use crate::{apps, status};
+use crate::{apps, on_change, status};
 
 /// Capacity of the queue of event batches for the application server.
 const MAX_QUEUED_BATCHES: usize = 4;
@@ -50,16 +51,17 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// # Errors
 /// When the node cannot start.
 pub fn run(start: Start<Config>, config: &NodeConfig) -> anyhow::Result<()> {
+    let open_files = getrlimit(Resource::Nofile).current;
     // Each dialed peer needs six file descriptors.
     daemon::files::raise_limit();
     let runtime = threads::runtime(2)?;
-    let ended = runtime.block_on(serve(&start, config));
+    let ended = runtime.block_on(serve(&start, config, open_files));
     // A hung DNS lookup must not delay the exit.
     runtime.shutdown_background();
     ended
 }
 
-async fn serve(start: &Start<Config>, config: &NodeConfig) -> anyhow::Result<()> {
+async fn serve(start: &Start<Config>, config: &NodeConfig, open_files: Option<u64>) -> anyhow::Result<()> {
     let opened = config.api.as_ref().map(BoundApi::new).transpose()?;
     let mut lifecycle = Lifecycle::new(start)?;
     let store = Store::read(&config.data_dir, &config.name)?;
@@ -69,11 +71,13 @@ async fn serve(start: &Start<Config>, config: &NodeConfig) -> anyhow::Result<()>
     let events = manager.events();
     let ring = Ring::new(u64::from(rand::random::<u32>()));
     let (app_counters, api_counters) = (apps::Counters::default(), api::Counters::default());
+    let on_change_counters = on_change::Counters::default();
     lifecycle.metrics.register(|registry| {
         let registry = registry.sub_registry_with_prefix("cluster_node");
         registry.register_collector(Box::new(ClusterCollector(Arc::clone(&manager))));
         app_counters.register(registry);
         api_counters.register(registry);
+        on_change_counters.register(registry);
     });
     let quorum = lifecycle.readiness.condition("quorum", false);
     quorum.set(manager.quorum(), status::quorum_detail(&manager));
@@ -115,6 +119,15 @@ async fn serve(start: &Start<Config>, config: &NodeConfig) -> anyhow::Result<()>
         };
         opened.serve(context, &lifecycle)
     });
+    // Last, so that the command finds the API.
+    if let Some(on_change) = config.on_change.clone() {
+        tokio::spawn(on_change.follow(
+            Arc::clone(&manager),
+            lifecycle.drain.clone(),
+            on_change_counters,
+            open_files,
+        ));
+    }
     lifecycle.own_end = GOODBYE_TIMEOUT;
     let shutdown = Shutdown { manager, apps, dispatched, streams, drain: lifecycle.drain.clone() };
     let left = tokio::spawn(shutdown.run(drain_timeout, lifecycle.drain.guard()));

@@ -9,12 +9,13 @@ use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit};
 pub static PROGRAM: Program = Program {
     examples: "cluster-node --name n1 --listen tcp://10.0.0.1:9654 --secret-file /etc/cluster/secret --peer n2=tcp://10.0.0.2:9654 --peer n3=tcp://10.0.0.3:9654\n\
                cluster-node --config /etc/cluster-node.toml --app ipc:///run/cluster-node/app.sock\n\
+               cluster-node members --config /etc/cluster-node.toml\n\
                cluster-node doctor n2 --config /etc/cluster-node.toml\n\
                (umask 077; cluster-node keygen > n1.key)\n\
                cluster-node keygen --public-of n1.key",
     settings: SETTINGS,
     shared: &[LISTENER_SETTINGS],
-    subcommands: &[DOCTOR, KEYGEN],
+    subcommands: &[MEMBERS, DOCTOR, KEYGEN],
     api: Api::Address { address: "api.address", certificates: &["tls.cert"] },
     routes: &[
         ("/api/v1/login", "POST"),
@@ -96,6 +97,20 @@ static SETTINGS: &[Setting] = &[
     .group(CLUSTER)
     .default("cluster-data")
     .at_start(),
+    Setting::new(
+        "on-change",
+        Kind::Text,
+        "Shell command to run at startup and whenever members or quorum change",
+    )
+    .flag("on-change")
+    .value_name("COMMAND")
+    .group(CLUSTER)
+    .at_start(),
+    Setting::new("on-change-timeout", INTERVAL, "Time after which a run of the on-change command is killed")
+        .flag("on-change-timeout")
+        .group(CLUSTER)
+        .default("30s")
+        .at_start(),
     Setting::new("ping-interval", INTERVAL, "Time between pings on each link")
         .flag("ping-interval")
         .group(TIMES)
@@ -264,6 +279,13 @@ const PEER: &[Setting] = &[
     Setting::new("addr", Kind::Text, "Where it listens: tcp://HOST:PORT"),
     Setting::new("key", Kind::Text, "Its public key, if it uses a key file"),
 ];
+
+const MEMBERS: Subcommand = Subcommand {
+    name: "members",
+    about: "Print the members and the quorum, as the running node sees them",
+    settings: &[Setting::new("json", Kind::Switch, "Print JSON").flag("json").group(CLUSTER).flag_only()],
+    arguments: &[],
+};
 
 const DOCTOR: Subcommand = Subcommand {
     name: "doctor",

@@ -14,6 +14,7 @@ use serde_json::{Map, Value, json};
 use crate::event::time;
 use crate::ring::Ring;
 use crate::tunables::Tunables;
+use crate::two_quorums::two_quorums;
 
 /// The `data` of `GET /api/v1/cluster/NAME`.
 pub fn cluster(manager: &Manager) -> Value {
@@ -85,11 +86,8 @@ pub fn quorum_detail(manager: &Manager) -> String {
         status.iter().filter(|node| node.status != Status::Online).map(|node| &*node.name).collect();
     let offline =
         if offline.is_empty() { String::new() } else { format!("; not online: {}", offline.join(", ")) };
-    let few = if of > status.len() {
-        ""
-    } else {
-        "; expect is below the number of configured nodes, so both sides of a partition can have a quorum"
-    };
+    let few = two_quorums(status.len(), manager.settings().expect);
+    let few = few.map(|warning| format!("; {warning}")).unwrap_or_default();
     format!("{word}: {} of {of} nodes{offline}{few}", online + 1)
 }
 

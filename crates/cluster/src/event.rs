@@ -17,6 +17,7 @@ pub enum Event {
     /// A node joined.
     Join(Arc<str>),
     /// A node left: cleanly, or it died, hangs or cannot be reached.
+    /// [`Events::leave_reason`](crate::Events::leave_reason) says which.
     Leave(Arc<str>),
     /// Whether there is a quorum: at start and at each change.
     Quorum(bool),
@@ -30,6 +31,26 @@ pub enum Event {
     Gap(u64),
 }
 
+/// Why a node is no longer a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LeaveReason {
+    /// On purpose: it shut down, or was removed or taken down (`admindown`) at this node.
+    Left,
+    /// Without notice: it died, hangs or cannot be reached.
+    Failed,
+}
+
+impl LeaveReason {
+    /// Its name in lower case.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Left => "left",
+            Self::Failed => "failed",
+        }
+    }
+}
+
 /// A message that came in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
@@ -40,7 +61,7 @@ pub struct Message {
     pub sequence: u64,
     /// Number of messages to this node that were lost just before this one. The sender knows of the loss.
     pub missed: u64,
-    /// Whether it was sent to us alone. Always false from an [`App`](crate::app::App): its frames do not say.
+    /// Whether it was sent to us alone.
     pub direct: bool,
     /// The payload's content type, if the sender gave one.
     pub content_type: Option<Arc<str>>,

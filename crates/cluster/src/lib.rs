@@ -63,7 +63,9 @@ mod wire;
 
 pub use counters::Snapshot;
 pub use error::{ClusterError, KeyringError, NodeError, SendError};
-pub use event::{ApiCall, Event, Level, LogLine, Message, Names, Payload, Receipt, Target, Undelivered};
+pub use event::{
+    ApiCall, Event, LeaveReason, Level, LogLine, Message, Names, Payload, Receipt, Target, Undelivered,
+};
 pub use identity::{Identity, Keyring, stretch};
 pub use manager::{Builder, Manager};
 pub use node::{Node, check_name};

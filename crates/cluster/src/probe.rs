@@ -4,14 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 use zmq_link::{KeyId, Link, Multipart};
 
 use crate::core::Conn;
 use crate::driver::describe_mismatch;
-use crate::driver::dialer::{self, DialerEvent, KeyMismatch};
+use crate::driver::dialer::{self, CLOSED_AT_ONCE, Dial, DialerEvent, KeyMismatch};
+use crate::driver::greeting::{Greeting, greet};
 use crate::error::ClusterError;
 use crate::identity::{Attempt, Identity};
 use crate::node::Node;
@@ -89,45 +88,15 @@ pub async fn probe(
     // handshake, as it already did for the failed attempts.
     let inconclusive =
         |finding: &Finding| matches!(finding.verdict, Verdict::OtherKeyThere | Verdict::Silent);
-    if findings.iter().all(inconclusive)
-        && let Some(verdict) = tokio::time::timeout(within, probe_greeting(&node.addr)).await.unwrap_or(None)
-    {
+    if findings.iter().all(inconclusive) {
+        let verdict = match tokio::time::timeout(within, greet(&node.addr)).await {
+            Ok(Greeting::Foreign) => Verdict::NoNode,
+            Ok(Greeting::Closed) => Verdict::Unreachable(CLOSED_AT_ONCE.to_owned()),
+            Ok(Greeting::Node | Greeting::Refused) | Err(_) => return Ok(findings),
+        };
         findings.iter_mut().for_each(|finding| finding.verdict = verdict.clone());
     }
     Ok(findings)
-}
-
-/// Length of the greeting that opens every ZeroMQ connection in both directions: signature, version,
-/// mechanism.
-const GREETING: usize = 64;
-
-/// Checks whether the program at `addr` sends a node's greeting. `None` if it does or is unreachable. The
-/// caller must apply a timeout.
-async fn probe_greeting(addr: &str) -> Option<Verdict> {
-    if let Some(path) = addr.strip_prefix("ipc://") {
-        return check_greeting(UnixStream::connect(path).await.ok()?).await;
-    }
-    check_greeting(TcpStream::connect(addr.strip_prefix("tcp://")?).await.ok()?).await
-}
-
-async fn check_greeting(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Option<Verdict> {
-    let mut ours = [0; GREETING];
-    (ours[0], ours[9], ours[10]) = (0xff, 0x7f, 3);
-    ours[12..17].copy_from_slice(b"CURVE");
-    // The peer may have closed the connection already: what can still be read shows whether it was a node.
-    let _ = stream.write_all(&ours).await;
-    let (mut theirs, mut length) = ([0; GREETING], 0);
-    while length < GREETING {
-        match stream.read(&mut theirs[length..]).await {
-            Ok(0) | Err(_) => return Some(Verdict::NoNode),
-            Ok(more) => length += more,
-        }
-        // Another protocol's banner or error reply: the rest of a greeting will not follow.
-        if theirs[0] != 0xff || (length > 9 && theirs[9] & 1 == 0) {
-            return Some(Verdict::NoNode);
-        }
-    }
-    (!theirs[12..].starts_with(b"CURVE\0")).then_some(Verdict::NoNode)
 }
 
 async fn dial(link: &Arc<Link>, node: &Node, attempt: &Attempt, within: Duration) -> Verdict {
@@ -135,7 +104,8 @@ async fn dial(link: &Arc<Link>, node: &Node, attempt: &Attempt, within: Duration
     let options = dialer::options(&node.addr, attempt, &node.name, &settings);
     let (driver, mut events) = mpsc::channel(8);
     let (_stop, stopped) = oneshot::channel();
-    tokio::spawn(dialer::run(Arc::clone(link), options, within, Conn(0), driver, stopped));
+    let dial = Dial { options, within, checks_greeting: false };
+    tokio::spawn(dialer::run(Arc::clone(link), dial, Conn(0), driver, stopped));
     let mut sender = None;
     while let Some((_, event)) = events.recv().await {
         match event {
@@ -150,7 +120,7 @@ async fn dial(link: &Arc<Link>, node: &Node, attempt: &Attempt, within: Duration
                 }
             }
             DialerEvent::Frames(_) => return Verdict::Ok,
-            DialerEvent::Unreachable(why) => return Verdict::Unreachable(why),
+            DialerEvent::Unreachable(why) | DialerEvent::NoPeer(why) => return Verdict::Unreachable(why),
             DialerEvent::KeyMismatch(KeyMismatch::OursRefused) => return Verdict::NotConfiguredThere,
             DialerEvent::KeyMismatch(KeyMismatch::TheirsDiffers) => return Verdict::OtherKeyThere,
             DialerEvent::KeyMismatch(KeyMismatch::NoCurve) => return Verdict::NoNode,

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use futures_util::Stream as AsyncStream;
 
 use crate::core::Room;
-use crate::event::{ApiCall, Event, Level, LogLine, Message};
+use crate::event::{ApiCall, Event, LeaveReason, Level, LogLine, Message};
 use crate::stream::queue::Queue;
 
 pub(crate) use queue::Topic;
@@ -69,7 +69,7 @@ impl Hub {
         {
             let mut state = self.lock();
             let joins = state.members.iter().map(|(name, _)| Event::Join(Arc::clone(name)));
-            queue.add(joins.chain(state.quorum.map(Event::Quorum)));
+            queue.add(joins.chain(state.quorum.map(Event::Quorum)), &[]);
             if state.closed {
                 queue.close();
             }
@@ -84,14 +84,19 @@ impl Hub {
     }
 
     pub(crate) fn publish(&self, events: Vec<Event>) {
+        self.publish_with(events, &[]);
+    }
+
+    /// Publishes events, with the reasons of the leaves among them.
+    pub(crate) fn publish_with(&self, events: Vec<Event>, reasons: &[LeaveReason]) {
         let mut state = self.lock();
         events.iter().for_each(|event| state.note(event));
         if let [only] = &state.queues[..]
             && let Some(only) = only.upgrade()
         {
-            return only.add(events);
+            return only.add(events, reasons);
         }
-        state.each(|queue| queue.add(events.iter().cloned()));
+        state.each(|queue| queue.add(events.iter().cloned(), reasons));
     }
 
     /// The free capacity that all readers of messages and calls have in common. It is zero without a reader
@@ -148,7 +153,7 @@ impl Events {
     }
 
     /// Waits for events and appends up to `most` of them. Returns their number; 0 after the end. Safe to
-    /// cancel.
+    /// cancel. A leave is the last one of a call, so that [`Self::leave_reason`] can be asked about each.
     pub async fn next_many(&mut self, into: &mut Vec<Event>, most: usize) -> usize {
         let Some(first) = self.next().await else { return 0 };
         into.push(first);
@@ -156,6 +161,7 @@ impl Events {
             let mut state = self.queue.lock();
             let mut count = 1;
             while count < most
+                && !matches!(into.last(), Some(Event::Leave(_)))
                 && let Some(event) = state.take()
             {
                 into.push(event);
@@ -181,6 +187,11 @@ impl Events {
             (self.refill)();
         }
         event
+    }
+
+    /// Why the node of the [`Event::Leave`] that was read last has left; `None` before the first.
+    pub fn leave_reason(&self) -> Option<LeaveReason> {
+        self.queue.lock().last_reason
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<Event>> {
@@ -235,6 +246,13 @@ impl<T> Stream<T> {
     /// The next item, if one is ready.
     pub fn try_next(&mut self) -> Option<T> {
         std::iter::from_fn(|| self.events.try_next()).find_map(self.of)
+    }
+}
+
+impl Stream<Arc<str>> {
+    /// In a stream of leaves, why the node that was read last has left.
+    pub fn leave_reason(&self) -> Option<LeaveReason> {
+        self.events.leave_reason()
     }
 }
 

@@ -135,6 +135,8 @@ pub struct DealerOptions {
     pub reconnect: Duration,
     /// Maximum reconnect delay.
     pub reconnect_max: Duration,
+    /// Whether a failed handshake is logged as a warning. Off for a caller that finds out more and reports it.
+    pub warn_of_handshakes: bool,
     /// Limits and timeouts.
     pub socket: SocketOptions,
 }
@@ -147,6 +149,7 @@ impl DealerOptions {
             security,
             reconnect: Duration::from_millis(50),
             reconnect_max: Duration::from_secs(2),
+            warn_of_handshakes: true,
             socket: SocketOptions::new(name),
         }
     }

@@ -53,7 +53,7 @@ impl fmt::Debug for Password {
 }
 
 impl Password {
-    fn new(text: &str, is_secret: bool) -> anyhow::Result<Self> {
+    pub(crate) fn new(text: &str, is_secret: bool) -> anyhow::Result<Self> {
         let key = cluster::stretch::<64>(text, SALT).context("deriving the token signing key")?;
         let (sign, verify) = (EncodingKey::from_secret(key.as_ref()), DecodingKey::from_secret(key.as_ref()));
         Ok(Self { digest: Sha256::digest(text).into(), sign, verify, is_secret })

@@ -283,9 +283,12 @@ impl Api {
     }
 
     fn events(&self, head: &Parts, caller: Caller) -> Result<Response<Content>, Refusal> {
-        let reader = match head.headers.get(LAST_EVENT_ID).map(HeaderValue::to_str) {
-            None => self.ring.from_now(),
-            Some(Ok(id)) => self.ring.after(id.trim()).map_err(Refusal::bad)?,
+        let (reader, state) = match head.headers.get(LAST_EVENT_ID).map(HeaderValue::to_str) {
+            None => {
+                let (reader, state) = self.ring.from_now();
+                (reader, Some(state))
+            }
+            Some(Ok(id)) => (self.ring.after(id.trim()).map_err(Refusal::bad)?, None),
             Some(Err(_)) => return Err(Refusal::bad("Last-Event-ID is not printable ASCII")),
         };
         let place = self
@@ -299,6 +302,7 @@ impl Api {
         let (access, headers) = (self.access.clone(), head.headers.clone());
         Ok(stream::respond(stream::StreamParts {
             reader,
+            state,
             ring: self.ring.clone(),
             left_out: self.counters.left_out.clone(),
             may_go_on: Box::new(move || {

@@ -1,6 +1,7 @@
 //! Streams events to an API caller, as server-sent events.
 
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::Response;
@@ -10,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use super::answer::{Content, events};
-use crate::event::{data, kind, time};
+use crate::event::{kind, membership, time};
 use crate::ring::{Piece, Reader, Ring};
 
 /// Maximum number of events in one chunk.
@@ -28,6 +29,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub struct StreamParts {
     /// Reads the events to send.
     pub reader: Reader,
+    /// The members and quorum to begin with; `None` for a reader that resumes.
+    pub state: Option<(Vec<Arc<str>>, bool)>,
     /// The ring buffer that `reader` reads.
     pub ring: Ring,
     /// Counts events dropped because the reader was too slow.
@@ -40,7 +43,7 @@ pub struct StreamParts {
 
 /// Streams the reader's events until the caller disconnects or loses access, or the node stops.
 pub fn respond(parts: StreamParts) -> Response<Content> {
-    let StreamParts { mut reader, ring, left_out, may_go_on, held } = parts;
+    let StreamParts { mut reader, state, ring, left_out, may_go_on, held } = parts;
     let (to, pieces) = mpsc::channel(1);
     tokio::spawn(async move {
         let _held = held;
@@ -50,7 +53,8 @@ pub fn respond(parts: StreamParts) -> Response<Content> {
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         heartbeats.reset();
         // Send the headers at once, even if no event comes for a long time.
-        let mut piece = Bytes::from_static(b"retry: 1000\n\n");
+        let state = state.map(|state| format!("id: {}\n{}", reader.place(), render_state(&state)));
+        let mut piece = Bytes::from(format!("retry: 1000\n\n{}", state.unwrap_or_default()));
         let late = async {
             ring.closed().await;
             tokio::time::sleep(LAST_EVENTS).await;
@@ -81,14 +85,20 @@ pub fn respond(parts: StreamParts) -> Response<Content> {
     events(pieces)
 }
 
+fn render_state(state: &(Vec<Arc<str>>, bool)) -> String {
+    format!("event: quorum\ndata: {}\n\n", membership(state, SystemTime::now()))
+}
+
 fn render(pieces: &[Piece], ring: &Ring, left_out: &Counter) -> Bytes {
     let mut text = BytesMut::new();
     for piece in pieces {
         let one = match piece {
             Piece::Gap(count) => {
                 left_out.inc_by(*count);
-                let now = time(std::time::SystemTime::now());
-                format!("event: gap\ndata: {}\n\n", json!({ "count": count, "time": now }))
+                let now = time(SystemTime::now());
+                // Joins and leaves may be among the dropped events. After a gap of 0, the new run follows whole.
+                let state = if *count > 0 { render_state(&ring.membership()) } else { String::new() };
+                format!("event: gap\ndata: {}\n\n{state}", json!({ "count": count, "time": now }))
             }
             Piece::Event(batch, at) => {
                 let event = &batch.events[*at];
@@ -96,7 +106,7 @@ fn render(pieces: &[Piece], ring: &Ring, left_out: &Counter) -> Bytes {
                     "id: {}\nevent: {}\ndata: {}\n\n",
                     ring.id(batch.first + *at as u64),
                     kind(event),
-                    data(event, batch.at)
+                    batch.data(*at)
                 )
             }
         };

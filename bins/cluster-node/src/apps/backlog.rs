@@ -41,6 +41,7 @@ pub struct Backlog {
     last_credit: u64,
     /// It accepts several messages combined into one.
     in_batches: bool,
+    marks_direct: bool,
     /// Whether the application has subscribed, by granting credit.
     subscribed: bool,
     left_out: u64,
@@ -81,6 +82,7 @@ impl Backlog {
             credit: subscription.credit.unwrap_or(0),
             last_credit: 0,
             in_batches: subscription.in_batches,
+            marks_direct: subscription.marks_direct,
             subscribed: subscription.credit.is_some(),
             left_out: missed + resumed.missed,
             reported_missed: false,
@@ -253,15 +255,15 @@ impl Backlog {
             let arena = &mut self.arena;
             let (message, count) = match &events[0] {
                 Event::Message(first) if self.in_batches && first.content_type.is_none() => {
-                    frames::combine(first, events, most - taken, arena)
+                    frames::combine(first, events, most - taken, self.marks_direct, arena)
                 }
-                Event::Message(message) => (frames::of_message(message, arena), 1),
-                Event::Gap(0) => (frames::membership(self.ring.membership(), now), 1),
-                event => (frames::of_event(event, at), 1),
+                Event::Message(message) => (frames::of_message(message, self.marks_direct, arena), 1),
+                Event::Gap(0) => (frames::membership(&self.ring.membership(), now), 1),
+                event => (frames::of_event(event, &slice.batch.data(slice.next)), 1),
             };
             // JSON can be several times as long as the data of a call.
             let fits = message.byte_len() <= LARGEST;
-            messages.push(if fits { message } else { frames::of_event(&Event::Gap(1), now) });
+            messages.push(if fits { message } else { frames::gap(1, now) });
             let cost = events[..count].iter().map(cost).sum::<usize>();
             (bytes, taken) = (bytes + cost, taken + count as u64);
             self.counts = self.counts.map(|counts| counts + count as u64);

@@ -39,6 +39,8 @@ pub struct Subscription {
     pub credit: Option<u64>,
     /// Whether consecutive messages may be combined.
     pub in_batches: bool,
+    /// Whether messages to this node alone come under kinds of their own.
+    pub marks_direct: bool,
     /// Its last cursor; empty: none yet. `None`: it wants no cursors.
     pub cursor: Option<String>,
 }
@@ -53,12 +55,12 @@ pub fn read(mut message: Multipart) -> Result<AppMessage, String> {
         [kind, credit] if *kind == "hello" => {
             Ok(AppMessage::Hello(Subscription { credit: Some(number(credit)?), ..Subscription::default() }))
         }
-        [kind, credit, how, cursor @ ..]
-            if *kind == "hello" && cursor.len() < 2 && (*how == "batches" || how.is_empty()) =>
-        {
+        [kind, credit, how, cursor @ ..] if *kind == "hello" && cursor.len() < 2 && is_how(how) => {
             let cursor = cursor.first().map(|cursor| text(cursor).map(str::to_owned)).transpose()?;
             let credit = if credit.is_empty() { None } else { Some(number(credit)?) };
-            Ok(AppMessage::Hello(Subscription { credit, in_batches: !how.is_empty(), cursor }))
+            let how = text(how)?;
+            let (in_batches, marks_direct) = (how.contains("batches"), how.contains("direct"));
+            Ok(AppMessage::Hello(Subscription { credit, in_batches, marks_direct, cursor }))
         }
         [kind, credit] if *kind == "credit" => Ok(AppMessage::Credit(number(credit)?)),
         [kind, target, _] if *kind == "send" => {
@@ -75,13 +77,17 @@ pub fn read(mut message: Multipart) -> Result<AppMessage, String> {
             Ok(AppMessage::SendAll(target, message.into_frames().skip(2).collect()))
         }
         [kind, rest @ ..] => Err(format!(
-            "invalid request '{}' with {} more frames: expected hello [CREDIT [batches [CURSOR]]], credit \
+            "invalid request '{}' with {} more frames: expected hello [CREDIT [HOW [CURSOR]]], credit \
              N, send TARGET PAYLOAD [CONTENT-TYPE], or messages TARGET PAYLOAD...",
             String::from_utf8_lossy(&kind[..kind.len().min(32)]),
             rest.len()
         )),
         [] => Err("invalid request: the message has no frames".to_owned()),
     }
+}
+
+fn is_how(frame: &Bytes) -> bool {
+    frame.split(|byte| *byte == b' ').all(|word| matches!(word, b"" | b"batches" | b"direct"))
 }
 
 fn text(frame: &Bytes) -> Result<&str, String> {
@@ -169,8 +175,9 @@ impl FrameArena {
 }
 
 /// Encodes a message: kind, node, sequence, payload, and the content type if there is one.
-pub fn of_message(message: &Message, arena: &mut FrameArena) -> Multipart {
-    let mut frames = Multipart::single("message");
+pub fn of_message(message: &Message, marks_direct: bool, arena: &mut FrameArena) -> Multipart {
+    let mut frames =
+        Multipart::single(if marks_direct && message.direct { "direct-message" } else { "message" });
     frames.push(arena.copy(message.node.as_bytes()));
     frames.push(arena.number(message.sequence));
     frames.push(arena.payload(message));
@@ -180,27 +187,37 @@ pub fn of_message(message: &Message, arena: &mut FrameArena) -> Multipart {
     frames
 }
 
+/// Encodes a gap of `count` events.
+pub fn gap(count: u64, at: SystemTime) -> Multipart {
+    of_event(&Event::Gap(count), &event::data(&Event::Gap(count), at))
+}
+
 /// Encodes any other event: kind, node, an empty frame, data as JSON.
-pub fn of_event(event: &Event, at: SystemTime) -> Multipart {
+pub fn of_event(event: &Event, data: &Value) -> Multipart {
     let mut frames = Multipart::single(event::kind(event));
     frames.push(Bytes::copy_from_slice(event::node(event).as_bytes()));
     frames.push(Bytes::new());
-    frames.push(event::data(event, at).to_string());
+    frames.push(data.to_string());
     frames
 }
 
 /// A `quorum` event with all members, for an application that may have missed changes of either.
-pub fn membership((members, quorum): (Vec<Arc<str>>, bool), at: SystemTime) -> Multipart {
-    let mut data = event::data(&Event::Quorum(quorum), at);
-    data["members"] = members.iter().map(|name| Value::from(&**name)).collect();
-    ["quorum".to_owned(), String::new(), String::new(), data.to_string()].into_iter().collect()
+pub fn membership(state: &(Vec<Arc<str>>, bool), at: SystemTime) -> Multipart {
+    of_event(&Event::Quorum(state.1), &event::membership(state, at))
 }
 
 /// Combines messages from the start of `events`, whose first is `first`, and returns how many: up to `most`
 /// from one node, with consecutive numbers, no content type and no loss between them. The frames are kind,
 /// node, first sequence number, payloads.
-pub fn combine(first: &Message, events: &[Event], most: u64, arena: &mut FrameArena) -> (Multipart, usize) {
-    let mut frames = Multipart::single("messages");
+pub fn combine(
+    first: &Message,
+    events: &[Event],
+    most: u64,
+    marks_direct: bool,
+    arena: &mut FrameArena,
+) -> (Multipart, usize) {
+    let mut frames =
+        Multipart::single(if marks_direct && first.direct { "direct-messages" } else { "messages" });
     frames.push(arena.copy(first.node.as_bytes()));
     frames.push(arena.number(first.sequence));
     frames.push(arena.payload(first));
@@ -210,7 +227,8 @@ pub fn combine(first: &Message, events: &[Event], most: u64, arena: &mut FrameAr
         let Event::Message(message) = event else { break };
         bytes += message.payload.len();
         let in_a_row = message.sequence == sequence && message.missed == 0 && message.node == first.node;
-        if !in_a_row || message.content_type.is_some() || bytes > MAX_COMBINED_BYTES {
+        let other_kind = message.content_type.is_some() || marks_direct && message.direct != first.direct;
+        if !in_a_row || other_kind || bytes > MAX_COMBINED_BYTES {
             break;
         }
         frames.push(arena.payload(message));
@@ -332,7 +350,7 @@ mod tests {
         assert_eq!(said(&[b"hello"]), Ok(AppMessage::Hello(Subscription::default())));
         let hello = |in_batches, cursor: Option<&str>| {
             let cursor = cursor.map(str::to_owned);
-            Ok(AppMessage::Hello(Subscription { credit: Some(500), in_batches, cursor }))
+            Ok(AppMessage::Hello(Subscription { credit: Some(500), in_batches, marks_direct: false, cursor }))
         };
         assert_eq!(said(&[b"hello", b"500"]), hello(false, None));
         assert_eq!(said(&[b"hello", b"500", b"batches"]), hello(true, None));

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime};
 
-use cluster::{Event, Payload, Receipt, SendError, Target};
+use cluster::{Payload, Receipt, SendError, Target};
 use zmq_link::Multipart;
 
 use super::PORTION;
@@ -107,7 +107,7 @@ impl Session {
     /// lost.
     pub fn end(&mut self, now: SystemTime) -> Vec<Multipart> {
         let lost = Some(self.backlog.waiting()).filter(|lost| *lost > 0);
-        let gap = lost.map(|lost| frames::of_event(&Event::Gap(lost), now));
+        let gap = lost.map(|lost| frames::gap(lost, now));
         gap.into_iter().chain(self.backlog.is_counted().then(frames::bye)).collect()
     }
 

@@ -217,6 +217,8 @@ async fn events_dropped_from_the_ring_are_a_gap_in_the_stream() {
         if event.kind == "gap" {
             assert_eq!(event.id, "");
             missed += event.data["count"].as_u64().unwrap();
+            let state = again.try_next().await.unwrap();
+            assert_eq!((state.kind.as_str(), &state.data["members"]), ("quorum", &json!(["n1"])));
         } else {
             let next = json!((messages + missed).to_string());
             assert_eq!((event.kind.as_str(), &event.data["payload"]), ("message", &next));

@@ -337,3 +337,48 @@ async fn applications_take_turns_while_a_window_is_full() {
         assert!(last > COUNT * 5 / 4, "one had all its messages taken before the other's: {last}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rust_client_tells_direct_messages_from_broadcasts() {
+    let plan = Plan::of(2);
+    let _nodes = start(&plan, 2).await;
+    let sender = App::connect(&endpoint(&plan, 1), 0).await.unwrap();
+    let mut receiver = App::connect(&endpoint(&plan, 2), 1000).await.unwrap();
+    // Runs of each kind, some with a content type: they are combined or sent singly.
+    let is_direct = |number: usize| number % 7 < 3;
+    for number in 0..200 {
+        let target = if is_direct(number) { Target::Node("n2".into()) } else { Target::Cluster };
+        let payload = cluster::Payload::from("x");
+        let payload = if number % 10 == 0 { payload.of_type("text/plain") } else { payload };
+        drop(sender.sender().send(target, payload).await.unwrap());
+    }
+    let mut came = Vec::new();
+    while came.len() < 200 {
+        let event = tokio::time::timeout(testkit::scaled(SOON), receiver.next()).await.unwrap();
+        if let Event::Message(message) = event.unwrap() {
+            came.push(message.direct);
+        }
+    }
+    assert_eq!(came, (0..200).map(is_direct).collect::<Vec<_>>());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rust_client_works_with_a_node_that_does_not_know_direct() {
+    let link = zmq_link::Link::start("old").unwrap();
+    let options = zmq_link::RouterOptions::new("old", "tcp://127.0.0.1:0", zmq_link::Security::PlainText);
+    let mut router = link.router(options).await.unwrap();
+    let endpoint = router.endpoint().to_owned();
+    tokio::spawn(async move {
+        while let Some(hello) = router.recv().await {
+            let welcome =
+                r#"{"members":[],"quorum":true,"messages":1,"bytes":1,"cursor":"a-0","resumed":true}"#;
+            let answer = match hello.message.get(2).is_some_and(|how| *how == "batches") {
+                true => ["welcome", welcome],
+                false => ["error", "invalid request 'hello' with 3 more frames"],
+            };
+            router.sender().try_send(&hello.from.id, answer.into_iter().collect()).unwrap();
+        }
+    });
+    let mut app = App::connect(&endpoint, 10).await.unwrap();
+    assert_eq!(app.next().await, Some(Event::Quorum(true)));
+}

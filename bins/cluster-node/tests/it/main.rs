@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod access;
+mod acting;
 mod apps;
 mod client;
 mod commands;
@@ -15,3 +16,4 @@ mod messages;
 mod reference;
 mod reload;
 mod rolling;
+mod unreachable;

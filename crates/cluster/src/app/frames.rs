@@ -104,16 +104,17 @@ fn parse(frames: &[Bytes]) -> Option<NodeMessage> {
         "bye" => NodeMessage::Bye,
         "error" => NodeMessage::Error(text(1)?.into()),
         "ping" => NodeMessage::Other,
-        kind @ ("message" | "messages") => {
+        kind @ ("message" | "messages" | "direct-message" | "direct-messages") => {
+            let direct = kind.starts_with("direct-");
             let (node, first): (Arc<str>, u64) = (text(1)?.into(), text(2)?.parse().ok()?);
             let (payloads, content_type) = match kind {
-                "message" => (frames.get(3..4)?, text(4).map(Arc::from)),
+                "message" | "direct-message" => (frames.get(3..4)?, text(4).map(Arc::from)),
                 _ => (frames.get(3..)?, None),
             };
             let message = |(payload, sequence): (&Bytes, u64)| {
                 let (node, payload, content_type) =
                     (Arc::clone(&node), payload.clone(), content_type.clone());
-                Event::Message(Message { node, sequence, missed: 0, direct: false, content_type, payload })
+                Event::Message(Message { node, sequence, missed: 0, direct, content_type, payload })
             };
             NodeMessage::Events(payloads.iter().zip(first..).map(message).collect(), payloads.len() as u64)
         }

@@ -9,7 +9,7 @@ use crate::core::inbound::Violation;
 use crate::core::outbound::Bounds;
 use crate::core::peer::{ConnectionState, Peer, RECONNECT_GRACE};
 use crate::core::{Action, Conn, Core, DialFailure, Time};
-use crate::event::{Event, Level};
+use crate::event::{Event, LeaveReason, Level};
 use crate::wire::{Frame, Records, Refusal, WireError};
 
 /// Protocol violations are logged at most once per peer in this interval.
@@ -135,11 +135,19 @@ impl Core {
         if peer.joined.take().is_none() {
             return;
         }
+        let on_purpose = peer.said_goodbye || peer.admin_down;
+        peer.leave_reason = if on_purpose { LeaveReason::Left } else { LeaveReason::Failed };
         self.joined -= 1;
         self.capacity_freed |= std::mem::take(&mut peer.blocked);
         let name = Arc::clone(&peer.name);
         self.emit(Event::Leave(name));
         self.publish_quorum();
+    }
+
+    /// Why this node last ceased to be a member. One that was removed has left.
+    pub fn leave_reason(&self, name: &str) -> LeaveReason {
+        let peer = self.by_name.get(name).and_then(|&at| self.peers[at].as_ref());
+        peer.map_or(LeaveReason::Left, |peer| peer.leave_reason)
     }
 
     pub(super) fn dial(&mut self, at: usize, now: Time) {

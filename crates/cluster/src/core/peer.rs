@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::core::inbound::Inbound;
 use crate::core::outbound::{Bounds, Outbound};
 use crate::core::{Conn, Time};
+use crate::event::LeaveReason;
 use crate::settings::Settings;
 use crate::status::Status;
 
@@ -65,6 +66,8 @@ pub(crate) struct Peer {
     pub(crate) leave_at: Option<Time>,
     /// It left cleanly, and was not dialed since.
     pub(crate) said_goodbye: bool,
+    /// Why it last ceased to be a member.
+    pub(crate) leave_reason: LeaveReason,
     pub(crate) error: String,
     /// When a protocol violation of the peer was last logged.
     pub(crate) violation_logged_at: Option<Time>,
@@ -101,6 +104,7 @@ impl Peer {
             joined: None,
             leave_at: None,
             said_goodbye: false,
+            leave_reason: LeaveReason::Left,
             error: String::new(),
             violation_logged_at: None,
             unlogged_violations: 0,

@@ -10,6 +10,7 @@ use zmq_link::{
 };
 
 use crate::core::Conn;
+use crate::driver::greeting::{Greeting, greet};
 use crate::identity::Attempt;
 use crate::settings::Settings;
 use crate::wire::{Frame, LARGEST_FRAME};
@@ -25,6 +26,21 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 /// How long to wait for the peer to close its end.
 const PEER_CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
+const REFUSED: &str = "connection refused or host unreachable";
+pub(crate) const CLOSED_AT_ONCE: &str =
+    "connections are accepted and closed at once, as a port mapping does while the node behind it is down";
+
+/// One attempt to connect to a peer.
+#[derive(Debug)]
+pub(crate) struct Dial {
+    pub(crate) options: DealerOptions,
+    /// When the caller gives up. The addresses of a host name share this time.
+    pub(crate) within: Duration,
+    /// Whether to check, after a hang-up, that a node listens there at all. The check takes a round trip, so
+    /// it is only for the last key: the others are tried while the peer may still count as a member.
+    pub(crate) checks_greeting: bool,
+}
+
 /// An event of a dialed connection, for the driver.
 #[derive(Debug)]
 pub(crate) enum DialerEvent {
@@ -38,6 +54,8 @@ pub(crate) enum DialerEvent {
     Unreachable(String),
     /// The peer was reached, but the keys do not match.
     KeyMismatch(KeyMismatch),
+    /// What looked like a key mismatch was none: no node listens there now.
+    NoPeer(String),
     /// The connection closed.
     Ended,
 }
@@ -69,6 +87,7 @@ pub(crate) fn options(addr: &str, attempt: &Attempt, node: &str, settings: &Sett
     let security = ServerSecurity::Curve { key: attempt.own.clone(), server: attempt.server };
     let mut options = DealerOptions::new(format!("to-{node}"), addr, security);
     (options.reconnect, options.reconnect_max) = (RECONNECT_AFTER, RECONNECT_AFTER);
+    options.warn_of_handshakes = false;
     set(&mut options.socket, settings);
     // The caller's timeout must come first: libzmq reports its own as if the peer had hung up.
     options.socket.handshake += ABANDONED_AFTER;
@@ -89,21 +108,20 @@ async fn resolve(endpoint: &str) -> Result<Vec<String>, String> {
 }
 
 /// Runs until the connection fails or closes, or `stop` is dropped. A silent peer causes no event: the caller
-/// gives up after `within`, which the addresses of a host name share.
+/// gives up.
 pub(crate) async fn run(
     link: Arc<Link>,
-    options: DealerOptions,
-    within: Duration,
+    dial: Dial,
     conn: Conn,
     driver: mpsc::Sender<(Conn, DialerEvent)>,
     mut stop: oneshot::Receiver<()>,
 ) {
     let found = tokio::select! {
-        found = resolve(&options.endpoint) => found,
+        found = resolve(&dial.options.endpoint) => found,
         _ = &mut stop => return,
     };
     match found {
-        Ok(endpoints) => reach(&link, &options, &endpoints, within, (conn, &driver), &mut stop).await,
+        Ok(endpoints) => reach(&link, &dial, &endpoints, (conn, &driver), &mut stop).await,
         Err(why) => drop(driver.send((conn, DialerEvent::Unreachable(why))).await),
     }
 }
@@ -111,62 +129,88 @@ pub(crate) async fn run(
 /// Connects to the first of these addresses that accepts connections.
 async fn reach(
     link: &Link,
-    options: &DealerOptions,
+    dial: &Dial,
     endpoints: &[String],
-    within: Duration,
     to: (Conn, &mpsc::Sender<(Conn, DialerEvent)>),
     stop: &mut oneshot::Receiver<()>,
 ) {
     // An address that drops all packets may only use up its share of the timeout.
-    let share = within / u32::try_from(endpoints.len()).unwrap_or(u32::MAX).max(1);
+    let share = dial.within / u32::try_from(endpoints.len()).unwrap_or(u32::MAX).max(1);
     for (at, endpoint) in endpoints.iter().enumerate() {
-        let options = DealerOptions { endpoint: endpoint.clone(), ..options.clone() };
+        let options = DealerOptions { endpoint: endpoint.clone(), ..dial.options.clone() };
         let others = (at + 1 < endpoints.len()).then_some(share);
-        if !connect(link, options, to, stop, others).await {
-            break;
+        match connect(link, options, to, stop, others, dial.checks_greeting).await {
+            Outcome::Reported => return,
+            Outcome::NextAddress => continue,
+            Outcome::HungUp => {}
         }
+        let greeting = tokio::select! {
+            greeting = greet(endpoint) => greeting,
+            _ = &mut *stop => return,
+        };
+        let event = match greeting {
+            Greeting::Node | Greeting::Foreign => DialerEvent::KeyMismatch(KeyMismatch::TheirsDiffers),
+            Greeting::Closed | Greeting::Refused if others.is_some() => continue,
+            Greeting::Closed => DialerEvent::NoPeer(CLOSED_AT_ONCE.to_owned()),
+            Greeting::Refused => DialerEvent::NoPeer(REFUSED.to_owned()),
+        };
+        return drop(to.1.send((to.0, event)).await);
     }
 }
 
+/// How a connection ended.
+enum Outcome {
+    /// The driver knows, or does not care.
+    Reported,
+    /// This address failed, and others remain.
+    NextAddress,
+    /// The other end hung up during the handshake, and the greeting has yet to be checked.
+    HungUp,
+}
+
 /// Runs one connection until it closes. `others` is set if more addresses remain: an attempt that is refused
-/// or takes longer than that is not reported, and returns true so that the next address is tried.
+/// or takes longer than that is not reported.
 async fn connect(
     link: &Link,
     options: DealerOptions,
     (conn, driver): (Conn, &mpsc::Sender<(Conn, DialerEvent)>),
     stop: &mut oneshot::Receiver<()>,
     others: Option<Duration>,
-) -> bool {
+    checks_greeting: bool,
+) -> Outcome {
     let mut dealer = match link.dealer(options).await {
         Ok(dealer) => dealer,
         Err(error) => {
             // A send error means that the driver has stopped; this task ends anyway.
             let _ = driver.send((conn, DialerEvent::Unreachable(error.to_string()))).await;
-            return false;
+            return Outcome::Reported;
         }
     };
     let mut events = dealer.events();
     let begin = Instant::now();
     let mut since = Some(begin);
     if driver.send((conn, DialerEvent::Opened(dealer.sender()))).await.is_err() {
-        return false;
+        return Outcome::Reported;
     }
     // Catch up on anything that happened before we subscribed to events.
     let mut next_event = from_counters(&dealer);
     let next = loop {
         if let Some(kind) = next_event.take() {
             if others.is_some() && matches!(kind, DialerEvent::Unreachable(_)) {
-                break true;
+                break Outcome::NextAddress;
+            }
+            if checks_greeting && matches!(kind, DialerEvent::KeyMismatch(KeyMismatch::TheirsDiffers)) {
+                break Outcome::HungUp;
             }
             let is_up = matches!(kind, DialerEvent::Connected);
             // First deliver the frames that arrived before the close: one may be a goodbye.
             let last: Vec<_> =
                 if is_up { Vec::new() } else { std::iter::from_fn(|| dealer.try_recv()).collect() };
             if !last.is_empty() && driver.send((conn, DialerEvent::Frames(last))).await.is_err() {
-                break false;
+                break Outcome::Reported;
             }
             if driver.send((conn, kind)).await.is_err() || !is_up {
-                break false;
+                break Outcome::Reported;
             }
             since = None;
         }
@@ -176,7 +220,7 @@ async fn connect(
             biased;
             _ = &mut *stop => {
                 await_peer_close(&mut dealer).await;
-                break false;
+                break Outcome::Reported;
             }
             event = events.recv() => next_event = match event {
                 Ok(event) => to_dialer_event(&event.kind, since),
@@ -187,10 +231,10 @@ async fn connect(
                 if count == 0 {
                     next_event = Some(DialerEvent::Ended);
                 } else if driver.send((conn, DialerEvent::Frames(frames))).await.is_err() {
-                    break false;
+                    break Outcome::Reported;
                 }
             }
-            () = tokio::time::sleep_until(late), if others.is_some() && since.is_some() => break true,
+            () = tokio::time::sleep_until(late), if others.is_some() && since.is_some() => break Outcome::NextAddress,
         }
     };
     dealer.close(CLOSE_LINGER).await;
@@ -239,71 +283,11 @@ fn to_dialer_event(kind: &EventKind, since: Option<Instant>) -> Option<DialerEve
         }
         EventKind::HandshakeFailed(_) => Some(DialerEvent::KeyMismatch(KeyMismatch::TheirsDiffers)),
         EventKind::Retried { .. } if since.is_some_and(|since| since.elapsed() > RETRY_REFUSED_FOR) => {
-            Some(DialerEvent::Unreachable("connection refused or host unreachable".to_owned()))
+            Some(DialerEvent::Unreachable(REFUSED.to_owned()))
         }
         _ => None,
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use zmq_link::{KeyPair, RouterOptions, Security};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn libzmq_is_given_no_name_to_ask_for() {
-        for as_it_is in
-            ["tcp://10.0.0.1:9654", "tcp://[::1]:9654", "tcp://[fe80::1%eth0]:9654", "ipc:///run/n2"]
-        {
-            assert_eq!(resolve(as_it_is).await.unwrap(), [as_it_is]);
-        }
-        let found = resolve("tcp://localhost:9654").await.unwrap();
-        let is_address =
-            |endpoint: &String| endpoint["tcp://".len()..].parse::<std::net::SocketAddr>().is_ok();
-        assert!(found.iter().all(is_address) && !found.is_empty(), "{found:?}");
-        assert!(resolve("tcp://no.such.name.invalid:9654").await.unwrap_err().contains("name"));
-    }
-
-    #[tokio::test]
-    async fn silent_peer_is_not_blamed_for_its_key() {
-        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let own = KeyPair::generate().unwrap();
-        let attempt = Attempt { server: own.public(), own };
-        let within = Duration::from_millis(20);
-        let settings = Settings { connect_timeout: within, ..Settings::default() };
-        let options = options(&format!("tcp://{}", silent.local_addr().unwrap()), &attempt, "n2", &settings);
-        let (driver, mut received) = mpsc::channel(8);
-        let (_stop, stopped) = oneshot::channel();
-        tokio::spawn(run(Arc::new(Link::start("test").unwrap()), options, within, Conn(1), driver, stopped));
-        assert!(matches!(received.recv().await, Some((_, DialerEvent::Opened(_)))));
-        let event = tokio::time::timeout(within * 20, received.recv()).await;
-        assert!(event.is_err(), "{event:?}");
-    }
-
-    #[tokio::test]
-    async fn each_address_of_a_name_is_tried() {
-        // A closed port, a silent listener, and the right address.
-        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let link = Link::start("test").unwrap();
-        let router = RouterOptions::new("test", "tcp://127.0.0.1:0", Security::PlainText);
-        let router = link.router(router).await.unwrap();
-        let silent = format!("tcp://{}", silent.local_addr().unwrap());
-        let endpoints = ["tcp://127.0.0.1:1".to_owned(), silent, router.endpoint().to_owned()];
-        let options = DealerOptions::new("test", "tcp://name:1", ServerSecurity::PlainText);
-        let (driver, mut received) = mpsc::channel(8);
-        let (_stop, mut stopped) = oneshot::channel();
-        let reaching =
-            reach(&link, &options, &endpoints, Duration::from_secs(1), (Conn(1), &driver), &mut stopped);
-        let connected = async {
-            while let Some((_, event)) = received.recv().await {
-                match event {
-                    DialerEvent::Opened(_) => {}
-                    DialerEvent::Connected => return,
-                    other => panic!("{other:?}"),
-                }
-            }
-        };
-        tokio::select! { () = reaching => panic!("it ended"), () = connected => {} }
-    }
-}
+mod tests;

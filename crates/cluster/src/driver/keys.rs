@@ -167,6 +167,11 @@ impl Keys {
         peer.attempts.get(peer.at).cloned()
     }
 
+    /// Whether no other keys remain after those of the next attempt.
+    pub(crate) fn is_last_attempt(&self, name: &str) -> bool {
+        self.peers.get(name).is_none_or(|peer| peer.at + 1 >= peer.attempts.len())
+    }
+
     /// Moves to the next keys after a mismatch. Returns false when all were tried and it starts over.
     pub(crate) fn try_next(&mut self, name: &str) -> bool {
         let Some(peer) = self.peers.get_mut(name) else { return false };

@@ -2,8 +2,10 @@
 
 mod clock;
 pub(crate) mod dialer;
+pub(crate) mod greeting;
 mod keys;
 mod listener;
+mod refusals;
 mod shared;
 mod step;
 
@@ -19,7 +21,7 @@ use zmq_link::{
 };
 
 use crate::core::{Conn, Core, DialFailure, Time};
-use crate::driver::dialer::{DialerEvent, KeyMismatch};
+use crate::driver::dialer::DialerEvent;
 use crate::driver::listener::{ListenerEvent, Rebind, ServerKey};
 use crate::error::ClusterError;
 use crate::event::{Event, Level, LogLine};
@@ -27,6 +29,7 @@ use crate::identity::Attempt;
 use crate::wire::Frame;
 
 pub(crate) use keys::Keys;
+pub(crate) use refusals::describe_mismatch;
 pub(crate) use shared::Shared;
 
 /// Capacity of each queue of socket events for the driver.
@@ -66,6 +69,8 @@ enum Connection {
         keys: Attempt,
         addr: String,
         sender: Option<DealerSender>,
+        /// The handshake is done.
+        is_up: bool,
         _stop: oneshot::Sender<()>,
     },
     /// Incoming.
@@ -278,13 +283,17 @@ impl Driver {
 
     fn on_dialer_event(&mut self, conn: Conn, event: DialerEvent) {
         let now = self.shared.clock.now();
-        let Some(Connection::Dialed { node, keys, addr, sender, .. }) = self.connections.get_mut(&conn)
+        let Some(Connection::Dialed { node, keys, addr, sender, is_up, .. }) =
+            self.connections.get_mut(&conn)
         else {
             return;
         };
         match event {
             DialerEvent::Opened(opened) => *sender = Some(opened),
-            DialerEvent::Connected => self.shared.core().connected(conn),
+            DialerEvent::Connected => {
+                *is_up = true;
+                self.shared.core().connected(conn);
+            }
             DialerEvent::Frames(frames) => {
                 let mut core = self.shared.core();
                 for frame in frames.into_iter().filter_map(|incoming| incoming.message.into_frames().next()) {
@@ -294,6 +303,11 @@ impl Driver {
             DialerEvent::Unreachable(why) => {
                 let why = format!("{addr}: {why}");
                 self.shared.core().dial_failed(conn, DialFailure::Unreachable(why), now);
+            }
+            DialerEvent::NoPeer(why) => {
+                // This was the last key: the next attempt starts with the first again.
+                self.shared.keys().try_next(node);
+                self.shared.core().dial_failed(conn, DialFailure::Unreachable(format!("{addr}: {why}")), now);
             }
             DialerEvent::KeyMismatch(mismatch) => {
                 let more = self.shared.keys().try_next(node);
@@ -372,47 +386,9 @@ impl Driver {
         self.refused.insert(host, at);
         let own = self.listening.as_ref().and_then(|listening| listening.server_key.key());
         let own = own.map(|key| key.id().to_string());
-        let why = refusal(&event.kind);
+        let why = refusals::refusal(&event.kind);
         let message = format!("refused {peer}: {why} (our key is {})", own.unwrap_or_default());
         self.shared.hub.publish(vec![Event::Log(LogLine { level: Level::Warn, message })]);
-    }
-}
-
-/// Describes a key mismatch, as far as the dialing end can tell.
-pub(crate) fn describe_mismatch(mismatch: KeyMismatch) -> &'static str {
-    match mismatch {
-        KeyMismatch::OursRefused => {
-            "the peer rejected our key: the secret is correct, but this node is not configured there under \
-             its name"
-        }
-        KeyMismatch::TheirsDiffers => {
-            "the peer hung up during the handshake: it has just stopped, it has a different secret or key, \
-             or another node listens there"
-        }
-        KeyMismatch::NoCurve => "the remote end does not use CURVE encryption",
-    }
-}
-
-fn refusal(kind: &zmq_link::EventKind) -> String {
-    use zmq_link::EventKind::{AcceptFailed, HandshakeFailed};
-    use zmq_link::HandshakeFailure::{Auth, MechanismMismatch, NoDetail, Protocol, WrongServerKey};
-    match kind {
-        HandshakeFailed(Auth { key: Some(key) }) => {
-            format!(
-                "its key {key} matches no configured node: it has a different secret, or is not configured \
-                 here"
-            )
-        }
-        HandshakeFailed(Auth { key: None }) => "its key matches no configured node".to_owned(),
-        HandshakeFailed(WrongServerKey) => {
-            "it expects a different server key: it has a different secret, or meant to reach another node"
-                .to_owned()
-        }
-        HandshakeFailed(MechanismMismatch) => "it does not use CURVE encryption".to_owned(),
-        HandshakeFailed(Protocol(code)) => format!("it does not speak ZeroMQ (code {code:#x})"),
-        HandshakeFailed(NoDetail { error }) => format!("the connection closed during the handshake: {error}"),
-        AcceptFailed { error } => format!("cannot accept the connection: {error}"),
-        _ => String::new(),
     }
 }
 

@@ -8,7 +8,7 @@ use zmq_link::{Multipart, SendError};
 
 use crate::core::{Action, Conn, Core, DialFailure, Room, Time};
 use crate::driver::{Connection, Driver, dialer};
-use crate::event::{Event, Level};
+use crate::event::{Event, LeaveReason, Level};
 
 /// Maximum number of messages delivered to the application in one step.
 const DELIVER: usize = 4096;
@@ -28,7 +28,7 @@ impl Driver {
         let shared = std::sync::Arc::clone(&self.shared);
         let now = shared.clock.advance();
         let mut events = Vec::new();
-        let (next, again, capacity_freed, traffic) = {
+        let (next, again, capacity_freed, traffic, reasons) = {
             let mut core = shared.core();
             core.tick(now);
             if self.ends_by.is_some() {
@@ -42,11 +42,17 @@ impl Driver {
             let all_taken = self.transmit(&mut core, now);
             self.carry_out(&mut core, &mut events, now);
             let again = again || (core.has_to_send() && all_taken);
-            (core.next_tick(), again, core.take_room_made(), core.settings().log_traffic)
+            let reasons = events.iter().filter_map(|event| match event {
+                Event::Leave(name) => Some(core.leave_reason(name)),
+                _ => None,
+            });
+            let reasons: Vec<_> = reasons.collect();
+            (core.next_tick(), again, core.take_room_made(), core.settings().log_traffic, reasons)
         };
         if !events.is_empty() {
-            events.iter().for_each(|event| log(&shared.name, event, traffic));
-            shared.hub.publish(events);
+            let mut logged = reasons.iter().copied();
+            events.iter().for_each(|event| log(&shared.name, event, &mut logged, traffic));
+            shared.hub.publish_with(events, &reasons);
         }
         if capacity_freed {
             shared.capacity_freed.notify_waiters();
@@ -126,6 +132,8 @@ impl Driver {
     fn send(&self, conn: Conn, frame: Bytes) -> Result<(), SendError> {
         let message = Multipart::single(frame);
         let sent = match self.connections.get(&conn) {
+            // The notice that an attempt is given up has nobody to go to, and would be logged as a lost message.
+            Some(Connection::Dialed { is_up: false, .. }) => return Ok(()),
             Some(Connection::Dialed { sender: Some(sender), .. }) => sender.try_send(message),
             Some(Connection::Accepted { id, .. }) => match &self.listening {
                 Some(listening) => listening.sender.try_send(id, message),
@@ -168,10 +176,18 @@ impl Driver {
                     };
                     let options = dialer::options(&addr, &attempt, &node, core.settings());
                     let (stop, stopped) = oneshot::channel();
-                    let (within, events) = (core.settings().connect_timeout, self.dialer_events.clone());
-                    tokio::spawn(dialer::run(link, options, within, conn, events, stopped));
-                    let connection =
-                        Connection::Dialed { node, keys: attempt, addr, sender: None, _stop: stop };
+                    let checks_greeting = self.shared.keys().is_last_attempt(&node);
+                    let dial =
+                        dialer::Dial { options, within: core.settings().connect_timeout, checks_greeting };
+                    tokio::spawn(dialer::run(link, dial, conn, self.dialer_events.clone(), stopped));
+                    let connection = Connection::Dialed {
+                        node,
+                        keys: attempt,
+                        addr,
+                        sender: None,
+                        is_up: false,
+                        _stop: stop,
+                    };
                     self.connections.insert(conn, connection);
                 }
             }
@@ -179,10 +195,16 @@ impl Driver {
     }
 }
 
-fn log(node: &str, event: &Event, traffic: bool) {
+/// Logs an event. A leave takes the next of `reasons`.
+fn log(node: &str, event: &Event, reasons: &mut impl Iterator<Item = LeaveReason>, traffic: bool) {
     match event {
         Event::Join(name) => tracing::info!(node, peer = &**name, "joined"),
-        Event::Leave(name) => tracing::warn!(node, peer = &**name, "left"),
+        Event::Leave(name) => match reasons.next() {
+            Some(LeaveReason::Left) => tracing::info!(node, peer = &**name, "left"),
+            _ => {
+                tracing::warn!(node, peer = &**name, "left without notice: it died, hangs or is unreachable")
+            }
+        },
         Event::Quorum(true) => tracing::info!(node, "this node has a quorum"),
         Event::Quorum(false) => tracing::warn!(node, "this node has no quorum"),
         Event::Undelivered(lost) => {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
-use crate::event::Event;
+use crate::event::{Event, LeaveReason};
 use crate::settings::MESSAGE_COST;
 
 /// Maximum number of queued events besides messages and calls. Beyond it, members and the quorum collapse to
@@ -52,6 +52,10 @@ pub(super) struct Queue {
 #[derive(Debug, Default)]
 pub(super) struct QueueState {
     events: VecDeque<Event>,
+    /// The reason of each leave in `events`, in their order.
+    reasons: VecDeque<LeaveReason>,
+    /// The reason of the leave that was read last.
+    pub(super) last_reason: Option<LeaveReason>,
     /// Number of messages and calls in `events`.
     pub(super) messages: usize,
     pub(super) bytes: usize,
@@ -73,12 +77,13 @@ impl Queue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds the events that match the topic, and wakes the reader once.
-    pub(super) fn add(&self, events: impl IntoIterator<Item = Event>) {
+    /// Adds the events that match the topic, and wakes the reader once. `reasons` are those of the leaves.
+    pub(super) fn add(&self, events: impl IntoIterator<Item = Event>, reasons: &[LeaveReason]) {
         let waker = {
-            let mut state = self.lock();
+            let (mut state, mut reasons) = (self.lock(), reasons.iter().copied());
             for event in events.into_iter().filter(|event| self.topic.wants(event)) {
-                state.add(event);
+                let is_leave = matches!(event, Event::Leave(_));
+                state.add(event, is_leave.then(|| reasons.next().unwrap_or(LeaveReason::Failed)));
             }
             if state.is_empty() { None } else { state.waker.take() }
         };
@@ -122,7 +127,7 @@ impl QueueState {
         self.events.is_empty() && self.left_out == 0
     }
 
-    pub(super) fn add(&mut self, event: Event) {
+    fn add(&mut self, event: Event, reason: Option<LeaveReason>) {
         if let Some(cost) = cost(&event) {
             // There is capacity: the driver checked before.
             (self.messages, self.bytes) = (self.messages + 1, self.bytes + cost);
@@ -134,6 +139,7 @@ impl QueueState {
             self.events.push_back(Event::Gap(std::mem::take(&mut self.left_out)));
         }
         self.events.push_back(event);
+        self.reasons.extend(reason);
     }
 
     /// Whether to keep an event although the queue is full. The latest state of members and the quorum is
@@ -146,7 +152,11 @@ impl QueueState {
                 Some(at) if self.events[at] == *event => false,
                 // The two events cancel out: the node is back in the state that the reader knows.
                 Some(at) => {
-                    self.events.remove(at);
+                    if let Some(Event::Leave(_)) = self.events.remove(at) {
+                        let earlier =
+                            self.events.range(..at).filter(|event| matches!(event, Event::Leave(_)));
+                        self.reasons.remove(earlier.count());
+                    }
                     self.left_out += 1;
                     false
                 }
@@ -174,8 +184,10 @@ impl QueueState {
         if let Some(cost) = cost(&event) {
             (self.messages, self.bytes) = (self.messages - 1, self.bytes - cost);
         }
-        if let Event::Quorum(quorum) = event {
-            self.quorum = Some(quorum);
+        match event {
+            Event::Quorum(quorum) => self.quorum = Some(quorum),
+            Event::Leave(_) => self.last_reason = self.reasons.pop_front(),
+            _ => {}
         }
         Some(event)
     }

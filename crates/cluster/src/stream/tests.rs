@@ -128,3 +128,25 @@ async fn a_stream_ends_when_all_was_read() {
     assert_eq!(joins.next().await.as_deref(), Some("n2"));
     assert_eq!(joins.next().await, None);
 }
+
+#[tokio::test]
+async fn each_leave_keeps_its_reason_for_a_reader_that_is_behind() {
+    use LeaveReason::{Failed, Left};
+    let (hub, _) = hub();
+    let mut events = hub.open(Topic::All);
+    let (leave, join) = (|name: &str| Event::Leave(name.into()), |name: &str| Event::Join(name.into()));
+    hub.publish_with(
+        vec![leave("a"), join("a"), leave("a"), leave("b"), leave("c")],
+        &[Left, Failed, Failed, Left],
+    );
+    // In a full queue, the join cancels the leave of b.
+    hub.publish(vec![Event::Gap(1); MAX_OTHER_EVENTS]);
+    hub.publish(vec![join("b")]);
+    for (expected, reason) in
+        [(vec![leave("a")], Left), (vec![join("a"), leave("a")], Failed), (vec![leave("c")], Left)]
+    {
+        let mut read = Vec::new();
+        events.next_many(&mut read, 100).await;
+        assert_eq!((read, events.leave_reason()), (expected, Some(reason)));
+    }
+}

@@ -270,10 +270,11 @@ async fn keys_can_be_exchanged_in_one_change_and_a_bad_change_changes_nothing() 
 #[tokio::test]
 async fn doctor_recognizes_what_is_no_node() {
     let identity = Identity::shared(Keyring::new([SECRET]).unwrap());
+    let closed = "connections are accepted and closed at once, as a port mapping does while the node behind it is down";
     for (answer, expected) in [
         (Some(&b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n"[..]), Verdict::NoNode),
         (Some(b"SSH-2.0-OpenSSH_9.2\r\n"), Verdict::NoNode),
-        (Some(b""), Verdict::NoNode),
+        (Some(b""), Verdict::Unreachable(closed.to_owned())),
         (None, Verdict::Silent),
     ] {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

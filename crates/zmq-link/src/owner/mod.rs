@@ -272,7 +272,7 @@ impl Owner {
         let shared = Arc::new(Shared::new(&options.socket, Arc::clone(&self.commands.waker)));
         let mut socket = open::dealer(&self.context, &options)?;
         let mut monitor = self.watch(&socket, id, &shared, &options.socket)?;
-        monitor.server(options.endpoint.clone());
+        monitor.server(options.endpoint.clone(), options.warn_of_handshakes);
         if let ServerSecurity::Curve { key, .. } = &options.security {
             monitor.own_key(key.public().id());
         }

@@ -41,6 +41,7 @@ pub(super) struct Monitor {
     domain: Option<Arc<Domain>>,
     /// The server's endpoint, on a connecting socket.
     server: Option<String>,
+    warn_of_handshakes: bool,
     /// Events held back until the messages that preceded them have been received.
     pending: Vec<(Option<String>, EventKind)>,
 }
@@ -91,6 +92,7 @@ impl Monitor {
             own_key: None,
             domain: None,
             server: None,
+            warn_of_handshakes: true,
             pending: Vec::new(),
         })
     }
@@ -103,8 +105,8 @@ impl Monitor {
         self.domain = Some(domain);
     }
 
-    pub(super) fn server(&mut self, endpoint: String) {
-        self.server = Some(endpoint);
+    pub(super) fn server(&mut self, endpoint: String, warn_of_handshakes: bool) {
+        (self.server, self.warn_of_handshakes) = (Some(endpoint), warn_of_handshakes);
     }
 
     pub(super) fn socket(&self) -> &Socket {
@@ -210,6 +212,9 @@ impl Monitor {
                 tracing::info!(socket, peer, left_out, "{text}");
             }
             EventKind::Retried { .. } => tracing::debug!(socket, peer, left_out, "{text}"),
+            EventKind::HandshakeFailed(_) if !self.warn_of_handshakes => {
+                tracing::debug!(socket, peer, own_key, "{text}");
+            }
             _ => tracing::warn!(socket, peer, own_key, peer_key, left_out, "{text}"),
         }
     }

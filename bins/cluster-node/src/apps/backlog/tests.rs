@@ -12,13 +12,13 @@ impl Bench {
 
     fn in_batches(credit: u64) -> Self {
         let credit = Some(credit);
-        Self::with(&Subscription { credit, in_batches: true, cursor: None }, &Ring::new(7))
+        Self::with(&Subscription { credit, in_batches: true, ..Subscription::default() }, &Ring::new(7))
     }
 
     /// An application that resumes from a cursor.
     fn at(cursor: &str, ring: &Ring) -> Self {
         let cursor = Some(cursor.to_owned());
-        Self::with(&Subscription { credit: Some(100), in_batches: false, cursor }, ring)
+        Self::with(&Subscription { credit: Some(100), cursor, ..Subscription::default() }, ring)
     }
 
     fn with(subscription: &Subscription, ring: &Ring) -> Self {
@@ -28,7 +28,7 @@ impl Bench {
 
     /// Returns how many were dropped.
     fn offer(&mut self, events: impl IntoIterator<Item = Event>) -> u64 {
-        self.0.offer(&self.2.add(events, SystemTime::UNIX_EPOCH), &BOUNDS)
+        self.0.offer(&self.2.add(events, None, SystemTime::UNIX_EPOCH), &BOUNDS)
     }
 
     fn offer_one(&mut self) -> bool {
@@ -268,7 +268,7 @@ fn resumed_application_gets_each_event_once() {
     let mut before = Bench::at("", &ring);
     before.offer([message("n2", 1, 0), message("n2", 2, 0)]);
     assert_eq!(before.take(), ["message", "message"], "it can count them: nothing has to be said");
-    let pending = ring.add([message("n2", 3, 0)], SystemTime::UNIX_EPOCH);
+    let pending = ring.add([message("n2", 3, 0)], None, SystemTime::UNIX_EPOCH);
     let mut again = Bench::at("00000007-0+2", &ring);
     assert_eq!(again.0.offer(&pending, &BOUNDS), 0);
     assert_eq!(again.take(), ["message"], "what is offered once more is not for it");
@@ -278,7 +278,7 @@ fn resumed_application_gets_each_event_once() {
 #[test]
 fn events_from_before_a_reconnect_delay_nobody() {
     let ring = Ring::new(7);
-    ring.add(vec![Event::Quorum(true); 9], SystemTime::UNIX_EPOCH);
+    ring.add(vec![Event::Quorum(true); 9], None, SystemTime::UNIX_EPOCH);
     let mut bench = Bench::at("00000007-0", &ring);
     assert_eq!(bench.is_held_until(bench.1), None);
     (0..4).for_each(|_| assert!(bench.offer_one()));

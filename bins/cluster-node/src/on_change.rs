@@ -1,0 +1,140 @@
+//! `--on-change`: runs a command at the start, and whenever members or quorum change.
+//!
+//! Runs never overlap. Changes during a run are merged into one further run, so nothing queues up, and the last
+//! run has the last state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::core::has_quorum;
+use cluster::{Manager, Status};
+use daemon::drain::Drain;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::registry::Registry;
+use serde::Serialize;
+use supervise::{Boottime, Io, Spec};
+use tokio::io::AsyncWriteExt;
+
+/// Time between SIGTERM and SIGKILL for a command that takes too long.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The configured command.
+#[derive(Clone, Debug)]
+pub struct OnChange {
+    /// A line for `sh -c`.
+    pub command: String,
+    /// How long one run may take.
+    pub timeout: Duration,
+}
+
+/// Counters of the command.
+#[derive(Clone, Debug, Default)]
+pub struct Counters {
+    runs: Counter,
+    failures: Counter,
+}
+
+impl Counters {
+    /// Registers the metrics.
+    pub fn register(&self, registry: &mut Registry) {
+        registry.register("on_change_runs", "Finished runs of the on-change command", self.runs.clone());
+        let help = "Runs of the on-change command that failed or timed out";
+        registry.register("on_change_failures", help, self.failures.clone());
+    }
+}
+
+/// What the command is told.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct State {
+    node: String,
+    quorum: bool,
+    /// The peers that are online, sorted.
+    members: Vec<String>,
+}
+
+impl State {
+    fn of(manager: &Manager) -> Self {
+        let peers = manager.status();
+        let online = peers.iter().filter(|peer| peer.status == Status::Online);
+        let members: Vec<_> = online.map(|peer| peer.name.to_string()).collect();
+        // Not `manager.quorum()`: a peer may have left since, and the two would contradict each other.
+        let quorum = has_quorum(peers.len(), members.len(), manager.settings().expect);
+        Self { node: manager.name().to_owned(), quorum, members }
+    }
+}
+
+impl OnChange {
+    /// Follows the cluster until the shutdown begins. A run in progress counts as work in flight.
+    /// `open_files` is the limit that the daemon was started with.
+    pub async fn follow(
+        self,
+        manager: Arc<Manager>,
+        drain: Drain,
+        counters: Counters,
+        open_files: Option<u64>,
+    ) {
+        // Streams of its own, which a slow application does not hold up.
+        let (mut joins, mut leaves, mut quorums) =
+            (manager.node_join(), manager.node_leave(), manager.quorum_state());
+        let mut last = None;
+        loop {
+            let (guard, state) = (drain.guard(), State::of(&manager));
+            // Checked after reading the state: a node that is stopping has no members.
+            if drain.is_draining() {
+                return;
+            }
+            if last.as_ref() != Some(&state) {
+                let (quorum, members) = (state.quorum, state.members.join(" "));
+                match self.run(&state, open_files).await {
+                    Ok(()) => tracing::info!(quorum, members, "the on-change command has run"),
+                    Err(how) => {
+                        tracing::warn!(
+                            quorum,
+                            members,
+                            "the on-change command {how}; it runs again at the next change"
+                        );
+                        counters.failures.inc();
+                    }
+                }
+                counters.runs.inc();
+                last = Some(state);
+            }
+            drop(guard);
+            tokio::select! {
+                Some(_) = joins.next() => {}
+                Some(_) = leaves.next() => {}
+                Some(_) = quorums.next() => {}
+                else => return,
+            }
+        }
+    }
+
+    /// Runs the command once. An error says how it failed.
+    async fn run(&self, state: &State, open_files: Option<u64>) -> Result<(), String> {
+        // A command may start a service, which has to outlive it.
+        let mut spec = Spec::new("/bin/sh").args(["-c", &self.command]).stdin(Io::Pipe).leave_descendants();
+        spec = spec
+            .grace(GRACE.min(self.timeout / 2))
+            .env("CLUSTER_SELF", &state.node)
+            .env("CLUSTER_QUORUM", state.quorum.to_string())
+            .env("CLUSTER_MEMBERS", state.members.join(" "));
+        // The command must not send notifications to systemd on behalf of the node.
+        spec = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"].into_iter().fold(spec, Spec::env_remove);
+        spec = open_files.into_iter().fold(spec, Spec::open_files);
+        let started = spec.spawn(Boottime::now() + self.timeout).await;
+        let mut child = started.map_err(|error| format!("could not be started: {error}"))?;
+        let stdin = child.stdin();
+        let feed = async {
+            if let (Some(mut stdin), Ok(json)) = (stdin, serde_json::to_string(state)) {
+                // The command need not read it.
+                let _ = stdin.write_all(format!("{json}\n").as_bytes()).await;
+            }
+            std::future::pending().await
+        };
+        let exit = tokio::select! {
+            exit = child.wait() => exit,
+            never = feed => never,
+        };
+        exit.succeeded(self.timeout)
+    }
+}
