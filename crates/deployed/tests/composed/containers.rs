@@ -31,7 +31,7 @@ pub(crate) fn can_be_had() -> bool {
     quiet(Command::new("docker").arg("info")) && quiet(compose().arg("version"))
 }
 
-fn compose() -> Command {
+pub(crate) fn compose() -> Command {
     Command::new(root().join("scripts/compose"))
 }
 
@@ -44,7 +44,7 @@ fn quiet(command: &mut Command) -> bool {
 #[derive(Debug)]
 pub(crate) struct Containers {
     /// The Compose project name, also used as the image tag.
-    project: String,
+    pub(crate) project: String,
     env: Vec<(String, String)>,
     places: Places,
     secrets: TempDir,
@@ -97,9 +97,14 @@ impl Containers {
             ("deploy/docker-compose.yml", 13),
             ("deploy/docker-compose.yml:deploy/docker-compose.proxies.yml", 16),
             ("deploy/docker-compose.consul-template.yml", 7),
+            ("deploy/docker-compose.shards.yml", 10),
         ] {
             let mut command = compose();
-            let form = run(command.env("FILES", file).env("MUSTER_USER", "1:1").arg("config"));
+            let form = run(command
+                .env("FILES", file)
+                .env("MUSTER_USER", "1:1")
+                .env("SERVICES_DIR", "/srv")
+                .arg("config"));
             let form: Value = serde_yaml_ng::from_str(&form).expect("what config prints is YAML");
             let services = form["services"].as_mapping().expect("there are services");
             assert_eq!(services.len(), count, "{file}");
@@ -312,14 +317,14 @@ impl Drop for Containers {
 fn clear_stale() {
     let all = docker(&["ps", "-a", "--format", "{{.ID}} {{.Label \"com.docker.compose.project\"}}"]);
     for (id, project) in all.lines().filter_map(|line| line.split_once(' ')) {
-        let Some(pid) = project.strip_prefix("muster-test-") else { continue };
+        let Some(pid) = project.trim_end_matches("-shards").strip_prefix("muster-test-") else { continue };
         if !Path::new("/proc").join(pid).exists() {
             docker(&["rm", "--force", "--volumes", id]);
         }
     }
 }
 
-fn open_to_all(folder: &Path) {
+pub(crate) fn open_to_all(folder: &Path) {
     use std::os::unix::fs::PermissionsExt;
     std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o1777)).expect("it is ours");
 }
@@ -329,7 +334,7 @@ fn docker(words: &[&str]) -> String {
 }
 
 /// Runs a command and returns its stdout. Panics on failure, or only prints it if already panicking.
-fn run(command: &mut Command) -> String {
+pub(crate) fn run(command: &mut Command) -> String {
     try_run(command).unwrap_or_else(|failure| {
         assert!(std::thread::panicking(), "{failure}");
         eprintln!("{failure}");
@@ -338,7 +343,7 @@ fn run(command: &mut Command) -> String {
 }
 
 /// Runs a command and returns its stdout, or why it failed.
-fn try_run(command: &mut Command) -> Result<String, String> {
+pub(crate) fn try_run(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
     if !output.status.success() {
         return Err(format!("{command:?}: {}: {}", output.status, String::from_utf8_lossy(&output.stderr)));

@@ -12,6 +12,7 @@ mod containers;
 mod processes;
 mod proxies;
 mod scenario;
+mod shards;
 mod stage;
 mod watchers;
 
@@ -30,6 +31,7 @@ async fn clients_notice_no_fault_of_any_part() {
         Box::pin(stage.guide()).await;
         Box::pin(scenario::run(&stage)).await;
         Box::pin(proxies::each_may_die(&mut stage)).await;
+        Box::pin(shards::each_group_stores_its_keys(&stage.project)).await;
     } else {
         eprintln!("COMPOSED=processes");
         let stage = Box::pin(Processes::up()).await;

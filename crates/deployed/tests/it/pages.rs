@@ -65,14 +65,16 @@ fn every_command_of_ours_is_understood() {
 }
 
 /// The guides that are run, either below or by a test of their own.
-const RUN: [&str; 9] = [
+const RUN: [&str; 11] = [
     "cluster-node",
     "compose",
     "consul-template",
     "gone-runner",
     "keyrouter",
+    "keyrouter-proxies",
     "migrating-from-spawn",
     "reception-agent",
+    "sharding",
     "spawn-proxy",
     "spawn-proxy-clone",
 ];
@@ -106,6 +108,16 @@ fn go_through(name: &str, ports: &[u16]) {
 #[test]
 fn the_guide_of_keyrouter_is_true() {
     go_through("keyrouter", &[8080]);
+}
+
+#[test]
+fn the_guide_to_sticky_sessions_is_true() {
+    go_through("keyrouter-proxies", &[8000, 8001, 8080, 8081, 8082, 8083]);
+}
+
+#[test]
+fn the_guide_to_sharding_is_true() {
+    go_through("sharding", &[8080, 7101, 7102, 7103, 7201, 7202, 7203, 8011, 8012, 8021, 8022, 8031, 8032]);
 }
 
 #[test]
