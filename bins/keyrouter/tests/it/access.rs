@@ -198,6 +198,34 @@ fn confirm_empty_sends_no_token_in_plain_text_to_a_tls_server() {
     assert!(!head.contains(TOKEN), "{head}");
 }
 
+#[test]
+fn confirm_empty_fails_at_another_web_server_and_keeps_its_token() {
+    let dir = TempDir::new();
+    let token = dir.write("token", TOKEN);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let (send, heads) = std::sync::mpsc::channel::<String>();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map(Result::unwrap) {
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            send.send(lines.take_while(|line| !line.is_empty()).collect()).unwrap();
+            stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nwelcome").unwrap();
+        }
+    });
+    let output = keyrouter(&[
+        "confirm-empty",
+        "s",
+        "--address",
+        &address,
+        "--api-token-file",
+        token.to_str().unwrap(),
+    ]);
+    let said = text(&output.stderr);
+    assert!(output.status.code() == Some(1) && said.contains("is not the API of keyrouter"), "{said}");
+    let heads: Vec<String> = heads.try_iter().collect();
+    assert!(heads.len() == 1 && !heads[0].contains(TOKEN), "{heads:?}");
+}
+
 #[tokio::test]
 async fn with_an_authority_lookups_ask_for_a_certificate_and_admin_routes_do_not() {
     let dir = TempDir::new();

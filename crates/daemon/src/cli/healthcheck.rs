@@ -5,7 +5,7 @@ use crate::settings::{Address, Program, Values};
 
 /// Asks the daemon whether it is ready. Returns a line for stdout if it is, and a failure otherwise.
 pub(super) fn check(program: &Program, values: &Values) -> Result<String, Failure> {
-    let api = OwnApi::of(program, values)?;
+    let api = OwnApi::find(program, values)?;
     interpret(&api.address, &api.ask("GET", "/readyz", None)?)
 }
 

@@ -23,23 +23,18 @@ pub struct Answer {
 }
 
 /// Sends `METHOD /path` without a body to the daemon that runs with these settings. `token` is the bearer
-/// token. Over TLS, it is sent only to a server that presents the configured certificate; in plain text, only
-/// after a request without it has drawn no TLS alert.
+/// token. It is sent only to a server that has named itself as this daemon and, over TLS, presents the
+/// configured certificate.
 ///
 /// # Errors
-/// If these settings configure no API, or the daemon does not respond.
+/// If these settings configure no API, the daemon does not respond, or another program does.
 pub fn ask_running(
     loaded: &Loaded,
     method: &str,
     path: &str,
     token: Option<&str>,
 ) -> Result<Answer, Failure> {
-    let api = OwnApi::of(loaded.program(), loaded.values())?;
-    if token.is_some() && api.certificate.is_none() {
-        // Fails if the daemon expects TLS.
-        api.ask("GET", "/livez", None)?;
-    }
-    api.ask(method, path, token)
+    OwnApi::find(loaded.program(), loaded.values())?.ask(method, path, token)
 }
 
 /// Where the daemon serves its API.
@@ -50,7 +45,21 @@ pub(super) struct OwnApi {
 }
 
 impl OwnApi {
-    pub(super) fn of(program: &Program, values: &Values) -> Result<Self, Failure> {
+    /// Locates the API by the settings, and checks that this program answers there.
+    pub(super) fn find(program: &Program, values: &Values) -> Result<Self, Failure> {
+        let api = Self::configured(program, values)?;
+        let Answer { status, body } = api.ask("GET", "/version", None)?;
+        let version: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
+        if status == "200" && version["name"] == program.name {
+            return Ok(api);
+        }
+        Err(Failure::running(format!(
+            "{} is not the API of {}: another program answers there; check the address",
+            api.address, program.name
+        )))
+    }
+
+    fn configured(program: &Program, values: &Values) -> Result<Self, Failure> {
         let (address, certificates) = match program.api {
             Api::None => return Err(Failure::usage(format!("{} has no API to query", program.name))),
             Api::Address { address: key, certificates } => {
