@@ -178,13 +178,14 @@ pub struct Store {
 }
 
 impl Store {
-    /// Reads the named node's stored members from the data directory, if there are any.
+    /// Reads the named node's stored members from the data directory, if there are any, and makes them private.
     ///
     /// # Errors
     /// When the file is unreadable or from a later version: with the wrong members, a node could see a false
     /// quorum.
     pub fn read(data_dir: &Path, node: &str) -> Result<Self, Failure> {
         let dir = data_dir.join(format!("node-{node}"));
+        daemon::private::restrict(&dir, |_| true);
         let path = dir.join(FILE);
         let stored = match std::fs::read(&path) {
             Ok(text) => Some(Stored::from_json(&path, &text)?),

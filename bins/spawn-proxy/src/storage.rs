@@ -31,6 +31,7 @@ pub(crate) fn open_data_dir(config: &Config) -> anyhow::Result<Arc<StateDir>> {
     let open = || {
         let state = StateDir::open(&config.data_dir)?;
         state.check_format("spawn-proxy", FORMAT)?;
+        state.restrict(|name| [store::FILE, "log", "spool"].contains(&name));
         Ok(state)
     };
     let failed = |error: StateDirError| Failure::code(error.exit_code(), error.to_string());

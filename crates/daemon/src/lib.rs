@@ -12,6 +12,7 @@
 //! | [`systemd`] | notifications and the unit file |
 //! | [`files`] | the open file limit |
 //! | [`state_dir`] | the locked state directory |
+//! | [`private`] | the modes of files and directories with state |
 pub mod admin;
 pub mod cli;
 pub mod drain;
@@ -25,6 +26,7 @@ pub mod lifecycle;
 pub mod log;
 pub mod metrics;
 mod printable;
+pub mod private;
 pub mod readiness;
 pub mod settings;
 pub mod signals;

@@ -1,8 +1,10 @@
-//! A daemon's state directory: locked, writable, and in a known format.
+//! A daemon's state directory: locked, writable, private, and in a known format.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+
+use crate::private;
 
 const LOCK: &str = "lock";
 
@@ -81,12 +83,21 @@ impl StateDir {
     /// cannot be created or written.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, StateDirError> {
         let path = path.into();
-        fs::create_dir_all(&path).map_err(StateDirError::io("create", &path))?;
+        private::create_dir(&path).map_err(StateDirError::io("create", &path))?;
         let lock = lock(&path)?;
         let dir = Self { path, _lock: lock };
         dir.write_atomic("writable", b"").map_err(StateDirError::io("write to", &dir.path))?;
         fs::remove_file(dir.file("writable")).map_err(StateDirError::io("write to", &dir.path))?;
         Ok(dir)
+    }
+
+    /// Makes existing state private, as [`private::restrict`] does. `is_own` names the caller's entries; those
+    /// of this type are included.
+    pub fn restrict(&self, is_own: impl Fn(&str) -> bool) {
+        private::restrict(&self.path, |name| {
+            let name = name.strip_suffix(".new").unwrap_or(name);
+            name == LOCK || name.ends_with(".format") || is_own(name)
+        });
     }
 
     /// The directory.
@@ -139,7 +150,7 @@ impl StateDir {
     /// Any I/O error. The old content remains, unless only the final sync of the directory failed.
     pub fn write_atomic(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let new = self.file(&format!("{name}.new"));
-        let mut file = File::create(&new)?;
+        let mut file = private::file_options().write(true).create(true).truncate(true).open(&new)?;
         let written = file.write_all(bytes).and_then(|()| file.sync_all());
         if let Err(error) = written.and_then(|()| fs::rename(&new, self.file(name))) {
             // If this fails, the next write of this file replaces it anyway.
@@ -165,7 +176,7 @@ impl StateDir {
 fn lock(dir: &Path) -> Result<File, StateDirError> {
     let path = dir.join(LOCK);
     let failed = |doing| StateDirError::io(doing, &path);
-    let mut options = OpenOptions::new();
+    let mut options = private::file_options();
     let mut file =
         options.read(true).write(true).create(true).truncate(false).open(&path).map_err(failed("open"))?;
     match file.try_lock() {

@@ -123,11 +123,16 @@ impl Disk for RealDisk {
     }
 
     fn make_folder(&self, folder: &str) -> io::Result<()> {
-        std::fs::create_dir_all(self.path(folder))
+        daemon::private::create_dir(&self.path(folder))?;
+        // The root is the operator's choice and may hold other things. The folders below it are ours.
+        if !folder.is_empty() {
+            daemon::private::restrict(&self.path(folder), |_| true);
+        }
+        Ok(())
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let mut options = OpenOptions::new();
+        let mut options = daemon::private::file_options();
         Ok(Arc::new(options.read(true).write(true).create(true).truncate(true).open(self.path(name))?))
     }
 

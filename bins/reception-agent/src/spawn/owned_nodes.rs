@@ -52,12 +52,15 @@ enum NodeState {
     Left,
 }
 
-/// Checks the state directory's format for [`OwnedNodesFile`]. Call it once, before first use.
+/// Checks the state directory's format for [`OwnedNodesFile`], and makes its files private. Call it once,
+/// before first use.
 ///
 /// # Errors
 /// When a later version wrote it, or it cannot be read.
 pub fn check_format(dir: &StateDir) -> Result<(), StateDirError> {
-    dir.check_format("spawn", FORMAT).map(|_| ())
+    dir.check_format("spawn", FORMAT)?;
+    dir.restrict(|name| name.starts_with("spawn-") && name.ends_with(".json"));
+    Ok(())
 }
 
 impl OwnedNodesFile {

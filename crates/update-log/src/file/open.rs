@@ -149,6 +149,7 @@ impl FileLog {
     pub fn open(options: FileLogOptions) -> Result<Arc<Self>, OpenError> {
         let dir = StateDir::open(&options.dir)?;
         dir.raise_format(PURPOSE, frame::VERSION)?;
+        dir.restrict(|name| recover::FOLDERS.contains(&name));
         let disk = Arc::new(RealDisk::new(&options.dir));
         Self::open_on(disk, options, Some(dir))
     }

@@ -37,9 +37,12 @@ pub(crate) struct Recovered {
     pub(crate) outcomes: Vec<Record>,
 }
 
+/// The folders of a log.
+pub(crate) const FOLDERS: [&str; 4] = [LOG.folder, ANSWERS.folder, spool::FOLDER, dead_letters::FOLDER];
+
 /// Reads everything on `disk` and removes leftover files.
 pub(crate) fn recover(disk: &Arc<dyn Disk>, remember_ms: u64) -> Result<Recovered, RecoverError> {
-    for folder in ["", LOG.folder, ANSWERS.folder, spool::FOLDER, dead_letters::FOLDER] {
+    for folder in [""].into_iter().chain(FOLDERS) {
         disk.make_folder(folder).map_err(|error| io_error(&**disk, "create", folder, error))?;
     }
     disk.sync_folder("").map_err(|error| io_error(&**disk, "sync", "", error))?;

@@ -106,7 +106,8 @@ impl RedisLog {
     pub fn open(options: RedisLogOptions, lease: Arc<dyn Lease>) -> Result<Arc<Self>, RedisOpenError> {
         redis_link::check(&options.url)?;
         let spool = |source| RedisOpenError::Spool { path: options.spool_dir.clone(), source };
-        std::fs::create_dir_all(&options.spool_dir).map_err(spool)?;
+        daemon::private::create_dir(&options.spool_dir).map_err(spool)?;
+        daemon::private::restrict(&options.spool_dir, |name| name == spooled_body::FOLDER);
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(&options.spool_dir));
         disk.make_folder(spooled_body::FOLDER).map_err(spool)?;
         for left in disk.list(spooled_body::FOLDER).map_err(spool)? {
