@@ -78,6 +78,7 @@ static SETTINGS: &[Setting] = &[
         "Another node, NAME=tcp://HOST:PORT[,key=PUBLIC KEY]; repeatable; a reload adds and removes peers",
     )
     .flag("peer")
+    .warn_if_removed("no peer is configured any more, so this node may have a quorum alone")
     .value_name("NAME=ADDR")
     .group(CLUSTER),
     Setting::new(
@@ -218,6 +219,7 @@ static SETTINGS: &[Setting] = &[
         "File with the login password; a login is valid on all nodes that share it",
     )
     .flag("api-secret-file")
+    .warn_if_removed("logins no longer have a password of their own")
     .group(API)
     .default_note("the first secret of --secret-file, over loopback or TLS only"),
     Setting::new(
@@ -226,6 +228,7 @@ static SETTINGS: &[Setting] = &[
         "File with a bearer token that programs can use instead of a login",
     )
     .flag("api-token-file")
+    .warn_if_removed("the API no longer checks a token")
     .group(API),
     Setting::new(
         "api.insecure",
@@ -233,6 +236,7 @@ static SETTINGS: &[Setting] = &[
         "Give anyone who can reach the API full access without a login",
     )
     .flag("insecure-api")
+    .warn_if_added("the API may accept changes without authentication")
     .group(API),
     Setting::new(
         "token-duration",
@@ -252,6 +256,7 @@ static SETTINGS: &[Setting] = &[
         "Require client certificates from these CAs, PEM; such clients need no login",
     )
     .flag("tls-client-ca")
+    .warn_if_removed("the API no longer checks client certificates")
     .group(API),
     Setting::new(
         "max-streams",

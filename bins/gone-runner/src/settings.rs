@@ -94,6 +94,7 @@ static SETTINGS: &[Setting] = &[
         .at_start(),
     Setting::new("api.token-file", Kind::Path, "File with the bearer token that /status requires")
         .flag("api-token-file")
+        .warn_if_removed("the API no longer checks a token")
         .group(API),
     Setting::new("tls.cert", Kind::Path, "Certificate chain of the API, PEM; reread on reload")
         .flag("tls-cert")
@@ -101,6 +102,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM").flag("tls-key").group(API),
     Setting::new("tls.client-ca", Kind::Path, "Require a client certificate from these CAs, PEM")
         .flag("tls-client-ca")
+        .warn_if_removed("the API no longer checks client certificates")
         .group(API),
 ];
 

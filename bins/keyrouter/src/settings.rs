@@ -70,6 +70,7 @@ static SETTINGS: &[Setting] = &[
         .at_start(),
     Setting::new("api.token-file", Kind::Path, "File with the bearer token required for every lookup")
         .flag("api-token-file")
+        .warn_if_removed("the API no longer checks a token")
         .group(LISTENING),
     Setting::new("api.cors-origin", Kind::Text, "Origin allowed to make browser requests (CORS), or *")
         .flag("cors-origin")
@@ -83,6 +84,7 @@ static SETTINGS: &[Setting] = &[
         .group(LISTENING),
     Setting::new("tls.client-ca", Kind::Path, "Require client certificates signed by these CAs, PEM")
         .flag("tls-client-ca")
+        .warn_if_removed("the API no longer checks client certificates")
         .group(LISTENING),
     Setting::new(
         "max-batch",

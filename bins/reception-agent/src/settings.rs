@@ -135,6 +135,7 @@ static SETTINGS: &[Setting] = &[
         .at_start(),
     Setting::new("api.token-file", Kind::Path, "File with the bearer token required for changes")
         .flag("api-token-file")
+        .warn_if_removed("the API no longer checks a token")
         .group(API),
     Setting::new(
         "api.insecure",
@@ -142,6 +143,7 @@ static SETTINGS: &[Setting] = &[
         "Allow changes through the API without a token or certificate",
     )
     .flag("insecure-api")
+    .warn_if_added("the API may accept changes without authentication")
     .group(API),
     Setting::new("tls.cert", Kind::Path, "Certificate chain of the API, PEM; reread on reload")
         .flag("tls-cert")
@@ -149,6 +151,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM").flag("tls-key").group(API),
     Setting::new("tls.client-ca", Kind::Path, "Require client certificates signed by these CAs, PEM")
         .flag("tls-client-ca")
+        .warn_if_removed("the API no longer checks client certificates")
         .group(API),
 ];
 

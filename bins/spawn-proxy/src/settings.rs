@@ -75,6 +75,7 @@ static SETTINGS: &[Setting] = &[
         "File with the bearer token required for changes through the API",
     )
     .flag("api-token-file")
+    .warn_if_removed("the API no longer checks a token")
     .group(LISTENING),
     Setting::new(
         "api.insecure",
@@ -82,6 +83,7 @@ static SETTINGS: &[Setting] = &[
         "Let anyone who can reach the API make changes, without a token",
     )
     .flag("insecure-api")
+    .warn_if_added("the API may accept changes without authentication")
     .group(LISTENING),
     Setting::new("api.cors-origin", Kind::Text, "Origin whose pages may call the API from a browser, or *")
         .flag("cors-origin")
@@ -94,6 +96,7 @@ static SETTINGS: &[Setting] = &[
         .at_start(),
     Setting::new("nodes", Kind::Tables(NODE), "A node: [https://]HOST:PORT[,priority=N][,maintenance][,inactive]")
         .flag("node")
+        .warn_if_removed("no node is configured any more")
         .value_name("NODE"),
     Setting::new(
         "traceparent",
@@ -136,6 +139,7 @@ static SETTINGS: &[Setting] = &[
         "The proxy requires a client certificate from these CAs, PEM",
     )
     .flag("proxy-client-ca")
+    .warn_if_removed("the proxy no longer checks client certificates")
     .group(TLS),
     Setting::new("nodes-tls.ca", Kind::Path, "CAs trusted for https nodes, PEM")
         .flag("nodes-tls-ca")

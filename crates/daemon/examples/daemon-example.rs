@@ -53,7 +53,10 @@ static SETTINGS: &[Setting] = &[
         .default("127.0.0.1:0")
         .at_start()
         .group("Listeners"),
-    Setting::new("greeting", Kind::Text, "What to say").flag("greeting").default("hello"),
+    Setting::new("greeting", Kind::Text, "What to say")
+        .flag("greeting")
+        .default("hello")
+        .warn_if_removed("callers are greeted with hello"),
     Setting::new("reload-pause", Kind::WAIT, "Time that a reload takes").flag("reload-pause").default("1ms"),
     Setting::new("health-check.seconds", Kind::WAIT, "Time between checks")
         .flag("check-sec")

@@ -9,7 +9,7 @@ use crate::host::Host;
 use crate::log::LogControl;
 use crate::metrics::{Metrics, ReloadState};
 use crate::readiness::Readiness;
-use crate::settings::{Config, Loaded, Values, changed_at_start, key};
+use crate::settings::{Config, Loaded, Values, changed_at_start, key, lost_protections};
 use crate::signals::{Request, Signals};
 use crate::systemd::Notifier;
 
@@ -164,6 +164,10 @@ impl Lifecycle {
         apply(config, loaded.values())?;
         for key in changed_at_start(self.loaded.values(), loaded.values()) {
             tracing::warn!("'{key}' was changed: it takes effect after a restart");
+        }
+        // Before the new log level applies, which might hide it.
+        for warning in lost_protections(self.loaded.values(), loaded.values()) {
+            tracing::warn!("{warning}");
         }
         self.log.apply(loaded.values());
         for warning in loaded.warnings() {

@@ -47,6 +47,11 @@ async fn the_file_wins_where_it_changed_also_while_the_node_was_down() {
     assert_eq!(peers(&n1).await, ["n3", "n4"]);
     write(&[]);
     n1.process.hup();
+    n1.process.logs("the file has no settings any more").await;
+    assert_eq!(peers(&n1).await, ["n3", "n4"]);
+    plan.dir.write("n1.toml", "peers = []");
+    n1.process.hup();
+    n1.process.logs("the reload removed 'peers'").await;
     n1.process.logs("\"reloaded\"").await;
     n1.restart().await;
     assert_eq!(peers(&n1).await, ["n3"]);

@@ -14,6 +14,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "Who may use the API: everybody, the users in auth.file, or those in an LDAP directory",
     )
     .flag("auth")
+    .warn_if_removed("the API no longer requires a login")
     .group(LOGINS)
     .default("guest"),
     Setting::new(

@@ -56,14 +56,28 @@ pub(crate) struct File {
     pub(crate) root: Vec<Member>,
 }
 
-/// Parses the content of the file `name`: as JSON if it starts with `{`, otherwise as TOML.
+/// Parses the content of the file `name`: as JSON if it starts with `{`, otherwise as TOML. Comments before a `{`
+/// are reported as such, because TOML's errors for the rest of that file would only mislead.
 pub(crate) fn parse(name: &str, text: &str, problems: &mut Problems) -> File {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let json = text.trim_start().starts_with('{');
+    let json = after_comments(text).starts_with('{');
     let lines = Lines::new(text);
     let mut reader = Reader { name, text, lines, problems };
     let root = if json { reader.json(text) } else { reader.toml(text) };
     File { json, root }
+}
+
+/// The text after leading white space and comments, whether TOML's or JavaScript's.
+fn after_comments(mut text: &str) -> &str {
+    loop {
+        text = text.trim_start();
+        let end = match text.as_bytes() {
+            [b'#', ..] | [b'/', b'/', ..] => "\n",
+            [b'/', b'*', ..] => "*/",
+            _ => return text,
+        };
+        text = text.split_once(end).map_or("", |(_, rest)| rest);
+    }
 }
 
 /// Where each line starts, to turn an offset into a line number.
@@ -133,6 +147,12 @@ impl Reader<'_> {
     }
 
     fn json(&mut self, text: &str) -> Vec<Member> {
+        if !text.trim_start().starts_with('{') {
+            let message =
+                "invalid JSON: comments are not allowed: remove this one, or write the file in TOML";
+            self.syntax(text.len() - text.trim_start().len(), message);
+            return Vec::new();
+        }
         // Strict mode: reject whatever other JSON parsers would reject.
         let strict = jsonc_parser::ParseOptions {
             allow_comments: false,
@@ -239,6 +259,15 @@ mod tests {
         assert!(problems_of("{\"a\": 1,\n}")[0].starts_with("f:1: "));
         assert!(!problems_of("{// no\n}").is_empty());
         assert_eq!(problems_of("{\"a\": 1,\n\"a\": 2}"), ["f:2: duplicate key 'a'"]);
+    }
+
+    #[test]
+    fn comment_before_json_is_the_only_error() {
+        for comment in ["# made by a tool", "// made by a tool", "/* made by\na tool */", "# one\n// two"] {
+            let found = problems_of(&format!("\n{comment}\n{{\n\"a\": 1\n}}"));
+            assert!(found.len() == 1 && found[0].starts_with("f:2: invalid JSON: comments are"), "{found:?}");
+        }
+        assert!(problems_of("# {\na = 1\n").is_empty());
     }
 
     proptest::proptest! {

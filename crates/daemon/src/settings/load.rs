@@ -37,7 +37,19 @@ pub struct Loaded {
     flags: Flags,
     environment: Environment,
     values: Values,
+    file: FileContent,
     warnings: Vec<String>,
+}
+
+/// What was found in the settings file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FileContent {
+    /// It cannot be read or parsed.
+    Unreadable,
+    /// There is no file, or it sets nothing.
+    Nothing,
+    /// At least one setting, valid or not.
+    Settings,
 }
 
 impl Loaded {
@@ -48,7 +60,7 @@ impl Loaded {
         flags: Flags,
         environment: Environment,
     ) -> Result<(Self, C), Problems> {
-        Self::load_and(program, subcommand, flags, environment, |_, _| {})
+        Self::load_and(program, subcommand, flags, environment, FileContent::Nothing, |_, _| {})
     }
 
     /// Like [`Self::load`], with the checks of [`Config::check`]. It reads the file once, since that may be a pipe.
@@ -58,7 +70,7 @@ impl Loaded {
         flags: Flags,
         environment: Environment,
     ) -> Result<(Self, C), Problems> {
-        Self::load_and(program, subcommand, flags, environment, C::check)
+        Self::load_and(program, subcommand, flags, environment, FileContent::Nothing, C::check)
     }
 
     fn load_and<C: Config>(
@@ -66,12 +78,21 @@ impl Loaded {
         subcommand: Option<&'static str>,
         flags: Flags,
         environment: Environment,
+        before: FileContent,
         check: fn(&Values, &mut Problems),
     ) -> Result<(Self, C), Problems> {
         let mut problems = Problems::default();
-        let (values, readable) = gather(program, subcommand, &flags, &environment, &mut problems);
-        if !readable {
-            return Err(problems);
+        let (values, file) = gather(program, subcommand, &flags, &environment, &mut problems);
+        match (before, file) {
+            (_, FileContent::Unreadable) => return Err(problems),
+            // A failed export or template leaves such a file, and the defaults have no token and no peers.
+            (FileContent::Settings, FileContent::Nothing) => {
+                let message = "the file has no settings any more: restore it; to return to the defaults, \
+                               keep one key in it, such as log-level";
+                problems.at(&Place::file(values.file().unwrap_or_default(), 0), message);
+                return Err(problems);
+            }
+            _ => {}
         }
         // Run the daemon's own checks even after other problems, so that one run reports them all.
         let config = C::from_values(&values, &mut problems);
@@ -84,7 +105,7 @@ impl Loaded {
             return Err(problems);
         };
         let warnings = problems.warnings().map(ToString::to_string).collect();
-        Ok((Self { program, subcommand, flags, environment, values, warnings }, config))
+        Ok((Self { program, subcommand, flags, environment, values, file, warnings }, config))
     }
 
     /// The valid values, with defaults for the others. This is enough to find the API of a running daemon, even while
@@ -110,9 +131,11 @@ impl Loaded {
         problems
     }
 
-    /// Reads the file again, with the same flags and environment. Nothing changes on problems.
+    /// Reads the file again, with the same flags and environment. Nothing changes on problems. It is a problem
+    /// if the file had settings and now has none.
     pub fn reload<C: Config>(&self) -> Result<(Self, C), Problems> {
-        Self::load(self.program, self.subcommand, self.flags.clone(), self.environment.clone())
+        let (flags, environment) = (self.flags.clone(), self.environment.clone());
+        Self::load_and(self.program, self.subcommand, flags, environment, self.file, |_, _| {})
     }
 
     /// The current values.
@@ -131,14 +154,14 @@ impl Loaded {
     }
 }
 
-/// All values, and whether the file could be parsed. If not, only its syntax errors are reported.
+/// All values, and what the file has. If it cannot be parsed, only its syntax errors are reported.
 fn gather(
     program: &'static Program,
     subcommand: Option<&'static str>,
     flags: &Flags,
     environment: &Environment,
     problems: &mut Problems,
-) -> (Values, bool) {
+) -> (Values, FileContent) {
     let settings = program.settings_for(subcommand);
     let config_env = program.config_env();
     let from_env = environment.get(&config_env).filter(|name| !name.is_empty());
@@ -152,18 +175,23 @@ fn gather(
         entries: BTreeMap::new(),
         broken: BTreeSet::new(),
     };
-    let readable = path.is_none_or(|name| take_file(name, program, &mut values, problems));
+    let file = path.map_or(FileContent::Nothing, |name| take_file(name, program, &mut values, problems));
     for setting in settings {
         take_env(setting, environment, &mut values, problems);
         take_flag(setting, flags, &mut values, problems);
     }
     check_names(program, environment, &values, problems);
     fill_defaults(&mut values);
-    (values, readable)
+    (values, file)
 }
 
-/// Reads the values of a file; false if it cannot be read or parsed.
-fn take_file(name: &str, program: &'static Program, values: &mut Values, problems: &mut Problems) -> bool {
+/// Reads the values of a file into `values`, which must be empty.
+fn take_file(
+    name: &str,
+    program: &'static Program,
+    values: &mut Values,
+    problems: &mut Problems,
+) -> FileContent {
     let place = Place::file(name, 0);
     let text = match text_file::read(name.as_ref(), LARGEST_FILE) {
         Ok(text) => text,
@@ -171,14 +199,18 @@ fn take_file(name: &str, program: &'static Program, values: &mut Values, problem
             // The message names the file already.
             let error = error.to_string();
             problems.at(&place, error.strip_prefix(&format!("{name}: ")).unwrap_or(&error));
-            return false;
+            return FileContent::Unreadable;
         }
     };
     let file = file::parse(name, &text, problems);
     let readable = problems.is_empty();
     let known: Vec<_> = program.file_settings().collect();
     Walk { known: &known, outside: None, json: file.json, problems, values }.members(&file.root, "");
-    readable
+    match (readable, values.entries.is_empty() && values.broken.is_empty()) {
+        (false, _) => FileContent::Unreadable,
+        (true, true) => FileContent::Nothing,
+        (true, false) => FileContent::Settings,
+    }
 }
 
 /// Warns about variables that have this program's prefix but are not settings. Never shows their values.

@@ -142,6 +142,8 @@ pub struct Setting {
     pub(crate) secret: bool,
     pub(crate) flag_only: bool,
     pub(crate) at_start: bool,
+    pub(crate) if_removed: Option<&'static str>,
+    pub(crate) if_added: Option<&'static str>,
 }
 
 impl Setting {
@@ -164,6 +166,8 @@ impl Setting {
             secret: false,
             flag_only: false,
             at_start: false,
+            if_removed: None,
+            if_added: None,
         }
     }
 
@@ -231,6 +235,17 @@ impl Setting {
     /// A setting that is read only at startup. A reload that changes it logs a warning.
     pub const fn at_start(self) -> Self {
         Self { at_start: true, ..self }
+    }
+
+    /// A setting that protects something. A reload that removes it, empties it or returns it to its default
+    /// logs a warning with this consequence.
+    pub const fn warn_if_removed(self, consequence: &'static str) -> Self {
+        Self { if_removed: Some(consequence), ..self }
+    }
+
+    /// A setting that lifts a protection. A reload that turns it on logs a warning with this consequence.
+    pub const fn warn_if_added(self, consequence: &'static str) -> Self {
+        Self { if_added: Some(consequence), ..self }
     }
 
     /// The key in the file.

@@ -292,6 +292,41 @@ fn sighup_applies_a_good_file_and_survives_a_bad_one() {
     daemon.logged("'listen' was changed: it takes effect after a restart");
 }
 
+#[test]
+fn sighup_refuses_an_emptied_file_and_warns_of_a_removed_protection() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("x.toml");
+    std::fs::write(&path, "greeting = \"one\"\n").unwrap();
+    let daemon = Daemon::start(&["--config", path.to_str().unwrap()], &[]);
+    daemon.ready();
+    std::fs::write(&path, "").unwrap();
+    daemon.signal(Signal::HUP);
+    daemon.logged("x.toml: the file has no settings any more");
+    assert!(daemon.get("app", "/").ends_with("one"));
+    assert!(daemon.get("api", "/readyz").contains("the file has no settings any more"));
+    assert!(daemon.get("api", "/metrics").contains("config_last_reload_ok 0"));
+    assert!(!daemon.log().contains("the reload removed"));
+    std::fs::write(&path, "log-level = \"error\"\n").unwrap();
+    daemon.signal(Signal::HUP);
+    daemon.logged("the reload removed 'greeting': callers are greeted with hello");
+    assert!(daemon.get("app", "/").ends_with("hello"));
+}
+
+#[test]
+fn healthcheck_fails_at_another_daemon() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map(Result::unwrap) {
+            BufReader::new(&stream).lines().map(Result::unwrap).find(String::is_empty);
+            let body = r#"{"name":"keyrouter","ready":true,"conditions":[]}"#;
+            write!(stream, "HTTP/1.0 200 OK\r\n\r\n{body}").unwrap();
+        }
+    });
+    let (code, _, error) = outcome(&call(&["healthcheck", "--api", &address]));
+    assert!(code == 1 && error.contains("is not the API of daemon-example"), "{error}");
+}
+
 /// A FIFO as the configuration file blocks startup at a point where nothing can be reloaded yet.
 #[test]
 fn sighups_during_the_start_are_one_reload() {

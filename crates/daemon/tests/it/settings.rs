@@ -324,6 +324,22 @@ fn a_reload_reads_the_file_again_and_changes_nothing_on_problems() {
 }
 
 #[test]
+fn a_reload_is_refused_only_if_the_file_lost_all_its_settings() {
+    for empty in
+        ["", " \n", "# a comment\n", "[health-check]\n", "{}", r#"{"port":null}"#, r#"{"error":"x"}"#]
+    {
+        // The flag hides the file's only setting, which counts all the same.
+        let given = Given::new(&["--port", "2"]).file("port = 1\n");
+        let loaded = given.load().unwrap();
+        std::fs::write(given.path(), empty).unwrap();
+        let problems = loaded.reload::<Checked>().map(|_| ()).unwrap_err().to_string();
+        assert!(problems.contains("conf: the file has no settings any more"), "{empty:?}: {problems}");
+        // A daemon that started with such a file still reloads its certificates and tokens.
+        assert!(given.load().unwrap().reload::<Checked>().is_ok(), "{empty:?}");
+    }
+}
+
+#[test]
 fn the_reference_table_has_every_setting() {
     let table = reference_table(&PROGRAM);
     let row = "| `health-check.seconds` | `--check-sec` | `SPAWN_PROXY_CHECK_SEC` | `10s` | Check |";
