@@ -83,7 +83,7 @@ pub fn request_span(head: &RequestHead) -> Span {
     tracing::debug_span!(
         "request",
         method = %head.method,
-        target = &*head.target,
+        target = common::mask_target(&head.target),
         trace = trace_of(head.fields.text(TRACEPARENT)),
         node = Empty,
         attempt = Empty,

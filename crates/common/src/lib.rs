@@ -1,12 +1,14 @@
-//! Types shared by the daemons: nodes, hash rings, write queues and back-off.
+//! Types shared by the daemons: nodes, hash rings, write queues, back-off and masking of secrets.
 //!
 //! Pure: no I/O, no clock, no async. Time and randomness come in as arguments.
 
 #![forbid(unsafe_code)]
 
 mod backoff;
+mod mask;
 pub mod node;
 pub mod queue;
 pub mod ring;
 
 pub use backoff::Backoff;
+pub use mask::{MASK, mask_target};

@@ -128,6 +128,18 @@ impl Call {
         }
     }
 
+    /// Whether the call is a read that shows requests of clients.
+    pub(super) fn lists_requests(&self) -> bool {
+        matches!(
+            self,
+            Self::Writes(_)
+                | Self::Write(_)
+                | Self::DeadLetters(_)
+                | Self::Divergences
+                | Self::ReadDivergences
+        )
+    }
+
     /// Whether the request's body is read.
     pub(super) fn takes_body(&self) -> bool {
         matches!(self, Self::PutNode(_) | Self::PutNodes | Self::Verify | Self::LogIn)

@@ -19,15 +19,16 @@ use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use update_log::{DeadLetter, Divergence, WriteFilter, WriteStatus};
 
-use super::Api;
 use super::access::Caller;
 use super::envelope::{Content, Reply};
 use super::fault::Fault;
 use super::nodes_json::NodeView;
 use super::queues::queues;
+use super::secrets::{Viewer, mask_record};
 use super::timestamps::{time, unix_ms};
 use super::verify::ReadDivergenceView;
 use super::writes_json::{DeadLetterView, DivergenceView, WriteView};
+use super::{Api, RequestContext};
 use crate::auth::Auth;
 use crate::nodes::Nodes;
 use crate::shared::Shared;
@@ -50,24 +51,29 @@ const LISTED_UPDATES: usize = 100;
 ///
 /// # Errors
 /// 503 if [`MAX_STREAMS`] are open.
-pub(super) fn begin(api: &Api, caller: &Caller) -> Result<Reply, Fault> {
+pub(super) fn begin(api: &Api, context: &RequestContext<'_>) -> Result<Reply, Fault> {
     let permit = api.streams.clone().try_acquire_owned();
     let permit = permit.map_err(|_| Fault::too_many_streams(MAX_STREAMS))?;
     let (sender, events) = mpsc::channel(WAITING);
-    let stream = follow(api.nodes.clone(), sender, permit);
-    tokio::spawn(while_allowed(api.auth.clone(), api.guard.clone(), caller.clone(), stream));
+    let masked = !context.viewer.sees_secrets(&api.auth, context.guard);
+    let stream = follow(api.nodes.clone(), masked, sender, permit);
+    let (caller, trusted) = (context.caller.clone(), (!masked).then(|| context.viewer.clone()));
+    tokio::spawn(while_allowed(api.auth.clone(), api.guard.clone(), caller, trusted, stream));
     Ok(Reply::new(StatusCode::OK, Content::Events(EventBody(events))))
 }
 
-/// Ends a stream soon after its caller has lost the right to read it.
+/// Ends a stream soon after its caller has lost the right to read it, or, if `trusted`, to see clients' secrets.
 async fn while_allowed(
     auth: Arc<Auth>,
     guard: Arc<ArcSwap<Guard>>,
     caller: Caller,
+    trusted: Option<Viewer>,
     stream: impl Future<Output = ()>,
 ) {
     let ended = async {
-        while caller.may_still_read(&auth, &guard.load()) {
+        while caller.may_still_read(&auth, &guard.load())
+            && trusted.as_ref().is_none_or(|viewer| viewer.sees_secrets(&auth, &guard.load()))
+        {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
@@ -77,8 +83,8 @@ async fn while_allowed(
     }
 }
 
-async fn follow(nodes: Arc<Nodes>, sender: mpsc::Sender<Bytes>, _permit: OwnedSemaphorePermit) {
-    let mut state = StreamState::default();
+async fn follow(nodes: Arc<Nodes>, masked: bool, sender: mpsc::Sender<Bytes>, _permit: OwnedSemaphorePermit) {
+    let mut state = StreamState { masked, ..StreamState::default() };
     let mut last_sent = Instant::now();
     loop {
         let mut text = state.collect_changes(&nodes).await;
@@ -101,6 +107,8 @@ async fn follow(nodes: Arc<Nodes>, sender: mpsc::Sender<Bytes>, _permit: OwnedSe
 /// The state that a stream's client has been sent so far.
 #[derive(Default)]
 struct StreamState {
+    /// Whether clients' secrets are hidden.
+    masked: bool,
     begun: bool,
     nodes: HashMap<NodeId, Value>,
     health: HashMap<NodeId, Value>,
@@ -127,6 +135,15 @@ impl StreamState {
         }
         self.begun = true;
         text
+    }
+
+    /// A record about a client's request, as this stream's caller may see it.
+    fn shown(&self, record: &impl Serialize) -> Value {
+        let mut record = value(record);
+        if self.masked {
+            mask_record(&mut record);
+        }
+        record
     }
 
     fn poll_nodes(&mut self, nodes: &Nodes, text: &mut String) {
@@ -183,7 +200,7 @@ impl StreamState {
                 found.into_iter().map(|one| (one.sequence.0, one)).collect();
             for (sequence, status) in &found {
                 if self.begun && self.writes.get(sequence) != Some(status) {
-                    event(text, "update", &value(&WriteView::from(status.clone())));
+                    event(text, "update", &self.shown(&WriteView::from(status.clone())));
                 }
             }
             self.writes = found;
@@ -194,7 +211,7 @@ impl StreamState {
             for (key, letter) in &found {
                 // If it was retried and dead-lettered again between two polls, its attempts have changed.
                 if self.begun && self.letters.get(key) != Some(letter) {
-                    event(text, "dead-letter", &value(&DeadLetterView::from(letter.clone())));
+                    event(text, "dead-letter", &self.shown(&DeadLetterView::from(letter.clone())));
                 }
             }
             for (node, sequence) in self.letters.keys().filter(|key| !found.contains_key(*key)) {
@@ -207,7 +224,7 @@ impl StreamState {
                 found.into_iter().map(|one| (one.sequence.0, one)).collect();
             for (sequence, divergence) in &found {
                 if self.begun && self.divergences.get(sequence) != Some(divergence) {
-                    event(text, "divergence", &value(&DivergenceView::from(divergence.clone())));
+                    event(text, "divergence", &self.shown(&DivergenceView::from(divergence.clone())));
                 }
             }
             self.divergences = found;
@@ -218,11 +235,11 @@ impl StreamState {
         let found = shared.comparisons.found();
         let same = |a: &ReadDivergence, b: &ReadDivergence| a.method == b.method && a.path == b.path;
         for one in found.iter().filter(|one| self.begun && !self.read_divergences.contains(one)) {
-            event(text, "read-divergence", &value(&ReadDivergenceView::from(&**one)));
+            event(text, "read-divergence", &self.shown(&ReadDivergenceView::from(&**one)));
         }
         for gone in self.read_divergences.iter().filter(|old| !found.iter().any(|one| same(one, old))) {
             let gone = json!({ "method": gone.method, "path": gone.path, "removed": true });
-            event(text, "read-divergence", &gone);
+            event(text, "read-divergence", &self.shown(&gone));
         }
         self.read_divergences = found;
     }

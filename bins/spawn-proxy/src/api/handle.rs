@@ -82,7 +82,7 @@ pub(super) async fn handle(
         }
         Call::ReadDivergences => verify::found(shared),
         Call::Verify => verify::ask_all(api, body).await?,
-        Call::Events => events::begin(api, context.caller)?,
+        Call::Events => events::begin(api, context)?,
         Call::Sync(node, from) => sync(nodes, node, from).await?,
         Call::Drain(node) => drain(nodes, node).await?,
         Call::BeginClone { from, to } => clones::begin(nodes, from, to).await?,

@@ -25,6 +25,7 @@ mod plan;
 mod query;
 mod queues;
 mod routes;
+mod secrets;
 mod timestamps;
 mod verify;
 mod writes_json;
@@ -49,6 +50,7 @@ use call::Call;
 use envelope::{Reply, Style};
 use fault::Fault;
 use query::Query;
+use secrets::Viewer;
 
 pub use collector::collector;
 pub use envelope::ApiBody;
@@ -95,6 +97,7 @@ struct RequestContext<'a> {
     guard: &'a Guard,
     peer: &'a Peer,
     caller: &'a Caller,
+    viewer: &'a Viewer,
 }
 
 /// Answers one request that came from `peer` to `local`.
@@ -128,13 +131,14 @@ pub async fn answer(
             true => read_body(body, limits, &mut api.buffer.reserve(), MAX_BUFFER).await?,
             false => Bytes::new(),
         };
-        handle::handle(
-            api,
-            call,
-            &body,
-            &RequestContext { head: &head, guard: &rules, peer, caller: &caller },
-        )
-        .await
+        let viewer = Viewer::new(&head.headers, peer, local);
+        let masked = call.lists_requests() && !viewer.sees_secrets(&api.auth, &rules);
+        let context = RequestContext { head: &head, guard: &rules, peer, caller: &caller, viewer: &viewer };
+        let mut reply = handle::handle(api, call, &body, &context).await?;
+        if masked {
+            secrets::mask_list(&mut reply);
+        }
+        Ok(reply)
     };
     // A token in the path stays out of the log.
     let path = found.filter(|route| route.resource.holds_token()).map_or(head.uri.path(), |route| route.path);

@@ -78,7 +78,7 @@ impl Comparisons {
             tracing::warn!(
                 nodes = nodes.join(" "),
                 method,
-                target = path,
+                target = common::mask_target(path),
                 "nodes answered this read differently"
             );
         }

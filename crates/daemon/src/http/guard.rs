@@ -66,6 +66,13 @@ impl Guard {
         self.foreign_origin(headers).map_or(Ok(()), |origin| Err(Forbidden::ForeignOrigin(origin)))
     }
 
+    /// Whether a reader may see what is only for those who may make changes. Browsers send no origin with a
+    /// page's reads of its own host, so `Host` itself must rule out DNS rebinding.
+    pub fn may_see_secrets(&self, headers: &HeaderMap, has_certificate: bool, local: SocketAddr) -> bool {
+        let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
+        self.check(headers, has_certificate, local).is_ok() && host.is_none_or(|host| self.trusts_host(host))
+    }
+
     /// Whether CORS allows this origin.
     pub fn allows_origin(&self, origin: &str) -> bool {
         self.cors_origin.as_deref().is_some_and(|allowed| {
@@ -123,8 +130,11 @@ impl Guard {
         let Some(host) = headers.get(header::HOST).and_then(|host| host.to_str().ok()) else { return false };
         let port = if scheme.eq_ignore_ascii_case("https") { ":443" } else { ":80" };
         let bare = |authority: &str| authority.strip_suffix(port).unwrap_or(authority).to_ascii_lowercase();
-        let own = bare(authority) == bare(host);
-        own && (self.token.is_some() || self.certificates || self.insecure || is_unmistakable(host))
+        bare(authority) == bare(host) && self.trusts_host(host)
+    }
+
+    fn trusts_host(&self, host: &str) -> bool {
+        self.token.is_some() || self.certificates || self.insecure || is_unmistakable(host)
     }
 }
 
@@ -161,6 +171,14 @@ mod tests {
         let certificates = Guard { certificates: true, ..Guard::default() };
         assert_eq!(certificates.check(&none, false, OPEN), Err(Forbidden::NoCertificate));
         assert_eq!(certificates.check(&none, true, OPEN), Ok(()));
+    }
+
+    #[test]
+    fn secrets_are_hidden_on_open_addresses_and_from_rebound_names() {
+        let sees =
+            |host, local| Guard::default().may_see_secrets(&headers(&[(header::HOST, host)]), false, local);
+        assert!(sees("127.0.0.1:7118", LOCAL) && sees("localhost:7118", LOCAL));
+        assert!(!sees("evil.example:7118", LOCAL) && !sees("10.0.0.1:7118", OPEN));
     }
 
     #[test]

@@ -67,7 +67,7 @@ impl Divergences {
             if differs {
                 self.count += 1;
                 if let Entry::Vacant(entry) = self.found.entry(sequence) {
-                    tracing::warn!(%sequence, method = %write.method, path = %write.target,
+                    tracing::warn!(%sequence, method = %write.method, path = %common::mask_target(&write.target),
                         node = %state.node(slot).map_or("", |node| node.name.as_str()), "nodes answered this write differently");
                     let (method, target) = (write.method.clone(), write.target.to_string());
                     entry.insert(Divergence {

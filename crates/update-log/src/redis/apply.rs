@@ -88,7 +88,7 @@ fn diverged(inner: &Arc<Inner>, node: &NodeId, sequence: u64, is_new: bool) {
         let Ok(found) = read::fetch(&inner, &[sequence]).await else { return };
         let Some(write) = found.get(&sequence) else { return };
         if is_new {
-            tracing::warn!(sequence, method = %write.method, path = %write.target, %node,
+            tracing::warn!(sequence, method = %write.method, path = %common::mask_target(&write.target), %node,
                 "nodes answered this write differently");
         }
         let args = [sequence.to_string().as_str(), write.method.as_str(), &write.target]
