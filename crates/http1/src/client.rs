@@ -331,7 +331,7 @@ mod tests {
     async fn a_broken_answer_has_a_status_only_if_that_is_final() {
         for (answer, status) in [
             ("HTTP/1.1 502 Bad", Some(StatusCode::BAD_GATEWAY)),
-            ("HTTP/1.1 200 OK\r\na b: c\r\n\r\n", Some(StatusCode::OK)),
+            ("HTTP/1.1 200 OK\r\nno field\r\n\r\n", Some(StatusCode::OK)),
             ("HTTP/1.1 102 Processing", None),
             ("HTTP/1.7 200 OK\r\n\r\n", None),
         ] {

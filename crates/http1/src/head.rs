@@ -6,6 +6,7 @@ use std::sync::Arc;
 use http::{Method, StatusCode};
 
 use crate::fields::Fields;
+use crate::odd_fields;
 
 /// Hard limit on the fields of a head, regardless of the configured limits.
 pub const MOST_FIELDS: usize = 256;
@@ -135,11 +136,25 @@ impl AnswerHead {
     }
 
     /// Parses the head at the start of `input`. Tolerates spaces before a colon, extra spaces around the
-    /// status, and folded fields.
+    /// status, folded fields, and forbidden bytes in fields that do not affect the framing.
     ///
     /// # Errors
     /// If the head is malformed or exceeds the limits.
     pub fn parse(input: &[u8], limits: HeadLimits) -> Parsed<Self> {
+        use httparse::Error::{HeaderName, HeaderValue};
+        match Self::parse_as_it_is(input, limits) {
+            Err(error @ BadHead::Malformed(HeaderName | HeaderValue)) => {
+                let input = &input[..input.len().min(limits.bytes)];
+                let Some(used) = odd_fields::head_length(input) else { return more(input, limits) };
+                let cleaned = odd_fields::clean(&input[..used]).ok_or(error)?;
+                let parsed = Self::parse_as_it_is(&cleaned, HeadLimits { bytes: usize::MAX, ..limits })?;
+                Ok(Some((parsed.ok_or(error)?.0, used)))
+            }
+            parsed => parsed,
+        }
+    }
+
+    fn parse_as_it_is(input: &[u8], limits: HeadLimits) -> Parsed<Self> {
         let mut buffer: HeaderBuffer<'_> = [MaybeUninit::uninit(); MOST_FIELDS];
         let mut answer = httparse::Response::new(&mut []);
         let buffer = &mut buffer[..limits.fields.min(MOST_FIELDS)];
@@ -190,6 +205,31 @@ fn lenient() -> httparse::ParserConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_odd_byte_costs_at_most_its_field_unless_that_frames_the_body() {
+        let limits = HeadLimits { bytes: 1024, fields: 9 };
+        for (field, kept) in [
+            ("A: x\u{1}y\u{7f}z", Some("A: x y z\r\n")),
+            ("A: x\0y\rz", Some("A: x y z\r\n")),
+            ("a b: c\r\n d", Some("")),
+            ("Gr\u{f6}sse: 1", Some("")),
+            ("Content-Length: 1\u{1}", None),
+            ("Transfer\u{b}-Encoding: chunked", None),
+            ("A: x\rContent-Length: 1", None),
+            ("no field", None),
+        ] {
+            let head = format!("HTTP/1.1 200 OK\r\n{field}\r\nB: 1\r\n\r\n");
+            let parsed = AnswerHead::parse(format!("{head}body").as_bytes(), limits).ok().flatten();
+            let found = parsed.map(|(answer, used)| {
+                let mut fields = Vec::new();
+                answer.fields.encode(&mut fields);
+                (String::from_utf8(fields).unwrap(), used)
+            });
+            assert_eq!(found, kept.map(|kept| (format!("{kept}B: 1\r\n"), head.len())), "{field:?}");
+            assert_eq!(AnswerHead::parse(&head.as_bytes()[..head.len() - 1], limits), Ok(None), "{field:?}");
+        }
+    }
 
     #[test]
     fn odd_answers_with_one_meaning_are_taken() {

@@ -4,7 +4,7 @@
 //! depend on how the input was split. [`serve()`] and [`client`] do the I/O, on the caller's thread.
 //!
 //! - A head is never forwarded verbatim: it is parsed into [`fields::Fields`] and re-encoded. Ambiguous
-//!   messages are rejected, never repaired.
+//!   messages are rejected, never repaired; only odd bytes in a response's other fields are.
 //! - Each connection has one request at a time. Pipelined bytes stay with the client's connection.
 //! - A connection to a server is reused only if the request was sent completely, the response was received
 //!   completely, and no bytes followed it.
@@ -14,11 +14,13 @@ pub mod chunks;
 pub mod client;
 mod connection;
 mod date;
+mod departure;
 pub mod fields;
 pub mod framing;
 pub mod head;
 mod io;
 pub mod joined;
+mod odd_fields;
 mod respond;
 mod serve;
 pub mod server;

@@ -6,23 +6,18 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use http_body::Body;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::{Sleep, sleep};
 
 use crate::connection::{Connection, end_head};
+use crate::departure::Departure;
 use crate::head::{AnswerHead, Version};
 use crate::io::put_number;
 use crate::server::{Answer, Upgrade, Watch};
 use crate::{BoxError, chunks, date, framing};
-
-/// A half-closed client may still be reading, or may be gone. If the response pauses for this long, the
-/// connection is closed.
-const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The parts of a request that its response depends on.
 pub(crate) struct RequestInfo {
@@ -82,10 +77,13 @@ where
         _ if has_none => Framed::Not,
         Some(length) => Framed::Length(length),
         None if chunked => Framed::Chunks,
-        None => Framed::Not,
+        None => {
+            watch.ends_with_connection();
+            Framed::Not
+        }
     };
     frame(shared.borrow_mut().final_head(), &head, &request, framed, keep);
-    let mut sending = Sending { chunked, left: length, silence: None, broken: None };
+    let mut sending = Sending { chunked, left: length, departure: Departure::new(&head), broken: None };
     if !has_none {
         poll_fn(|context| sending.poll(context, shared, body.as_mut())).await?;
     }
@@ -122,8 +120,7 @@ struct Sending {
     chunked: bool,
     /// The bytes that remain of the declared length, if there is one.
     left: Option<u64>,
-    /// Runs while the response pauses and the client is half-closed.
-    silence: Option<Pin<Box<Sleep>>>,
+    departure: Departure,
     /// The body's error, returned once the buffered data has been sent.
     broken: Option<io::Error>,
 }
@@ -153,7 +150,7 @@ impl Sending {
             let connection = &mut *shared.borrow_mut();
             match polled {
                 Poll::Ready(Some(Ok(frame))) => {
-                    self.silence = None;
+                    self.departure.resume();
                     match frame.into_data() {
                         Ok(data) => self.push(connection, data)?,
                         Err(frame) => return Poll::Ready(self.end(connection, frame.trailers_ref())),
@@ -170,13 +167,8 @@ impl Sending {
                 Poll::Pending if !connection.out.is_empty() => ready!(connection.poll_send(context))?,
                 Poll::Pending => {
                     connection.poll_closed(context)?;
-                    if connection.closed {
-                        let silence =
-                            self.silence.get_or_insert_with(|| Box::pin(sleep(HALF_CLOSED_TIMEOUT)));
-                        ready!(silence.as_mut().poll(context));
-                        return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-                    }
-                    return Poll::Pending;
+                    ready!(self.departure.poll_paused(context, connection.closed));
+                    return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
                 }
             }
         }
@@ -206,6 +198,7 @@ impl Sending {
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
+    use std::time::Duration;
 
     use http_body::Frame;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, BufStream};
@@ -308,6 +301,28 @@ mod tests {
             _: &mut Context<'_>,
         ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
             self.0.take().map_or(Poll::Pending, |data| Poll::Ready(Some(Ok(Frame::data(data)))))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quiet_answer_ends_at_once_unless_the_client_may_have_half_closed() {
+        for (kind, closes_after, ends_after) in
+            [("text/event-stream", 0, 0), ("text/plain", 5000, 5000), ("text/plain", 100, 60_100)]
+        {
+            let (mut client, server) = tokio::io::duplex(1024);
+            let shared = Rc::new(RefCell::new(Connection::new(server)));
+            let request = RequestInfo { method: Method::GET, version: Version::Http11, keep: true };
+            let mut head = AnswerHead::new(StatusCode::OK);
+            head.fields.push("Content-Type", kind);
+            let answer = Answer { head, body: Quiet(Some("x".into())), upgrade: None };
+            let close = async {
+                tokio::time::sleep(Duration::from_millis(closes_after)).await;
+                client.shutdown().await.unwrap();
+            };
+            let begun = tokio::time::Instant::now();
+            let (sent, ()) = tokio::join!(respond(&shared, &Unwatched, request, answer), close);
+            assert!(sent.is_err());
+            assert_eq!(begun.elapsed(), Duration::from_millis(ends_after), "{kind}");
         }
     }
 

@@ -97,6 +97,9 @@ pub trait Watch {
     fn begins(&self);
     /// Called when the wait for the head is over.
     fn answers(&self);
+    /// Called before a response whose body only the end of the connection delimits. If the stream is then
+    /// dropped without a shutdown, the body is incomplete, and only a reset can tell the client.
+    fn ends_with_connection(&self) {}
     /// Whether to close the connection after the current response.
     fn is_ending(&self) -> bool;
 }

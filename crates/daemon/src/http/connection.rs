@@ -25,21 +25,21 @@ use crate::drain::Drain;
 use crate::tls::Tls;
 
 /// Interval between pings to a silent HTTP/2 peer, and the timeout for its reply.
-const PING: Duration = Duration::from_secs(20);
+pub(super) const PING: Duration = Duration::from_secs(20);
 /// hyper's own limit, up to which it parses header fields without allocating.
 const PARSED_IN_PLACE: usize = 100;
 /// Maximum concurrent HTTP/2 streams per connection. This is the lowest value that RFC 9113 recommends,
 /// because each stream takes memory.
-const STREAMS: u32 = 100;
+pub(super) const STREAMS: u32 = 100;
 /// Send buffer per HTTP/2 stream: two frames, so that one is produced while the other is sent. That is at
 /// most 3.2 MB per connection, held no longer than the send timeout.
-const SEND_BUFFER: usize = 32 * 1024;
+pub(super) const SEND_BUFFER: usize = 32 * 1024;
 /// Maximum number of HTTP/2 requests that a client has cancelled before they were served ("rapid reset"). One more ends
 /// the connection. Honest clients cancel few.
-const MAX_CANCELLED_REQUESTS: usize = 20;
+pub(super) const MAX_CANCELLED_REQUESTS: usize = 20;
 /// Maximum number of HTTP/2 requests of one connection that we have reset because of errors of the client. One more
 /// ends the connection. Each costs us work, and the client nothing.
-const MAX_LOCAL_RESETS: usize = 128;
+pub(super) const MAX_LOCAL_RESETS: usize = 128;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -154,13 +154,8 @@ where
     drive(connection, shared.drain.draining(), |connection| connection.graceful_shutdown()).await;
 }
 
-pub(super) async fn serve_http2<I, S, B, E>(
-    io: I,
-    service: S,
-    shared: &Shared,
-    progress: Arc<Progress>,
-    executor: E,
-) where
+async fn serve_http2<I, S, B, E>(io: I, service: S, shared: &Shared, progress: Arc<Progress>, executor: E)
+where
     I: hyper::rt::Read + hyper::rt::Write + Unpin + 'static,
     S: Service<Request<Incoming>, Response = Response<B>> + 'static,
     S::Error: Into<BoxError>,
@@ -179,13 +174,16 @@ pub(super) async fn serve_http2<I, S, B, E>(
         .max_local_error_reset_streams(MAX_LOCAL_RESETS)
         .max_header_list_size(u32::try_from(shared.limits.max_head_bytes).unwrap_or(u32::MAX))
         .serve_connection(io, Streams::new(service, progress.clone()));
-    let shutdown_requested = async {
-        tokio::select! {
-            () = shared.drain.draining() => {}
-            () = progress.shutdown_requested() => {}
-        }
-    };
-    drive(connection, shutdown_requested, |connection| connection.graceful_shutdown()).await;
+    drive(connection, shutdown_requested(shared, &progress), |connection| connection.graceful_shutdown())
+        .await;
+}
+
+/// Resolves when an HTTP/2 connection should take no more requests.
+pub(super) async fn shutdown_requested(shared: &Shared, progress: &Progress) {
+    tokio::select! {
+        () = shared.drain.draining() => {}
+        () = progress.shutdown_requested() => {}
+    }
 }
 
 /// Drives a connection to completion, and shuts it down gracefully when `shutdown_requested` resolves. For

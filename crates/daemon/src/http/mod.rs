@@ -8,6 +8,7 @@ mod body_fault;
 mod buffer;
 mod connection;
 mod guard;
+mod http2;
 mod intake;
 mod limits;
 mod local;
@@ -20,6 +21,7 @@ mod settings;
 mod socket;
 mod streams;
 mod token;
+mod upload;
 mod watch;
 
 pub use answer::{EventBody, uncached};

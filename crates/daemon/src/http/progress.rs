@@ -27,6 +27,7 @@ pub(super) struct Progress {
     full: AtomicBool,
     /// Bytes written to the socket.
     sent: AtomicU64,
+    unframed: AtomicBool,
     http2: AtomicBool,
     /// Number of HTTP/2 requests that are being served.
     open: AtomicU32,
@@ -94,6 +95,20 @@ impl Progress {
         self.begun.store(true, Relaxed);
     }
 
+    /// The client's HTTP/2 preface has been received.
+    pub(super) fn end_preface(&self) {
+        self.begun.store(false, Relaxed);
+    }
+
+    /// A response begins whose body only the end of the connection delimits.
+    pub(super) fn begin_unframed(&self) {
+        self.unframed.store(true, Relaxed);
+    }
+
+    pub(super) fn is_unframed(&self) -> bool {
+        self.unframed.load(Relaxed)
+    }
+
     /// Counts an HTTP/2 request as being served until the result is dropped.
     pub(super) fn open_stream(self: &Arc<Self>) -> OpenStream {
         self.head.fetch_add(1, Relaxed);
@@ -141,8 +156,8 @@ pub(super) struct OpenStream {
 }
 
 impl OpenStream {
-    /// Records that hyper was given a piece of the response. It counts as blocked on the client until hyper
-    /// asks for the next piece.
+    /// Records that a piece of the response was handed over. It counts as blocked on the client until the
+    /// next piece is asked for.
     pub(super) fn hand_over(&mut self) {
         self.held = true;
         self.progress.held.fetch_add(1, Relaxed);
@@ -240,7 +255,7 @@ impl Timer for PrefaceTimer {
     }
 
     fn now(&self) -> Instant {
-        self.progress.begun.store(false, Relaxed);
+        self.progress.end_preface();
         self.inner.now()
     }
 

@@ -15,7 +15,7 @@ use pin_project_lite::pin_project;
 
 use super::progress::{OpenStream, Progress};
 
-/// Bytes of a response that hyper is given at a time: the largest frame that every client accepts. The rest
+/// Bytes of a response that are sent at a time: the largest frame that every client accepts. The rest
 /// stays here until the client's window opens, and not in an unbounded queue.
 const PIECE: usize = 16 * 1024;
 
@@ -43,8 +43,8 @@ where
 
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
         name_host(&mut request);
-        let (stream, head) = (Some(self.progress.open_stream()), request.method() == Method::HEAD);
-        Answering { future: self.service.call(request), stream, head }
+        let head = request.method() == Method::HEAD;
+        Answering::new(self.service.call(request), &self.progress, head)
     }
 }
 
@@ -68,6 +68,13 @@ pin_project! {
         // Moves into the response body.
         stream: Option<OpenStream>,
         head: bool,
+    }
+}
+
+impl<F> Answering<F> {
+    /// Counts a request as open until its response has been sent. `head` says that the method is HEAD.
+    pub(super) fn new(future: F, progress: &Arc<Progress>, head: bool) -> Self {
+        Self { future, stream: Some(progress.open_stream()), head }
     }
 }
 
@@ -106,7 +113,7 @@ fn set_content_length<B: Body>(response: &mut Response<B>) {
 }
 
 pin_project! {
-    /// A response body that is handed to hyper piece by piece.
+    /// A response body that is handed over piece by piece.
     pub(super) struct Answer<B> {
         #[pin]
         body: B,
@@ -128,7 +135,7 @@ impl<B: Body> Body for Answer<B> {
         if *this.head {
             return Poll::Ready(None);
         }
-        // hyper polls again once the previous piece has fit into the client's window.
+        // We are polled again once the previous piece has fit into the client's window.
         if let Some(stream) = this.stream {
             stream.passed();
         }

@@ -80,6 +80,9 @@ impl http1::Service for Answers {
     type Body = Parts;
 
     async fn answer(&self, request: http1::Request) -> http1::Answer<Parts> {
+        if &*request.head.target == "/upload" {
+            http_body_util::BodyExt::collect(request.body).await.unwrap();
+        }
         answer(&request.head.target).await
     }
 }
@@ -390,6 +393,23 @@ async fn head_has_the_length_and_no_body_with_http2_too() {
     assert_eq!((answer.status, answer.header("content-length"), answer.text()), (200, None, String::new()));
     let answer = server.ask2("GET", "/").await;
     assert_eq!((answer.header("content-length"), answer.text().as_str()), (Some("5"), "hello"));
+}
+
+#[tokio::test]
+async fn http2_clients_are_told_to_continue_only_if_their_body_is_read() {
+    let server = Running::new(true, |_| {});
+    let (mut client, connection) = h2::client::handshake(server.tls("h2").await).await.unwrap();
+    tokio::spawn(connection);
+    for (target, expected) in [("/upload", Some(StatusCode::CONTINUE)), ("/", None)] {
+        let request = Request::put(format!("https://localhost{target}")).header("expect", "100-continue");
+        let (mut response, mut body) = client.send_request(request.body(()).unwrap(), false).unwrap();
+        let interim = std::future::poll_fn(|context| response.poll_informational(context));
+        let interim = tokio::time::timeout(LIMIT, interim).await.unwrap();
+        assert_eq!(interim.map(|interim| interim.unwrap().status()), expected);
+        body.send_data("abc".into(), true).unwrap();
+        let response = response.await.unwrap();
+        assert!(response.status() == StatusCode::OK && response.headers().contains_key("date"));
+    }
 }
 
 #[tokio::test]

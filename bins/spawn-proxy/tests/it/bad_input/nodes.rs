@@ -52,7 +52,7 @@ async fn nonsense_is_502_and_the_client_goes_on() {
         "\0\0\0\0\r\n\r\n".to_owned(),
         "HTTP/1.1 9999 What\r\n\r\n".to_owned(),
         "HTTP/3.0 200 OK\r\n\r\n".to_owned(),
-        "HTTP/1.1 200 OK\r\nBad Name: x\r\nContent-Length: 0\r\n\r\n".to_owned(),
+        "HTTP/1.1 200 OK\r\nContent Length: 0\r\n\r\n".to_owned(),
         "HTTP/1.1 200 OK\r\nContent-Length: 5\r\nContent-Length: 6\r\n\r\nhello".to_owned(),
         "HTTP/1.1 200 OK\r\nContent-Length: +5\r\n\r\nhello".to_owned(),
         "HTTP/1.1 200 OK\r\nContent-Length: nonsense\r\n\r\n".to_owned(),
