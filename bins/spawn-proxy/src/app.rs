@@ -30,7 +30,6 @@ use crate::shared::comparisons::Comparisons;
 use crate::shared::{AppliedNotifier, LogHealth, Shared};
 use crate::storage;
 use crate::tls::ActiveTls;
-use crate::upstream::headers::Origin;
 use crate::upstream::table::NodeEntry;
 use crate::watchers::{finish_drains, follow_peers, keep_ready, watch_pressure};
 use crate::worker::{Spawner, Workers};
@@ -151,10 +150,7 @@ fn listen_for_clients(
         let (limits, tls, drain) = (limits.clone(), tls.proxy.clone(), lifecycle.drain.clone());
         let nodes = nodes.clone();
         spawner.run_on(number, move |worker| {
-            let make = move |peer: &daemon::http::Peer| {
-                let origin = Origin::new(peer.addr.ip(), peer.tls.is_some());
-                Service::new(worker.clone(), nodes.clone(), origin)
-            };
+            let make = move |peer: &daemon::http::Peer| Service::new(worker.clone(), nodes.clone(), peer);
             tokio::task::spawn_local(async move {
                 let server = Server::new(listener, limits, drain).with_tls(tls);
                 if let Err(error) = server.serve_local(make).await {

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use update_log::{ResponseBody, WriteResponse};
 
-use crate::upstream::headers::{self, SPAWN_NODE, SPAWN_TRAILER};
+use crate::upstream::headers::{self, SPAWN_NODE, SPAWN_REASON, SPAWN_TRAILER};
 use crate::upstream::pool::{NodeAnswer, NodeBody};
 use crate::upstream::trailers;
 
@@ -52,6 +52,10 @@ impl AnswerReceiver {
         let NodeAnswer { mut head, body } = answer;
         headers::prepare_answer(&mut head.fields);
         head.fields.remove(SPAWN_TRAILER);
+        head.fields.remove(SPAWN_REASON);
+        if let Some(reason) = &head.reason {
+            head.fields.push(SPAWN_REASON, &**reason);
+        }
         head.fields.set(SPAWN_NODE, node);
         let (status, headers) = (head.status, head.fields);
         Self { status, headers, body, held: BytesMut::new(), relay: None }

@@ -16,7 +16,7 @@ use crate::upstream::pool::{NodeRequest, Pool};
 use crate::upstream::state::NodeState;
 use crate::worker::Worker;
 
-/// The regexp is matched against this much of the answer at most.
+/// At most this much of the answer is read, and matched against the regexp.
 const MAX_MATCHED_BODY: usize = 1024 * 1024;
 /// Interval at which names are resolved again.
 const RESOLVE_EVERY: Duration = Duration::from_secs(30);
@@ -61,24 +61,28 @@ async fn check(live: &NodeState, config: &HealthConfig) -> Result<(), String> {
     fields.push("host", config.host.as_ref().unwrap_or(&live.header));
     fields.push("user-agent", "spawn-proxy health check");
     let request = NodeRequest::get(config.target.to_string(), fields);
+    let (pool, mut rest) = (Pool::default(), None);
     let verdict = async {
-        let answer = Pool::default()
-            .exchange(live, request, config.timeout)
-            .await
-            .map_err(|error| error.to_string())?;
+        let answer = pool.exchange(live, request, config.timeout).await.map_err(|error| error.to_string())?;
+        let body = rest.insert(Limited::new(answer.body, MAX_MATCHED_BODY));
         check_status(answer.head.status, config.strict)?;
         let Some(regexp) = &config.regexp else { return Ok(()) };
-        let body =
-            Limited::new(answer.body, MAX_MATCHED_BODY).collect().await.map_err(|error| error.to_string())?;
+        let body = body.collect().await.map_err(|error| error.to_string())?;
         if regexp.is_match(&body.to_bytes()) {
             Ok(())
         } else {
             Err(format!("the answer does not match '{regexp}'"))
         }
     };
-    tokio::time::timeout(config.timeout, verdict)
-        .await
-        .unwrap_or_else(|_| Err(format!("no complete answer within {:?}", config.timeout)))
+    let verdict = tokio::time::timeout(config.timeout, verdict).await;
+    // Closing with unread data would reset the connection. The verdict does not wait for this.
+    tokio::task::spawn_local(tokio::time::timeout(config.timeout, async move {
+        if let Some(mut rest) = rest {
+            while let Some(Ok(_)) = rest.frame().await {}
+        }
+        pool.close().await;
+    }));
+    verdict.unwrap_or_else(|_| Err(format!("no complete answer within {:?}", config.timeout)))
 }
 
 /// With a configured URL (`strict`), only 2xx and 3xx pass; otherwise anything below 500 does.

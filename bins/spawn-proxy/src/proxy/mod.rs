@@ -2,6 +2,7 @@
 
 mod ack;
 pub mod body;
+mod client;
 pub mod min_sequence;
 pub mod reads;
 pub mod reply;

@@ -14,6 +14,7 @@ use http1::{AnswerHead, Fields, Incoming};
 use tracing::Span;
 
 use super::body::ClientBody;
+use super::client::Client;
 use super::min_sequence;
 use super::reply::Answer;
 use super::target::path;
@@ -25,7 +26,7 @@ use crate::route;
 use crate::upstream::body::OutBody;
 use crate::upstream::body_relay::{RelayState, RelayedBody};
 use crate::upstream::headers::{self, SPAWN_LAG, SPAWN_NODE};
-use crate::upstream::pool::{ExchangeError, NodeAnswer, NodeRequest};
+use crate::upstream::pool::{ExchangeError, NodeAnswer, NodeRequest, Pool};
 use crate::upstream::state::{NodeState, RequestKind};
 use crate::upstream::table::NodeEntry;
 use crate::verify::sample::Sample;
@@ -39,8 +40,9 @@ const REPLAYABLE: u64 = 64 * 1024;
 ///
 /// # Errors
 /// If no node answered; the status says why.
-pub async fn serve(
+pub(super) async fn serve(
     worker: &Rc<Worker>,
+    client: &Client,
     request: Request,
     upgrade: Option<String>,
     min_sequence: Option<Sequence>,
@@ -65,7 +67,10 @@ pub async fn serve(
         min_sequence.is_none_or(|min_sequence| min_sequence::has_applied(shared, entry, min_sequence))
     };
     let choices = route::candidates(&table, config.mode, &shared.ring, config.max_lag, fits);
+    let logs_in = headers::logs_in_connection(&outgoing.fields);
+    let pool = if logs_in { client.login_pool() } else { &worker.pool };
     let compared = upgrade.is_none()
+        && !logs_in
         && outgoing.can_go_again()
         && Sample::is_due(&config.verify, &outgoing.method, path(&outgoing.target));
     let request_to = |second: &NodeState| outgoing.request_to(second, config.host_of_node, true);
@@ -78,8 +83,8 @@ pub async fn serve(
         span.record("attempt", attempt);
         let request = outgoing.request_to(live, config.host_of_node, choices.peek().is_some());
         let answer = match &relay {
-            None => worker.pool.exchange(live, request, config.timeout).await,
-            Some(relay) => Box::pin(pass_on(worker, live, request, relay, config.timeout)).await?,
+            None => pool.exchange(live, request, config.timeout).await,
+            Some(relay) => Box::pin(pass_on(pool, live, request, relay, config.timeout)).await?,
         };
         match answer {
             Ok(answer) => {
@@ -254,14 +259,14 @@ impl ReadBody {
 /// Sends a read with a streamed body. The node's timeout restarts with each part, because the node is not to
 /// blame for a slow client.
 async fn pass_on(
-    worker: &Worker,
+    pool: &Pool,
     live: &NodeState,
     request: NodeRequest,
     relay: &RelayState,
     timeout: Duration,
 ) -> Result<Result<NodeAnswer, ExchangeError>, Refusal> {
     let answer = tokio::select! {
-        answer = worker.pool.exchange(live, request, Duration::MAX) => answer,
+        answer = pool.exchange(live, request, Duration::MAX) => answer,
         () = relay.stalled(timeout) => {
             Err(ExchangeError::TimedOut { node: live.id.clone(), after: timeout, connecting: false })
         }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use daemon::http::Peer;
 use futures_util::future::Either;
 use http::{Method, StatusCode};
 use http1::BadRequest;
@@ -15,6 +16,7 @@ use rand::RngExt;
 use tracing::{Instrument, Span};
 
 use super::body::ClientBody;
+use super::client::Client;
 use super::reply::{self, Answer};
 use super::run_to_completion::RunToCompletion;
 use super::target::{normalize, path};
@@ -23,20 +25,20 @@ use crate::config::Class;
 use crate::nodes::Nodes;
 use crate::refusal::Refusal;
 use crate::trace;
-use crate::upstream::headers::{self, Origin};
+use crate::upstream::headers;
 use crate::worker::Worker;
 
 /// Serves one client.
 pub struct Service {
     worker: Rc<Worker>,
     nodes: Arc<Nodes>,
-    origin: Rc<Origin>,
+    client: Rc<Client>,
 }
 
 impl Service {
-    /// The service for a client at this address.
-    pub fn new(worker: Rc<Worker>, nodes: Arc<Nodes>, origin: Origin) -> Self {
-        Self { worker, nodes, origin: Rc::new(origin) }
+    /// The service for a client connection.
+    pub fn new(worker: Rc<Worker>, nodes: Arc<Nodes>, peer: &Peer) -> Self {
+        Self { worker, nodes, client: Rc::new(Client::new(peer)) }
     }
 }
 
@@ -44,7 +46,7 @@ impl http1::Service for Service {
     type Body = ClientBody;
 
     fn answer(&self, request: Request) -> impl Future<Output = Answer> {
-        answer(self.worker.clone(), &self.nodes, self.origin.clone(), request)
+        answer(self.worker.clone(), &self.nodes, self.client.clone(), request)
     }
 
     fn refuse(&self, why: BadRequest) -> Option<Answer> {
@@ -61,7 +63,7 @@ impl http1::Service for Service {
 fn answer(
     worker: Rc<Worker>,
     nodes: &Arc<Nodes>,
-    origin: Rc<Origin>,
+    client: Rc<Client>,
     mut request: Request,
 ) -> impl Future<Output = Answer> + use<> {
     let config = worker.shared.config.load();
@@ -73,7 +75,7 @@ fn answer(
     let answering = match class {
         Ok(Some(Class::Write)) => {
             let taking =
-                RunToCompletion::new(store_write(nodes.clone(), origin, request).instrument(span.clone()));
+                RunToCompletion::new(store_write(nodes.clone(), client, request).instrument(span.clone()));
             Either::Left(async move {
                 let answered = match taking.await {
                     Ok(stored) => Ok(writes::answer(&worker.shared, stored, &own).await),
@@ -84,7 +86,7 @@ fn answer(
         }
         other => Either::Right(async move {
             let answered = match other {
-                Ok(class) => read(&worker, &origin, request, class, &own).await,
+                Ok(class) => read(&worker, &client, request, class, &own).await,
                 Err(refusal) => Err(refusal),
             };
             respond(&worker, answered)
@@ -111,17 +113,17 @@ fn respond(worker: &Worker, answered: Result<Answer, Refusal>) -> Answer {
 
 async fn store_write(
     nodes: Arc<Nodes>,
-    origin: Rc<Origin>,
+    client: Rc<Client>,
     mut request: Request,
 ) -> Result<writes::StoredWrite, Refusal> {
     let version = request.head.version;
-    headers::prepare_request(&mut request.head.fields, &origin, version);
+    headers::prepare_request(&mut request.head.fields, &client.origin, version);
     writes::store(&nodes, request).await
 }
 
 async fn read(
     worker: &Rc<Worker>,
-    origin: &Origin,
+    client: &Client,
     mut request: Request,
     class: Option<Class>,
     span: &Span,
@@ -137,8 +139,8 @@ async fn read(
     }
     let min_sequence = min_sequence::requested(&head.fields)?;
     let upgrade = headers::requested_upgrade(&head.fields, head.version);
-    headers::prepare_request(&mut head.fields, origin, head.version);
-    reads::serve(worker, request, upgrade, min_sequence, span).await
+    headers::prepare_request(&mut head.fields, &client.origin, head.version);
+    reads::serve(worker, client, request, upgrade, min_sequence, span).await
 }
 
 /// Decrements `Max-Forwards` of OPTIONS and TRACE (RFC 9110, 7.6.2). At 0, the proxy answers itself.

@@ -27,7 +27,7 @@ use crate::config::{Ack, ReloadableConfig};
 use crate::nodes::Nodes;
 use crate::refusal::Refusal;
 use crate::shared::Shared;
-use crate::upstream::headers::{IDEMPOTENCY_KEY, SPAWN_NODE, SPAWN_SEQUENCE, prepare_trailers};
+use crate::upstream::headers::{IDEMPOTENCY_KEY, SPAWN_NODE, SPAWN_REASON, SPAWN_SEQUENCE, prepare_trailers};
 use crate::upstream::trailers::{self, WithTrailers};
 
 /// Bodies up to this size stay in memory; larger ones are spooled to the data directory.
@@ -403,7 +403,9 @@ fn to_client(answer: &WriteResponse, sequence: Sequence) -> Option<reply::Answer
         body = ClientBody::WithTrailers(WithTrailers::new(body, trailers));
     }
     fields.set(SPAWN_SEQUENCE, sequence.0.to_string());
-    let head = AnswerHead { status: answer.status, reason: None, version: Version::Http11, fields };
+    let reason = fields.text(SPAWN_REASON).map(Into::into);
+    fields.remove(SPAWN_REASON);
+    let head = AnswerHead { status: answer.status, reason, version: Version::Http11, fields };
     Some(reply::Answer { head, body, upgrade: None })
 }
 

@@ -24,6 +24,8 @@ pub const SPAWN_MIN_SEQUENCE: &str = "spawn-min-sequence";
 pub const SPAWN_LAG: &str = "spawn-lag";
 /// In the log only: [a trailer](super::trailers).
 pub const SPAWN_TRAILER: &str = "spawn-trailer";
+/// In the log only: the reason phrase of an answer, unless it is the usual one.
+pub const SPAWN_REASON: &str = "spawn-reason";
 
 const X_FORWARDED_FOR: &str = "x-forwarded-for";
 const X_FORWARDED_PROTO: &str = "x-forwarded-proto";
@@ -94,6 +96,14 @@ pub fn requested_upgrade(fields: &Fields, version: Version) -> Option<String> {
     };
     let protocols = fields.list("upgrade").filter(|_| has_upgrade).filter(|it| !carries_requests(it));
     Some(protocols.collect::<Vec<_>>().join(", ")).filter(|protocols| !protocols.is_empty())
+}
+
+/// Whether a request logs in with a scheme that authenticates the connection, and not just this request.
+pub fn logs_in_connection(fields: &Fields) -> bool {
+    fields.all("authorization").any(|value| {
+        let begins = |scheme: &str| value.get(..scheme.len()).is_some_and(|start| is(start, scheme));
+        ["negotiate", "nego2", "ntlm", "kerberos"].into_iter().any(begins)
+    })
 }
 
 /// Whether this is a valid `Host`, which every parser reads as the same host.

@@ -22,6 +22,7 @@ use http1::client::{Client, ClientError};
 use http1::joined::Joined;
 use http1::server::Early;
 use http1::{AnswerHead, Fields};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use update_log::ReadCounter;
 
 use super::body::OutBody;
@@ -111,13 +112,22 @@ struct Upstream {
     peer: IpAddr,
     tls: Option<Arc<NodeTls>>,
     reused: bool,
+    /// The node may serve further requests on it as the user of this one.
+    logged_in: bool,
     idle_since: Instant,
 }
 
 impl Upstream {
     async fn connect(live: &NodeState) -> io::Result<Self> {
         let Connected { stream, peer, tls } = stream::connect(live).await?;
-        Ok(Self { client: Client::new(stream), peer, tls, reused: false, idle_since: Instant::now() })
+        Ok(Self {
+            client: Client::new(stream),
+            peer,
+            tls,
+            reused: false,
+            logged_in: false,
+            idle_since: Instant::now(),
+        })
     }
 
     /// Sends a request and waits for the head of the answer.
@@ -146,15 +156,37 @@ impl Upstream {
 
 /// The idle connections of one thread.
 #[derive(Clone, Default)]
-pub struct Pool {
+pub struct Pool(Rc<PoolState>);
+
+#[derive(Default)]
+struct PoolState {
     #[expect(clippy::vec_box, reason = "a connection comes and goes with each request, and is large")]
-    idle: Rc<RefCell<foldhash::HashMap<NodeId, Vec<Box<Upstream>>>>>,
+    idle: RefCell<foldhash::HashMap<NodeId, Vec<Box<Upstream>>>>,
+    /// Whether all its requests come from one client connection.
+    of_one_client: bool,
 }
 
 impl Pool {
+    /// A pool for those requests of one client connection that [log in a connection](headers::logs_in_connection).
+    /// It keeps a connection after a 401, because NTLM needs the same one for its next step.
+    pub fn of_one_client() -> Self {
+        Self(Rc::new(PoolState { of_one_client: true, ..PoolState::default() }))
+    }
+
+    /// Ends the idle connections in order: a node logs an error if one is reset, or lacks the closing alert of TLS.
+    pub async fn close(self) {
+        for upstream in self.0.idle.take().into_values().flatten() {
+            let (mut stream, _) = upstream.client.into_parts();
+            if stream.shutdown().await.is_ok() {
+                // Resolves when the node has closed its side, too.
+                let _ = stream.read(&mut [0]).await;
+            }
+        }
+    }
+
     /// An idle connection to the node that still works.
     fn take(&self, live: &NodeState) -> Option<Box<Upstream>> {
-        let mut idle = self.idle.borrow_mut();
+        let mut idle = self.0.idle.borrow_mut();
         let waiting = idle.get_mut(&live.id)?;
         let (tls, addresses) = (live.tls(), live.addresses.load());
         while let Some(mut upstream) = waiting.pop() {
@@ -176,7 +208,7 @@ impl Pool {
         loop {
             match connect().await {
                 Err(source) if is_out_of_files(&source) => {
-                    self.idle.borrow_mut().clear();
+                    self.0.idle.borrow_mut().clear();
                     tokio::time::sleep(DESCRIPTOR_RETRY_INTERVAL).await;
                 }
                 connected => {
@@ -189,12 +221,12 @@ impl Pool {
 
     fn give_back(&self, node: &NodeId, mut upstream: Box<Upstream>) {
         // If the node has closed it, that is detected at its next use.
-        if !upstream.client.is_whole() {
+        if !upstream.client.is_whole() || upstream.logged_in {
             return;
         }
         upstream.client.release_buffers();
         upstream.idle_since = Instant::now();
-        let mut idle = self.idle.borrow_mut();
+        let mut idle = self.0.idle.borrow_mut();
         match idle.get_mut(node) {
             Some(waiting) if waiting.len() < MAX_IDLE => waiting.push(upstream),
             Some(_) => {}
@@ -204,7 +236,7 @@ impl Pool {
 
     /// Closes connections that are broken, or have been idle for too long.
     pub fn sweep(&self) {
-        self.idle.borrow_mut().retain(|_, waiting| {
+        self.0.idle.borrow_mut().retain(|_, waiting| {
             waiting
                 .retain_mut(|upstream| upstream.idle_since.elapsed() < IDLE_FOR && upstream.client.is_free());
             !waiting.is_empty()
@@ -240,8 +272,9 @@ impl Pool {
         connecting: &Cell<bool>,
     ) -> Result<NodeAnswer, ExchangeError> {
         let upgrade = request.fields.has("upgrade");
-        // An upgraded connection never returns to the pool, so open a new one.
-        let mut taken = if upgrade { None } else { self.take(live) };
+        let logs_in = headers::logs_in_connection(&request.fields);
+        // Neither an upgraded connection nor one with a login returns to a shared pool, so open a new one.
+        let mut taken = if upgrade || logs_in && !self.0.of_one_client { None } else { self.take(live) };
         let mut body = std::mem::replace(&mut request.body, OutBody::empty());
         loop {
             let mut upstream = match taken.take() {
@@ -257,6 +290,8 @@ impl Pool {
                     return Err(ExchangeError::Broken { node, reason, status: None });
                 }
                 Ok(head) => {
+                    let goes_on = self.0.of_one_client && head.status == StatusCode::UNAUTHORIZED;
+                    upstream.logged_in = logs_in && !goes_on;
                     let body = NodeBody::new(upstream, self.clone(), live.id.clone());
                     return Ok(NodeAnswer { head, body });
                 }

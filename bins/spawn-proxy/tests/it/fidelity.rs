@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use testkit::Raw;
 use testkit::http::ask;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::harness::Flags;
 use crate::plain_node::{OK, PlainNode};
@@ -48,6 +49,75 @@ async fn half_closed_client_gets_its_answer() {
         raw.finish().await;
         assert_eq!(raw.answer().await.unwrap().text(), "ok", "{request}");
         assert!(raw.closed().await);
+    }
+}
+
+#[tokio::test]
+async fn http10_client_gets_a_reset_only_if_its_answer_breaks_off() {
+    let node = PlainNode::answering(Duration::ZERO, |_, head| {
+        let end = if head.contains("/cut") { "not a chunk\r\n" } else { "0\r\n\r\n" };
+        Some(format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nfirst\r\n{end}"))
+    })
+    .await;
+    let proxy = Flags::new().node(node.addr).start().await;
+    for (target, in_order) in [("/whole", true), ("/cut", false)] {
+        let mut raw = Raw::connect(proxy.addr).await;
+        raw.send(format!("GET {target} HTTP/1.0\r\n\r\n")).await;
+        assert_eq!(raw.closed().await, in_order, "{target}");
+    }
+}
+
+#[tokio::test]
+async fn reason_phrase_and_odd_fields_of_answers_pass_for_reads_writes_and_replays() {
+    let answer = "HTTP/1.1 400 File exists\r\nX-Name: a\u{1}b\r\nContent-Length: 0\r\n\r\n";
+    let node = PlainNode::answering(Duration::ZERO, move |_, _| Some(answer.into())).await;
+    let proxy = Flags::new().node(node.addr).start().await;
+    let mut raw = Raw::connect(proxy.addr).await;
+    for method in ["GET", "POST", "POST"] {
+        raw.send(format!("{method} /a HTTP/1.1\r\nHost: h\r\nIdempotency-Key: k\r\n\r\n")).await;
+        let head = String::from_utf8(raw.read_until(b"\r\n\r\n").await.unwrap()).unwrap();
+        assert!(head.starts_with("HTTP/1.1 400 File exists\r\nX-Name: a b\r\n"), "{head}");
+        assert!(!head.contains("spawn-reason"), "{head}");
+    }
+}
+
+#[tokio::test]
+async fn health_check_reads_its_answer_and_closes_in_order() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let _proxy = Flags::new().node(listener.local_addr().unwrap()).start().await;
+    for status in [200, 503] {
+        let (mut check, _) = listener.accept().await.unwrap();
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(check.read_u8().await.unwrap());
+        }
+        let answer = format!("HTTP/1.1 {status} X\r\nContent-Length: 500000\r\n\r\n{}", "x".repeat(500_000));
+        check.write_all(answer.as_bytes()).await.unwrap();
+        assert_eq!(check.read(&mut [0]).await.unwrap(), 0);
+    }
+}
+
+#[tokio::test]
+async fn connection_with_a_login_serves_only_the_next_step_of_that_client() {
+    // Each answer says how many requests its connection has had before.
+    let node = PlainNode::answering(Duration::ZERO, |before, head| {
+        let status = if head.contains("NTLM first") { 401 } else { 200 };
+        Some(format!("HTTP/1.1 {status} X\r\nContent-Length: 1\r\n\r\n{before}"))
+    })
+    .await;
+    let proxy = Flags::new().node(node.addr).and(&["--workers", "1"]).start().await;
+    let mut ann = Raw::connect(proxy.addr).await;
+    let mut log_in = async |method: &str, step: &str| {
+        ann.send(format!("{method} /mail HTTP/1.1\r\nHost: h\r\nAuthorization: {step}\r\n\r\n")).await;
+        ann.answer().await.unwrap().text()
+    };
+    assert_eq!(log_in("GET", "NTLM first").await, "0");
+    assert_eq!(proxy.get("/mail").await.text(), "0", "a stranger gets another connection");
+    assert_eq!(log_in("GET", "NTLM second").await, "1", "the login continues on its own");
+    assert_eq!(log_in("GET", "negotiate x").await, "0", "which is closed afterwards");
+    assert_eq!(log_in("POST", "Negotiate x").await, "0");
+    for before in ["1", "2"] {
+        assert_eq!(proxy.get("/mail").await.text(), before, "the pool has only the stranger's connection");
     }
 }
 
