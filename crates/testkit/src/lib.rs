@@ -14,6 +14,7 @@ mod etcd;
 mod exhibitor;
 mod fuzz;
 pub mod http;
+pub mod leaks;
 mod link;
 mod load;
 mod newer_consul;

@@ -16,4 +16,5 @@ mod messages;
 mod reference;
 mod reload;
 mod rolling;
+mod secrets;
 mod unreachable;

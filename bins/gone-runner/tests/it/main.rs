@@ -12,4 +12,5 @@ mod leases;
 mod messages;
 mod once;
 mod role;
+mod secrets;
 mod streams;

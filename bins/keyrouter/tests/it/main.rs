@@ -15,4 +15,5 @@ mod load;
 mod placement;
 mod reference;
 mod reload;
+mod secrets;
 mod watch;

@@ -17,4 +17,5 @@ mod reference;
 mod reload;
 mod render;
 mod role;
+mod secrets;
 mod templates;

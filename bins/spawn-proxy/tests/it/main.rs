@@ -22,6 +22,7 @@ mod order;
 mod panel;
 mod plain_node;
 mod reads;
+mod secrets;
 mod shared_log;
 mod tls;
 mod trace;

@@ -44,7 +44,7 @@ async fn connect(share: &Share) -> redis::aio::MultiplexedConnection {
 }
 
 /// Flags for a proxy on the log in this Redis.
-fn flags(server: &impl Database) -> Flags {
+pub(crate) fn flags(server: &impl Database) -> Flags {
     Flags::new().and(&["--log", &server.log_url()])
 }
 

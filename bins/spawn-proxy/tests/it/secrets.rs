@@ -1,0 +1,113 @@
+//! Secrets stay out of the log, the open routes, and files that other users can read.
+
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
+use testkit::http::ask;
+use testkit::leaks::{MARK, SECRET, Search, assert_unmarked, marked, marked_files, secret_file, tree};
+use testkit::{Act, Raw, RecorderNode, Rule, Store, TempDir, eventually};
+
+use crate::harness::{Flags, Proxy, SOON};
+
+/// The routes that show requests of clients.
+const LISTS: [&str; 5] = ["/updates", "/updates/1", "/dead-letters", "/divergences", "/divergences/reads"];
+
+/// Two nodes that answer differently, with a secret. The second refuses `/dead`.
+fn differing_nodes() -> Vec<RecorderNode> {
+    let nodes = RecorderNode::start_many(2);
+    nodes[1].rule(Rule::new(Act::Status(500)).path("/dead"));
+    for node in &nodes {
+        let cookie = vec![("Set-Cookie".to_owned(), format!("session={MARK}"))];
+        node.rule(Rule::new(Act::Answer(200, cookie, format!("{MARK} {}", node.name()).into())));
+    }
+    nodes
+}
+
+/// Sends marked requests until a caller with the token finds them in every list.
+async fn fill_lists(proxy: &Proxy) {
+    let shows_secret = async |path: &str| {
+        let list = ask("GET", path).header("Authorization", format!("Bearer {SECRET}")).of(proxy.api).await;
+        list.text().contains(&format!("?u=ann&password={MARK}")).then_some(())
+    };
+    // Reads first: they are not compared once a node has a dead letter.
+    eventually("a read divergence", SOON, async || {
+        marked("GET", &format!("/read;jsessionid={MARK}")).of(proxy.addr).await;
+        shows_secret("/divergences/reads").await
+    })
+    .await;
+    for path in ["/write", "/dead", "/last"] {
+        assert_eq!(marked("POST", path).of(proxy.addr).await.status, 200);
+    }
+    assert_eq!(ask("PUT", "/large").body(MARK.repeat(10_000)).of(proxy.addr).await.status, 200);
+    assert_eq!(marked("GET", &format!("ftp://ann:{MARK}@shop/")).of(proxy.addr).await.status, 400);
+    for path in LISTS {
+        eventually(format!("{path} to show the secret"), SOON, async || shows_secret(path).await).await;
+    }
+}
+
+async fn no_secret_leaks(flags: Flags) {
+    let (nodes, dir) = (differing_nodes(), TempDir::new());
+    let (token, verify) =
+        (secret_file(&dir, "token"), "reads.verify = 1.0\nreads.verify-headers = ['set-cookie']");
+    let config = dir.write("spawn.toml", format!("api.token-file = {token:?}\n{verify}"));
+    let more = ["--config", config.to_str().unwrap(), "--max-attempts", "1", "--log-level", "debug"];
+    let proxy = flags.nodes(&nodes).and(&more).spawn_in(dir).await;
+    let mut events = Raw::connect(proxy.api).await.within(SOON);
+    events.send("GET /events HTTP/1.0\r\n\r\n").await;
+    events.read_until(b"event: begin").await.unwrap();
+    fill_lists(&proxy).await;
+    let mut seen = String::new();
+    for kind in ["update", "dead-letter", "divergence", "read-divergence"] {
+        while !seen.contains(&format!("event: {kind}\n")) {
+            seen.push_str(&String::from_utf8(events.read_until(b"\n\n").await.unwrap()).unwrap());
+        }
+    }
+    assert_unmarked("/events", seen.as_bytes());
+    let first = &proxy.results("/updates/1").await[0];
+    assert_eq!((&first["id"], &first["path"]), (&"***".into(), &"/write?u=***&password=***&***".into()));
+    let paths = [&LISTS[..], &["/nodes", "/queues", "/info", "/metrics?format=json"]].concat();
+    let (process, api, dir) = (&proxy.process, proxy.api, &proxy.dir);
+    Search { process, api, paths: &paths, name: "", config: &config, dir }.finds_nothing().await;
+}
+
+#[tokio::test]
+async fn no_secret_leaks_with_a_log_in_files() {
+    no_secret_leaks(Flags::new()).await;
+}
+
+#[tokio::test]
+async fn no_secret_leaks_with_a_log_in_redis() {
+    let redis = Store::Redis.share().await;
+    no_secret_leaks(crate::shared_log::flags(&redis)).await;
+}
+
+#[tokio::test]
+async fn event_stream_with_secrets_ends_when_a_reload_requires_a_token() {
+    let dir = TempDir::new();
+    let config = dir.write("spawn.toml", "");
+    let proxy = Flags::new().and(&["--config", config.to_str().unwrap()]).spawn_in(dir).await;
+    let mut events = Raw::connect(proxy.api).await.within(SOON);
+    events.send("GET /events HTTP/1.0\r\n\r\n").await;
+    events.read_until(b"event: begin").await.unwrap();
+    proxy.dir.write("spawn.toml", format!("api.token-file = {:?}", secret_file(&proxy.dir, "token")));
+    proxy.process.hup();
+    assert!(tokio::time::timeout(testkit::scaled(SOON), events.closed()).await.unwrap());
+}
+
+#[tokio::test]
+async fn data_directory_is_private_and_becomes_so_again() {
+    let node = RecorderNode::start("n");
+    let mut proxy = Flags::new().node(node.addr()).spawn().await;
+    marked("POST", "/login").of(proxy.addr).await;
+    ask("PUT", "/large").body(MARK.repeat(10_000)).of(proxy.addr).await;
+    let data = proxy.dir.join("data");
+    for _ in 0..2 {
+        assert!(proxy.process.stop().await.success());
+        assert!(marked_files(&data).len() >= 2);
+        for path in tree(&data) {
+            let (private, open) = if path.is_dir() { (0o700, 0o755) } else { (0o600, 0o644) };
+            assert_eq!(path.metadata().unwrap().mode() & 0o777, private, "{}", path.display());
+            std::fs::set_permissions(path, PermissionsExt::from_mode(open)).unwrap();
+        }
+        proxy.restart().await;
+    }
+}
