@@ -73,7 +73,7 @@ pub enum Appended {
         /// Set if the first response is still to come.
         tracker: Option<Arc<Tracker>>,
     },
-    /// The client has sent this key before, with a different body.
+    /// The client has sent this key before, with a different body or other credentials.
     KeyReused {
         /// The sequence of the original write.
         sequence: Sequence,

@@ -40,8 +40,17 @@ pub struct NewWrite {
 pub struct ClientKey {
     /// Digest of method, target and key.
     pub scope: Digest,
-    /// Digest of the body.
+    /// Digest of the body and the client's credentials.
     pub body: Digest,
+    /// Digest of the body alone, which earlier releases stored instead. It is compared, too, but never stored.
+    pub legacy_body: Option<Digest>,
+}
+
+impl ClientKey {
+    /// Whether this request repeats the one that was stored with this digest.
+    pub(crate) fn repeats(&self, stored: &Digest) -> bool {
+        self.body == *stored || self.legacy_body == Some(*stored)
+    }
 }
 
 /// A request body, in memory or spooled.

@@ -10,13 +10,17 @@ use crate::upstream::pool::Pool;
 /// One client connection.
 pub(super) struct Client {
     pub(super) origin: Origin,
+    /// Its TLS certificate; empty if it has none.
+    pub(super) certificate: Vec<u8>,
     login_pool: OnceCell<Pool>,
 }
 
 impl Client {
     /// The client at the other end of a connection.
     pub(super) fn new(peer: &Peer) -> Self {
-        Self { origin: Origin::new(peer.addr.ip(), peer.tls.is_some()), login_pool: OnceCell::new() }
+        let origin = Origin::new(peer.addr.ip(), peer.tls.is_some());
+        let certificate = peer.tls.as_ref().and_then(|tls| tls.certificate.as_deref()).unwrap_or_default();
+        Self { origin, certificate: certificate.to_vec(), login_pool: OnceCell::new() }
     }
 
     /// The connections to nodes on which this client is in the middle of a login. They close with the client's.

@@ -3,6 +3,7 @@
 mod ack;
 pub mod body;
 mod client;
+mod client_key;
 pub mod min_sequence;
 pub mod reads;
 pub mod reply;

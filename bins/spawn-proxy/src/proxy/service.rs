@@ -118,7 +118,7 @@ async fn store_write(
 ) -> Result<writes::StoredWrite, Refusal> {
     let version = request.head.version;
     headers::prepare_request(&mut request.head.fields, &client.origin, version);
-    writes::store(&nodes, request).await
+    writes::store(&nodes, request, &client.certificate).await
 }
 
 async fn read(

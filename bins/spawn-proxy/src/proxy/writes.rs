@@ -16,12 +16,12 @@ use rand::RngExt;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use update_log::{
-    AppendError, Appended, ClientKey, Digest, NewWrite, Report, ResponseBody, Spool, Tracker, WriteBody,
-    WriteResponse,
+    AppendError, Appended, Digest, NewWrite, Report, ResponseBody, Spool, Tracker, WriteBody, WriteResponse,
 };
 
 use super::ack::{AckDecision, RequiredAcks, decide};
 use super::body::ClientBody;
+use super::client_key;
 use super::reply::{self, json_answer};
 use crate::config::{Ack, ReloadableConfig};
 use crate::nodes::Nodes;
@@ -71,18 +71,18 @@ pub struct StoredWrite {
     early: Early,
 }
 
-/// Stores a write. Its headers must already be prepared for the nodes.
+/// Stores a write. Its headers must already be prepared for the nodes. `certificate` is the client's, or empty.
 ///
 /// # Errors
 /// If the write was not stored, so that no node gets it, or if that is not known.
-pub async fn store(nodes: &Nodes, request: Request) -> Result<StoredWrite, Refusal> {
+pub async fn store(nodes: &Nodes, request: Request, certificate: &[u8]) -> Result<StoredWrite, Refusal> {
     let shared = &nodes.shared;
     let config = shared.config.load_full();
     let Request { head, body, early } = request;
     let (id, own_key) = identify(&head.fields)?;
     let mut reserved = shared.buffer.reserve();
     let received = receive(nodes, &config, body, own_key, &mut reserved).await?;
-    let key = received.digest.map(|body| ClientKey { scope: scope(&head.method, &head.target, &id), body });
+    let key = received.digest.map(|body| client_key::of(&head, &id, body, certificate));
     let write = NewWrite {
         id,
         key,
@@ -103,11 +103,13 @@ pub async fn store(nodes: &Nodes, request: Request) -> Result<StoredWrite, Refus
                 shared.metrics.replayed.inc();
                 (sequence, answer, tracker, true)
             }
-            Appended::KeyReused { sequence } => {
+            // The sender may be a stranger, so the refusal says neither which write it was nor what differs.
+            Appended::KeyReused { .. } => {
                 return Err(Refusal::new(
                     StatusCode::UNPROCESSABLE_ENTITY,
                     "This Idempotency-Key was used with another body",
-                    format!("Write {sequence} used this key: send the same body again, or use a new key"),
+                    "The first request had another body or other credentials. Repeat it unchanged to get its \
+                     answer; a new key makes a new write",
                 ));
             }
         };
@@ -189,22 +191,6 @@ fn identify(fields: &Fields) -> Result<(Arc<str>, bool), Refusal> {
     Ok((text.into(), true))
 }
 
-fn scope(method: &http::Method, target: &str, key: &str) -> Digest {
-    let mut hash = Sha256::new();
-    for part in [method.as_str(), target, key] {
-        hash.update((part.len() as u64).to_le_bytes());
-        hash.update(part.as_bytes());
-    }
-    short(hash)
-}
-
-fn short(hash: Sha256) -> Digest {
-    let whole: [u8; 32] = hash.finalize().into();
-    let mut half = [0; 16];
-    half.copy_from_slice(&whole[..16]);
-    half
-}
-
 /// The header fields to store, with the trailers. Hop-by-hop fields are set at each delivery.
 fn to_store(mut fields: Fields, trailers: Option<HeaderMap>) -> Fields {
     const LEFT_OUT: [&str; 3] = ["connection", "te", IDEMPOTENCY_KEY];
@@ -266,7 +252,7 @@ async fn receive(
         None => WriteBody::Memory(Bytes::copy_from_slice(&held.join())),
     };
     let trailers = intake.take_trailers().as_ref().map(prepare_trailers);
-    Ok(Received { body, digest: hash.map(short), trailers })
+    Ok(Received { body, digest: hash.map(client_key::short), trailers })
 }
 
 /// Appends a write to the log. While the log is full, parks the nodes that block it one by one, and tries

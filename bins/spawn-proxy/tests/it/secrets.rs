@@ -4,7 +4,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use testkit::http::ask;
 use testkit::leaks::{MARK, SECRET, Search, assert_unmarked, marked, marked_files, secret_file, tree};
-use testkit::{Act, Raw, RecorderNode, Rule, Store, TempDir, eventually};
+use testkit::{Act, Pki, Raw, RecorderNode, Rule, Store, TempDir, eventually};
 
 use crate::harness::{Flags, Proxy, SOON};
 
@@ -109,5 +109,44 @@ async fn data_directory_is_private_and_becomes_so_again() {
             std::fs::set_permissions(path, PermissionsExt::from_mode(open)).unwrap();
         }
         proxy.restart().await;
+    }
+}
+
+#[tokio::test]
+async fn stored_answer_goes_only_to_the_same_credentials() {
+    let redis = Store::Redis.share().await;
+    for flags in [Flags::new(), crate::shared_log::flags(&redis)] {
+        let (node, dir) = (differing_nodes().remove(0), TempDir::new());
+        // Certificates of both authorities are accepted.
+        let other_dir = TempDir::new();
+        let (ann, ben) = (Pki::new(&dir), Pki::new(&other_dir));
+        let both =
+            dir.write("both.pem", [&ann, &ben].map(|pki| std::fs::read(&pki.authority).unwrap()).concat());
+        let flags = flags.node(node.addr()).tls(&ann).and(&["--proxy-client-ca", both.to_str().unwrap()]);
+        let mut proxy = flags.spawn_in(dir).await;
+        for restarted in [false, true] {
+            let post = async |client: &Pki, fields: &[(&str, &str)]| {
+                let request = ask("POST", "/api-keys").header("Idempotency-Key", 1).body("");
+                let request =
+                    fields.iter().fold(request, |request, (name, value)| request.header(name, value));
+                ann.open(proxy.addr, restarted, Some(client)).await.unwrap().ask(request).await.unwrap()
+            };
+            let own = [("Authorization", "Bearer ann"), ("Cookie", "session=ann")];
+            let answer = post(&ann, &own).await;
+            assert!(answer.text().contains(MARK), "{answer:?}");
+            assert_eq!(answer.header("idempotency-replayed").is_some(), restarted);
+            let renewed = [("Authorization", "Bearer renewed"), own[1]];
+            for (client, fields) in [(&ben, &own[..]), (&ann, &renewed), (&ann, &own[..1]), (&ann, &[])] {
+                let refusal = post(client, fields).await;
+                assert_eq!((refusal.status, refusal.header("spawn-sequence")), (422, None), "{fields:?}");
+                assert_unmarked(
+                    "the refusal",
+                    format!("{:?} {}", refusal.headers, refusal.text()).as_bytes(),
+                );
+            }
+            proxy.process.stop().await;
+            proxy.restart().await;
+        }
+        assert_eq!(node.count(), 1);
     }
 }

@@ -135,7 +135,7 @@ impl Batch {
             twin.twins.push((same, reply));
             return None;
         }
-        let outcome = match core.keys.find(&key.scope, &key.body, now_ms, |open| core.state.is_open(open)) {
+        let outcome = match core.keys.find(key, now_ms, |open| core.state.is_open(open)) {
             KeyLookup::Nothing => return Some(reply),
             KeyLookup::Other(sequence) => AppendOutcome::KeyReused { sequence: Sequence(sequence) },
             KeyLookup::Same(sequence) => {

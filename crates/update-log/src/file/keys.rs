@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::Digest;
 use crate::format::answers::Rank;
+use crate::{ClientKey, Digest};
 
 /// Where a key and its response are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,18 +83,12 @@ impl Keys {
     }
 
     /// Looks a key up. `open` tells whether a node still needs a write.
-    pub(crate) fn find(
-        &self,
-        scope: &Digest,
-        body: &Digest,
-        now_ms: u64,
-        open: impl Fn(u64) -> bool,
-    ) -> KeyLookup {
-        match self.by_scope.get(scope) {
+    pub(crate) fn find(&self, request: &ClientKey, now_ms: u64, open: impl Fn(u64) -> bool) -> KeyLookup {
+        match self.by_scope.get(&request.scope) {
             Some(key) if (key.rank == Rank::Void || self.is_old(key, now_ms)) && !open(key.sequence) => {
                 KeyLookup::Nothing
             }
-            Some(key) if key.body == *body => KeyLookup::Same(key.sequence),
+            Some(key) if request.repeats(&key.body) => KeyLookup::Same(key.sequence),
             Some(key) => KeyLookup::Other(key.sequence),
             None => KeyLookup::Nothing,
         }

@@ -129,7 +129,7 @@ pub(crate) struct DecodedWrite {
 impl DecodedWrite {
     /// The client's key.
     pub(crate) fn key(&self) -> Option<ClientKey> {
-        self.head.key.map(|(scope, body)| ClientKey { scope, body })
+        self.head.key.map(|(scope, body)| ClientKey { scope, body, legacy_body: None })
     }
 }
 

@@ -287,6 +287,7 @@ fn append_op(
         number(size),
         key(|key| key.scope),
         key(|key| key.body),
+        key(|key| key.legacy_body.unwrap_or(key.body)),
         name.as_bytes().to_vec(),
         encoded,
     ];

@@ -118,7 +118,7 @@ fn body_of(name: &str, len: usize) -> Bytes {
 }
 
 fn key(number: u8, body: u8) -> ClientKey {
-    ClientKey { scope: [number; 16], body: [body; 16] }
+    ClientKey { scope: [number; 16], body: [body; 16], legacy_body: None }
 }
 
 fn answer(status: u16, body: &str) -> Arc<WriteResponse> {

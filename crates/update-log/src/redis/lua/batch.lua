@@ -78,7 +78,7 @@ local ops = {}
 local appended = 0
 
 function ops.append()
-  local flags, received, size, scope, digest, body, record = num(), num(), num(), arg(), arg(), arg(), arg()
+  local flags, received, size, scope, digest, legacy, body, record = num(), num(), num(), arg(), arg(), arg(), arg(), arg()
   if has(flags, KEYED) then
     local expires = call('ZSCORE', P .. 'keys', scope)
     if expires and tonumber(expires) < now_ms then
@@ -87,7 +87,7 @@ function ops.append()
       local known = call('HMGET', scope_key(scope), 'seq', 'digest', 'last')
       local e = entry(tonumber(known[1]))
       local open = e and e.needed > 0
-      if known[2] ~= digest then return 'reused', known[1] end
+      if known[2] ~= digest and known[2] ~= legacy then return 'reused', known[1] end
       return 'known', known[1], open and '1' or '0', known[3] or ''
     end
   end

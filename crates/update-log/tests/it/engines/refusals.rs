@@ -41,6 +41,9 @@ pub(crate) async fn a_key_makes_one_write(place: Place) {
         log.append(keyed("/k", b"other", 1)).await,
         Ok(Appended::KeyReused { sequence: Sequence(1) })
     ));
+    let mut upgraded = keyed("/k", b"other", 1);
+    upgraded.key.as_mut().unwrap().legacy_body = keyed("/k", b"same", 1).key.map(|stored| stored.body);
+    assert!(matches!(log.append(upgraded).await, Ok(Appended::Known { sequence: Sequence(1), .. })));
     append(&*log, keyed("/k", b"x", 2)).await;
     assert!(matches!(log.append(keyed("/k", b"x", 3)).await, Err(AppendError::TooManyKeys { limit: 2 })));
     let Ok(Appended::Known { tracker: Some(tracker), .. }) = log.append(keyed("/k", b"same", 1)).await else {

@@ -75,7 +75,10 @@ pub(crate) fn keyed(target: &str, body: &[u8], key: u8) -> NewWrite {
         digest[usize::from(*byte) % 16] ^= byte;
         digest
     });
-    NewWrite { key: Some(ClientKey { scope: [key; 16], body: digest }), ..new_write(target, body) }
+    NewWrite {
+        key: Some(ClientKey { scope: [key; 16], body: digest, legacy_body: None }),
+        ..new_write(target, body)
+    }
 }
 
 pub(crate) fn answer(status: u16, body: &'static [u8]) -> Arc<WriteResponse> {
