@@ -150,3 +150,21 @@ async fn stored_answer_goes_only_to_the_same_credentials() {
         assert_eq!(node.count(), 1);
     }
 }
+
+#[tokio::test]
+async fn secrets_leave_the_disk_of_a_quiet_proxy() {
+    let (nodes, dir) = (differing_nodes(), TempDir::new());
+    let config = dir.write("spawn.toml", "[updates]\nretain = '2s'\nremember = '2s'");
+    let mut proxy =
+        Flags::new().nodes(&nodes).and(&["--config", config.to_str().unwrap()]).spawn_in(dir).await;
+    let data = proxy.dir.join("data");
+    for path in ["/first", "/after-a-restart"] {
+        assert_eq!(marked("POST", path).of(proxy.addr).await.status, 200);
+        assert!(!marked_files(&data).is_empty());
+        eventually("the secrets to be gone", SOON, async || marked_files(&data).is_empty().then_some(()))
+            .await;
+        let divergence = proxy.results("/divergences").await.pop().unwrap();
+        assert_eq!(divergence["path"], format!("{path}?u=***&password=***&***"));
+        proxy.restart().await;
+    }
+}

@@ -98,6 +98,15 @@ impl Divergences {
         }
     }
 
+    /// Masks the targets of writes before `first`, which have left the log, so that no password stays here.
+    pub(crate) fn mask_before(&mut self, first: u64) {
+        for (_, one) in self.found.range_mut(..first) {
+            let masked = common::mask_target(&one.target);
+            self.dirty |= masked != one.target;
+            one.target = masked;
+        }
+    }
+
     /// Encodes the file's content.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = vec![0; 4];

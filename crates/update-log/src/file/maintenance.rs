@@ -20,6 +20,12 @@ const ANSWERS_BYTES: u64 = 64 << 20;
 /// Maximum number of responses held in memory while the disk fails; beyond it only the keys are held.
 const MAX_UNWRITTEN: usize = 16 * 1024;
 
+/// Files are removed whole, and clients' secrets must not outlast their time because a quiet service never fills
+/// one. So a file for data that is kept for `kept_ms` ends if it was begun before the returned time.
+fn rotation_cutoff(now_ms: u64, kept_ms: u64) -> u64 {
+    now_ms.saturating_sub((kept_ms / 4).max(1000))
+}
+
 impl Writer {
     /// Writes queued keys and responses to the answers file, without a sync: a power cut may lose a response,
     /// which is then merely unknown.
@@ -73,8 +79,7 @@ impl Writer {
 
     fn write_answers_frame(&mut self, mut frame: Vec<u8>) -> Result<u64, LogError> {
         let now_ms = self.clock.now_ms();
-        let interval = (self.limits.remember_ms / 4).max(1000);
-        let old = self.answers_since_ms.saturating_add(interval) < now_ms;
+        let old = self.answers_since_ms < rotation_cutoff(now_ms, self.limits.remember_ms);
         let mut write = || {
             if old || self.answers.current().is_none_or(|(_, len)| len > ANSWERS_BYTES) {
                 self.answers.sync()?;
@@ -113,6 +118,8 @@ impl Writer {
         self.write_diverged();
         if self.answers.sync().is_err() {
             self.lose_answers();
+        } else if self.answers_since_ms < rotation_cutoff(now_ms, self.limits.remember_ms) {
+            self.answers.end();
         }
         let current = self.answers.current().map(|(number, _)| number as u32);
         let (empty, sparse) = {
@@ -131,12 +138,13 @@ impl Writer {
             self.copy_answer(sequence);
         }
         let (mut retain_ms, mut retain_bytes) = (self.limits.retain_ms, self.limits.retain_bytes);
-        if self.shared.disk.is_short() {
+        let short = self.shared.disk.is_short();
+        if let Err(error) = self.rotate_segment(now_ms, short) {
+            tracing::debug!(%error, "cannot start a new segment yet, retrying");
+        }
+        if short {
             // New writes take priority over retaining delivered ones.
             (retain_ms, retain_bytes) = (0, 0);
-            if let Err(error) = self.end_finished_segment() {
-                tracing::debug!(%error, "cannot start a new segment yet, retrying");
-            }
         }
         let before = {
             let core = self.shared.core();
@@ -163,10 +171,13 @@ impl Writer {
         }
     }
 
-    /// Starts a new segment if no node needs the last one, so that it can be deleted.
-    fn end_finished_segment(&mut self) -> Result<(), LogError> {
+    /// Starts a new segment, so that the last one can be deleted: when it is old, or when the disk is `short` of
+    /// space and no node needs it.
+    fn rotate_segment(&mut self, now_ms: u64, short: bool) -> Result<(), LogError> {
         let finished = |segment: &mut Segment| segment.open == 0 && !segment.entries.is_empty();
-        if self.shared.core().state.last_segment().is_some_and(finished) {
+        let old =
+            self.shared.core().state.last_segment_is_old(rotation_cutoff(now_ms, self.limits.retain_ms));
+        if old || short && self.shared.core().state.last_segment().is_some_and(finished) {
             self.sync_log()?;
             self.begin_segment(None)?;
         }
@@ -197,6 +208,7 @@ impl Writer {
         let mut core = self.shared.core();
         let forgotten = core.state.forget();
         let first = core.state.first();
+        core.diverged.mask_before(first);
         let kept = core.bodies.split_off(&first);
         let bodies = std::mem::replace(&mut core.bodies, kept);
         forgotten.iter().for_each(|segment| drop(core.files.remove(&segment.number)));

@@ -174,6 +174,14 @@ impl State {
         before
     }
 
+    /// Whether the last segment should end because its first write was appended before `before_ms`. Not while a
+    /// node needs an earlier one: none could be removed, and an outage would pile up files.
+    pub(crate) fn last_segment_is_old(&self, before_ms: u64) -> bool {
+        let mut newest_first = self.segments.iter().rev();
+        newest_first.next().is_some_and(|last| !last.entries.is_empty() && last.begun_ms < before_ms)
+            && newest_first.all(|segment| segment.open == 0)
+    }
+
     pub(super) fn size(&self, sequence: u64) -> u64 {
         let Some(segment) = self.segment(sequence) else { return 0 };
         let spooled = self.spooled.get(&sequence).copied().unwrap_or_default();

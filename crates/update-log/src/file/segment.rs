@@ -43,6 +43,8 @@ pub(crate) struct Segment {
     pub(crate) entries: Vec<WriteEntry>,
     /// Number of writes that a node still needs.
     pub(crate) open: u32,
+    /// When its first write was appended, in log time.
+    pub(crate) begun_ms: u64,
     /// When it was last needed, in log time: its last append, or when the last node finished it.
     pub(crate) last_needed_ms: u64,
     /// Total size of its spooled bodies.
@@ -63,6 +65,7 @@ impl Segment {
             first,
             entries: Vec::new(),
             open: 0,
+            begun_ms: 0,
             last_needed_ms: 0,
             spooled: 0,
             len: 0,
@@ -81,6 +84,7 @@ impl Segment {
     pub(crate) fn append(&mut self, append: &Append, offset: u32, needed: u16, at_ms: u64) {
         if self.entries.is_empty() {
             self.base_ms = append.received_ms;
+            self.begun_ms = at_ms;
         }
         let after_base = i128::from(append.received_ms) - i128::from(self.base_ms);
         let received = after_base.clamp(i32::MIN.into(), i32::MAX.into()) as i32;

@@ -177,7 +177,8 @@ impl Writer {
     fn wait(&mut self) -> Option<Duration> {
         let core = self.shared.core();
         let outcomes = !core.outcomes.is_empty() || !core.unwritten.is_empty();
-        let tend = core.keys.len() > 0 || core.state.segments().len() > 1 || self.answers.is_dirty();
+        let tend = core.keys.len() > 0 || core.state.segments().len() > 1 || self.answers.current().is_some();
+        let tend = tend || core.state.first() < core.state.next();
         // Keep the clock current: retention starts when the last node has a write.
         let tend = tend || core.diverged.dirty || core.state.pending_bytes() > 0;
         let has_dead_letters = !core.pending_dead_letters.is_empty() || !core.gone.is_empty();

@@ -23,6 +23,23 @@ fn a_segment_is_kept_for_a_while_after_the_last_node_has_it() {
 }
 
 #[test]
+fn a_segment_ends_by_age_unless_an_earlier_one_is_needed() {
+    let mut state = State::empty();
+    state.begin_segment(1);
+    state.apply(Record::Subscribe { slot: 0, name: node("a").to_string() }).unwrap();
+    assert!(!state.last_segment_is_old(9_000), "it is empty");
+    let write =
+        |sequence| Append { sequence, received_ms: 0, key: None, spooled: None, delete: false, len: 100 };
+    state.append(&write(1), 0, 1_000).unwrap();
+    assert!(!state.last_segment_is_old(1_000) && state.last_segment_is_old(1_001));
+    state.begin_segment(2);
+    state.append(&write(2), 0, 2_000).unwrap();
+    assert!(!state.last_segment_is_old(9_000), "the node needs the first segment");
+    let delivered = FinalProgress { state: DeliveryState::Delivered, attempts: 1, status: 200, digest: 0 };
+    assert!(state.finish(0, 1, delivered) && state.last_segment_is_old(9_000));
+}
+
+#[test]
 fn a_restart_knows_when_the_last_node_had_a_segment() {
     let (disk, log) = two_nodes();
     append(&log, new_write("one", 10));
