@@ -1,4 +1,4 @@
-"""Checks on `cargo metadata` (on stdin) that each crate's licence is allowed by deny.toml. Exit 1 with every one that is not.
+"""Checks on `cargo metadata` (on stdin) that each crate's licence is listed in allowed.txt. Exit 1 with every one that is not.
 
 With --self-test, it checks instead how expressions of licences are read.
 """
@@ -12,10 +12,8 @@ TOKEN = re.compile(r"\(|\)|[^\s()/]+|/")
 
 
 def allowed_licences(text):
-    """The list `allow` of the section [licenses]."""
-    section = text.split("\n[licenses]\n", 1)[1]
-    listed = section.split("allow = [", 1)[1].split("]", 1)[0]
-    return set(re.findall(r'"([^"]+)"', listed))
+    """The lines that are not comments."""
+    return {line for line in text.splitlines() if line and not line.startswith("#")}
 
 
 def is_allowed(expression, allowed):
@@ -65,12 +63,12 @@ def main():
     """Prints every crate whose licence is not allowed."""
     if sys.argv[1:] == ["--self-test"]:
         return self_test()
-    allowed = allowed_licences(pathlib.Path("deny.toml").read_text(encoding="utf-8"))
+    allowed = allowed_licences(pathlib.Path(__file__).with_name("allowed.txt").read_text(encoding="utf-8"))
     packages = json.load(sys.stdin)["packages"]
     wrong = [p for p in packages if not p.get("license") or not is_allowed(p["license"], allowed)]
     for package in wrong:
         print(f"licences: {package['name']} {package['version']} has {package.get('license') or 'none that it names'}: "
-              "deny.toml does not allow it")
+              "scripts/licences.d/allowed.txt does not list it")
     if wrong:
         sys.exit(1)
     print(f"licences: those of {len(packages)} crates are allowed")
