@@ -6,7 +6,8 @@ import re
 HEAD = """# Measured
 
 `scripts/bench --save` writes this page. Load generator, daemon and peers share the machine, so take the ratios, not the figures.
-Contenders take turns after a warm-up; figures are medians. `RSS` is from idle to the highest under load. There were no errors unless a table lists them.
+Contenders take turns after a warm-up; figures are medians. Each table is a run of its own, and the machine's speed varies between runs, so compare only within a table.
+A `ratio` column for messages is the median of each round's ratio, which may differ from the ratio of the medians. `RSS` is from idle to the highest under load. There were no errors unless a table lists them.
 """
 
 

@@ -65,7 +65,7 @@ const OTHERS: [&str; 8] = [
     "--data-urlencode",
     "--force-recreate",
     "--no-deps",
-    "--git",
+    "--path",
     "--release",
     "--test",
     "--flag",
