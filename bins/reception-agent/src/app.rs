@@ -6,7 +6,7 @@ use reception::{Name, Scope};
 
 use crate::config::Config;
 use crate::query::{self, Query};
-use crate::{dry_run, elect, register, serve, watch};
+use crate::{elect, register, render_now, serve, watch};
 
 /// Runs the selected subcommand.
 ///
@@ -20,7 +20,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         Some("register") => register::run(start, &name),
         Some("elect") => elect::run(start, &name),
         Some("serve") => serve::run(start),
-        Some("render") => dry_run::run(&start),
+        Some("render") => render_now::run(&start),
         Some("watch") => watch::run(start, &checked()?, json),
         Some("list") => {
             let scope = if start.loaded.values().switch(key!("all")) { Scope::All } else { Scope::Passing };

@@ -5,7 +5,7 @@
 //! | [`settings`], [`config`] | the settings table; the typed, validated configuration |
 //! | [`app`] | the subcommands |
 //! | [`query`], [`watch`], [`output`] | `list`, `services`, `leader` and `watch`; their output formats |
-//! | [`dry_run`] | `render --dry-run` |
+//! | [`render_now`] | `render --dry-run` and `render --once` |
 //! | [`register`], [`elect`], [`child`], [`shutdown`] | `register` and `elect`, which may run a command |
 //! | [`term_times`] | deadlines for stopping a leader's command |
 //! | [`serve`] | the per-host agent and its HTTP API |
@@ -23,7 +23,6 @@
 pub mod app;
 pub mod child;
 pub mod config;
-pub mod dry_run;
 pub mod elect;
 pub mod last_good_list;
 pub mod outage_log;
@@ -31,6 +30,7 @@ pub mod output;
 pub mod query;
 pub mod register;
 pub mod render;
+pub mod render_now;
 pub mod serve;
 pub mod service_views;
 pub mod settings;

@@ -263,12 +263,21 @@ const FILES: Setting =
 
 const RENDER: Subcommand = Subcommand {
     name: "render",
-    about: "Print what the [[render]] files would contain now",
+    about: "Print what the [[render]] files would contain now, or write them once",
     settings: &[
         FILES,
-        Setting::new("dry-run", Kind::Switch, "Print the content without writing it; required")
+        Setting::new("dry-run", Kind::Switch, "Print the content without writing it")
             .flag("dry-run")
             .group(OUTPUT)
+            .flag_only(),
+        Setting::new("once", Kind::Switch, "Check and write the files, then exit; for entry points")
+            .flag("once")
+            .group(OUTPUT)
+            .flag_only(),
+        Setting::new("wait", Kind::DURATION, "How long --once waits for the store and for good lists")
+            .flag("wait")
+            .group(OUTPUT)
+            .default("30s")
             .flag_only(),
         Setting::new("diff", Kind::Switch, "Print a diff against the current file")
             .flag("diff")

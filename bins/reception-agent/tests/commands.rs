@@ -14,7 +14,7 @@ use reception_agent::render::check::Check;
 use reception_agent::render::notify::OnChange;
 use reception_agent::render::schedule::RenderRule;
 use reception_agent::render::template::Template;
-use reception_agent::render::{Counters, Format, RenderSpec, run};
+use reception_agent::render::{Counters, Format, RenderSpec, SharedReaders, run};
 use reception_agent::service_views::{ServiceSelection, ServiceView, ServiceViews};
 use testkit::{Process, Program, TempDir, eventually};
 use tokio::sync::watch;
@@ -61,7 +61,8 @@ impl Agent {
     fn start(spec: RenderSpec) -> Self {
         let (views, receiver) = watch::channel(Arc::new(ServiceViews::default()));
         let (counters, stop) = (Counters::default(), Drain::new());
-        let task = tokio::spawn(run(spec, receiver, counters.clone(), stop.clone()));
+        let task =
+            tokio::spawn(run(spec, receiver, counters.clone(), SharedReaders::default(), stop.clone()));
         Self { views, stop, task, counters }
     }
 

@@ -14,7 +14,7 @@ use crate::outage::Outages;
 /// Pauses after failures, as for records.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = crate::registration_state::LONGEST_PAUSE;
-/// The longest pause while the store refuses the read, which lasts until an operator changes the permissions.
+/// The longest pause while the store refuses this read, which lasts until an operator does something.
 const LONGEST_PAUSE_REFUSED: Duration = Duration::from_secs(5);
 
 /// The last list that was read, and whether it is stale.
@@ -126,7 +126,7 @@ async fn follow<T: Clone + PartialEq>(
                     tracing::debug!(%error, "the list is stale");
                 }
                 outages.failed(&error);
-                let refused = matches!(error, Error::Refused { .. });
+                let refused = matches!(error, Error::Refused { .. }) || source.fails_alone();
                 let since = source.confirmed_at().unwrap_or_else(Boottime::now);
                 publisher.send_if_modified(|latest| mark_stale(latest, error, since));
                 if refused { LONGEST_PAUSE_REFUSED } else { LONGEST_PAUSE }

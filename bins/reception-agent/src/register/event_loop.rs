@@ -44,6 +44,8 @@ pub struct EventLoop {
     pub on_disconnect: OnDisconnect,
     /// Timeout for each request to the store. Deregistration may take twice as long.
     pub timeout: Duration,
+    /// After a requested stop: the time between deregistration and stopping the command.
+    pub drain_delay: Duration,
     /// Signals shutdown.
     pub drain: Drain,
     /// Signals to forward to the command.
@@ -64,6 +66,9 @@ impl EventLoop {
         if matches!(end, End::Lost(_)) {
             // The record is already gone, and the store may be unreachable.
             self.timeout = Duration::ZERO;
+        }
+        if !matches!(end, End::Stopped) {
+            self.drain_delay = Duration::ZERO;
         }
         self.leave().await;
         end
@@ -131,23 +136,24 @@ impl EventLoop {
         }
     }
 
-    /// Deregisters, then stops the command. If the store is slow, the two proceed concurrently.
+    /// Deregisters, waits for the drain delay, then stops the command. A slow store does not hold up the rest.
     async fn leave(self) {
-        let Self { registration, child, timeout, mut forwarded, .. } = self;
+        let Self { registration, child, timeout, drain_delay, mut forwarded, .. } = self;
         let end = Instant::now() + timeout * 2;
         let mut leaving = tokio::spawn(registration.leave());
         let left = tokio::time::timeout(LEAVE_FIRST.min(timeout), &mut leaving).await.is_ok();
-        if let Some(child) = &child {
-            child::send_to_guard(Some(child), "the stop request", Child::stop);
-            loop {
-                tokio::select! {
-                    exit = child.wait() => {
-                        let Exit { status, why, orphans } = exit;
-                        tracing::info!(?status, ?why, strays = orphans, "the command exited");
-                        break;
-                    }
-                    number = forwarded.next() => child::send_to_guard(Some(child), "a signal", |child| child.signal(number)),
+        let (child, mut stop_at) = (child.as_ref(), Some(Instant::now() + drain_delay));
+        while child.is_some() || stop_at.is_some() {
+            tokio::select! {
+                () = timer::until(stop_at) => {
+                    stop_at = None;
+                    child::send_to_guard(child, "the stop request", Child::stop);
                 }
+                Exit { status, why, orphans } = child::ended(child) => {
+                    tracing::info!(?status, ?why, strays = orphans, "the command exited");
+                    break;
+                }
+                number = forwarded.next() => child::send_to_guard(child, "a signal", |child| child.signal(number)),
             }
         }
         if !left && tokio::time::timeout_at(end, leaving).await.is_err() {

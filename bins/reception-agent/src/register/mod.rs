@@ -4,9 +4,11 @@ pub mod disconnect;
 pub mod event_loop;
 
 use anyhow::Context;
+use daemon::drain::Drain;
 use daemon::forward::Forwarded;
 use daemon::lifecycle::Lifecycle;
 use daemon::settings::key;
+use daemon::signals::{Request, Signals};
 use daemon::{Failure, Start};
 use supervise::Boottime;
 
@@ -32,6 +34,10 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
     let ended = runtime.block_on(async {
         let mut lifecycle = Lifecycle::new(&start)?;
         let forwarded = Forwarded::install()?;
+        let drain_delay = start.loaded.values().duration(key!("drain-delay"));
+        if !drain_delay.is_zero() {
+            tokio::spawn(drain_on_signal(Signals::install()?, lifecycle.drain.clone()));
+        }
         // Start the command before registering, so that no traffic goes to a command that is not running yet.
         // If this process dies, the record goes away and the guard kills the command.
         let child = match &command {
@@ -46,7 +52,7 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
         }
         let registration = start.config.client.register(service);
         // The drain is over when the registration is removed and the command is dead.
-        lifecycle.own_end = shutdown::longest(command.as_ref(), timeout * 2);
+        lifecycle.own_end = shutdown::longest(command.as_ref(), timeout * 2 + drain_delay);
         let (drain, running) = (lifecycle.drain.clone(), lifecycle.drain.guard());
         let prints_id = !start.loaded.values().switch(key!("quiet"));
         let event_loop = EventLoop {
@@ -55,6 +61,7 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
             prints_id,
             on_disconnect,
             timeout,
+            drain_delay,
             drain: drain.clone(),
             forwarded,
         };
@@ -74,4 +81,13 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
         End::Lost(why) => Err(Failure::running(format!("the registration was lost: {why}")).into()),
         End::Output(error) => Err(Failure::running(format!("standard output: {error}")).into()),
     }
+}
+
+/// The lifecycle begins its drain only after the delay, but the instance must leave the list before it.
+async fn drain_on_signal(mut signals: Signals, drain: Drain) {
+    while signals.next().await == Request::Reload {}
+    drain.begin();
+    // While `signals` lives, a second signal ends the process.
+    std::future::pending::<()>().await;
+    drop(signals);
 }

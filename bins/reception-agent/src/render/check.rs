@@ -40,7 +40,7 @@ impl Check {
 }
 
 /// Quotes a path for a shell. A plain path stays unchanged, so that it can also be used within quotes.
-fn word(path: &Path) -> String {
+pub(super) fn word(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = |c: char| c.is_alphanumeric() || "/._-+:@,=".contains(c);
     if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', r"'\''")) }

@@ -9,6 +9,7 @@
 //! | [`template_check`] | tests a template with sample instances |
 //! | [`file`](mod@file), [`saved_lists`] | atomic file replacement; lists saved for the next start |
 //! | [`check`](mod@check), [`notify`], [`command`] | the check before a write, the signal or command after it |
+//! | [`shared_readers`] | one notification for files that belong together |
 //! | [`run`](mod@run) | the task that keeps one file up to date |
 //! | [`metrics`] | counters and gauges |
 
@@ -25,6 +26,7 @@ pub mod run;
 pub mod saved_lists;
 pub mod schedule;
 pub mod settings;
+pub mod shared_readers;
 pub mod template;
 pub mod template_check;
 pub mod template_newlines;
@@ -34,6 +36,7 @@ use std::path::PathBuf;
 pub use metrics::Counters;
 pub use run::run;
 pub use settings::{check, specs};
+pub use shared_readers::SharedReaders;
 
 /// One `[[render]]`.
 #[derive(Clone, Debug, PartialEq, Eq)]

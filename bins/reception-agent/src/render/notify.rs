@@ -5,7 +5,13 @@ use std::time::Duration;
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
+use super::check::{self, FILE};
 use super::command;
+
+/// The variable with the file's path.
+const PATH_VARIABLE: &str = "RENDER_PATH";
+/// A larger file is not taken for a script.
+const LONGEST_SCRIPT: u64 = 256 << 10;
 
 /// How the readers of a file are notified.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +46,39 @@ impl OnChange {
             Self::Command { words, timeout } => run(words, *timeout, path).await,
         }
     }
+
+    /// Whether the command depends on the file: it has the placeholder, or it or a script among its words
+    /// names the variable.
+    pub fn uses_path(&self) -> bool {
+        let Self::Command { words, .. } = self else { return false };
+        let is_small = |word: &&String| {
+            std::fs::metadata(word).is_ok_and(|found| found.is_file() && found.len() <= LONGEST_SCRIPT)
+        };
+        let scripts = words.iter().filter(is_small).filter_map(|word| std::fs::read_to_string(word).ok());
+        with_path(words, Path::new("/")) != *words
+            || words.iter().cloned().chain(scripts).any(|text| text.contains(PATH_VARIABLE))
+    }
+}
+
+/// Puts the path where the placeholder stands alone or after `=`, quoted in a word that is a shell's line.
+/// `date +%s` and the formats of `printf` stay as they are.
+fn with_path(words: &[String], path: &Path) -> Vec<String> {
+    if words.iter().any(|word| word.contains("printf")) {
+        return words.to_vec();
+    }
+    let replace = |word: &String| {
+        let path = if word.contains(' ') { check::word(path) } else { path.display().to_string() };
+        let mut text = word.clone();
+        for (at, _) in word.rmatch_indices(FILE) {
+            let (before, after) = (word[..at].chars().next_back(), word[at + FILE.len()..].chars().next());
+            if matches!(before, None | Some(' ' | '=' | '<')) && matches!(after, None | Some(' ' | ';' | ')'))
+            {
+                text.replace_range(at..at + FILE.len(), &path);
+            }
+        }
+        text
+    };
+    words.iter().map(replace).collect()
 }
 
 /// Signals each process in the pid file. Succeeds if at least one received the signal.
@@ -109,7 +148,8 @@ fn handles(pid: Pid, signal: Signal) -> bool {
 }
 
 async fn run(words: &[String], timeout: Duration, path: &Path) -> Result<(), String> {
-    let ran = command::run(words, timeout, &[("RENDER_PATH", path.into())]).await?;
+    let words = with_path(words, path);
+    let ran = command::run(&words, timeout, &[(PATH_VARIABLE, path.into())]).await?;
     let shown = words.join(" ");
     for (stream, text) in ["stdout", "stderr"].into_iter().zip(ran.output) {
         if !text.is_empty() {
@@ -130,6 +170,29 @@ async fn run(words: &[String], timeout: Duration, path: &Path) -> Result<(), Str
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_placeholder_is_the_path_unless_it_is_a_format() {
+        for (word, expected) in [
+            ("%s", "/a b"),
+            ("--config=%s", "--config=/a b"),
+            ("cp %s x; wc <%s", "cp '/a b' x; wc <'/a b'"),
+            ("date +%s", "date +%s"),
+            ("printf %s x", "printf %s x"),
+        ] {
+            assert_eq!(with_path(&[word.to_owned()], Path::new("/a b")), [expected]);
+        }
+    }
+
+    #[test]
+    fn a_command_that_is_told_the_path_is_recognized() {
+        let dir = testkit::TempDir::new();
+        let script = dir.write("copy.sh", "cp $RENDER_PATH x").display().to_string();
+        for (word, uses) in [("%s", true), ("cat $RENDER_PATH", true), (&script, true), ("reload", false)] {
+            let command = OnChange::Command { words: vec![word.to_owned()], timeout: Duration::ZERO };
+            assert_eq!(command.uses_path(), uses, "{word}");
+        }
+    }
 
     #[test]
     fn every_signal_has_a_number() {

@@ -11,6 +11,7 @@ use super::file::TargetFile;
 use super::metrics::{Counters, FileMetrics};
 use super::notify::OnChange;
 use super::schedule::{Action, PreviousFile, RenderOutcome, RenderSchedule, ServicesSnapshot};
+use super::shared_readers::{FileReaders, SharedReaders};
 use super::{Format, RenderSpec, keyrouter, saved_lists};
 use crate::last_good_list::HoldReason;
 use crate::service_views::ServiceViewsReceiver;
@@ -25,11 +26,20 @@ const LOG_INTERVAL: Duration = Duration::from_secs(300);
 /// Maximum number of services named in a log line.
 const NAMED: usize = 5;
 
+/// What `/readyz` says until the first write.
+pub const NOT_WRITTEN: &str = "the agent has not written it yet";
+
 /// Keeps the file of `spec` up to date until `stop` drains. A notification in progress may finish until
 /// `stop` expires.
-pub async fn run(spec: RenderSpec, mut views: ServiceViewsReceiver, counters: Counters, stop: Drain) {
+pub async fn run(
+    spec: RenderSpec,
+    mut views: ServiceViewsReceiver,
+    counters: Counters,
+    readers: SharedReaders,
+    stop: Drain,
+) {
     let start = Instant::now();
-    let mut task = FileTask::new(spec, &counters).await;
+    let mut task = FileTask::new(spec, &counters, &readers).await;
     let mut look = tokio::time::interval(CHECK_INTERVAL);
     look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut stopping = stop.draining();
@@ -77,11 +87,26 @@ pub async fn run(spec: RenderSpec, mut views: ServiceViewsReceiver, counters: Co
     task.metrics.remove();
 }
 
+/// Checks and writes the file once. Its readers are not notified: the next `serve` does that.
+///
+/// # Errors
+/// Why the file was not written.
+pub async fn write_once(spec: RenderSpec, snapshot: &ServicesSnapshot) -> Result<(), String> {
+    let mut task = FileTask::new(spec, &Counters::default(), &SharedReaders::default()).await;
+    let text = task.text(snapshot).await?;
+    task.write(text.as_bytes()).await?;
+    task.remember(snapshot).await;
+    Ok(())
+}
+
 struct FileTask {
     spec: RenderSpec,
     target: TargetFile,
     metrics: FileMetrics,
     schedule: RenderSchedule,
+    readers: FileReaders,
+    /// When the file was last written, or else when this task began.
+    written_at: Instant,
     /// The file's content when it was last up to date.
     held: Option<Vec<u8>>,
     /// What was logged last, so that only changes are logged.
@@ -95,7 +120,7 @@ struct FileTask {
 }
 
 impl FileTask {
-    async fn new(spec: RenderSpec, counters: &Counters) -> Self {
+    async fn new(spec: RenderSpec, counters: &Counters, readers: &SharedReaders) -> Self {
         let target = TargetFile::new(&spec.path, spec.in_place);
         let notifies = spec.on_change != OnChange::None;
         let found = target.clone();
@@ -109,6 +134,8 @@ impl FileTask {
         Self {
             schedule: RenderSchedule::new(spec.rule.clone(), before, Duration::ZERO),
             metrics: counters.of(&spec.path),
+            readers: readers.of(&spec.path, &spec.on_change),
+            written_at: Instant::now(),
             target,
             spec,
             held: None,
@@ -150,6 +177,7 @@ impl FileTask {
         };
         let path = self.spec.path.display();
         if written {
+            self.written_at = Instant::now();
             self.metrics.written();
             let instances: usize = snapshot.values().map(|list| list.len()).sum();
             tracing::info!(%path, services = snapshot.len(), instances, "written");
@@ -255,7 +283,7 @@ impl FileTask {
     }
 
     async fn notify(&mut self) -> bool {
-        let notified = self.spec.on_change.notify(&self.spec.path).await;
+        let notified = self.readers.notify(self.written_at).await;
         let notifies = self.spec.on_change != OnChange::None;
         if notifies {
             self.metrics.notified(notified.is_ok());
@@ -302,6 +330,7 @@ impl FileTask {
                 if self.look_failed {
                     self.schedule.file_changed(now);
                 } else {
+                    self.written_at = Instant::now();
                     self.metrics.written();
                     self.schedule.file_written(now);
                 }
@@ -320,6 +349,12 @@ impl FileTask {
         let begun = self.schedule.has_begun();
         let behind = self.schedule.is_behind();
         self.metrics.set_status(held.values().copied(), behind || !begun);
+        self.readers.set_writing(self.schedule.is_about_to_write());
+        if !begun {
+            let lacking = some(&self.schedule.lacking());
+            let lacking = if lacking.is_empty() { "its services" } else { &lacking };
+            self.metrics.set_problem(Some(&format!("{NOT_WRITTEN}: waiting for instances of {lacking}")));
+        }
         if !behind && self.logged_failure.take().is_some() {
             // The lists match the file again.
             self.metrics.set_problem(None);

@@ -203,7 +203,7 @@ impl RenderSchedule {
     /// Whether every service that the first snapshot needs has a list.
     fn is_whole(&self, now: Duration) -> bool {
         let named = match self.rule.selection {
-            ServiceSelection::Named(_) => true,
+            ServiceSelection::Named(_) => !self.before.full || self.knows_a_service(),
             ServiceSelection::All if self.listed.is_empty() && self.before.full => {
                 self.none_at().is_some_and(|at| at <= now)
             }
@@ -216,6 +216,13 @@ impl RenderSchedule {
                 Some(_) => held.has_answer() || late,
                 None => held.has_answer() && may_join_later,
             })
+    }
+
+    /// Whether any service has instances or a saved list. If not, the names are probably misspelt.
+    fn knows_a_service(&self) -> bool {
+        let is_saved = |name| self.before.snapshot.as_ref().is_some_and(|lists| lists.contains_key(name));
+        let has_instances = |held: &LastGoodList| held.list().is_some_and(|list| !list.is_empty());
+        self.services.iter().any(|(name, held)| is_saved(name) || has_instances(held))
     }
 
     fn none_at(&self) -> Option<Duration> {
@@ -294,6 +301,17 @@ impl RenderSchedule {
     /// Whether the first snapshot was complete. Nothing is rendered until then.
     pub const fn has_begun(&self) -> bool {
         self.begun
+    }
+
+    /// The services without a good list that has instances.
+    pub fn lacking(&self) -> Vec<&str> {
+        let lacks = |held: &LastGoodList| held.list().is_none_or(<[_]>::is_empty) || !held.has_answer();
+        self.services.iter().filter(|(_, held)| lacks(held)).map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// Whether a change waits for its first attempt to be written.
+    pub const fn is_about_to_write(&self) -> bool {
+        self.changed.is_some() && self.write_again.is_none()
     }
 
     /// Whether the file or its readers are not up to date.

@@ -63,7 +63,12 @@ impl SyncTasks {
             proxies.register(registry);
         });
         let (file_views, counters) = (views.clone(), files.clone());
-        let keep = move |spec, stop| render::run(spec, file_views.clone(), files.clone(), stop);
+        let readers = render::SharedReaders::default();
+        let keep = move |spec: RenderSpec, stop| {
+            // Before the task runs, so that `/readyz` never calls the file up to date too early.
+            files.of(&spec.path).set_problem(Some(render::run::NOT_WRITTEN));
+            render::run(spec, file_views.clone(), files.clone(), readers.clone(), stop)
+        };
         let lead = move |(spec, SharedStateDir(dir)), stop| {
             spawn::run(spec, views.clone(), dir, proxies.clone(), stop)
         };

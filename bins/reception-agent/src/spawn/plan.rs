@@ -3,7 +3,7 @@
 //! Only nodes that this agent added are touched. Any other node belongs to somebody else, even if an instance
 //! has its address. On our own nodes we undo only our own changes: a node in maintenance because its instance
 //! left is reactivated when it returns, but an operator's changes to a node whose instance is registered are
-//! kept.
+//! kept. Only in the minute after an unfinished request, which may still arrive, is the maintenance flag ours alone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,6 +16,9 @@ const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
 /// How long the proxy may still be working on a request that this agent has abandoned.
 const ABANDONED_CALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Interval between looks at a node that an abandoned request may still change.
+const DOUBT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How to treat a node whose instance has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,13 +66,26 @@ pub struct OwnedNode {
     /// The earliest time to retry a removal that the proxy refused, or to forget a node whose change was
     /// interrupted.
     pub not_before: Duration,
+    /// Until then, an unexpected maintenance flag is put down to an abandoned request, not to an operator.
+    doubted_until: Duration,
     backoff: Backoff,
 }
 
 impl OwnedNode {
     /// A node with this status.
     pub const fn new(status: NodeStatus, priority: Option<i64>) -> Self {
-        Self { status, priority, not_before: Duration::ZERO, backoff: Backoff::up_to(LONGEST_WAIT) }
+        let (not_before, doubted_until) = (Duration::ZERO, Duration::ZERO);
+        Self { status, priority, not_before, doubted_until, backoff: Backoff::up_to(LONGEST_WAIT) }
+    }
+
+    /// This node with another status. A change that follows an unfinished one may be overtaken by it.
+    pub fn with_status(&self, status: NodeStatus, now: Duration) -> Self {
+        let next = match status {
+            NodeStatus::Changing => Self::changing(self.priority, now),
+            status => Self::new(status, self.priority),
+        };
+        let unfinished = self.status == NodeStatus::Changing && status == NodeStatus::Changing;
+        Self { doubted_until: if unfinished { self.not_before } else { self.doubted_until }, ..next }
     }
 
     /// A node that is about to be changed, or may have been.
@@ -152,10 +168,11 @@ pub fn plan(
                 None
             }
             (_, None) => Some(Action::Add),
-            (Some(own), Some(_)) => match own.status {
+            (Some(own), Some(listed)) => match own.status {
                 // Even if the node is listed as up: an abandoned request may be about to put it into
                 // maintenance, and the proxy applies ours after that one.
                 NodeStatus::Changing | NodeStatus::Left { .. } => Some(Action::Activate),
+                NodeStatus::Here if listed.maintenance && own.doubted_until > now => Some(Action::Activate),
                 NodeStatus::Here => {
                     (priority.is_some() && *priority != own.priority).then_some(Action::Prioritize)
                 }
@@ -172,6 +189,9 @@ pub fn plan(
             }
             (None, ..) => Some(Action::Forget),
             (Some(_), NodeStatus::Changing | NodeStatus::Here, _) => Some(Action::Rest),
+            (Some(listed), NodeStatus::Left { .. }, _) if !listed.maintenance && own.doubted_until > now => {
+                Some(Action::Rest)
+            }
             // An operator took it out of maintenance, so leave it.
             (Some(listed), NodeStatus::Left { .. }, _) if !listed.maintenance => None,
             (Some(_), NodeStatus::Left { .. }, OnLeave::Maintenance) => None,
@@ -182,6 +202,9 @@ pub fn plan(
             }
         };
         plan.actions.extend(action.map(|action| (node.clone(), action)));
+    }
+    if owned.values().any(|own| own.doubted_until > now) {
+        plan.next = [plan.next, Some(now + DOUBT_INTERVAL)].into_iter().flatten().min();
     }
     plan
 }

@@ -217,9 +217,7 @@ impl ProxyTask {
         self.log_foreign(&foreign);
         let known: BTreeSet<NodeId> = self.owned.keys().cloned().collect();
         for (node, _) in actions.iter().filter(|(_, action)| action.is_saved_first()) {
-            let priority = self.owned.get(node).and_then(|own| own.priority);
-            self.owned.insert(node.clone(), OwnedNode::changing(priority, self.now()));
-            self.unsaved = true;
+            self.set_status(node, NodeStatus::Changing);
         }
         self.save()?;
         let mut problems = Vec::new();
@@ -312,8 +310,9 @@ impl ProxyTask {
     }
 
     fn set_status(&mut self, node: &NodeId, status: NodeStatus) {
-        let priority = self.owned.get(node).and_then(|own| own.priority);
-        self.owned.insert(node.clone(), OwnedNode::new(status, priority));
+        let new = OwnedNode::new(NodeStatus::Here, None);
+        let changed = self.owned.get(node).unwrap_or(&new).with_status(status, self.now());
+        self.owned.insert(node.clone(), changed);
         self.unsaved = true;
     }
 

@@ -219,3 +219,21 @@ async fn check_config_prints_how_long_dead_instances_stay_listed() {
     let output = call("etcd://127.0.0.1:1", &["services", "--check-config"]).await;
     assert!(output.status.success(), "{output:?}");
 }
+
+#[tokio::test]
+async fn with_a_drain_delay_the_command_outlives_its_registration() {
+    let store = Folder::new();
+    let words = ["register", "web", "--address", "h", "--port", "80", "--drain-delay", "4s"];
+    let mut web = agent(&store.url(), &words).args(["--", "sleep", "100"]).start();
+    prints(&web, "the id", |lines| lines.first().cloned()).await;
+    let stopped = std::time::Instant::now();
+    web.signal(rustix::process::Signal::TERM);
+    eventually("it to leave the list", SOON, async || {
+        done(&store.url(), &["list", "web"]).await.is_empty().then_some(())
+    })
+    .await;
+    let left = stopped.elapsed();
+    web.logs("the command exited").await;
+    assert!(left.as_secs() < 4 && stopped.elapsed().as_secs() >= 4, "{left:?}, {:?}", stopped.elapsed());
+    assert!(web.ended(SOON).await.success());
+}

@@ -139,3 +139,49 @@ async fn a_file_that_fails_its_check_stays_and_readyz_says_why() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_file_without_its_service_is_not_called_done_and_an_entry_point_waits_for_it() {
+    let store = Folder::new();
+    store.dir().write("t.j2", "{{ services.web | length }}\n");
+    let text =
+        "[[render]]\npath = 'HERE/web'\nservices = ['web']\ntemplate = 'HERE/t.j2'\nmin_instances = 1\n";
+    let (url, file, path) = (store.url(), config(&store, text), store.dir().join("web"));
+    let (mut agent, api) = spawn_serve(&url, &["--config", &file]).await;
+    assert!(get(api, "/readyz").await.text().contains("has not written it yet"));
+    agent.stop().await;
+    for how in [&["--dry-run"][..], &["--once", "--wait", "0s"]] {
+        let said = fails(1, &url, &[&["render", "--config", &file], how].concat()).await;
+        assert!(said.contains("there is no good list of web") && !path.exists(), "{said}");
+    }
+    let mut once = self::agent(&url, &["render", "--once", "--config", &file]).start();
+    let _web = self::agent(&url, &["register", "web", "--address", "10.0.0.7", "--port", "80"]).start();
+    assert!(once.ended(SOON).await.success());
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), "1\n");
+    std::fs::remove_file(&path).unwrap();
+    let file = config(&store, &format!("{text}check = 'grep 2 %s'\n"));
+    let said = fails(1, &url, &["render", "--once", "--config", &file]).await;
+    assert!(said.contains("was not written: the check") && !path.exists(), "{said}");
+}
+
+#[tokio::test]
+async fn two_files_with_one_command_reload_once_after_both_are_written() {
+    let store = Folder::new();
+    store.dir().write("t.j2", "{{ services.web | length }}\n");
+    let table = |name: &str| {
+        format!(
+            "[[render]]\npath = 'HERE/{name}'\nservices = ['web']\ntemplate = 'HERE/t.j2'\nmin_instances = 1\n\
+             on_change = 'command'\ncommand = ['sh', '-c', 'echo $(cat HERE/map HERE/main) >>HERE/reloads']\n"
+        )
+    };
+    let file = config(&store, &format!("{}{}check = 'sleep 0.5; test -s %s'\n", table("map"), table("main")));
+    let (_agent, api) = spawn_serve(&store.url(), &["--config", &file]).await;
+    let reloads = || std::fs::read_to_string(store.dir().join("reloads")).unwrap_or_default();
+    for count in 1..=3 {
+        let body = r#"{"address":"10.0.0.7","port":80,"ttl":"60s"}"#;
+        assert!(send(api, "PUT", &format!("/v1/services/web/{count}"), body).await.status < 300);
+        let both = format!("{count} {count}\n");
+        eventually("the reload", SOON, async || reloads().ends_with(&both).then_some(())).await;
+    }
+    assert_eq!(reloads(), "1 1\n2 2\n3 3\n");
+}

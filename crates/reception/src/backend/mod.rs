@@ -96,6 +96,11 @@ pub trait Source<T>: Send {
     fn confirmed_at(&self) -> Option<Boottime> {
         None
     }
+
+    /// Whether this read fails while others succeed, so that a quick retry is unlikely to help.
+    fn fails_alone(&self) -> bool {
+        false
+    }
 }
 
 /// A record in the store that lasts as long as it is renewed. Dropped without [`Presence::leave`], it expires

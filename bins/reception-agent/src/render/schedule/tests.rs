@@ -147,6 +147,19 @@ fn empty_catalog_replaces_no_file_until_it_is_certain() {
 }
 
 #[test]
+fn a_service_that_was_never_there_empties_no_file() {
+    for before in [PreviousFile { full: true, ..PreviousFile::default() }, remembered(&[("cache", &[1])])] {
+        let mut schedule = RenderSchedule::new(named(&["cahce"]), before, at(0));
+        schedule.update(at(0), &views(&[("cahce", &[])]));
+        schedule.tick(at(90_000));
+        assert_eq!((schedule.due_action(at(90_100)), schedule.next()), (None, None));
+        assert_eq!(schedule.lacking(), ["cahce"]);
+        schedule.update(at(91_000), &views(&[("cahce", &[1])]));
+        assert_eq!(ports(schedule.due_action(at(91_100)), "cahce"), Some(vec![1]));
+    }
+}
+
+#[test]
 fn failures_are_retried_with_a_bounded_back_off() {
     let mut schedule = begun(named(&["a"]), &[("a", &[1])]);
     schedule.update(at(1000), &views(&[("a", &[2])]));

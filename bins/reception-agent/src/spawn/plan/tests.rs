@@ -41,6 +41,22 @@ fn nodes_come_before_others_go() {
 }
 
 #[test]
+fn an_abandoned_request_that_arrives_late_is_undone_for_a_minute() {
+    let resumed = OwnedNode::changing(None, at(0)).with_status(NodeStatus::Changing, at(1));
+    let finished = OwnedNode::new(left(0), None).with_status(NodeStatus::Changing, at(1));
+    for (status, wanted, found, action) in
+        [(NodeStatus::Here, &[1][..], RESTING, Action::Activate), (left(1), &[], UP, Action::Rest)]
+    {
+        let actions = |own: &OwnedNode, now| {
+            let own = [(id(1), own.with_status(status, at(1)))].into();
+            plan(&desired(wanted), &own, &listed(&[(1, found)]), MAINTENANCE, at(now)).actions
+        };
+        assert_eq!(actions(&resumed, 59), [(id(1), action)]);
+        assert_eq!((actions(&resumed, 60), actions(&finished, 2)), (vec![], vec![]), "an operator's");
+    }
+}
+
+#[test]
 fn nodes_added_by_others_are_not_touched() {
     let theirs = listed(&[(1, UP), (2, RESTING), (3, UP)]);
     let plan = plan(&desired(&[1, 2]), &BTreeMap::new(), &theirs, OnLeave::Delete { after: at(0) }, at(5));

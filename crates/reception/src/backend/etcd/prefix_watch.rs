@@ -254,6 +254,10 @@ where
     fn confirmed_at(&self) -> Option<Boottime> {
         self.confirmed_at.map(|at| Boottime::now().earlier(at.elapsed()))
     }
+
+    fn fails_alone(&self) -> bool {
+        matches!(self.role, StreamRole::Leads) && self.store.shared_watch.works_without_leader()
+    }
 }
 
 /// The keys at a revision. Pure.

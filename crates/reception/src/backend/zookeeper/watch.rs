@@ -68,7 +68,7 @@ struct Watch {
     unread: bool,
     /// When it was last read.
     read: Boottime,
-    /// A lower bound on the time of the last contact with the server; set when the subscription ends.
+    /// A lower bound on the time of the last contact with the server; set by a change, and when the subscription ends.
     last_contact: Option<Boottime>,
 }
 
@@ -96,7 +96,8 @@ impl Watch {
                     Some(path) => nodes.push(path),
                     None => over = true,
                 }
-                self.unread = true;
+                // If the read of this change fails, the list has been out of date since now.
+                (self.unread, self.last_contact) = (true, Some(Boottime::now()));
             }
             while !over {
                 match subscription.more() {

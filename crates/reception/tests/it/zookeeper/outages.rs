@@ -37,6 +37,26 @@ async fn a_list_is_as_old_as_the_last_response_of_the_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_list_whose_change_cannot_be_read_is_as_old_as_the_change() {
+    let server = Store::ZooKeeper.share().await;
+    let link = FaultLink::to(server.addr());
+    let options =
+        Options { ttl: Duration::from_secs(20), timeout: Duration::from_secs(8), ..Options::default() };
+    let reader = reception::dial(&server.url_at(link.addr()), options).unwrap();
+    let list = reader.watcher(&name());
+    eventually("a list", LIMIT, async || list.latest().ok()).await;
+    let mut presence = dial_for(&server.url(), Duration::from_secs(30)).register(&service("a"));
+    link.delay(Duration::from_millis(600));
+    presence.enter().await.unwrap();
+    // The event has arrived by then, and the read that it causes is on its way.
+    tokio::time::sleep(Duration::from_millis(900)).await;
+    link.blackhole();
+    let stale = async || list.latest().ok().filter(|view| view.is_stale()).map(|view| view.age());
+    let age = eventually("the silence to be found out", LIMIT, stale).await;
+    assert!(age > Duration::from_secs(2), "{age:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_record_outlives_a_restart_of_the_server_and_watches_go_on() {
     let mut server = ZooKeeperServer::with_tick(Duration::from_secs(2)).await;
     let backend = dial_for(&server.url(), Duration::from_secs(30));

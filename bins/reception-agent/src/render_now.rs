@@ -1,11 +1,11 @@
-//! `render --dry-run`: prints what `serve` would write now.
+//! `render`: prints what `serve` would write now, or writes it once.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use daemon::settings::key;
@@ -17,21 +17,26 @@ use crate::config::Config;
 use crate::last_good_list::HoldReason;
 use crate::query::{Query, describe_failure};
 use crate::render::file::TargetFile;
+use crate::render::run::write_once;
 use crate::render::schedule::{Action, PreviousFile, RenderRule, RenderSchedule, ServicesSnapshot};
 use crate::render::{Format, RenderSpec, input_files, keyrouter, saved_lists};
 use crate::service_views::{ServiceSelection, ServiceView, ServiceViews};
 
 /// Number of lists read concurrently.
 const AT_ONCE: usize = 16;
+/// Pause between two reads of `--once`.
+const PAUSE: Duration = Duration::from_millis(500);
 
-/// Prints the file named on the command line, or all files.
+/// Prints or writes the file named on the command line, or all files.
 ///
 /// # Errors
-/// When there is no such file, its template fails, or the store does not answer.
+/// When there is no such file, it lacks a good list, its template or check fails, or the store does not answer.
 pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let values = start.loaded.values();
-    if !values.switch(key!("dry-run")) {
-        return Err(Failure::usage("`render` only shows what `serve` would write: add --dry-run").into());
+    let (once, diff) = (values.switch(key!("once")), values.switch(key!("diff")));
+    if once == values.switch(key!("dry-run")) || once && diff {
+        let what = "`render` needs either --dry-run (with or without --diff) to print files, or --once to write them";
+        return Err(Failure::usage(what).into());
     }
     start.one_shot();
     let all = start.config.render.as_deref().unwrap_or_default();
@@ -50,23 +55,63 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
         return Err(Failure::usage(format!("no [[render]] has this path; {kept}")).into());
     }
     let runtime = threads::local_runtime()?;
-    let views = runtime.block_on(read(&start.config.client, &chosen));
+    let client = &start.config.client;
+    let done = runtime.block_on(async {
+        if once {
+            return Ok(write(client, &chosen, values.duration(key!("wait"))).await?);
+        }
+        print(&chosen, &read(client, &chosen).await?, diff)
+    });
     runtime.shutdown_background();
-    let views = views?;
-    let mut to = io::stdout().lock();
-    for spec in &chosen {
-        let text = text(spec, &views)?;
-        let Some(text) = text else { continue };
-        if values.switch(key!("diff")) {
+    done
+}
+
+/// Prints each file that can be rendered, and fails if one cannot.
+fn print(specs: &[&RenderSpec], views: &ServiceViews, diff: bool) -> anyhow::Result<()> {
+    let (mut to, mut failure) = (io::stdout().lock(), None);
+    for spec in specs {
+        let schedule = schedule(spec, views);
+        note_held(spec, &schedule);
+        let text = match snapshot(spec, &schedule) {
+            Ok(snapshot) => render(&spec.format, &snapshot).map_err(Failure::running)?,
+            // An empty difference is the truth about a file that stays.
+            Err(stays) if diff && spec.path.exists() => {
+                print_note(&stays.to_string());
+                continue;
+            }
+            Err(error) => {
+                failure.get_or_insert(error);
+                continue;
+            }
+        };
+        if diff {
             to.write_all(&difference(&spec.path, &text)?)?;
             continue;
         }
-        if chosen.len() > 1 {
+        if specs.len() > 1 {
             writeln!(to, "==> {} <==", spec.path.display())?;
         }
         to.write_all(text.as_bytes())?;
     }
-    to.flush().context("standard output")
+    to.flush().context("standard output")?;
+    failure.map_or(Ok(()), |failure| Err(failure.into()))
+}
+
+/// Waits up to `wait` until all files have good lists, then writes them.
+async fn write(client: &Client, specs: &[&RenderSpec], wait: Duration) -> Result<(), Failure> {
+    let began = Instant::now();
+    let snapshots: Vec<ServicesSnapshot> = loop {
+        let of_all = |views| specs.iter().map(|spec| snapshot(spec, &schedule(spec, &views))).collect();
+        match read(client, specs).await.and_then(of_all) {
+            Err(_) if began.elapsed() < wait => tokio::time::sleep(PAUSE).await,
+            found => break found?,
+        }
+    };
+    for (spec, snapshot) in specs.iter().zip(&snapshots) {
+        let written = write_once((*spec).clone(), snapshot).await;
+        written.map_err(|why| Failure::running(format!("{} was not written: {why}", spec.path.display())))?;
+    }
+    Ok(())
 }
 
 /// Reads all lists that these files need.
@@ -96,10 +141,8 @@ async fn read(client: &Client, specs: &[&RenderSpec]) -> Result<ServiceViews, Fa
     Ok(ServiceViews { names, services: lists.buffer_unordered(AT_ONCE).try_collect().await? })
 }
 
-/// Renders by the rules of `serve`, without its delays. `None` if the file would not change for lack of a
-/// good list.
-fn text(spec: &RenderSpec, views: &ServiceViews) -> Result<Option<String>, Failure> {
-    let path = spec.path.display();
+/// Applies the rules of `serve`, without its delays.
+fn schedule(spec: &RenderSpec, views: &ServiceViews) -> RenderSchedule {
     let target = TargetFile::new(&spec.path, spec.in_place);
     let full = target.read().map_or(true, |found| found.is_some_and(|bytes| !bytes.is_empty()));
     let snapshot = target.remembered().and_then(|bytes| saved_lists::decode(&bytes));
@@ -107,6 +150,11 @@ fn text(spec: &RenderSpec, views: &ServiceViews) -> Result<Option<String>, Failu
     let mut schedule =
         RenderSchedule::new(rule, PreviousFile { full, unnotified: false, snapshot }, Duration::ZERO);
     schedule.update(Duration::ZERO, views);
+    schedule
+}
+
+fn note_held(spec: &RenderSpec, schedule: &RenderSchedule) {
+    let path = spec.path.display();
     for (name, why) in schedule.held() {
         let why = match why {
             HoldReason::Few => {
@@ -119,11 +167,20 @@ fn text(spec: &RenderSpec, views: &ServiceViews) -> Result<Option<String>, Failu
         };
         print_note(&format!("{path}: {name} {why}: keeping its last good list"));
     }
-    let Some(Action::Render(snapshot)) = schedule.due_action(Duration::ZERO) else {
-        print_note(&format!("{path}: left unchanged: not every service has a good list yet"));
-        return Ok(None);
-    };
-    render(&spec.format, &snapshot).map(Some).map_err(Failure::running)
+}
+
+/// The lists for the file; an error if `serve` would still wait for one.
+fn snapshot(spec: &RenderSpec, schedule: &RenderSchedule) -> Result<ServicesSnapshot, Failure> {
+    if let Some(Action::Render(snapshot)) = schedule.due_action(Duration::ZERO) {
+        return Ok(snapshot);
+    }
+    let lacking = schedule.lacking().join(", ");
+    Err(Failure::running(format!(
+        "{} cannot be rendered yet: there is no good list of {}; check the names, and that enough instances \
+         are registered",
+        spec.path.display(),
+        if lacking.is_empty() { "any service" } else { &lacking }
+    )))
 }
 
 fn render(format: &Format, snapshot: &ServicesSnapshot) -> Result<String, String> {
