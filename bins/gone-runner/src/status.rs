@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::time::Duration;
 
-use anyhow::Context;
-use gone::keeper;
+use anyhow::{Context, anyhow};
 use gone::lease::rules::{Standing, View};
 use gone::lock::{Id, Lock};
+use gone::{LockError, keeper};
 use serde_json::{Value, json};
 
 /// Reads the lease once and prints it, as text or JSON.
@@ -28,7 +28,12 @@ pub fn run(
         })?;
     }
     let runtime = threads::local_runtime()?;
-    let view = runtime.block_on(keeper::look(lock, id, compat, timeout)).context("cannot read the lock")?;
+    let view = runtime.block_on(keeper::look(lock, id, compat, timeout)).map_err(|error| match error {
+        LockError::File { .. } => anyhow!("cannot read the lock: {error}"),
+        // Other causes say what to do themselves.
+        _ if error.to_string().contains("; ") => anyhow!("cannot read the lock at {error}"),
+        _ => anyhow!("cannot read the lock at {error}. Check that the store is running, and --lock"),
+    })?;
     // Blocking work that hangs in a lock driver must not delay the output.
     runtime.shutdown_background();
     let text = if as_json { format!("{}\n", as_value(id, &view)) } else { as_text(id, &view) };

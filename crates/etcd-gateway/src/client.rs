@@ -64,14 +64,21 @@ struct Refusal {
     error: String,
     #[serde(default)]
     message: String,
-    #[serde(default)]
+    #[serde(default, alias = "grpc_code")]
     code: u32,
+}
+
+/// The error that ends a stream, such as a keep-alive. Its code is `grpc_code` up to 3.5, and `code` later.
+#[derive(Deserialize)]
+struct StreamEnd {
+    error: Refusal,
 }
 
 impl Refusal {
     /// `None` if the response is not from etcd, but perhaps from a proxy.
     fn of(body: &[u8]) -> Option<(String, u32)> {
-        let Self { error, message, code } = serde_json::from_slice(body).ok()?;
+        let of_stream = |_| serde_json::from_slice(body).map(|StreamEnd { error }| error);
+        let Self { error, message, code } = serde_json::from_slice(body).or_else(of_stream).ok()?;
         let text = if message.is_empty() { error } else { message };
         (!text.is_empty()).then_some((text, code))
     }
@@ -216,7 +223,8 @@ impl Etcd {
         while let Some((endpoint, within)) = rotation.next() {
             let request = post(&endpoint, path, &body, token.as_ref())?;
             match self.fetch.send(request, within).await {
-                Ok(response) if response.status.is_success() => {
+                // A stream may have sent its status before it fails.
+                Ok(response) if response.status.is_success() && !response.body.starts_with(b"{\"error\"") => {
                     rotation.asking = false;
                     let read: T = read_json(doing, &response)?;
                     return Ok((read, response.date()));
@@ -353,8 +361,8 @@ fn read_json<T: DeserializeOwned>(doing: &'static str, response: &Response) -> R
 mod tests {
     use super::Refusal;
 
-    /// The responses of etcd 3.4 and 3.6 for an expired lease (grpc-gateway's `DefaultHTTPErrorHandler`,
-    /// versions 1 and 2).
+    /// The responses of etcd 3.4 and 3.6 for an expired lease (grpc-gateway's `DefaultHTTPErrorHandler`
+    /// and `handleForwardResponseStreamError`, versions 1 and 2).
     #[test]
     fn a_refusal_is_read_in_every_generation_of_the_gateway() {
         let what = "etcdserver: requested lease not found";
@@ -362,6 +370,8 @@ mod tests {
             format!(r#"{{"error":"{what}","code":5}}"#),
             format!(r#"{{"error":"{what}","message":"{what}","code":5}}"#),
             format!(r#"{{"code":5,"message":"{what}","details":[]}}"#),
+            format!(r#"{{"error":{{"grpc_code":5,"http_code":404,"message":"{what}"}}}}"#),
+            format!(r#"{{"error":{{"code":5,"message":"{what}"}}}}"#),
         ] {
             assert_eq!(Refusal::of(body.as_bytes()), Some((what.to_owned(), 5)), "{body}");
         }

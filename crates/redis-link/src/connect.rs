@@ -67,12 +67,12 @@ pub async fn dial(
         Ok(connection) => return Ok(connection),
         Err(error) => error,
     };
-    let own_reason = if !url.tls && reason::has_unknown_cause(&error) {
-        reason::probe(&host, port, timeout).await
-    } else {
-        None
-    };
-    Err(failed(own_reason.unwrap_or_else(|| reason::server_message(&error))))
+    let message = reason::server_message(&error);
+    if url.tls || !reason::has_unknown_cause(&error) {
+        return Err(failed(message));
+    }
+    let own_reason = reason::probe(&host, port, timeout).await;
+    Err(failed(own_reason.unwrap_or_else(|| format!("{message}; {}", reason::TLS_ADVICE))))
 }
 
 fn settings(timeout: Duration) -> AsyncConnectionConfig {

@@ -10,6 +10,8 @@ use tokio::time::timeout;
 /// A server that refuses a connection sends the reason at once, before any request.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(100);
 const LONGEST: usize = 300;
+/// A port for TLS answers plain text with an alert, or just hangs up.
+pub(crate) const TLS_ADVICE: &str = "if the server expects TLS, write rediss:// in place of redis://";
 
 /// The server's own message in this error, without the text of the client library around it.
 pub fn server_message(error: &RedisError) -> String {
@@ -50,6 +52,7 @@ fn parse_reason(text: &[u8]) -> Option<String> {
     match line.chars().next()? {
         '-' => Some(format!("Redis says: {}", &line[1..])),
         '+' => None,
+        '\x15' => Some(format!("the server sent a TLS alert; {TLS_ADVICE}")),
         _ => {
             let line: String = line.chars().filter(|c| !c.is_control()).take(60).collect();
             Some(format!("the server is not Redis: it sent {line:?}; check the address"))
@@ -69,6 +72,7 @@ mod tests {
             "Redis says: ERR max number of clients reached"
         );
         assert!(reason("HTTP/1.1 400 Bad Request\r\n\r\n").contains("not Redis: it sent \"HTTP/1.1 400 Bad"));
+        assert!(reason("\x15\x03\x01\0\x02\x02F").contains("rediss://"));
         assert_eq!(reason("+PONG\r\n"), "");
         assert_eq!(reason(""), "");
     }

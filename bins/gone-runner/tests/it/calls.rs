@@ -117,9 +117,28 @@ async fn status_shows_the_holder() {
 
 #[tokio::test]
 async fn an_unreachable_lock_is_reported() {
-    let args = ["status", "--id", "x", "--lock", "redis://127.0.0.1:1", "--timeout", "1s"];
-    let said = fails(1, &args, "").await;
-    assert!(said.contains("cannot read the lock: redis://127.0.0.1:1"), "{said}");
+    for lock in ["redis://127.0.0.1:1", "etcd://127.0.0.1:1/gone", "consul://127.0.0.1:1/gone"] {
+        let said = fails(1, &["status", "--id", "x", "--lock", lock, "--timeout", "1s"], "").await;
+        assert!(
+            said.contains(&format!("cannot read the lock at {lock}: Connection refused. Check")),
+            "{said}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn plain_text_to_a_redis_with_tls_suggests_rediss() {
+    let (dir, port) = (TempDir::new(), testkit::free_port().to_string());
+    let pki = testkit::Pki::new(&dir);
+    let redis = testkit::Program::new("redis-server")
+        .args(["--bind", "127.0.0.1", "--port", "0", "--tls-port", &port, "--tls-auth-clients", "no"])
+        .args(["--save", "", "--tls-cert-file"])
+        .args([pki.certificate.as_os_str(), "--tls-key-file".as_ref(), pki.key.as_os_str()])
+        .start();
+    let is_ready = async || redis.stdout().iter().any(|line| line.contains("Ready to accept")).then_some(());
+    testkit::eventually("Redis to listen", crate::harness::SOON, is_ready).await;
+    let said = fails(1, &["status", "--id", "x", "--lock", &format!("redis://127.0.0.1:{port}")], "").await;
+    assert!(said.contains("write rediss://"), "{said}");
 }
 
 #[tokio::test]

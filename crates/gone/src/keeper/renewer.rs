@@ -52,6 +52,8 @@ pub(super) struct LeaseRenewer {
     outage: watch::Sender<Option<String>>,
     /// When the outage was last logged.
     last_logged: Duration,
+    /// The current quarantine was logged. Each reconnection shows it anew.
+    quarantine_logged: bool,
 }
 
 impl LeaseRenewer {
@@ -79,6 +81,7 @@ impl LeaseRenewer {
             notifications,
             outage,
             last_logged: Duration::ZERO,
+            quarantine_logged: false,
         }
     }
 
@@ -118,6 +121,18 @@ impl LeaseRenewer {
     fn publish(&mut self) {
         let now = self.lease.state(clock::now());
         let id = &self.id;
+        let was_logged = self.quarantine_logged;
+        match now {
+            State::Waiting { standing: None, .. } => {}
+            // Right after a reconnection the standing is the old one, and the outage may be its cause.
+            State::Waiting { standing: Some(Standing::Quarantine), .. } if self.outage.borrow().is_some() => {
+            }
+            State::Waiting { standing: Some(Standing::Quarantine), .. } => self.quarantine_logged = true,
+            _ => self.quarantine_logged = false,
+        }
+        if self.quarantine_logged && !was_logged {
+            tracing::info!(%id, "the store does not know who held the lease: waiting one expiry");
+        }
         self.state.send_if_modified(|state| {
             if *state == now {
                 return false;
@@ -128,9 +143,6 @@ impl LeaseRenewer {
                 }
                 State::Stopping { token, .. } if !matches!(state, State::Stopping { .. }) => {
                     tracing::info!(%id, token, "the lease is ending: stopping the work that it protects");
-                }
-                State::Waiting { standing: Some(Standing::Quarantine), .. } => {
-                    tracing::info!(%id, "the store does not know who held the lease: waiting one expiry");
                 }
                 State::Ended(End::OtherExpiry { recorded }) => {
                     tracing::error!(%id, ?recorded, "other nodes use this id with a different expiry");

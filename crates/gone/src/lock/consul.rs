@@ -129,7 +129,11 @@ struct ConsulStore {
 
 impl ConsulStore {
     fn failed(&self, error: &ConsulError) -> LockError {
-        LockError::Unreachable { lock: self.lock.clone(), what: error.to_string() }
+        let what = match error {
+            ConsulError::NoAnswer { source, .. } => source.to_string(),
+            error => error.to_string().replace(&format!("Consul at {}: ", self.consul.server()), ""),
+        };
+        LockError::unreachable(&self.lock, &what)
     }
 }
 

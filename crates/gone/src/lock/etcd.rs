@@ -6,7 +6,8 @@
 //! | `PREFIX/ID/holder` | the holder's address; it is attached to an etcd lease with the expiry as TTL, and ends with it |
 
 use std::fmt;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use etcd_gateway::{Compare, Entry, Etcd, EtcdError, EtcdUrl, LeaseId, Limits, Put, Txn};
 use http_fetch::url;
@@ -23,12 +24,20 @@ use super::{Id, Listener, Lock, LockFuture, Session};
 const SHORTEST: Duration = Duration::from_secs(2);
 /// Maximum response size; a record is far smaller.
 const LONGEST_ANSWER: usize = 1 << 20;
+/// How long contenders leave a full etcd alone: it stays full until an operator acts.
+const FULL_PAUSE: Duration = Duration::from_secs(5);
+const FULL: &str = "etcd is full (database space exceeded) and refuses writes: compact and defragment it, run \
+    `etcdctl alarm disarm`, and start it with --auto-compaction-retention=1h";
+
+/// When etcd last refused a write for lack of space.
+type FullAt = Arc<Mutex<Option<Instant>>>;
 
 /// Leases in etcd, over TCP or TLS.
 pub struct EtcdLock {
     url: EtcdUrl,
     /// Shared by all sessions, so that an endpoint which failed is not tried first again.
     etcd: Etcd,
+    full_at: FullAt,
 }
 
 impl EtcdLock {
@@ -40,7 +49,7 @@ impl EtcdLock {
         let limits = Limits { connect: SHORTEST, body: LONGEST_ANSWER };
         let etcd = Etcd::new(url.config(SHORTEST, limits))
             .map_err(|error| url::UrlError { url: url.to_string(), what: error.to_string() })?;
-        Ok(Self { url, etcd })
+        Ok(Self { url, etcd, full_at: FullAt::default() })
     }
 }
 
@@ -84,12 +93,17 @@ impl Lock for EtcdLock {
             let id = utf8_percent_encode(id.as_str(), NON_ALPHANUMERIC);
             let folder = format!("{}/{id}/", self.url.prefix);
             let lock = self.address();
+            let full_at = self.full_at.clone();
+            let was_full = *full_at.lock().unwrap_or_else(PoisonError::into_inner);
+            if !from.owner.is_empty() && was_full.is_some_and(|at| at.elapsed() < FULL_PAUSE) {
+                return Err(LockError::unreachable(&lock, FULL));
+            }
             let etcd = self
                 .etcd
                 .reconnected()
                 .map_err(|error| LockError::Unreachable { lock: lock.clone(), what: error.to_string() })?
                 .timeout(timeout);
-            let store = EtcdStore { etcd, folder, address: from.address.clone(), lock };
+            let store = EtcdStore { etcd, folder, address: from.address.clone(), lock, full_at };
             CasSession::open(store, from.clone(), timeout, listener).await
         })
     }
@@ -107,6 +121,7 @@ struct EtcdStore {
     address: String,
     /// The lock's address, for errors.
     lock: String,
+    full_at: FullAt,
 }
 
 impl EtcdStore {
@@ -119,7 +134,19 @@ impl EtcdStore {
     }
 
     fn failed(&self, error: &EtcdError) -> LockError {
-        LockError::Unreachable { lock: self.lock.clone(), what: error.to_string() }
+        let text = error.to_string();
+        let what = match error {
+            EtcdError::Refused { what, .. } if what.contains("database space exceeded") => {
+                *self.full_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+                FULL
+            }
+            // Each failure begins with its endpoint, which the lock's address already names if it is the only one.
+            EtcdError::NoAnswer { what, .. } if !self.lock.contains(',') && what.starts_with("http") => {
+                what.split_once(": ").map_or(what.as_str(), |(_, cause)| cause)
+            }
+            _ => text.strip_prefix("etcd: ").unwrap_or(&text),
+        };
+        LockError::unreachable(&self.lock, what)
     }
 
     fn lease(&self, ttl_session: &str) -> Result<LeaseId, LockError> {

@@ -23,9 +23,13 @@ pub(super) async fn open(
         PushKind::Disconnection => listener(News::Broken),
         _ => {}
     };
-    let mut connection = redis_link::dial(url, timeout, on_push)
-        .await
-        .map_err(|error| LockError::Unreachable { lock: url.to_string(), what: error.to_string() })?;
+    let mut connection = redis_link::dial(url, timeout, on_push).await.map_err(|error| {
+        // Without Sentinel, the lock's address already names the server.
+        let direct = error.what.strip_prefix("connecting to ").filter(|_| url.sentinel.is_none());
+        let cause = direct.and_then(|rest| rest.split_once(": "));
+        let what = cause.map_or(error.what.clone(), |(_, cause)| format!("cannot connect: {cause}"));
+        LockError::unreachable(&url.to_string(), &what)
+    })?;
     let server = Server::query(&mut connection).await;
     let server = server.map_err(|error| unreachable(url, "querying the server version", &error))?;
     check(url, &server)?;
