@@ -16,6 +16,8 @@ use gone::message::stdin::Form;
 use gone::message::{Encryption, HolderLimits};
 use zmq_link::{KeyPair, key_file};
 
+use crate::last_exit;
+
 pub use health_check::{HealthCheck, HttpUrl};
 
 /// The whole configuration, from flags, environment and file.
@@ -88,6 +90,10 @@ pub struct OnceConfig {
     pub command: Vec<String>,
     /// Minimum time to hold the lease, counted from the command's start.
     pub at_least: Duration,
+    /// The command is stopped after this time.
+    pub at_most: Option<Duration>,
+    /// If another host has the job, wait for the end of its run.
+    pub wait: bool,
     /// The id of the last-success record, and the interval between runs (`--every`).
     pub every: Option<(Id, Duration)>,
 }
@@ -142,7 +148,7 @@ impl DaemonConfig for Config {
         let lock = lock(values, problems);
         let id = id(values, problems);
         // Other subcommands do not need these secrets, and their user may not be allowed to read them.
-        let (runs, sends) = (values.knows(key!("listen")), values.knows(key!("wait")));
+        let (runs, sends) = (values.knows(key!("listen")), values.knows(key!("each-line")));
         let key = if runs || sends { key(values, problems) } else { Some(None) };
         let api = if runs { api(values, problems) } else { Some(None) };
         let compat = values.opt_choice(key!("compat")).is_some();
@@ -308,7 +314,12 @@ fn once(
         Some(noted) => Some(noted?),
         None => None,
     };
-    Some(OnceConfig { timing, fresh: values.switch(key!("fresh")), command: command?, at_least, every })
+    let (at_most, wait) = (values.opt_duration(key!("at-most")), values.switch(key!("wait")));
+    if wait && id.iter().flatten().any(|id| last_exit::record_id(id).is_none()) {
+        problems.report(values, key!("id"), "is too long for --wait, which appends 5 bytes to it");
+    }
+    let fresh = values.switch(key!("fresh"));
+    Some(OnceConfig { timing, fresh, command: command?, at_least, at_most, wait, every })
 }
 
 fn timing(values: &Values, problems: &mut Problems, lock: Option<&dyn Lock>) -> Option<Timing> {

@@ -1,18 +1,17 @@
-//! Records when a job last succeeded. The record is the address field of a separate lease that nobody holds.
+//! Records when a job last succeeded.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use gone::LockError;
 use gone::keeper;
-use gone::lease::rules::{Contender, Reply, Request};
 use gone::lock::{Id, Lock};
 use tokio::time::Instant;
 
+use crate::note;
+
 /// Pause between two attempts to read or write the record.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Maximum number of requests in one attempt to write the record.
-const MAX_ATTEMPTS: usize = 4;
 
 /// A run that succeeded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,8 +94,11 @@ impl LastSuccess {
     /// Records that this run succeeded. Only the holder of the job's lease calls this, so there are no concurrent
     /// writes.
     pub async fn record(&self) {
+        let text = self.run.text();
         let recording = async {
-            while let Err(error) = self.write().await {
+            while let Err(error) =
+                note::write(self.lock.as_ref(), &self.id, &text, self.expiry, self.timeout).await
+            {
                 tracing::warn!(%error, "cannot record the job's success yet, retrying");
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
@@ -104,32 +106,6 @@ impl LastSuccess {
         if tokio::time::timeout(self.timeout, recording).await.is_err() {
             tracing::error!("the job's success was not recorded: it may run again before --every has passed");
         }
-    }
-
-    async fn write(&self) -> Result<(), LockError> {
-        let from = Contender {
-            owner: format!("{:032x}", rand::random::<u128>()),
-            address: self.run.text(),
-            expiry_ms: u64::try_from(self.expiry.as_millis()).unwrap_or(u64::MAX),
-            compat: false,
-        };
-        let mut session = self.lock.open(&self.id, &from, self.timeout, Arc::new(|_| {})).await?;
-        let mut request = Request::Read;
-        for _ in 0..MAX_ATTEMPTS {
-            let view = match session.ask(&request).await? {
-                Reply::Acquired { token, .. } => {
-                    session.ask(&Request::Release { token }).await?;
-                    return Ok(());
-                }
-                Reply::Shown(view) | Reply::Busy(view) => view,
-                other => {
-                    return Err(LockError::Answer { lock: self.lock.address(), what: format!("{other:?}") });
-                }
-            };
-            // Claim to have watched the record for a whole expiry, so that it can be acquired immediately.
-            request = Request::Acquire { observed: Some(view.seen), floor: 0, fresh: true };
-        }
-        Err(LockError::Answer { lock: self.lock.address(), what: "busy".to_owned() })
     }
 }
 

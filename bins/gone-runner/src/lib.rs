@@ -6,14 +6,16 @@
 //! | [`app`] | the subcommands |
 //! | [`run`] | `run`: the lease, the child under its guard, health checks, messages, API |
 //! | [`once`] | `once`: the same, for jobs that every host starts at the same time |
-//! | [`last_success`] | the record of when such a job last succeeded |
+//! | [`last_success`], [`last_exit`], [`note`] | when such a job last succeeded, how its last run ended; how both are stored |
 //! | [`send`] | `send` |
 //! | [`status`], [`keygen`] | `status` and `keygen` |
 
 pub mod app;
 pub mod config;
 pub mod keygen;
+pub mod last_exit;
 pub mod last_success;
+pub mod note;
 pub mod once;
 pub mod run;
 pub mod send;

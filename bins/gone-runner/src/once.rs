@@ -18,11 +18,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::config::{ChildPolicy, Config, OnExit, OnceConfig, ReloadableConfig};
+use crate::last_exit::{LastExit, OtherRun};
 use crate::last_success::{self, LastSuccess};
 use crate::run::check_expiry_conflict;
 use crate::run::child::ChildCommand;
 use crate::run::event_loop::EventLoop;
-use crate::run::state_machine::StateMachine;
+use crate::run::state_machine::{OVERRAN, StateMachine};
 use crate::run::status::RunnerStatus;
 use crate::run::terminal::Foreground;
 
@@ -41,6 +42,9 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
     runtime.shutdown_background();
     match ended? {
         Outcome::Ran(0) => Ok(()),
+        Outcome::Ran(OVERRAN) if once.at_most.is_some() => {
+            Err(Failure::code(OVERRAN, "the command timed out: find out why, or raise --at-most").into())
+        }
         Outcome::Ran(code) => Err(Failure::code(code, format!("the command exited with code {code}")).into()),
         // On stdout, so that a crontab line can discard it and still report errors.
         Outcome::Elsewhere(who) => writeln!(std::io::stdout(), "{who}").context("writing to standard output"),
@@ -72,6 +76,7 @@ async fn contend(
     if let Some(who) = recent_success(id, last_success.as_ref(), &drain).await? {
         return Ok(Outcome::Elsewhere(who));
     }
+    let last_exit = LastExit::new(config.lock.clone(), id, once.timing.expiry, config.timeout);
     let options = Options { timing: once.timing, address: host.clone(), fresh: once.fresh, compat: false };
     let handle = Keeper::new(config.lock.clone(), id.as_str(), options)?.once().start()?;
     let states = handle.watch();
@@ -85,21 +90,17 @@ async fn contend(
         config.lock.address(),
         drain.clone(),
     ));
-    let policy = ChildPolicy {
-        on_exit: OnExit::Exit,
-        failures: 1,
-        check_start: Duration::ZERO,
-        at_least: once.at_least,
-    };
-    let reloadable =
-        ReloadableConfig { policy, check: None, check_interval: once.timing.expiry, release_timeout };
+    let reloadable = fixed_settings(once, release_timeout);
+    let runner = StateMachine::new(reloadable.policy);
     let (_sender, reloadable) = watch::channel(reloadable);
     let event_loop = EventLoop {
         handle,
-        runner: StateMachine::new(policy),
+        runner,
         command: command(id, once),
         messages: None,
         last_success: last_success.clone(),
+        last_exit: last_exit.clone(),
+        at_most: once.at_most,
         runner_status,
         reloadable,
         drain: drain.clone(),
@@ -125,10 +126,48 @@ async fn contend(
     {
         return Ok(Outcome::Elsewhere(who));
     }
-    match problem(started, acquired, ended_by) {
-        Some(problem) => Err(Failure::running(problem).into()),
-        None => Ok(Outcome::Elsewhere(describe_holder(config, id).await)),
+    match (problem(started, acquired, ended_by), last_exit.filter(|_| once.wait)) {
+        (Some(problem), _) => Err(Failure::running(problem).into()),
+        (None, Some(last_exit)) => wait_for_other(id, &last_exit, last_success.as_ref(), &drain).await,
+        (None, None) => Ok(Outcome::Elsewhere(describe_holder(config, id).await)),
     }
+}
+
+/// Waits for the end of the other host's run, and fails unless it succeeded.
+async fn wait_for_other(
+    id: &Id,
+    last_exit: &LastExit,
+    last_success: Option<&LastSuccess>,
+    drain: &Drain,
+) -> anyhow::Result<Outcome> {
+    let OtherRun { host, code } = tokio::select! {
+        run = last_exit.wait() => run.context("cannot tell how the other host's run ended")?,
+        () = drain.draining() => {
+            return Err(Failure::running("the other host's run was not waited for: interrupted by a signal").into());
+        }
+    };
+    let problem = match code {
+        Some(0) => return Ok(Outcome::Elsewhere(format!("{id} succeeded on {host}"))),
+        Some(code) => format!("{id} failed on {host} with code {code}: see the output there"),
+        // That host may have started nothing because a third one had just succeeded.
+        None => match recent_success(id, last_success, drain).await? {
+            Some(who) => return Ok(Outcome::Elsewhere(who)),
+            None => format!("{id} ended on {host} without a result: see the output there, and run it again"),
+        },
+    };
+    Err(Failure::running(problem).into())
+}
+
+/// What `run` can reload.
+fn fixed_settings(once: &OnceConfig, release_timeout: Duration) -> ReloadableConfig {
+    let policy = ChildPolicy {
+        on_exit: OnExit::Exit,
+        failures: 1,
+        check_start: Duration::ZERO,
+        at_least: once.at_least,
+    };
+
+    ReloadableConfig { policy, check: None, check_interval: once.timing.expiry, release_timeout }
 }
 
 fn command(id: &Id, once: &OnceConfig) -> ChildCommand {
@@ -222,7 +261,11 @@ async fn give_up_when_unreachable(
 async fn describe_holder(config: &Config, id: &Id) -> String {
     match keeper::look(config.lock.as_ref(), id, false, config.timeout).await {
         Ok(view) if view.standing == Standing::Free => format!("{id} ran on {} just now", view.address),
-        Ok(view) if !view.address.is_empty() => format!("{id} runs on {}", view.address),
+        Ok(view) if !view.address.is_empty() => {
+            // A token is the store's time of the acquisition, unless an earlier one was ahead of that clock.
+            let ago = last_success::wall_clock().saturating_sub(Duration::from_millis(view.token));
+            format!("{id} runs on {}, begun {} s ago", view.address, ago.as_secs())
+        }
         _ => format!("{id} runs on another host"),
     }
 }

@@ -135,6 +135,15 @@ const COMMAND: Setting =
     Setting::new("command", Kind::Texts, "The command with its arguments, if none follows `--`")
         .group(CHILD)
         .at_start();
+const WAIT: Setting = Setting::new(
+    "wait",
+    Kind::Switch,
+    "send: the timeout counts only while no host takes messages; once: wait for the other host's run, and fail \
+     if it fails",
+)
+.flag("wait")
+.group(CHILD)
+.flag_only();
 const WORDS: &[Argument] = &[Argument::command("command", "The command to run, with its arguments")];
 
 const RUN: Subcommand = Subcommand {
@@ -264,6 +273,12 @@ const ONCE: Subcommand = Subcommand {
         .group(CHILD)
         .default("30s")
         .at_start(),
+        Setting::new("at-most", Kind::WAIT, "Stop the command after this time, and exit with 124")
+            .flag("at-most")
+            .group(CHILD)
+            .default_note("no limit")
+            .at_start(),
+        WAIT,
         Setting::new("every", Kind::WAIT, "Skip if a successful run started within 90% of this interval")
             .flag("every")
             .group(CHILD)
@@ -276,14 +291,7 @@ const SEND: Subcommand = Subcommand {
     name: "send",
     about: "Send a message to the child, wherever it runs; `-` sends standard input",
     settings: &[
-        Setting::new(
-            "wait",
-            Kind::Switch,
-            "Wait out fail-overs and slow commands: the timeout counts only while no host takes messages",
-        )
-        .flag("wait")
-        .group(MESSAGES)
-        .flag_only(),
+        WAIT,
         Setting::new("each-line", Kind::Switch, "Send each line of standard input as a message")
             .flag("each-line")
             .group(MESSAGES)

@@ -3,11 +3,18 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use daemon::settings::{Problems, Values, key};
+use daemon::settings::{Problems, Source, Values, key};
+
+const VARIABLE: &str = "GONE_RUNNER_COMMAND";
 
 /// The command with its arguments.
 pub(super) fn words(values: &Values, problems: &mut Problems) -> Option<Vec<String>> {
-    let words = values.texts(key!("command"));
+    let Some(words) = given(values) else {
+        let what =
+            "has a quote that is not closed: close it, or write a JSON list such as [\"echo\", \"it's\"]";
+        problems.report(values, key!("command"), what);
+        return None;
+    };
     if words.is_empty() {
         let what = format!(
             "is required: put it after `--`, as in `-- CMD ARGS`, or set command = [\"CMD\", \"ARG\"] in {}",
@@ -19,10 +26,21 @@ pub(super) fn words(values: &Values, problems: &mut Problems) -> Option<Vec<Stri
     Some(words)
 }
 
+/// The words as they were meant: quotes in the variable count as in a shell. `None` if they do not match.
+fn given(values: &Values) -> Option<Vec<String>> {
+    let has_quotes =
+        |text: &String| text.contains(['"', '\'']) && serde_json::from_str::<Vec<String>>(text).is_err();
+    match std::env::var(VARIABLE).ok().filter(has_quotes) {
+        Some(text) if values.source(key!("command")) == Source::Env => shlex::split(&text),
+        _ => Some(values.texts(key!("command"))),
+    }
+}
+
 /// Extra check for `--check-config`: warns if this host cannot run the command. Only a warning, because the
 /// service may run on another host.
 pub(super) fn check(values: &Values, problems: &mut Problems) {
-    if let Some(program) = values.texts(key!("command")).first().filter(|program| !is_executable(program)) {
+    if let Some(program) = given(values).unwrap_or_default().first().filter(|program| !is_executable(program))
+    {
         let what = format!(
             "there is no executable {program:?} on this host: correct its path or mode, unless the service runs elsewhere"
         );

@@ -22,6 +22,7 @@ use super::messages::MessageDelivery;
 use super::state_machine::{Action, Event, StateMachine};
 use super::status::RunnerStatus;
 use crate::config::ReloadableConfig;
+use crate::last_exit::LastExit;
 use crate::last_success::LastSuccess;
 
 /// Leaves a reachable store enough time to release the lease, even with `--drain-timeout 0s`.
@@ -39,6 +40,10 @@ pub struct EventLoop {
     pub messages: Option<StdinMessages>,
     /// The last-success record, with `once --every`.
     pub last_success: Option<LastSuccess>,
+    /// Where `once` records the exit code.
+    pub last_exit: Option<LastExit>,
+    /// The child is stopped after this time.
+    pub at_most: Option<Duration>,
     /// Status, metrics and readiness.
     pub runner_status: RunnerStatus,
     /// Settings that can be reloaded.
@@ -68,6 +73,9 @@ struct CurrentChild {
     /// Refuses messages for a child that reads none.
     refusing: Option<Turn>,
     health: Option<HealthMonitor>,
+    token: u64,
+    /// When the child has run for `--at-most`.
+    run_until: Option<Instant>,
     pause_until: Option<Instant>,
     wait_until: Option<Instant>,
     /// The state machine has been told to quit.
@@ -101,6 +109,7 @@ impl EventLoop {
                     tracing::info!(pid = child.pid(), guard = child.guard_pid(), "the child is running");
                     self.runner_status.started(child.pid());
                     current.child = Some(child);
+                    current.run_until = self.at_most.map(|at_most| Instant::now() + at_most);
                     Event::Started
                 }
                 WakeReason::Spawned(Err(error)) => {
@@ -115,11 +124,7 @@ impl EventLoop {
                         delivery.read_remaining_acks().await;
                     }
                     current.child = None;
-                    if let (Some(last_success), Status::Code(0), Why::Exited) =
-                        (&self.last_success, status, why)
-                    {
-                        last_success.record().await;
-                    }
+                    self.record_exit(current.token, status, why).await;
                     Event::Ended { status, why }
                 }
                 WakeReason::Signal(number) => {
@@ -141,8 +146,22 @@ impl EventLoop {
         }
     }
 
+    /// Tells other hosts how the run of `once` ended.
+    async fn record_exit(&self, token: u64, status: Status, why: Why) {
+        // A command that was stopped has not succeeded, whatever it exits with.
+        let code = self.runner.exit_code(status).max(u8::from(why != Why::Exited));
+        if let (Some(last_success), 0) = (&self.last_success, code) {
+            last_success.record().await;
+        }
+        // Without the lease, another host may be writing.
+        if let (Some(last_exit), Some(_)) = (&self.last_exit, self.handle.held()) {
+            last_exit.record(token, code).await;
+        }
+    }
+
     async fn next_wake(&mut self, current: &mut CurrentChild) -> WakeReason {
-        let CurrentChild { spawning, child, health, pause_until, wait_until, quit, over, .. } = current;
+        let CurrentChild { spawning, child, health, run_until, pause_until, wait_until, quit, over, .. } =
+            current;
         tokio::select! {
             biased;
             // First, so that new settings apply to all later events.
@@ -165,6 +184,11 @@ impl EventLoop {
             }
             exit = ended(child.as_ref()) => WakeReason::Ended(exit),
             healthy = checked(health.as_mut()) => WakeReason::By(Event::HealthChecked { healthy }),
+            () = reached(*run_until), if child.is_some() => {
+                *run_until = None;
+                tracing::error!("the command has run for longer than --at-most allows: stopping it");
+                WakeReason::By(Event::Overran)
+            }
             () = reached(*pause_until) => {
                 *pause_until = None;
                 WakeReason::By(Event::PauseOver)
@@ -178,6 +202,7 @@ impl EventLoop {
     fn perform(&mut self, current: &mut CurrentChild, action: Action) {
         match action {
             Action::Spawn { token, kill_at } => {
+                current.token = token;
                 let spec = self.command.spec(token, self.handle.descriptor());
                 current.spawning = Some(Box::pin(async move { spec.spawn(Boottime::BOOT + kill_at).await }));
             }

@@ -142,6 +142,8 @@ impl RunSetup<'_> {
             command,
             messages,
             last_success: None,
+            last_exit: None,
+            at_most: None,
             runner_status,
             reloadable: watched,
             drain,

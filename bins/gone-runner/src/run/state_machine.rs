@@ -7,6 +7,9 @@ use supervise::{Status, Why};
 
 use crate::config::{ChildPolicy, OnExit};
 
+/// The exit code after `--at-most`, as of `timeout`.
+pub const OVERRAN: u8 = 124;
+
 /// An input of the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
@@ -43,6 +46,8 @@ pub enum Event {
         /// Whether the child is healthy.
         healthy: bool,
     },
+    /// The child has run for `--at-most`.
+    Overran,
     /// The pause after the child's exit has elapsed.
     PauseOver,
     /// The runner must shut down.
@@ -137,6 +142,8 @@ pub struct StateMachine {
     /// The current lease is being released.
     releasing: bool,
     quitting: bool,
+    /// The child was stopped for running too long.
+    overran: bool,
     code: Option<u8>,
     actions: Vec<Action>,
 }
@@ -153,6 +160,7 @@ impl StateMachine {
             token: 0,
             releasing: false,
             quitting: false,
+            overran: false,
             code: None,
             actions: Vec::new(),
         }
@@ -161,6 +169,11 @@ impl StateMachine {
     /// Replaces the policy.
     pub fn set_policy(&mut self, policy: ChildPolicy) {
         self.policy = policy;
+    }
+
+    /// The code to exit with for a child that ended with this status.
+    pub fn exit_code(&self, status: Status) -> u8 {
+        if self.overran { OVERRAN } else { exit_code(status) }
     }
 
     /// Handles one event at `now`. `chance`, from 0 to 1, is the jitter of pauses.
@@ -179,6 +192,12 @@ impl StateMachine {
             Event::TooLate => self.too_late(chance),
             Event::Ended { status, why } => self.ended(now, chance, status, why),
             Event::HealthChecked { healthy } => self.checked(now, chance, healthy),
+            // The lease stays as after any other exit, so that a late host does not run the command again.
+            Event::Overran if matches!(self.phase, ChildPhase::Running { .. }) && !self.quitting => {
+                self.overran = true;
+                self.push(Action::Stop);
+            }
+            Event::Overran => {}
             Event::PauseOver if self.phase == ChildPhase::Pausing && self.code.is_some() => {
                 self.stop_contending();
                 self.child_gone();
@@ -295,7 +314,7 @@ impl StateMachine {
             matches!(self.phase, ChildPhase::Running { .. } | ChildPhase::Starting { stop: false })
                 && !self.releasing
                 && !self.quitting
-                && matches!(why, Why::Exited | Why::GuardLost);
+                && (self.overran || matches!(why, Why::Exited | Why::GuardLost));
         // The guard's deadlines are no later than the lease's, so it is often the first to end the child.
         let running = matches!(self.phase, ChildPhase::Running { .. });
         if running && why == Why::DeadlineReached && !self.releasing && !self.quitting {
@@ -316,11 +335,11 @@ impl StateMachine {
                 self.push(Action::RestartAfter { pause });
             }
             OnExit::Exit if lived < self.policy.at_least && now < self.stop_at => {
-                (self.phase, self.code) = (ChildPhase::Pausing, Some(exit_code(status)));
+                (self.phase, self.code) = (ChildPhase::Pausing, Some(self.exit_code(status)));
                 self.push(Action::HoldLeaseFor { pause: self.policy.at_least - lived });
             }
             OnExit::Exit => {
-                self.exit_with(exit_code(status));
+                self.exit_with(self.exit_code(status));
                 self.child_gone();
             }
             OnExit::Release | OnExit::Restart => {

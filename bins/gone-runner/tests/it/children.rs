@@ -235,3 +235,16 @@ async fn the_variable_of_the_command_can_hold_spaces_and_stdin_can_be_empty() {
     let said = fails(1, &["send", "--id", "job", "--lock", &lock, "hello"], "").await;
     assert!(said.contains("closed its stdin"), "{said}");
 }
+
+#[tokio::test]
+async fn quotes_in_the_variable_of_the_command_count_as_in_a_shell() {
+    let dir = TempDir::new();
+    let start = |command: &str| {
+        testkit::Program::new(env!("CARGO_BIN_EXE_gone-runner"))
+            .args(["run", "--id", "job", "--lock", &folder_lock(&dir)])
+            .env("GONE_RUNNER_COMMAND", command)
+            .start()
+    };
+    assert_eq!(start("echo it's").ended(SOON).await.code(), Some(78));
+    prints(&start(r#"sh -c 'echo "a  b"; exec sleep 100'"#), "a  b").await;
+}

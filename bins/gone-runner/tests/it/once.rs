@@ -183,3 +183,46 @@ async fn what_keeps_the_job_from_running_is_an_error() {
         assert!(fails(78, &crontab(&lock, flags, "true"), "").await.contains(part));
     }
 }
+
+#[tokio::test]
+async fn a_job_that_hangs_is_stopped_and_the_next_one_runs() {
+    let redis = Store::Redis.share().await;
+    let lock = redis.url();
+    // It ignores SIGTERM, and the lease is renewed during its grace period.
+    let flags = ["--expiry", "10s", "--extend-every", "500ms", "--at-least", "0s", "--at-most", "1s"];
+    let hangs = crontab(&lock, &flags, "trap '' TERM; sleep 100");
+    let said = tokio::time::timeout(SOON, fails(124, &hangs, "")).await.unwrap();
+    assert!(said.contains("longer than --at-most"), "{said}");
+    fails(124, &crontab(&lock, &flags, "trap 'exit 0' TERM; sleep 100 & wait"), "").await;
+    assert_eq!(done(&crontab(&lock, &flags, "echo next"), "").await, "next\n");
+}
+
+#[tokio::test]
+async fn those_who_wait_learn_how_the_other_run_ended() {
+    let redis = Store::Redis.share().await;
+    let (lock, flags) = (redis.url(), ["--expiry", "10s", "--extend-every", "1s", "--at-least", "0s"]);
+    for (end, code, part) in [
+        ("exit 0", 0, "job succeeded on "),
+        ("exit 3", 1, "with code 3"),
+        ("kill -9 $(cut -d' ' -f4 /proc/$PPID/stat); sleep 100", 1, "without a result"),
+    ] {
+        let (_dir, go) = record();
+        let script = format!("echo began; until [ -e {} ]; do sleep 0.05; done; {end}", go.display());
+        let program = || testkit::Program::new(env!("CARGO_BIN_EXE_gone-runner"));
+        let mut first = program().args(crontab(&lock, &flags, &script)).start();
+        crate::harness::prints(&first, "began").await;
+        let mut waiter = program().args(crontab(&lock, &[&flags[..], &["--wait"]].concat(), "true")).start();
+        // Each of these takes as long as the waiter needs to find the lease held.
+        for _ in 0..3 {
+            let skipped = done(&crontab(&lock, &flags, "true"), "").await;
+            let ago = skipped.split_once(", begun ").and_then(|(_, rest)| rest.strip_suffix(" s ago\n"));
+            assert!(ago.unwrap().parse::<u64>().unwrap() < 60, "{skipped}");
+        }
+        assert_eq!(waiter.exit_status(), None);
+        std::fs::write(&go, "").unwrap();
+        assert_eq!(waiter.ended(SOON * 2).await.code(), Some(code), "{lock}: {end}");
+        let said = [waiter.stdout(), waiter.log()].concat().concat();
+        assert!(said.contains(part), "{lock}: {said}");
+        first.ended(SOON).await;
+    }
+}

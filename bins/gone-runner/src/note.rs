@@ -1,0 +1,46 @@
+//! Keeps a line of text in the lock store, as the address of a separate lease that nobody holds.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gone::LockError;
+use gone::lease::rules::{Contender, Reply, Request};
+use gone::lock::{Id, Lock};
+
+/// Maximum number of requests to write a note.
+const MAX_ATTEMPTS: usize = 4;
+
+/// Replaces the note `id`. Only the holder of the job's lease may call this, so that there are no concurrent
+/// writes.
+///
+/// # Errors
+/// When the store does not answer a request within `timeout`.
+pub async fn write(
+    lock: &dyn Lock,
+    id: &Id,
+    text: &str,
+    expiry: Duration,
+    timeout: Duration,
+) -> Result<(), LockError> {
+    let from = Contender {
+        owner: format!("{:032x}", rand::random::<u128>()),
+        address: text.to_owned(),
+        expiry_ms: u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX),
+        compat: false,
+    };
+    let mut session = lock.open(id, &from, timeout, Arc::new(|_| {})).await?;
+    let mut request = Request::Read;
+    for _ in 0..MAX_ATTEMPTS {
+        let view = match session.ask(&request).await? {
+            Reply::Acquired { token, .. } => {
+                session.ask(&Request::Release { token }).await?;
+                return Ok(());
+            }
+            Reply::Shown(view) | Reply::Busy(view) => view,
+            other => return Err(LockError::Answer { lock: lock.address(), what: format!("{other:?}") }),
+        };
+        // Claim to have watched the record for a whole expiry, so that it can be acquired immediately.
+        request = Request::Acquire { observed: Some(view.seen), floor: 0, fresh: true };
+    }
+    Err(LockError::Answer { lock: lock.address(), what: "busy".to_owned() })
+}
