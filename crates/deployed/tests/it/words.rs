@@ -61,7 +61,8 @@ fn the_reference_has_the_settings_of_the_programs_and_no_others() {
 }
 
 /// Other programs' flags that the pages mention, an old name of `--check-config`, and two placeholders.
-const OTHERS: [&str; 8] = [
+const OTHERS: [&str; 9] = [
+    "--auto-compaction-retention",
     "--data-urlencode",
     "--force-recreate",
     "--no-deps",
