@@ -72,6 +72,9 @@ need() {
     [ "${#missing[@]}" -eq 0 ] || apt_install "${missing[@]}"
 }
 
+# Debian keeps the server's programs out of PATH; the tests find them.
+need_postgres() { has initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || apt_install postgresql; }
+
 has() { command -v "$1" >/dev/null; }
 
 # What a build needs beside Rust: a linker, a C compiler for the TLS library's C code, and libzmq, which pkg-config finds.

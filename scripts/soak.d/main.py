@@ -8,6 +8,7 @@ import argparse
 import os
 import random
 import re
+import shutil
 import statistics
 import subprocess
 import sys
@@ -51,7 +52,8 @@ class WakeUps:
 
 def fault_tests():
     """The filter for all fault tests."""
-    return "kind(test) & (test(/^((sim|shared_log)::)?faults::/) | test(/(^|::)kills_/))"
+    possible = "all()" if shutil.which("kube-apiserver") else "not test(/kubernetes/)"
+    return f"kind(test) & (test(/^((sim|shared_log)::)?faults::/) | test(/(^|::)kills_/)) & ({possible})"
 
 
 def arguments():

@@ -39,6 +39,8 @@ KINDS = {
         None,
         {"services": "package(reception) & kind(test) & test(/^conformance::zookeeper::|^conformance::expiry::zookeeper$|^zookeeper::/)"},
     ),
+    "postgresql": (["psql", "--version"], {"leases": "package(gone) & kind(test) & test(/postgres/)"}),
+    "kubernetes": (["kube-apiserver", "--version"], {"leases": "package(gone) & kind(test) & test(/kubernetes/)"}),
 }
 USES = ["leases", "services", "log"]
 # What the product itself refuses, with the reason in its error.
@@ -62,13 +64,13 @@ def named(kind, env):
             told = jar.read("META-INF/maven/org.apache.zookeeper/zookeeper/pom.properties").decode()
         return "ZooKeeper " + re.search(r"^version=([\d.]+)", told, re.M)[1]
     told = subprocess.run(KINDS[kind][0], env=env, capture_output=True, text=True, check=True).stdout
-    name, version = re.search(r"^(Redis|Valkey|etcd|Consul)\D*([\d.]+)", told, re.M).groups()
+    name, version = re.search(r"\b(Redis|Valkey|etcd|Consul|PostgreSQL|Kubernetes)\D*([\d.]+)", told, re.M).groups()
     return f"{name} {version}"
 
 
 def suite(packages, env, tests):
     """How many of these tests pass, and the names of those that do not."""
-    command = ["cargo", "nextest", "run", "--no-fail-fast", *packages, "-E", tests]
+    command = ["cargo", "nextest", "run", "--no-fail-fast", "--ignore-default-filter", *packages, "-E", tests]
     run = subprocess.run(command, env=env, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     results = {found[2].strip(): found[1] for line in run.stdout.splitlines() if (found := RESULT.match(line))}
     if not results:

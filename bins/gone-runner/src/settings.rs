@@ -51,7 +51,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "lock",
         Kind::Url,
-        "Where the lease is kept: redis://H:P, rediss://H:P, redis://H1,H2?sentinel=NAME, file:DIR, ..",
+        "Where the lease is kept: redis://H:P, postgres://USER@H/DB, kubernetes://NAMESPACE, etcd://H, consul://H, file:DIR",
     )
     .flag("lock")
     .group(LEASE)

@@ -62,11 +62,13 @@ pub enum UrlError {
     /// The URL has no scheme.
     #[error(
         "{0:?} is not a lock URL: write redis://HOST:PORT, rediss://HOST:PORT, consul://HOST:PORT, \
-         etcd://HOST:PORT or file:DIR"
+         etcd://HOST:PORT, postgres://USER@HOST/DATABASE, kubernetes://NAMESPACE or file:DIR"
     )]
     NoKind(String),
     /// The scheme is unknown.
-    #[error("unknown lock scheme {0:?}; use redis://, rediss://, consul://, etcd:// or file:")]
+    #[error(
+        "unknown lock scheme {0:?}; use redis://, rediss://, consul://, etcd://, postgres://, kubernetes:// or file:"
+    )]
     UnknownKind(String),
     /// The rest of the URL is invalid.
     #[error("lock {0}")]

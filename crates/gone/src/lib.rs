@@ -11,9 +11,21 @@
 //! | [`message`] | messages to the holder of an id: sender and receiver |
 //! | [`keeper`] | the task that contends for a lease, renews it and reports its state |
 //!
+//! Each store but the directory is a cargo feature: `redis`, `consul`, `etcd`, `postgres` and `kubernetes`. So is
+//! `messages`, which [`node`] and [`message`] need, and which links libzmq. All are on by default.
+//!
 //! `docs/design/lease.md` lists the guarantees and their limits.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(
+    not(feature = "default"),
+    allow(
+        dead_code,
+        unused_imports,
+        clippy::large_enum_variant,
+        reason = "the stores share helpers and types"
+    )
+)]
 
 pub mod clock;
 mod error;
@@ -21,9 +33,12 @@ pub mod keeper;
 
 pub mod lease;
 pub mod lock;
+#[cfg(feature = "messages")]
 pub mod message;
+#[cfg(feature = "messages")]
 pub mod node;
 
 pub use error::{LockError, UrlError};
 pub use keeper::{Handle, Keeper, KeeperError, Options, Order};
+#[cfg(feature = "messages")]
 pub use node::{Gone, Runner, Running};

@@ -29,6 +29,16 @@ impl std::fmt::Debug for Tls {
     }
 }
 
+impl Tls {
+    /// The configuration for a client of another protocol than HTTP.
+    ///
+    /// # Errors
+    /// [`FetchError::Tls`] when certificates or a key cannot be used.
+    pub fn client_config(&self) -> Result<ClientConfig, FetchError> {
+        client_config(Some(self))
+    }
+}
+
 /// Without a `Tls`, no CA is trusted, so a plaintext client that is given an `https` URL fails.
 pub(crate) fn client_config(tls: Option<&Tls>) -> Result<ClientConfig, FetchError> {
     let wrong = |what: String| FetchError::Tls { what };

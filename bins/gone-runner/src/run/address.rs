@@ -14,6 +14,9 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// Each `HOST:PORT` in a lock URL; empty for a `file:` lock.
 fn lock_servers(lock: &str) -> Vec<&str> {
     let Some((_, rest)) = lock.split_once("://") else { return Vec::new() };
+    if let Some((_, server)) = rest.split_once("?server=") {
+        return vec![server];
+    }
     let authority = rest.split(['/', '?']).next().unwrap_or_default();
     authority.split(',').filter(|server| !server.is_empty()).collect()
 }
@@ -100,6 +103,7 @@ mod tests {
     fn a_lock_has_one_or_more_servers_and_a_directory_has_none() {
         assert_eq!(lock_servers("redis://a:1,b:2/0?sentinel=m"), ["a:1", "b:2"]);
         assert_eq!(lock_servers("rediss://[::1]:6379"), ["[::1]:6379"]);
+        assert_eq!(lock_servers("kubernetes://jobs?server=a:443"), ["a:443"]);
         assert!(lock_servers("file:/var/lib/x").is_empty());
     }
 

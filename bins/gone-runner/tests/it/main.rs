@@ -13,4 +13,5 @@ mod messages;
 mod once;
 mod role;
 mod secrets;
+mod stores;
 mod streams;

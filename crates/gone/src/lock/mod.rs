@@ -3,11 +3,18 @@
 //! Every driver follows the rules of [`crate::lease::rules`]. The same tests run against each.
 
 mod cas_store;
+#[cfg(feature = "consul")]
 mod consul;
+#[cfg(feature = "etcd")]
 mod etcd;
 mod file;
+#[cfg(feature = "kubernetes")]
+mod kubernetes;
 #[cfg(test)]
 pub(crate) mod memory;
+#[cfg(feature = "postgres")]
+mod postgres;
+#[cfg(feature = "redis")]
 mod redis;
 mod url;
 
@@ -22,13 +29,23 @@ use crate::error::{LockError, UrlError};
 use crate::lease::rules::{Contender, Reply, Request};
 use crate::lease::{Failover, Timing, Unsafe};
 
+#[cfg(feature = "consul")]
 pub use consul::ConsulLock;
+#[cfg(feature = "consul")]
 pub use consul_client::ConsulUrl;
+#[cfg(feature = "etcd")]
 pub use etcd::EtcdLock;
+#[cfg(feature = "etcd")]
 pub use etcd_gateway::EtcdUrl;
 pub use file::FileLock;
 pub use http_fetch::url::has_password;
+#[cfg(feature = "kubernetes")]
+pub use kubernetes::{KubernetesLock, KubernetesUrl};
+#[cfg(feature = "postgres")]
+pub use postgres::{PostgresLock, PostgresUrl};
+#[cfg(feature = "redis")]
 pub use redis::RedisLock;
+#[cfg(feature = "redis")]
 pub use redis_link::RedisUrl;
 
 /// Maximum length of an id, in bytes.
@@ -120,6 +137,13 @@ impl fmt::Display for Id {
     }
 }
 
+/// The problem of a store that counts in milliseconds with a finer expiry.
+fn unless_whole_millis(timing: &Timing) -> Vec<Unsafe> {
+    let whole = timing.expiry.subsec_nanos().is_multiple_of(1_000_000);
+    let why = "it must be a whole number of milliseconds";
+    if whole { Vec::new() } else { vec![Unsafe::Store { expiry: timing.expiry, why }] }
+}
+
 /// Creates the lock for a URL.
 ///
 /// - `redis://[USER:PASSWORD@]HOST[:6379][/DB]`, `rediss://` with TLS
@@ -128,6 +152,8 @@ impl fmt::Display for Id {
 /// - `consul://HOST[:8500][/PREFIX]`: an agent, preferably the local one; records are in its KV store under
 ///   the prefix (`gone`). Options: `?token-file=PATH` (else the environment's `CONSUL_HTTP_TOKEN`), `?dc=NAME`
 /// - `etcd://HOST1[:2379],HOST2/PREFIX`: members of one cluster, by their client addresses
+/// - `postgres://USER@HOST1[:5432],HOST2/DATABASE`: the primary among the hosts; see `PostgresUrl`
+/// - `kubernetes://NAMESPACE`: Lease objects, with the Pod's account; see `KubernetesUrl`
 /// - `file:DIR`: one host, in a directory of its own
 ///
 /// Options of both Redis kinds: `?password-file=PATH`, `?ca=PATH`, `?cert=PATH&key=PATH`; of Consul and etcd:
@@ -138,9 +164,16 @@ impl fmt::Display for Id {
 /// [`UrlError`], which never shows a password.
 pub fn dial(url: &str) -> Result<Arc<dyn Lock>, UrlError> {
     match url::parse(url)? {
+        #[cfg(feature = "redis")]
         url::Parsed::Redis(redis) => Ok(Arc::new(RedisLock::new(redis)?)),
+        #[cfg(feature = "consul")]
         url::Parsed::Consul(consul) => Ok(Arc::new(ConsulLock::new(consul)?)),
+        #[cfg(feature = "etcd")]
         url::Parsed::Etcd(etcd) => Ok(Arc::new(EtcdLock::new(etcd)?)),
+        #[cfg(feature = "kubernetes")]
+        url::Parsed::Kubernetes(url) => Ok(Arc::new(KubernetesLock::new(url)?)),
+        #[cfg(feature = "postgres")]
+        url::Parsed::Postgres(url) => Ok(Arc::new(PostgresLock::new(url)?)),
         url::Parsed::File(folder) => Ok(Arc::new(FileLock::new(folder))),
     }
 }

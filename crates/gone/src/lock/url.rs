@@ -2,9 +2,12 @@
 
 use std::path::PathBuf;
 
+#[cfg(feature = "consul")]
 use consul_client::ConsulUrl;
+#[cfg(feature = "etcd")]
 use etcd_gateway::EtcdUrl;
 use http_fetch::url::{self, shown};
+#[cfg(feature = "redis")]
 use redis_link::RedisUrl;
 
 use crate::error::UrlError;
@@ -12,21 +15,41 @@ use crate::error::UrlError;
 /// Default prefix of keys in Consul and etcd.
 const PREFIX: &str = "gone";
 
+/// The stores that are cargo features.
+const FEATURES: [&str; 5] = ["consul", "etcd", "kubernetes", "postgres", "redis"];
+
 /// A parsed address.
 #[derive(Debug)]
 pub(super) enum Parsed {
+    #[cfg(feature = "redis")]
     Redis(RedisUrl),
     File(PathBuf),
+    #[cfg(feature = "consul")]
     Consul(ConsulUrl),
+    #[cfg(feature = "etcd")]
     Etcd(EtcdUrl),
+    #[cfg(feature = "kubernetes")]
+    Kubernetes(super::KubernetesUrl),
+    #[cfg(feature = "postgres")]
+    Postgres(super::PostgresUrl),
 }
 
 pub(super) fn parse(url: &str) -> Result<Parsed, UrlError> {
     let Some((kind, rest)) = url.split_once(':') else { return Err(UrlError::NoKind(shown(url))) };
     match kind {
+        #[cfg(feature = "consul")]
         "consul" => Ok(Parsed::Consul(ConsulUrl::parse(url, PREFIX)?)),
+        #[cfg(feature = "etcd")]
         "etcd" => Ok(Parsed::Etcd(EtcdUrl::parse(url, PREFIX)?)),
+        #[cfg(feature = "redis")]
         "redis" | "rediss" => Ok(Parsed::Redis(RedisUrl::parse(url, &mut |_, _| Err(String::new()))?)),
+        #[cfg(feature = "kubernetes")]
+        "kubernetes" => Ok(Parsed::Kubernetes(super::KubernetesUrl::parse(url)?)),
+        #[cfg(feature = "postgres")]
+        "postgres" | "postgresql" => Ok(Parsed::Postgres(super::PostgresUrl::parse(url)?)),
+        _ if FEATURES.iter().any(|feature| kind.starts_with(feature)) && !cfg!(feature = "default") => {
+            Err(wrong(url, "this program was built without that store: turn on its feature of `gone`").into())
+        }
         "file" => {
             let folder = rest.strip_prefix("//").unwrap_or(rest);
             if folder.is_empty() {
@@ -75,6 +98,10 @@ mod tests {
         assert_eq!(consul.to_string(), "consul://[::1]:80/gone");
         let Ok(Parsed::Etcd(etcd)) = parse("etcd://a,b:99,[::1]/p/q/?tls=1") else { panic!() };
         assert_eq!(etcd.to_string(), "etcd://a:2379,b:99,[::1]:2379/p/q?tls=1");
+        let Ok(Parsed::Postgres(postgres)) = parse("postgresql://me:secret@a,b:1?sslmode=require") else {
+            panic!()
+        };
+        assert_eq!(format!("{postgres:?}"), "PostgresUrl(postgres://a:5432,b:1/me)");
         assert!(url::has_password("redis://:pw@host") && !url::has_password("redis://me@host:1/"));
         assert!(
             matches!(parse("file:/var/lib/gone"), Ok(Parsed::File(path)) if path.as_os_str() == "/var/lib/gone")
@@ -104,6 +131,13 @@ mod tests {
             ("etcd://a?tls=2", "tls=1"),
             ("etcd://a?ca=/dev/null", "tls=1"),
             ("etcd://a?frob", "the option \"frob\""),
+            ("postgres://h/db", "the user is missing"),
+            ("postgres://u:topsecret@h?table=a;b", "SCHEMA.NAME"),
+            ("postgres://u:topsecret@h?sslmode=prefer", "either on or off"),
+            ("postgres://u:topsecret@h?password-file=/dev/null", "twice"),
+            ("postgres://u@h?password=topsecret", "the option \"password\""),
+            ("kubernetes://Jobs?server=h", "kubernetes://NAMESPACE"),
+            ("kubernetes://jobs?token=topsecret", "the option \"token\""),
             ("redis:host", "//HOST:PORT"),
             ("redis://u:topsecret@host:x", "not HOST:PORT"),
             ("redis://u:topsecret@a,b", "sentinel=NAME"),

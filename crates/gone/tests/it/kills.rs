@@ -1,5 +1,5 @@
-//! Three contenders under random faults, on real servers whose clocks are stepped at random: two never hold
-//! the lease together, and one always holds it afterwards.
+//! Three contenders under random faults, on real servers whose clocks are stepped at random (but for PostgreSQL
+//! and Kubernetes): two never hold the lease together, and one always holds it afterwards.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -8,12 +8,25 @@ use std::time::Duration;
 use gone::lease::Timing;
 use gone::lock::dial;
 use gone::{Keeper, Options, clock};
-use testkit::{FaultLink, Rng, eventually, scaled, seed};
+use testkit::{FaultLink, KubernetesServer, PostgresServer, Rng, eventually, scaled, seed};
 
+use crate::kubernetes::LEASES;
 use crate::support::Raw;
 use crate::support::clock::{ClockedLink, ClockedRedis};
 use crate::support::contenders::id;
 use crate::support::servers::Server;
+
+const FAULTS: [&str; 9] = [
+    "dead link",
+    "cut link",
+    "reset",
+    "slow link",
+    "killed",
+    "lease lost",
+    "restart",
+    "data lost",
+    "login ended",
+];
 
 /// A heartbeat: time, token and contender.
 type Beat = (Duration, u64, usize);
@@ -32,6 +45,17 @@ impl Runner {
         let timing = Timing::of(expiry);
         let options = Options { timing, address: format!("tcp://runner:{who}"), ..Options::default() };
         let handle = Keeper::new(dial(url).unwrap(), &id(), options).unwrap().start().unwrap();
+        let mut outages = handle.outages();
+        runtime.spawn(async move {
+            let mut last = None;
+            while outages.changed().await.is_ok() {
+                let why = outages.borrow().clone();
+                if why != last {
+                    eprintln!("  {who}: {}", why.as_deref().unwrap_or("reachable"));
+                    last = why;
+                }
+            }
+        });
         let beats = beats.clone();
         runtime.spawn(handle.run_while_held(move |lease| {
             let beats = beats.clone();
@@ -57,6 +81,9 @@ impl Runner {
 enum Store {
     Redis(ClockedRedis),
     WithTtlSessions(Server, ClockedLink),
+    Postgres(PostgresServer),
+    /// With the token that is not in the account's file: one that has ended, or the good one during that fault.
+    Kubernetes(Box<KubernetesServer>, String),
 }
 
 impl Store {
@@ -69,6 +96,8 @@ impl Store {
         match self {
             Self::Redis(server) => server.addr(),
             Self::WithTtlSessions(_, link) => link.addr(),
+            Self::Postgres(server) => server.addr(),
+            Self::Kubernetes(server, _) => server.addr(),
         }
     }
 
@@ -76,6 +105,8 @@ impl Store {
         match self {
             Self::Redis(_) => format!("redis://{addr}"),
             Self::WithTtlSessions(server, _) => server.url_at(addr),
+            Self::Postgres(_) => format!("postgres://job:secret@{addr}/postgres"),
+            Self::Kubernetes(server, _) => server.url_at(addr),
         }
     }
 
@@ -83,6 +114,7 @@ impl Store {
         match self {
             Self::Redis(_) => Duration::from_millis(1500),
             Self::WithTtlSessions(server, _) => server.expiry(),
+            Self::Postgres(_) | Self::Kubernetes(..) => Duration::from_secs(5),
         }
     }
 
@@ -90,6 +122,7 @@ impl Store {
         match self {
             Self::Redis(server) => server.set_clock(ahead_ms),
             Self::WithTtlSessions(_, link) => link.set_clock(ahead_ms),
+            Self::Postgres(_) | Self::Kubernetes(..) => {}
         }
     }
 
@@ -97,6 +130,35 @@ impl Store {
         match self {
             Self::Redis(server) => server.restart(empty).await,
             Self::WithTtlSessions(server, _) => server.restart(empty).await,
+            Self::Postgres(server) => {
+                if empty {
+                    server.sql("DROP TABLE IF EXISTS gone_leases");
+                }
+                server.restart().await;
+            }
+            Self::Kubernetes(server, _) if empty => {
+                server.ask("DELETE", LEASES, "");
+                server.etcd.restart().await;
+                server.answers().await;
+            }
+            Self::Kubernetes(server, _) => server.restart().await,
+        }
+    }
+
+    fn has_login(&self) -> bool {
+        matches!(self, Self::Postgres(_) | Self::Kubernetes(..))
+    }
+
+    /// Lets the password or token of all contenders end, or undoes that.
+    fn end_login(&mut self, ended: bool) {
+        match self {
+            Self::Postgres(server) if ended => {
+                server.sql("ALTER ROLE job VALID UNTIL '2000-01-01'");
+                server.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'job'");
+            }
+            Self::Postgres(server) => drop(server.sql("ALTER ROLE job VALID UNTIL 'infinity'")),
+            Self::Kubernetes(server, other) => *other = server.set_token(other),
+            Self::Redis(_) | Self::WithTtlSessions(..) => {}
         }
     }
 
@@ -108,6 +170,8 @@ impl Store {
                 let _: i64 = raw.ask(&["DEL", &format!("gone:{{{}}}", id())]).await;
             }
             Self::WithTtlSessions(server, _) => server.end_the_holders_ttl_session().await,
+            Self::Postgres(server) => drop(server.sql("DELETE FROM gone_leases")),
+            Self::Kubernetes(server, _) => drop(server.ask("DELETE", LEASES, "")),
         }
     }
 }
@@ -139,14 +203,13 @@ async fn faults(mut server: Store, usual: u64) {
         .await;
     };
     holds_again().await;
+    let kinds = 8 + u64::from(server.has_login());
     for number in 0..kills {
         let (at, kind) =
-            (if rng.within(0..3) > 0 { holder() } else { rng.within(0..3) as usize }, rng.within(0..8));
+            (if rng.within(0..3) > 0 { holder() } else { rng.within(0..3) as usize }, rng.within(0..kinds));
         let long = expiry.mul_f64(0.2 + rng.within(0..13) as f64 / 10.0);
-        let name =
-            ["dead link", "cut link", "reset", "slow link", "killed", "lease lost", "restart", "data lost"];
         let ahead = any_clock(&mut rng, expiry);
-        eprintln!("{number}: {} at {at} for {long:?}, clock {ahead} ms ahead", name[kind as usize]);
+        eprintln!("{number}: {} at {at} for {long:?}, clock {ahead} ms ahead", FAULTS[kind as usize]);
         match kind {
             0 => runners[at].link.blackhole(),
             1 => runners[at].link.cut(),
@@ -155,10 +218,14 @@ async fn faults(mut server: Store, usual: u64) {
             4 => runners[at].kill(),
             5 => server.lose_the_lease().await,
             6 => server.restart(false).await,
-            _ => server.restart(true).await,
+            7 => server.restart(true).await,
+            _ => server.end_login(true),
         }
         server.set_clock(ahead);
         tokio::time::sleep(long).await;
+        if kind == 8 {
+            server.end_login(false);
+        }
         runners[at].link.heal();
         if runners[at].runtime.is_none() {
             runners[at].start(&urls[at], expiry, at, &beats);
@@ -190,4 +257,21 @@ async fn kills_etcd() {
 #[tokio::test]
 async fn kills_consul() {
     faults(Store::with_ttl_sessions(Server::consul().await).await, 2).await;
+}
+
+#[tokio::test]
+async fn kills_postgres() {
+    let server = PostgresServer::start().await;
+    // "secret" after one round of SCRAM. Unoptimized, the usual 4096 can take longer than a request may.
+    let password = "SCRAM-SHA-256$1:c2FsdA==$wN56iZgRmJc8bLR+mwOwuVJuCvu3CIrVguKdgdp7J6s=:\
+        ywJYVz0nm/y3tcyI3qXB89hBjaX1PJEJLUzrN3+/5aM=";
+    server.sql(&format!("CREATE ROLE job LOGIN PASSWORD '{password}'; GRANT CREATE ON SCHEMA public TO job"));
+    faults(Store::Postgres(server), 6).await;
+}
+
+#[tokio::test]
+async fn kills_kubernetes() {
+    let server = KubernetesServer::start().await;
+    let ended = server.ended_token();
+    faults(Store::Kubernetes(Box::new(server), ended), 3).await;
 }

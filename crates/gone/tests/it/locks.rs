@@ -14,13 +14,13 @@ use crate::support::{LIMIT, REQUEST_TIMEOUT, listener};
 const EXPIRY: u64 = 1500;
 
 /// One contender with its session. Each calls `dial` itself, so that they share only the store.
-struct TestContender {
+pub(crate) struct TestContender {
     lock: Arc<dyn Lock>,
-    session: Box<dyn Session>,
+    pub(crate) session: Box<dyn Session>,
 }
 
 impl TestContender {
-    async fn new(url: &str, id: &str, owner: &str, expiry_ms: u64) -> Self {
+    pub(crate) async fn new(url: &str, id: &str, owner: &str, expiry_ms: u64) -> Self {
         let lock = dial(url).unwrap();
         let from = Contender {
             owner: owner.to_owned(),
@@ -32,11 +32,11 @@ impl TestContender {
         Self { lock, session }
     }
 
-    async fn ask(&mut self, request: Request) -> Reply {
+    pub(crate) async fn ask(&mut self, request: Request) -> Reply {
         self.session.ask(&request).await.unwrap()
     }
 
-    async fn try_acquire(&mut self, floor: u64) -> Result<(u64, u64), Reply> {
+    pub(crate) async fn try_acquire(&mut self, floor: u64) -> Result<(u64, u64), Reply> {
         match self.ask(Request::Acquire { observed: None, floor, fresh: true }).await {
             Reply::Acquired { token, end_us } => Ok((token, end_us)),
             other => Err(other),
@@ -44,7 +44,7 @@ impl TestContender {
     }
 
     /// Requests the lease as a waiter does that has seen the record unchanged for an expiry.
-    async fn take_over(&mut self) -> (u64, u64) {
+    pub(crate) async fn take_over(&mut self) -> (u64, u64) {
         match self.try_acquire(0).await {
             // A lock file is free at once.
             Ok(lease) => lease,
@@ -58,7 +58,7 @@ impl TestContender {
         }
     }
 
-    async fn show(&mut self) -> View {
+    pub(crate) async fn show(&mut self) -> View {
         match self.ask(Request::Read).await {
             Reply::Shown(view) => view,
             other => panic!("{other:?}"),
@@ -66,7 +66,7 @@ impl TestContender {
     }
 }
 
-async fn suite(url: &str) {
+pub(crate) async fn suite(url: &str) {
     // In milliseconds. No lease expires during the test.
     let expiry = 60_000;
     one_holds_and_the_token_grows(url, expiry).await;
@@ -108,7 +108,7 @@ async fn a_renewal_goes_on_and_one_of_another_does_not(url: &str, expiry: u64) {
     let (token, end_us) = a.try_acquire(0).await.unwrap();
     let before = b.show().await.seen;
     let Reply::Renewed { end_us: later } = a.ask(Request::Renew { token, end_us }).await else { panic!() };
-    if a.lock.look_every().is_none() {
+    if !url.starts_with("file:") {
         assert_ne!(b.show().await.seen, before, "a waiter counts from the last renewal");
     }
     assert!(later > end_us);

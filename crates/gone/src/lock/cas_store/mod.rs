@@ -5,6 +5,7 @@
 //! may take an unreleased lease only after the record has been unchanged for one expiry on that runner's own
 //! clock. It does not trust the store's clock, the store's memory, or that TTL sessions end on time. The TTL
 //! session only shows whether the holder is alive, for users and for contenders with a different expiry.
+//! Stores without TTL sessions show that by the time of the last write instead.
 
 mod acquire;
 mod record;
@@ -38,6 +39,10 @@ pub(super) enum WriteMode<'a> {
 
 /// Operations of such a store for one id.
 pub(super) trait CasStore: Send + Sync + 'static {
+    /// Whether the store has TTL sessions. If not, [`CasStore::read`] reports an empty name for one while the
+    /// record is younger than its expiry by the store's clock, and that never decides who holds the lease.
+    const HAS_TTL_SESSIONS: bool = true;
+
     /// The record and its live TTL session, confirmed by a majority.
     fn read(&self) -> impl Future<Output = Result<StoredState, LockError>> + Send;
 
@@ -51,13 +56,22 @@ pub(super) trait CasStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<u64>, LockError>> + Send;
 
     /// Creates a TTL session that expires after this time, or somewhat later.
-    fn create_ttl_session(&self, expiry: Duration) -> impl Future<Output = Result<String, LockError>> + Send;
+    fn create_ttl_session(
+        &self,
+        _expiry: Duration,
+    ) -> impl Future<Output = Result<String, LockError>> + Send {
+        async { Ok(String::new()) }
+    }
 
     /// Renews the TTL session; false when it has ended.
-    fn renew_ttl_session(&self, ttl_session: &str) -> impl Future<Output = Result<bool, LockError>> + Send;
+    fn renew_ttl_session(&self, _ttl_session: &str) -> impl Future<Output = Result<bool, LockError>> + Send {
+        async { Ok(true) }
+    }
 
     /// Ends the TTL session. Succeeds if it has ended already.
-    fn end_ttl_session(&self, ttl_session: &str) -> impl Future<Output = Result<(), LockError>> + Send;
+    fn end_ttl_session(&self, _ttl_session: &str) -> impl Future<Output = Result<(), LockError>> + Send {
+        async { Ok(()) }
+    }
 
     /// Calls `notify` for each change after `index` ([`StoredState::index`]). Returns when watching fails.
     fn follow(&self, index: u64, notify: &(dyn Fn() + Send + Sync))
@@ -164,7 +178,7 @@ impl<S: CasStore> CasSession<S> {
 
     /// Acquires the lease, unless another contender wins the race.
     async fn take(&mut self, mut state: StoredState, record: LeaseRecord) -> Result<Reply, LockError> {
-        if let Some(old) = &state.ttl_session {
+        if let Some(old) = state.ttl_session.as_ref().filter(|_| S::HAS_TTL_SESSIONS) {
             // It outlived its lease, or it is our own, from a request whose answer was lost.
             self.store.end_ttl_session(old).await?;
             let now = self.store.read().await?;
@@ -244,7 +258,8 @@ impl<S: CasStore> CasSession<S> {
             return Ok(Some(mine));
         }
         let state = self.store.read().await?;
-        let (Some(record), Some(ttl_session)) = (state.record, state.ttl_session) else { return Ok(None) };
+        let ttl_session = if S::HAS_TTL_SESSIONS { state.ttl_session } else { Some(String::new()) };
+        let (Some(record), Some(ttl_session)) = (state.record, ttl_session) else { return Ok(None) };
         let ours = record.token == token && record.owner == self.from.owner && !record.released;
         Ok(ours.then_some(OwnLease { record, version: state.version, ttl_session }))
     }

@@ -1,4 +1,4 @@
-//! The lease record in Consul and etcd: JSON, without a TTL.
+//! The lease record in stores with compare-and-set: JSON, without a TTL.
 
 use serde::{Deserialize, Serialize};
 

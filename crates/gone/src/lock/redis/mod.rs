@@ -79,9 +79,7 @@ impl Lock for RedisLock {
     }
 
     fn problems(&self, timing: &Timing) -> Vec<Unsafe> {
-        let whole = timing.expiry.subsec_nanos().is_multiple_of(1_000_000);
-        let why = "it must be a whole number of milliseconds";
-        if whole { Vec::new() } else { vec![Unsafe::Store { expiry: timing.expiry, why }] }
+        super::unless_whole_millis(timing)
     }
 
     fn look_every(&self) -> Option<Duration> {

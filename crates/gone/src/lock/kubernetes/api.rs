@@ -1,0 +1,128 @@
+//! Requests for the Leases of one namespace.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderValue, Method, Request, StatusCode};
+use http_fetch::{Fetch, FetchError, Limits, Lines};
+use serde_json::Value;
+
+use super::KubernetesUrl;
+use crate::error::LockError;
+use crate::lock::cas_store::millis;
+
+/// Maximum size of an answer; the annotations of an object have 256 KiB at most.
+const LONGEST_ANSWER: usize = 1 << 20;
+/// The server ends a watch after this time.
+pub(super) const WATCH_TIME: Duration = Duration::from_secs(300);
+
+/// A client with its own connections.
+pub(super) struct Api {
+    url: KubernetesUrl,
+    fetch: Fetch,
+    timeout: Duration,
+}
+
+pub(super) struct Answer {
+    /// The Lease; `None` if there is none, or it has changed.
+    pub(super) object: Option<Value>,
+    /// The server's time.
+    pub(super) clock_ms: u64,
+}
+
+impl Api {
+    /// Checks the certificates and the token's file. Connects to nothing yet.
+    pub(super) fn new(url: &KubernetesUrl, timeout: Duration) -> Result<Self, String> {
+        let fetch = Fetch::new(url.tls.as_ref(), Limits { connect: timeout, body: LONGEST_ANSWER });
+        let api = Self { url: url.clone(), fetch: fetch.map_err(|error| error.to_string())?, timeout };
+        api.request(Method::GET, "", Bytes::new()).map(|_| api)
+    }
+
+    pub(super) fn lock(&self) -> String {
+        self.url.to_string()
+    }
+
+    pub(super) async fn get(&self, name: &str) -> Result<Answer, LockError> {
+        self.send("get", Method::GET, &format!("/{name}"), Bytes::new()).await
+    }
+
+    pub(super) async fn create(&self, object: &Value) -> Result<Answer, LockError> {
+        self.send("create", Method::POST, "", object.to_string().into()).await
+    }
+
+    pub(super) async fn update(&self, name: &str, object: &Value) -> Result<Answer, LockError> {
+        self.send("update", Method::PUT, &format!("/{name}"), object.to_string().into()).await
+    }
+
+    /// One line for the Lease's present state, if it exists, and one for each change. Version 0 is never too old
+    /// or too new for the server.
+    pub(super) async fn watch(&self, name: &str) -> Result<Lines, LockError> {
+        let seconds = WATCH_TIME.as_secs();
+        let query = format!(
+            "?watch=1&resourceVersion=0&timeoutSeconds={seconds}&fieldSelector=metadata.name%3D{name}"
+        );
+        let request = self.request(Method::GET, &query, Bytes::new()).map_err(|what| self.failed(&what))?;
+        self.fetch.lines(request, self.timeout).await.map_err(|error| match error {
+            FetchError::Status { status, .. } => self.refused("watch", status, "the watch was refused"),
+            error => self.failed(&error.to_string()),
+        })
+    }
+
+    async fn send(&self, verb: &str, method: Method, rest: &str, body: Bytes) -> Result<Answer, LockError> {
+        let request = self.request(method, rest, body).map_err(|what| self.failed(&what))?;
+        let response = self.fetch.send(request, self.timeout).await;
+        let response = response.map_err(|error| self.failed(&error.to_string()))?;
+        let (status, clock_ms) = (response.status, millis(response.date()));
+        let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        // For `create`, 404 is about the namespace.
+        let is_absent = status == StatusCode::CONFLICT || status == StatusCode::NOT_FOUND && verb != "create";
+        match body["kind"].as_str() {
+            Some("Lease") if status.is_success() => Ok(Answer { object: Some(body), clock_ms }),
+            Some("Status") if is_absent => Ok(Answer { object: None, clock_ms }),
+            Some("Status") => Err(self.refused(verb, status, body["message"].as_str().unwrap_or_default())),
+            _ if status == StatusCode::TOO_MANY_REQUESTS => {
+                Err(self.refused(verb, status, &response.excerpt()))
+            }
+            _ => {
+                let what = format!("{status}: {}; check the address", response.excerpt());
+                Err(LockError::Answer { lock: self.lock(), what })
+            }
+        }
+    }
+
+    /// Reads the token each time, because the kubelet replaces it before it expires.
+    fn request(&self, method: Method, rest: &str, body: Bytes) -> Result<Request<Bytes>, String> {
+        let KubernetesUrl { server, namespace, token_file, .. } = &self.url;
+        let uri = format!("https://{server}/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases{rest}");
+        let mut request =
+            Request::builder().method(method).uri(uri).header("content-type", "application/json");
+        if let Some(path) = token_file {
+            let token = text_file::secret::token(path).map_err(|error| format!("the token in {error}"))?;
+            let mut header = HeaderValue::from_str(&format!("Bearer {}", token.as_str()))
+                .map_err(|_| format!("{} holds no token", path.display()))?;
+            header.set_sensitive(true);
+            request = request.header("authorization", header);
+        }
+        request.header("user-agent", "gone").body(body).map_err(|error| error.to_string())
+    }
+
+    fn refused(&self, verb: &str, status: StatusCode, message: &str) -> LockError {
+        let advice = match status {
+            StatusCode::UNAUTHORIZED => {
+                "; the token or certificate has expired or is not of this cluster".to_owned()
+            }
+            StatusCode::FORBIDDEN => {
+                format!(
+                    "; the account needs a Role with the verb `{verb}` on leases in {}",
+                    self.url.namespace
+                )
+            }
+            _ => String::new(),
+        };
+        self.failed(&format!("Kubernetes says {}: {message}{advice}", status.as_u16()))
+    }
+
+    pub(super) fn failed(&self, what: &str) -> LockError {
+        LockError::unreachable(&self.lock(), what)
+    }
+}
