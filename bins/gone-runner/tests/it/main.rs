@@ -8,6 +8,7 @@ mod compat;
 mod faults;
 mod harness;
 mod health;
+mod irc;
 mod leases;
 mod messages;
 mod once;
