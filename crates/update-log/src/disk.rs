@@ -54,6 +54,16 @@ pub(crate) trait DiskFile: Send + Sync {
 const RESERVE: u64 = 64 << 20;
 const RESERVE_SHARE: u64 = 20;
 
+/// Replaces a file in the root, durably and in one step.
+pub(crate) fn replace(disk: &dyn Disk, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let new = format!("{name}.new");
+    let file = disk.create(&new)?;
+    write_all(&*file, bytes, 0)?;
+    file.sync()?;
+    disk.rename(&new, name)?;
+    disk.sync_folder("")
+}
+
 /// Writes all of `bytes` at `offset`.
 pub(crate) fn write_all(file: &dyn DiskFile, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
     while !bytes.is_empty() {

@@ -12,6 +12,7 @@ mod body_file;
 mod cloning;
 mod disk;
 mod error;
+mod evidence;
 mod file;
 mod format;
 mod lease;
@@ -31,6 +32,7 @@ use common::queue::{Cursor, Sequence};
 
 pub use cloning::OngoingClone;
 pub use error::{AppendError, LogError, RewindError, UnsubscribeError};
+pub use evidence::Evidence;
 pub use file::{FileLog, FileLogOptions, OpenError};
 pub use lease::Lease;
 pub use progress::{DeliveryState, Progress};
@@ -87,6 +89,17 @@ pub struct PendingWrite {
     pub write: Arc<Write>,
     /// Its attempts on that node so far.
     pub progress: Progress,
+}
+
+/// How far one node is with one write.
+#[derive(Debug, Clone, Copy)]
+pub struct NodeOutcome<'a> {
+    /// The node.
+    pub node: &'a NodeId,
+    /// Its attempts and their result.
+    pub progress: Progress,
+    /// Whether an attempt has begun and not ended.
+    pub in_flight: bool,
 }
 
 /// A failed attempt.

@@ -1,5 +1,7 @@
 //! Delivery progress of one write on one node. Pure.
 
+use crate::Evidence;
+
 /// What is known of one write on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Progress {
@@ -16,6 +18,8 @@ pub struct Progress {
     pub status: u16,
     /// Digest of the response to the first attempt, for comparing nodes; 0 if unknown.
     pub digest: u64,
+    /// What judging needs. A log in Redis does not keep it.
+    pub evidence: Evidence,
 }
 
 /// The state of one write on one node.
@@ -48,8 +52,9 @@ impl DeliveryState {
 }
 
 impl Progress {
-    /// Whether the node may have applied the write although no response confirmed it.
-    pub(crate) fn is_in_doubt(&self) -> bool {
+    /// Whether an attempt has no response. After a crash that holds for every pending write, so it is wider
+    /// than [`Evidence::in_doubt`].
+    pub(crate) fn may_have_applied(&self) -> bool {
         self.attempts > 0 && self.first_status == 0
     }
 
@@ -61,7 +66,7 @@ impl Progress {
             // A dead letter can be retried, and a discarded write may have been in flight.
             DeliveryState::Pending | DeliveryState::Dead | DeliveryState::Discarded => false,
         };
-        refused && !self.is_in_doubt()
+        refused && !self.may_have_applied()
     }
 }
 

@@ -5,14 +5,15 @@
 
 use std::sync::{Arc, LazyLock};
 
+use bytes::Bytes;
 use common::node::NodeId;
 use common::queue::Sequence;
 use tokio::sync::watch;
 
 use crate::{
-    AppendError, Appended, DeadLetter, DeliveryOutcome, Divergence, FailedAttempt, LogError, LogFuture,
-    LogUsage, NewWrite, NodeQueue, OngoingClone, PendingWrite, RetryResult, RewindError, Spool,
-    UnsubscribeError, Write, WriteFilter, WriteResponse, WriteStatus,
+    AppendError, Appended, DeadLetter, DeliveryOutcome, Divergence, Evidence, FailedAttempt, LogError,
+    LogFuture, LogUsage, NewWrite, NodeOutcome, NodeQueue, OngoingClone, PendingWrite, RetryResult,
+    RewindError, Spool, UnsubscribeError, Write, WriteFilter, WriteResponse, WriteStatus,
 };
 
 /// A whole log, in files or in Redis.
@@ -236,4 +237,50 @@ pub trait Inspection {
 
     /// Sizes and counters for metrics.
     fn usage(&self) -> LogUsage;
+}
+
+/// The records by which nodes are judged. Only the log in files keeps them.
+///
+/// Records take effect at once, are stored in the order in which they were made, and survive a kill of the
+/// process once [`write_records`](Self::write_records) has resolved.
+pub trait Judging: Send + Sync {
+    /// Records that an attempt is about to be sent. If its result is never recorded, the write is
+    /// [in doubt](Evidence::in_doubt) there. Call [`write_records`](Self::write_records) before sending it, and
+    /// after recording its result.
+    fn announce_attempt(&self, node: &NodeId, sequence: Sequence);
+
+    /// Writes all records so far, as a rule without a sync and without waiting.
+    fn write_records(&self) -> LogFuture<'_, Result<(), LogError>>;
+
+    /// Makes all records so far durable.
+    fn sync_records(&self) -> LogFuture<'_, Result<(), LogError>>;
+
+    /// Calls `each` for every subscribed node that a write is for. It must not call the log.
+    fn outcomes(&self, sequence: Sequence, each: &mut dyn FnMut(NodeOutcome<'_>));
+
+    /// Replaces the evidence of a write on a node.
+    fn set_evidence(&self, node: &NodeId, sequence: Sequence, evidence: Evidence);
+
+    /// The writes of a node that are pending and in doubt, or [open](Evidence::open), in order.
+    fn unjudged(&self, node: &NodeId) -> Vec<Sequence>;
+
+    /// As [`Deliveries::reject`], whatever these nodes have done or are doing with the write.
+    fn reject_despite(
+        &self,
+        sequence: Sequence,
+        answer: Arc<WriteResponse>,
+        nodes: Vec<NodeId>,
+    ) -> LogFuture<'_, bool>;
+
+    /// Keeps what other nodes need of the answer to a write, as long as the log keeps the write.
+    fn set_reference(&self, sequence: Sequence, bytes: Bytes);
+
+    /// What [`set_reference`](Self::set_reference) kept.
+    fn reference(&self, sequence: Sequence) -> Option<Bytes>;
+
+    /// Sets or removes a note of a node. Notes follow a rename, are copied by a clone, and end with the queue.
+    fn set_note(&self, node: &NodeId, key: Bytes, value: Option<Bytes>);
+
+    /// The keys and values of a node's notes, in any order.
+    fn notes(&self, node: &NodeId) -> Vec<(Bytes, Bytes)>;
 }

@@ -149,6 +149,11 @@ impl Tracker {
         self.changed.notify_waiters();
     }
 
+    /// Makes waiting callers decide again.
+    pub fn wake(&self) {
+        self.changed.notify_waiters();
+    }
+
     /// Offers an interim response (1xx) to the client. It gets those of the first node that sends any.
     pub fn report_interim(&self, node: &NodeId, head: &AnswerHead) {
         let mut inner = self.lock();

@@ -13,7 +13,7 @@ use super::shared::{Shared, disk_error};
 use super::state::State;
 use super::writer::Writer;
 use crate::body_file::BodyFileGuard;
-use crate::format::record::{Record, Slot};
+use crate::format::record::{NoteChange, Record, Slot};
 use crate::{DeadLetter, DeliveryState, LogError, OngoingClone, WriteBody};
 
 /// Pause between copying two dead letters. Without it, the copying thread retakes the lock before the writer
@@ -137,9 +137,10 @@ impl Writer {
     /// Ends a clone. `letters` have already been written for the target.
     pub(super) fn finish_clone(&mut self, to: &NodeId, letters: Vec<DeadLetter>) -> Result<bool, LogError> {
         let (slot, whole) = {
-            let core = self.shared.core();
+            let mut core = self.shared.core();
             let (slot, from) = core.cloned(to)?;
             let since = core.state.node(slot).map_or(0, |node| node.since);
+            core.change_notes(slot, NoteChange::CopyOf(from));
             (slot, core.state.stands_at(from, since))
         };
         let record = Record::Clone { slot, from: None, at_ms: 0 };

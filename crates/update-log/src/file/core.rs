@@ -11,22 +11,24 @@ use super::dead_letters::{PendingDeadLetter, RetriedDeadLetter};
 use super::divergences::Divergences;
 use super::inbox::StoredAnswer;
 use super::keys::Keys;
+use super::notes::Notes;
 use super::state::{FinalProgress, State};
 use super::unanswered_writes::UnansweredWrites;
 use crate::disk::DiskFile;
 use crate::format::answers::{Rank, SavedAnswer, keepable};
 use crate::format::record::{Record, Slot};
 use crate::{
-    DeadLetter, DeliveryOutcome, DeliveryState, FailedAttempt, Progress, Report, SpooledBody, Tracker, Write,
-    WriteResponse,
+    DeadLetter, DeliveryOutcome, DeliveryState, Evidence, FailedAttempt, Progress, Report, SpooledBody,
+    Tracker, Write, WriteResponse,
 };
 
 /// All in-memory state, behind one lock.
 pub(crate) struct Core {
     pub(crate) state: State,
     pub(crate) keys: Keys,
+    pub(crate) notes: Notes,
     pub(crate) cache: Cache,
-    /// Delivery outcomes that are applied in memory but not yet written.
+    /// Outcomes and other records that are applied in memory but not yet written.
     pub(crate) outcomes: Vec<Record>,
     pub(crate) pending_dead_letters: BTreeMap<(Slot, u64), PendingDeadLetter>,
     /// Attempts in flight.
@@ -63,6 +65,7 @@ impl Core {
         Self {
             state,
             keys,
+            notes: Notes::default(),
             cache,
             outcomes: Vec::new(),
             pending_dead_letters: BTreeMap::new(),
@@ -102,7 +105,11 @@ impl Core {
                 (report.attempt, report.caught_up, report.digest) = (attempt, caught_up, digest);
                 report.answer = Some(answer.clone());
                 if let Some((slot, before)) = before {
-                    self.answered(sequence, &answer, caught_up);
+                    // An answer that was judged and has no vote is not for clients.
+                    let Evidence { fingerprint, votes, open, .. } = before.evidence;
+                    if fingerprint == 0 || votes || open {
+                        self.answered(sequence, &answer, caught_up);
+                    }
                     let ending = FinalProgress {
                         state: DeliveryState::Delivered,
                         attempts: attempt,
@@ -152,7 +159,7 @@ impl Core {
     fn queue_outcome(&mut self, slot: Slot, sequence: u64, before: Progress, error: String) {
         let Some(now) = self.state.progress(slot, sequence).filter(|now| *now != before) else { return };
         let Progress { state, attempts, status, digest, .. } = now;
-        self.state.note(slot, sequence, &error);
+        self.state.keep_error(slot, sequence, &error);
         self.outcomes.push(Record::Finished { slot, sequence, state, attempts, status, digest, error });
     }
 
@@ -172,23 +179,27 @@ impl Core {
 
     /// See [`Deliveries::end_attempt`](crate::roles::Deliveries::end_attempt).
     pub(crate) fn end_attempt(&mut self, node: &NodeId, sequence: u64) {
-        if let Some(slot) = self.state.slot(node) {
-            self.attempting.remove(&(slot, sequence));
+        let Some(slot) = self.state.slot(node) else { return };
+        self.attempting.remove(&(slot, sequence));
+        if self.state.sent.contains(&(slot, sequence)) {
+            self.queue_record(Record::Sending { slot, sequence, sent: false });
         }
     }
 
     /// See [`Deliveries::reject`](crate::roles::Deliveries::reject).
-    pub(crate) fn reject(&mut self, sequence: u64, status: u16) -> Option<Rejection> {
+    pub(crate) fn reject(&mut self, sequence: u64, status: u16, despite: &[NodeId]) -> Option<Rejection> {
         let pending = |progress: &Progress| progress.state == DeliveryState::Pending;
         let stands = |(slot, progress): &(Slot, Progress)| {
             let key = (*slot, sequence);
             self.attempting.contains(&key)
                 || self.pending_dead_letters.contains_key(&key)
                 || matches!(progress.state, DeliveryState::Delivered | DeliveryState::Dead)
-                || pending(progress) && progress.is_in_doubt()
+                || pending(progress) && progress.may_have_applied()
         };
         let nodes: Vec<_> = self.state.nodes_of(sequence).collect();
-        if nodes.iter().any(stands) || !nodes.iter().any(|(_, progress)| pending(progress)) {
+        let counts =
+            |(slot, _): &&(Slot, Progress)| !despite.iter().any(|node| self.state.slot(node) == Some(*slot));
+        if nodes.iter().filter(counts).any(stands) || !nodes.iter().any(|(_, progress)| pending(progress)) {
             return None;
         }
         let tracker = self.find_tracker(sequence);

@@ -10,12 +10,12 @@ use common::queue::Sequence;
 use http::Method;
 
 use super::state::State;
-use crate::disk::{self, Disk, write_all};
+use crate::disk::{self, Disk};
 use crate::format::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::format::record::Slot;
 use crate::{DeliveryState, Divergence, Write};
 
-const FILE: &str = "divergences";
+pub(crate) const FILE: &str = "divergences";
 /// Number of divergences kept; the oldest are dropped.
 const MAX: usize = 1024;
 
@@ -67,7 +67,8 @@ impl Divergences {
             if differs {
                 self.count += 1;
                 if let Entry::Vacant(entry) = self.found.entry(sequence) {
-                    tracing::warn!(%sequence, method = %write.method, path = %common::mask_target(&write.target),
+                    // Times in answers make every write differ. The caller logs what matters.
+                    tracing::debug!(%sequence, method = %write.method, path = %common::mask_target(&write.target),
                         node = %state.node(slot).map_or("", |node| node.name.as_str()), "nodes answered this write differently");
                     let (method, target) = (write.method.clone(), write.target.to_string());
                     entry.insert(Divergence {
@@ -125,16 +126,6 @@ impl Divergences {
         out[..4].copy_from_slice(&crc.to_le_bytes());
         out
     }
-}
-
-/// Atomically replaces the file.
-pub(crate) fn write(disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
-    let new = format!("{FILE}.new");
-    let file = disk.create(&new)?;
-    write_all(&*file, bytes, 0)?;
-    file.sync()?;
-    disk.rename(&new, FILE)?;
-    disk.sync_folder("")
 }
 
 fn decode(bytes: &[u8]) -> Decoded<BTreeMap<u64, Divergence>> {

@@ -91,7 +91,7 @@ pub(crate) enum Command {
 
 impl Command {
     /// Whether it must be written alone, because it changes the meaning of later requests.
-    fn alone(&self) -> bool {
+    pub(crate) fn alone(&self) -> bool {
         !matches!(self, Self::Append { .. } | Self::Failed { .. } | Self::Flush { .. })
     }
 

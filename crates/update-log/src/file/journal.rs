@@ -145,7 +145,13 @@ impl Journal {
 
     /// Writes a frame from [`frame::begin`]; returns the file offset of its payload.
     pub(crate) fn write(&mut self, frame: &mut [u8], at_ms: u64) -> Result<u64, LogError> {
-        let Some(current) = &mut self.current else { return Err(LogError::Closed) };
+        self.try_write(frame, at_ms).ok_or(LogError::Closed)?.map_err(|error| self.abandon("write", error))
+    }
+
+    /// The same, but a failure leaves the file open, and the next frame takes this one's place. `None` if no
+    /// file is open.
+    pub(crate) fn try_write(&mut self, frame: &mut [u8], at_ms: u64) -> Option<io::Result<u64>> {
+        let current = self.current.as_mut()?;
         frame::seal(frame, current.salt, current.synced, at_ms);
         let end = current.written + frame.len() as u64;
         if self.step > 0 && end > current.allocated {
@@ -154,26 +160,29 @@ impl Journal {
             let result = current.file.allocate(current.allocated, more);
             current.allocated = result.map_or(u64::MAX, |()| current.allocated + more);
         }
-        match write_all(&*current.file, frame, current.written) {
-            Ok(()) => {
-                let payload_at = current.written + FRAME_HEADER as u64;
-                current.written += frame.len() as u64;
-                Ok(payload_at)
-            }
-            Err(error) => Err(self.abandon("write", error)),
-        }
+        Some(write_all(&*current.file, frame, current.written).map(|()| {
+            let payload_at = current.written + FRAME_HEADER as u64;
+            current.written += frame.len() as u64;
+            payload_at
+        }))
     }
 
     /// Makes durable what was written.
     pub(crate) fn sync(&mut self) -> Result<(), LogError> {
-        let Some(current) = &mut self.current else { return Ok(()) };
-        match current.file.sync() {
-            Ok(()) => {
-                current.synced = current.written;
-                Ok(())
-            }
-            Err(error) => Err(self.abandon("sync", error)),
-        }
+        let Some((file, len)) = self.to_sync() else { return Ok(()) };
+        self.synced(len, file.sync())
+    }
+
+    /// The open file and its length, for a caller that syncs it while more frames are written.
+    pub(crate) fn to_sync(&self) -> Option<(Arc<dyn DiskFile>, u64)> {
+        self.current.as_ref().map(|current| (current.file.clone(), current.written))
+    }
+
+    /// Takes the result of a sync that began when the open file had this length.
+    pub(crate) fn synced(&mut self, len: u64, result: io::Result<()>) -> Result<(), LogError> {
+        result.map_err(|error| self.abandon("sync", error))?;
+        self.current.iter_mut().for_each(|current| current.synced = len);
+        Ok(())
     }
 
     /// After a failed writeback the kernel may mark the page clean, so a second sync would succeed and prove

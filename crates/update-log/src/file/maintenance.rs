@@ -5,9 +5,10 @@ use super::files::{ANSWERS, LOG};
 use super::frame;
 use super::journal::EMPTY_FILE;
 use super::keys::AnswerLocation;
+use super::notes;
 use super::recover;
 use super::segment::Segment;
-use super::shared::Shared;
+use super::shared::{Shared, disk_error};
 use super::writer::{FRAME_BYTES, Writer};
 use crate::LogError;
 use crate::disk;
@@ -165,10 +166,24 @@ impl Writer {
             }
             core.diverged.encode()
         };
-        if let Err(error) = divergences::write(&*self.shared.disk, &bytes) {
+        if let Err(error) = disk::replace(&*self.shared.disk, divergences::FILE, &bytes) {
             tracing::debug!(%error, "cannot write the list of divergences yet, retrying");
             self.shared.core().diverged.dirty = true;
         }
+    }
+
+    fn save_notes(&self) -> Result<(), LogError> {
+        let bytes = {
+            let mut core = self.shared.core();
+            if !std::mem::take(&mut core.notes.dirty) {
+                return Ok(());
+            }
+            core.notes.encode()
+        };
+        disk::replace(&*self.shared.disk, notes::FILE, &bytes).map_err(|error| {
+            self.shared.core().notes.dirty = true;
+            disk_error(&*self.shared.disk, "write", notes::FILE, error)
+        })
     }
 
     /// Starts a new segment, so that the last one can be deleted: when it is old, or when the disk is `short` of
@@ -179,7 +194,7 @@ impl Writer {
             self.shared.core().state.last_segment_is_old(rotation_cutoff(now_ms, self.limits.retain_ms));
         if old || short && self.shared.core().state.last_segment().is_some_and(finished) {
             self.sync_log()?;
-            self.begin_segment(None)?;
+            self.begin_segment(Vec::new())?;
         }
         Ok(())
     }
@@ -202,6 +217,7 @@ impl Writer {
             self.lose_answers();
             return Err(error);
         }
+        self.save_notes()?;
         let record = Record::Trim { segment: before };
         self.record(&record)?;
         self.apply(record);

@@ -90,6 +90,7 @@ impl Writer {
         redelivery::end_dead_letter_retries(&self.shared, node)?;
         let record = Record::Unsubscribe { slot };
         self.record(&record)?;
+        self.shared.core().notes.retain(|of| of != slot);
         Ok(self.drop_pending(slot, record))
     }
 
@@ -132,6 +133,7 @@ impl Writer {
         };
         let done = close(self).map(drop);
         if done.is_ok() {
+            self.ended = true;
             self.shared.inbox.stop();
         }
         let _ = reply.send(done);

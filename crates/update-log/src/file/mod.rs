@@ -9,9 +9,11 @@ pub(crate) mod files;
 mod frame;
 mod inbox;
 mod journal;
+mod judging;
 mod keys;
 mod maintenance;
 mod members;
+mod notes;
 mod open;
 mod query;
 mod read;
@@ -30,7 +32,7 @@ mod tests;
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use common::node::NodeId;
@@ -42,10 +44,10 @@ pub use open::{FileLogOptions, OpenError};
 
 use self::inbox::{AppendOutcome, Command, Reply, StoredAnswer};
 use self::shared::{Shared, disk_error};
-use self::writer::LogClock;
+use self::writer::{LogClock, Writer};
 use crate::format::encode::{self, Parts};
 use crate::format::record;
-use crate::roles::{Claims, Clones, DeadLetters, Deliveries, Inspection, Intake, Queues};
+use crate::roles::{Claims, Clones, DeadLetters, Deliveries, Inspection, Intake, Judging, Queues};
 use crate::{
     AppendError, Appended, DeadLetter, DeliveryOutcome, Divergence, FailedAttempt, LogError, LogFuture,
     LogUsage, NewWrite, NodeQueue, OngoingClone, PendingWrite, RetryResult, RewindError, Spool,
@@ -56,7 +58,8 @@ use crate::{
 pub struct FileLog {
     shared: Arc<Shared>,
     clock: LogClock,
-    writer: Mutex<Option<JoinHandle<()>>>,
+    writer: Arc<Mutex<Writer>>,
+    thread: Option<JoinHandle<()>>,
     /// Locked as long as the log is open.
     _dir: Option<StateDir>,
 }
@@ -70,10 +73,9 @@ impl fmt::Debug for FileLog {
 impl Drop for FileLog {
     fn drop(&mut self) {
         self.shared.inbox.stop();
-        let writer = self.writer.get_mut().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(writer) = writer {
+        if let Some(thread) = self.thread.take() {
             // A panic of the writer has already been reported.
-            let _ = writer.join();
+            let _ = thread.join();
         }
     }
 }
@@ -191,8 +193,11 @@ impl Deliveries for FileLog {
     fn record_outcome(&self, node: &NodeId, write: &Arc<Write>, finished: DeliveryOutcome) {
         let dead = matches!(finished, DeliveryOutcome::Dead { .. });
         let mut core = self.shared.core();
-        // The first record woke the writer, which will flush the later ones in time.
-        let woken = !core.outcomes.is_empty();
+        // The first record woke the writer, which will flush the later ones in time. A caller that announces
+        // its attempts writes their records itself.
+        let announced =
+            core.state.slot(node).is_some_and(|slot| core.state.sent.contains(&(slot, write.sequence.0)));
+        let woken = announced || !core.outcomes.is_empty();
         core.record_outcome(node, write, finished);
         let gone = !core.gone.is_empty();
         drop(core);
@@ -202,17 +207,7 @@ impl Deliveries for FileLog {
     }
 
     fn reject(&self, sequence: Sequence, answer: Arc<WriteResponse>) -> LogFuture<'_, bool> {
-        Box::pin(async move {
-            let Some(rejection) = self.shared.core().reject(sequence.0, answer.status.as_u16()) else {
-                return false;
-            };
-            // Report it only once it is durable: a crash would make the write pending again. If the disk
-            // fails, it is written as soon as possible and a waiting client gets 202.
-            if let Ok(Ok(())) = self.ask(|reply| Command::Flush { reply }).await {
-                self.shared.core().rejected(rejection, &answer);
-            }
-            true
-        })
+        self.reject_despite(sequence, answer, Vec::new())
     }
 }
 

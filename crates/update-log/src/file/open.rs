@@ -42,6 +42,8 @@ pub struct FileLogOptions {
     pub cache_bytes: u64,
     /// Maximum delay before a delivery outcome is written.
     pub outcome_delay: Duration,
+    /// Identifies this run of the kernel; empty if unknown. While it stays the same, no unsynced record is lost.
+    pub boot: String,
 }
 
 impl FileLogOptions {
@@ -57,6 +59,7 @@ impl FileLogOptions {
             max_keys: 4_000_000,
             cache_bytes: 64 << 20,
             outcome_delay: Duration::from_millis(20),
+            boot: std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default(),
         }
     }
 }
@@ -171,11 +174,22 @@ impl FileLog {
         let recovered = recover::recover(&disk, limits.remember_ms)?;
         let clock = LogClock::new(recovered.newest_ms);
         let Recovered {
-            state, keys, files, bodies, dead, retried, last, next_answers, clean, outcomes, ..
+            state,
+            keys,
+            notes,
+            files,
+            bodies,
+            dead,
+            retried,
+            last,
+            next_answers,
+            clean,
+            outcomes,
+            ..
         } = recovered;
         let mut core = Core::new(state, keys, options.cache_bytes);
         (core.files, core.bodies, core.dead, core.outcomes) = (files, bodies, dead, outcomes);
-        core.retried = retried;
+        (core.retried, core.notes) = (retried, notes);
         core.diverged = Divergences::load(&*disk);
         core.state.now_ms = clock.now_ms();
         core.restore_keys(clock.now_ms());
@@ -183,15 +197,17 @@ impl FileLog {
             .with_step((limits.segment_bytes / 16).min(4 << 20));
         let answers = Journal::new(disk.clone(), ANSWERS, next_answers, None);
         let shared = Arc::new(Shared::new(core, disk, options.max_pending_bytes, options.max_keys));
-        let mut writer = Writer::new(shared.clone(), log, answers, clock, limits);
+        let mut writer = Writer::new(shared.clone(), log, answers, clock, limits, options.boot);
         writer.start(last.is_some() && !clean).map_err(open_error)?;
-        let thread = threads::spawn("update-log", move || writer.run());
+        let writer = Arc::new(Mutex::new(writer));
+        let own = writer.clone();
+        let thread = threads::spawn("update-log", move || Writer::run(&own));
         let thread = thread.map_err(|source| OpenError::Io {
             doing: "start a thread for",
             path: options.dir.clone(),
             source,
         })?;
-        Ok(Arc::new(Self { shared, clock, writer: Mutex::new(Some(thread)), _dir: dir }))
+        Ok(Arc::new(Self { shared, clock, writer, thread: Some(thread), _dir: dir }))
     }
 }
 

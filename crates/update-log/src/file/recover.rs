@@ -9,6 +9,7 @@ use super::files::{ANSWERS, LOG, RecoverError, damaged, file_head, io_error, num
 use super::frame::{self, End, FILE_HEADER, FRAME_HEADER, Frame};
 use super::journal::FileNaming;
 use super::keys::{AnswerLocation, Key, Keys};
+use super::notes::Notes;
 use super::spool;
 use super::state::State;
 use crate::disk::{self, Disk, DiskFile};
@@ -21,6 +22,7 @@ use crate::{DeadLetter, DeliveryState, SpooledBody};
 pub(crate) struct Recovered {
     pub(crate) state: State,
     pub(crate) keys: Keys,
+    pub(crate) notes: Notes,
     pub(crate) files: HashMap<u64, Arc<dyn DiskFile>>,
     pub(crate) bodies: BTreeMap<u64, SpooledBody>,
     pub(crate) dead: BTreeMap<(Slot, u64), DeadLetter>,
@@ -56,6 +58,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, remember_ms: u64) -> Result<Recovere
         disk: &**disk,
         state: State::empty(),
         keys: Keys::new(remember_ms),
+        notes: Notes::load(&**disk)?,
         bodies: BTreeMap::new(),
         files: HashMap::new(),
         newest_ms: 0,
@@ -70,7 +73,8 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, remember_ms: u64) -> Result<Recovere
     for folder in [LOG.folder, ANSWERS.folder, spool::FOLDER, dead_letters::FOLDER] {
         disk.sync_folder(folder).map_err(|error| io_error(&**disk, "sync", folder, error))?;
     }
-    let Replay { state, keys, bodies, files, newest_ms, clean, outcomes, .. } = replay;
+    let Replay { state, keys, mut notes, bodies, files, newest_ms, clean, outcomes, .. } = replay;
+    notes.retain(|slot| state.node(slot).is_some_and(|node| node.until.is_none() || node.parked));
     let bodies = bodies.into_iter().map(|(sequence, (name, len, crc))| {
         let body = spool::kept_body(disk, &name, len, crc);
         (sequence, body)
@@ -79,6 +83,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, remember_ms: u64) -> Result<Recovere
         bodies: bodies.collect(),
         state,
         keys,
+        notes,
         files,
         dead: dead.into_iter().map(|(key, stored)| (key, stored.letter)).collect(),
         retried,
@@ -96,6 +101,7 @@ struct Replay<'a> {
     disk: &'a dyn Disk,
     state: State,
     keys: Keys,
+    notes: Notes,
     bodies: BTreeMap<u64, (String, u64, u32)>,
     files: HashMap<u64, Arc<dyn DiskFile>>,
     newest_ms: u64,
@@ -237,6 +243,7 @@ impl Replay<'_> {
                     self.state.append(&append, offset, frame.at_ms)?;
                     self.remember(append, frame.at_ms);
                 }
+                Record::Note { version, slot, change } => self.notes.replay(version, slot, change)?,
                 other => self.state.apply(other)?,
             }
         }

@@ -7,7 +7,7 @@ use super::redelivery;
 use super::state::State;
 use super::writer::Writer;
 use crate::format::record::{Record, Slot};
-use crate::{DeliveryState, LogError, Progress, RewindError};
+use crate::{DeliveryState, Evidence, LogError, Progress, RewindError};
 
 impl State {
     /// Makes all stored writes from `from` on pending for a node, except rejected ones. Their state in
@@ -69,7 +69,9 @@ impl State {
         let taken = before.state == DeliveryState::Delivered && !before.is_refused();
         let first_status = if taken { 0 } else { before.first_status };
         let (state, failures, digest) = (DeliveryState::Pending, 0, 0);
-        let again = Progress { state, attempts, failures, first_status, digest, ..before };
+        let in_doubt = before.evidence.in_doubt && before.state != DeliveryState::Delivered;
+        let evidence = Evidence { in_doubt, resent: taken, ..Evidence::default() };
+        let again = Progress { state, attempts, failures, first_status, digest, evidence, ..before };
         self.set(slot, sequence, again);
     }
 

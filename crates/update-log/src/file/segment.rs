@@ -1,7 +1,7 @@
 //! The in-memory index of a segment: the offsets of its writes, and each node's progress. Pure.
 
 use crate::format::record::{Append, Slot};
-use crate::{DeliveryState, Progress};
+use crate::{DeliveryState, Evidence, Progress};
 
 /// Where a write is in its segment's file, and how many nodes still need it.
 #[derive(Debug, Clone, Copy)]
@@ -20,16 +20,33 @@ pub(crate) struct WriteEntry {
     pub(crate) rejected: bool,
 }
 
-/// One write's progress on one node: 20 bytes, allocated on first use.
+/// One write's progress on one node: 28 bytes, allocated on first use.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct NodeProgress {
     digest: [u32; 2],
+    fingerprint: [u32; 2],
+    flags: u8,
     /// While the write is pending, this excludes the segment's unreported attempts.
     attempts: u32,
     status: u16,
     first_status: u16,
     failures: u16,
     pub(crate) state: DeliveryState,
+}
+
+impl NodeProgress {
+    pub(crate) fn evidence(&self) -> Evidence {
+        Evidence::new(joined(self.fingerprint), self.flags)
+    }
+}
+
+/// Halves need less alignment than the whole, which keeps a cell small.
+fn halves(number: u64) -> [u32; 2] {
+    [number as u32, (number >> 32) as u32]
+}
+
+fn joined([low, high]: [u32; 2]) -> u64 {
+    u64::from(low) | u64::from(high) << 32
 }
 
 /// The writes of one file.
@@ -113,7 +130,8 @@ impl Segment {
             // An unreported attempt may have been applied.
             first_status: if unreported > 0 { 0 } else { cell.first_status },
             status: cell.status,
-            digest: u64::from(cell.digest[0]) | u64::from(cell.digest[1]) << 32,
+            digest: joined(cell.digest),
+            evidence: cell.evidence(),
         }
     }
 
@@ -121,7 +139,9 @@ impl Segment {
     pub(crate) fn set(&mut self, slot: Slot, sequence: u64, progress: Progress) {
         let unreported = if progress.state == DeliveryState::Pending { self.unreported } else { 0 };
         let cell = NodeProgress {
-            digest: [progress.digest as u32, (progress.digest >> 32) as u32],
+            digest: halves(progress.digest),
+            fingerprint: halves(progress.evidence.fingerprint),
+            flags: progress.evidence.flags(),
             attempts: progress.attempts.saturating_sub(unreported),
             status: progress.status,
             first_status: progress.first_status,

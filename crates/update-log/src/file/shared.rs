@@ -1,6 +1,7 @@
 //! State shared between the log's callers and its writer thread.
 
 use std::io;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use common::queue::Sequence;
@@ -17,6 +18,8 @@ pub(crate) struct Shared {
     /// Held while a dead letter's file is written or removed.
     letters: Mutex<()>,
     pub(crate) inbox: Inbox,
+    /// The writer holds its lock for something that takes a sync or longer.
+    pub(crate) writer_is_busy: AtomicBool,
     pub(crate) tail: watch::Sender<Sequence>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) max_pending_bytes: u64,
@@ -28,7 +31,16 @@ impl Shared {
     pub(crate) fn new(core: Core, disk: Arc<dyn Disk>, max_pending_bytes: u64, max_keys: u64) -> Self {
         let tail = watch::Sender::new(Sequence(core.state.next()));
         let (core, letters, inbox) = (Mutex::new(core), Mutex::new(()), Inbox::new(1024));
-        Self { core, letters, inbox, tail, disk, max_pending_bytes, max_keys }
+        Self {
+            core,
+            letters,
+            inbox,
+            writer_is_busy: AtomicBool::new(false),
+            tail,
+            disk,
+            max_pending_bytes,
+            max_keys,
+        }
     }
 
     /// The state in memory. Held briefly, and never across I/O.

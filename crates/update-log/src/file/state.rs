@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use common::node::NodeId;
 use common::queue::{Cursor, Sequence};
 
@@ -67,6 +68,11 @@ pub(crate) struct State {
     pub(super) spooled: BTreeMap<u64, u64>,
     pub(super) errors: BTreeMap<(u64, Slot), String>,
     pub(super) completed: Vec<u64>,
+    /// Attempts that were announced and have no result yet.
+    pub(super) sent: foldhash::HashSet<(Slot, u64)>,
+    pub(super) references: BTreeMap<u64, Bytes>,
+    /// See [`Record::Boot`].
+    pub(super) boot: String,
 }
 
 impl State {
@@ -84,6 +90,9 @@ impl State {
             spooled: BTreeMap::new(),
             errors: BTreeMap::new(),
             completed: Vec::new(),
+            sent: foldhash::HashSet::default(),
+            references: BTreeMap::new(),
+            boot: String::new(),
         };
         for (slot, name, since) in &snapshot.nodes {
             state.insert(*slot, name, *since)?;
@@ -136,10 +145,10 @@ impl State {
         self.segments.push_back(Segment::new(number, self.next));
     }
 
-    /// Applies any record but an append or a snapshot.
+    /// Applies any record but an append, a snapshot or a note.
     pub(crate) fn apply(&mut self, record: Record) -> Decoded<()> {
         match record {
-            Record::Append(_) | Record::Snapshot(_) => {
+            Record::Append(_) | Record::Snapshot(_) | Record::Note { .. } => {
                 return Err(Corrupt("unexpected record type"));
             }
             Record::Failed { slot, sequence, attempts, failures, status, error } => {
@@ -148,7 +157,7 @@ impl State {
             }
             Record::Finished { slot, sequence, state, attempts, status, digest, error } => {
                 self.finish(slot, sequence, FinalProgress { state, attempts, status, digest });
-                self.note(slot, sequence, &error);
+                self.keep_error(slot, sequence, &error);
             }
             Record::Rejected { sequence, status } => {
                 self.reject(sequence, status);
@@ -176,8 +185,16 @@ impl State {
             Record::Reopened => {
                 let before = self.segments.len().saturating_sub(1);
                 self.segments.iter_mut().take(before).for_each(Segment::add_unreported_attempt);
+                self.doubt_sent(|_| true);
             }
             Record::Closed => {}
+            Record::Sending { slot, sequence, sent } => self.sending(slot, sequence, sent),
+            Record::Evidence { slot, sequence, evidence } => {
+                self.change_evidence(slot, sequence, |own| *own = evidence)
+            }
+            Record::Reference { sequence, bytes } => drop(self.references.insert(sequence, bytes)),
+            Record::Boot(boot) => self.boot = boot,
+            Record::PowerCut => self.doubt_unsynced(),
         }
         Ok(())
     }
@@ -216,14 +233,17 @@ impl State {
         if failure.attempt == 1 || failure.status == 0 {
             progress.first_status = failure.status;
         }
+        progress.evidence.in_doubt |= failure.status == 0;
+        self.sent.remove(&(slot, sequence));
         self.set(slot, sequence, progress);
-        self.note(slot, sequence, &failure.error);
+        self.keep_error(slot, sequence, &failure.error);
         true
     }
 
     /// Records the outcome of a write on a node. False if it was already finished.
     pub(crate) fn finish(&mut self, slot: Slot, sequence: u64, ending: FinalProgress) -> bool {
         let Some(mut progress) = self.progress(slot, sequence) else { return false };
+        self.sent.remove(&(slot, sequence));
         let was_pending = pending(&progress);
         // A delivery overrides a discard that raced with it, and a dead letter whose retry succeeded.
         let late = matches!(progress.state, DeliveryState::Discarded | DeliveryState::Dead)
@@ -300,6 +320,7 @@ impl State {
             node.name = name;
         }
         // One attempt to the old name may be in flight; its outcome will never be known.
+        self.doubt_sent(|sent_to| sent_to == slot);
         for sequence in self.pending(slot, 0, usize::MAX) {
             let mut progress = self.progress(slot, sequence).unwrap_or_default();
             progress.attempts += 1;
@@ -318,6 +339,7 @@ impl State {
         let first = self.first();
         self.nodes.retain(|_, node| node.parked || node.until.is_none_or(|until| until > first));
         self.spooled = self.spooled.split_off(&first);
+        self.references = self.references.split_off(&first);
         self.errors = self.errors.split_off(&(first, 0));
         forgotten
     }
@@ -369,7 +391,7 @@ impl State {
     }
 
     /// Keeps the last error of a write on a node, for display.
-    pub(crate) fn note(&mut self, slot: Slot, sequence: u64, error: &str) {
+    pub(crate) fn keep_error(&mut self, slot: Slot, sequence: u64, error: &str) {
         if error.is_empty() || self.progress(slot, sequence).is_none() {
             return;
         }

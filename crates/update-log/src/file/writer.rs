@@ -1,6 +1,11 @@
 //! The writer thread: commits all queued requests with one frame and one sync.
+//!
+//! It lets go of the [`Writer`] while it sleeps and while it syncs a batch. Meanwhile deliverers use it to write
+//! their records, without a sync.
 
-use std::sync::Arc;
+use std::io;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::batch::Batch;
@@ -9,14 +14,15 @@ use super::frame;
 use super::inbox::Command;
 use super::journal::Journal;
 use super::shared::{Shared, disk_error};
+use crate::disk::DiskFile;
 use crate::format::encode;
 use crate::format::record::{self, Record};
 use crate::{DeadLetter, LogError, Write, WriteBody};
 
 /// A frame is closed when it has grown to this.
 pub(super) const FRAME_BYTES: usize = 4 << 20;
-/// Maximum number of delivery records that a crash of the machine may lose.
-const MAX_UNSYNCED_OUTCOMES: usize = 16 * 1024;
+/// Maximum number of records that a crash of the machine may lose.
+pub(super) const MAX_UNSYNCED_RECORDS: usize = 16 * 1024;
 /// From this batch size on, the writer waits for more requests.
 const GATHER_FROM: usize = 24;
 /// Maximum wait for more requests.
@@ -81,6 +87,21 @@ pub(crate) struct Writer {
     crowd: usize,
     /// How long the last sync took.
     last_sync: Duration,
+    /// See [`Record::Boot`].
+    boot: String,
+    /// Nothing more may be written.
+    pub(super) ended: bool,
+}
+
+/// A batch that is written, and waits for its sync.
+struct Syncing {
+    batch: Batch,
+    /// Where its payload begins, and when it was written.
+    place: (u64, u64),
+    file: Arc<dyn DiskFile>,
+    /// The length of the file, and the number of unsynced records, that the sync covers.
+    covers: (u64, usize),
+    begun: Instant,
 }
 
 impl Writer {
@@ -91,6 +112,7 @@ impl Writer {
         answers: Journal,
         clock: LogClock,
         limits: Limits,
+        boot: String,
     ) -> Self {
         let last_maintenance = Instant::now();
         let (unsynced, in_doubt) = (Vec::new(), Vec::new());
@@ -111,66 +133,94 @@ impl Writer {
             last_maintenance,
             crowd: 0,
             last_sync: Duration::ZERO,
+            boot,
+            ended: false,
         }
     }
 
     /// Begins the first segment of this run.
     pub(crate) fn start(&mut self, reopened: bool) -> Result<(), LogError> {
-        self.begin_segment(reopened.then_some(Record::Reopened))
+        let same_boot = !self.boot.is_empty() && self.shared.core().state.boot == self.boot;
+        self.begin_segment(match (reopened, same_boot) {
+            (false, _) => Vec::new(),
+            (true, true) => vec![Record::Reopened],
+            (true, false) => vec![Record::Reopened, Record::PowerCut],
+        })
     }
 
     /// Writes until the log is closed or dropped.
-    pub(crate) fn run(mut self) {
+    pub(crate) fn run(writer: &Mutex<Self>) {
+        let lock = || writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let shared = lock().shared.clone();
         loop {
-            let wait = self.wait();
-            self.gather();
-            let work = self.shared.inbox.take(wait, FRAME_BYTES);
-            if self.dead_letters_at.is_none_or(|at| at <= Instant::now()) {
-                // A failure has been logged and is retried later.
-                let _ = self.write_dead_letters();
+            let (wait, gather) = {
+                let mut writer = lock();
+                (writer.wait(), writer.gather())
+            };
+            std::thread::sleep(gather);
+            let work = shared.inbox.take(wait, FRAME_BYTES);
+            let syncing = lock().step(work.commands, work.stopped);
+            if let Some(syncing) = syncing {
+                let result = syncing.file.sync();
+                lock().end_group(syncing, result);
             }
-            // Before the requests: a `Closed` record must stay the last one.
-            if !work.stopped && self.last_maintenance.elapsed() >= MAINTENANCE_INTERVAL {
-                self.last_maintenance = Instant::now();
-                self.tend();
-            }
-            self.crowd = work.commands.len();
-            self.step(work.commands);
             if work.stopped {
                 // No `Closed` record: attempts may still be in flight.
-                self.group(Vec::new());
+                let mut writer = lock();
+                writer.group(Vec::new());
+                writer.ended = true;
                 return;
             }
         }
     }
 
-    /// Waits for more requests. Under load, waiting for as long as a sync takes costs less than it saves,
-    /// because a sync keeps the machine from serving incoming requests.
-    fn gather(&self) {
+    /// How long to wait for more requests. Under load, waiting for as long as a sync takes costs less than it
+    /// saves, because a sync keeps the machine from serving incoming requests.
+    fn gather(&self) -> Duration {
         let core = self.shared.core();
         // If nothing is being delivered, clients wait only for the log, so do not delay them.
-        let queued = !core.outcomes.is_empty() && core.state.least_pending() >= QUEUED;
-        drop(core);
-        if self.crowd > 0 && queued {
-            std::thread::sleep(QUEUED_GATHER);
+        let delivering = !core.outcomes.is_empty() || !self.unsynced.is_empty();
+        if self.crowd > 0 && delivering && core.state.least_pending() >= QUEUED {
+            QUEUED_GATHER
         } else if self.crowd >= GATHER_FROM {
-            std::thread::sleep(self.last_sync.min(LONGEST_GATHER));
+            self.last_sync.min(LONGEST_GATHER)
+        } else {
+            Duration::ZERO
         }
     }
 
-    fn step(&mut self, mut commands: Vec<Command>) {
-        let alone = match commands.pop() {
-            Some(command @ (Command::Append { .. } | Command::Failed { .. } | Command::Flush { .. })) => {
-                commands.push(command);
-                None
-            }
-            other => other,
-        };
-        match alone {
-            Some(command) => self.alone(command),
-            None if commands.is_empty() && !self.outcomes_due() => {}
-            None => self.group(commands),
+    fn step(&mut self, mut commands: Vec<Command>, stopped: bool) -> Option<Syncing> {
+        if self.has_dead_letters() && self.dead_letters_at.is_none_or(|at| at <= Instant::now()) {
+            // A failure has been logged and is retried later.
+            let _ = self.busy(Self::write_dead_letters);
         }
+        // Before the requests: a `Closed` record must stay the last one.
+        if !stopped && self.last_maintenance.elapsed() >= MAINTENANCE_INTERVAL {
+            self.last_maintenance = Instant::now();
+            self.busy(Self::tend);
+        }
+        self.crowd = commands.len();
+        if let Some(command) = commands.pop_if(|command| command.alone()) {
+            self.busy(|writer| writer.alone(command));
+            return None;
+        }
+        if commands.is_empty() && !self.outcomes_due() {
+            return None;
+        }
+        self.begin_group(commands)
+    }
+
+    /// Does slow work. Deliverers, whose threads also serve clients, do not block on the lock meanwhile.
+    fn busy<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        self.shared.writer_is_busy.store(true, Relaxed);
+        let done = work(self);
+        self.shared.writer_is_busy.store(false, Relaxed);
+        done
+    }
+
+    fn has_dead_letters(&self) -> bool {
+        let core = self.shared.core();
+        !core.pending_dead_letters.is_empty() || !core.gone.is_empty()
     }
 
     /// How long the writer can sleep if no request comes.
@@ -181,7 +231,6 @@ impl Writer {
         let tend = tend || core.state.first() < core.state.next();
         // Keep the clock current: retention starts when the last node has a write.
         let tend = tend || core.diverged.dirty || core.state.pending_bytes() > 0;
-        let has_dead_letters = !core.pending_dead_letters.is_empty() || !core.gone.is_empty();
         drop(core);
         let now = Instant::now();
         if !outcomes {
@@ -189,7 +238,7 @@ impl Writer {
         }
         let outcomes = outcomes.then(|| *self.waiting.get_or_insert(now) + self.limits.lazy);
         let outcomes = outcomes.map(|due| self.retry.map_or(due, |retry| due.max(retry)));
-        let dead_letters = has_dead_letters.then(|| self.dead_letters_at.unwrap_or(now));
+        let dead_letters = self.has_dead_letters().then(|| self.dead_letters_at.unwrap_or(now));
         let tend = tend.then_some(self.last_maintenance + MAINTENANCE_INTERVAL);
         let next = [outcomes, dead_letters, tend].into_iter().flatten().min()?;
         Some(next.saturating_duration_since(now))
@@ -210,6 +259,13 @@ impl Writer {
 
     /// Writes appends, failed attempts and outcomes together, and notifies the waiting callers.
     pub(super) fn group(&mut self, commands: Vec<Command>) {
+        if let Some(syncing) = self.begin_group(commands) {
+            let result = syncing.file.sync();
+            self.end_group(syncing, result);
+        }
+    }
+
+    fn begin_group(&mut self, commands: Vec<Command>) -> Option<Syncing> {
         self.answers_first();
         let appends = commands.iter().any(|command| matches!(command, Command::Append { .. }));
         let short = appends && self.shared.disk.is_short();
@@ -222,14 +278,70 @@ impl Writer {
             batch
         };
         self.waiting = None;
-        let written = if batch.is_empty() && !(batch.is_durable() && self.log.is_dirty()) {
+        let written = if batch.is_empty() {
             Ok((0, 0))
         } else {
-            let outcomes = batch.take_outcomes();
-            let now_ms = self.clock.now_ms();
-            let durable = batch.is_durable();
-            self.write(batch.frame(), outcomes, durable).map(|at| (at, now_ms))
+            let (outcomes, now_ms) = (batch.take_outcomes(), self.clock.now_ms());
+            self.write(batch.frame(), outcomes, false).map(|at| (at, now_ms))
         };
+        match (written, self.log.to_sync()) {
+            (Ok(place), Some((file, len))) if batch.is_durable() && self.log.is_dirty() => Some(Syncing {
+                batch,
+                place,
+                file,
+                covers: (len, self.unsynced.len()),
+                begun: Instant::now(),
+            }),
+            (written, _) => {
+                self.reply(batch, written);
+                None
+            }
+        }
+    }
+
+    fn end_group(&mut self, syncing: Syncing, result: io::Result<()>) {
+        let Syncing { batch, place, covers: (len, records), begun, .. } = syncing;
+        let synced = self.log.synced(len, result);
+        match &synced {
+            Ok(()) => {
+                self.unsynced.drain(..records);
+                self.last_sync = begun.elapsed();
+                self.shared.core().commits += 1;
+            }
+            Err(error) => self.write_later(error, Vec::new()),
+        }
+        self.reply(batch, synced.map(|()| place));
+    }
+
+    /// Writes the queued records without a sync. It may run during one, so it neither begins nor abandons a
+    /// file: false if that is due, or a sync is.
+    pub(super) fn write_queued(&mut self) -> bool {
+        if self.ended || self.retry.is_some() {
+            return false;
+        }
+        self.answers_first();
+        let mut core = self.shared.core();
+        if !core.gone.is_empty() || self.unsynced.len() + core.outcomes.len() > MAX_UNSYNCED_RECORDS {
+            return false;
+        }
+        let mut records = std::mem::take(&mut core.outcomes);
+        drop(core);
+        if records.is_empty() {
+            return true;
+        }
+        let mut frame = frame::begin();
+        records.iter().for_each(|record| encode::encode(&mut frame, record));
+        let written =
+            self.log.try_write(&mut frame, self.clock.now_ms()).is_some_and(|result| result.is_ok());
+        if written {
+            self.unsynced.append(&mut records);
+        } else {
+            self.shared.core().outcomes.splice(..0, records);
+        }
+        written
+    }
+
+    fn reply(&mut self, batch: Batch, written: Result<(u64, u64), LogError>) {
         match written {
             Ok((payload_at, at_ms)) => {
                 let len = self.log.current().map(|(_, len)| len);
@@ -264,28 +376,26 @@ impl Writer {
                     tracing::info!("the update log can be written again");
                 }
             }
-            Err(error) => {
-                if self.retry.replace(Instant::now() + MAINTENANCE_INTERVAL).is_none() {
-                    tracing::error!(%error, "the update log cannot be written");
-                }
-                // Rewrite all unsynced outcomes, before any newer ones.
-                let mut again = std::mem::take(&mut self.unsynced);
-                again.extend(outcomes);
-                let mut core = self.shared.core();
-                again.append(&mut core.outcomes);
-                core.outcomes = again;
-            }
+            Err(error) => self.write_later(error, outcomes),
         }
         result
+    }
+
+    /// After a failure: queues the unsynced records again, then `failed`, before any newer ones.
+    fn write_later(&mut self, error: &LogError, failed: Vec<Record>) {
+        if self.retry.replace(Instant::now() + MAINTENANCE_INTERVAL).is_none() {
+            tracing::error!(%error, "the update log cannot be written");
+        }
+        self.shared.core().outcomes.splice(..0, self.unsynced.drain(..).chain(failed));
     }
 
     fn try_write(&mut self, frame: &mut [u8], outcomes: &[Record], durable: bool) -> Result<u64, LogError> {
         if self.log.current().is_none_or(|(_, len)| len >= self.limits.segment_bytes) {
             self.sync_log()?;
-            self.begin_segment(None)?;
+            self.begin_segment(Vec::new())?;
         }
         let payload_at = self.log.write(frame, self.clock.now_ms())?;
-        if durable || self.unsynced.len() + outcomes.len() > MAX_UNSYNCED_OUTCOMES {
+        if durable || self.unsynced.len() + outcomes.len() > MAX_UNSYNCED_RECORDS {
             self.sync_log()?;
         } else {
             self.unsynced.extend_from_slice(outcomes);
@@ -304,14 +414,13 @@ impl Writer {
         Ok(())
     }
 
-    pub(super) fn begin_segment(&mut self, record: Option<Record>) -> Result<(), LogError> {
+    pub(super) fn begin_segment(&mut self, mut records: Vec<Record>) -> Result<(), LogError> {
         self.log.end();
         let mut frame = frame::begin();
         let snapshot = self.shared.core().state.snapshot(self.log.previous());
         encode::encode(&mut frame, &Record::Snapshot(snapshot));
-        if let Some(record) = &record {
-            encode::encode(&mut frame, record);
-        }
+        records.push(Record::Boot(self.boot.clone()));
+        records.iter().for_each(|record| encode::encode(&mut frame, record));
         let (number, file) = self.log.begin(frame, self.clock.now_ms())?;
         let mut core = self.shared.core();
         core.files.insert(number, file);
@@ -319,7 +428,7 @@ impl Writer {
         if let (Some(segment), Some((_, len))) = (core.state.last_segment(), self.log.current()) {
             segment.len = len;
         }
-        if let Some(Err(error)) = record.map(|record| core.state.apply(record)) {
+        if let Err(error) = records.into_iter().try_for_each(|record| core.state.apply(record)) {
             tracing::error!(error = error.0, "cannot apply a record that was just written: this is a bug");
         }
         Ok(())

@@ -77,6 +77,11 @@ impl<'a> Input<'a> {
         self.take(len)
     }
 
+    /// Length-prefixed bytes that do not keep the input alive.
+    pub(crate) fn owned(&mut self) -> Decoded<bytes::Bytes> {
+        self.bytes().map(bytes::Bytes::copy_from_slice)
+    }
+
     /// A length-prefixed UTF-8 string.
     pub(crate) fn text(&mut self) -> Decoded<&'a str> {
         std::str::from_utf8(self.bytes()?).map_err(|_| Corrupt("a string is not UTF-8"))

@@ -4,7 +4,9 @@ use http::Method;
 use http1::Fields;
 
 use super::codec::{put_bytes, put_number};
-use super::record::{APPEND, DELETE, KEYED, RECORD_HEADER, Record, SPOOLED, Snapshot, UNANSWERED};
+use super::record::{
+    APPEND, DELETE, KEYED, NoteChange, RECORD_HEADER, Record, SPOOLED, Snapshot, UNANSWERED,
+};
 use crate::{ClientKey, DeliveryState, NewWrite, Unanswered, Write, WriteBody};
 
 /// The borrowed fields of a [`NewWrite`] or an [`Write`].
@@ -183,6 +185,46 @@ fn encode_data(out: &mut Vec<u8>, record: &Record) -> u8 {
             put_all(out, &[(*slot).into(), from.map_or(0, |from| u64::from(from) + 1), *at_ms]);
             16
         }
+        Record::Sending { slot, sequence, sent } => {
+            put_all(out, &[(*slot).into(), *sequence, (*sent).into()]);
+            17
+        }
+        Record::Evidence { slot, sequence, evidence } => {
+            put_all(out, &[(*slot).into(), *sequence]);
+            out.extend_from_slice(&evidence.fingerprint.to_le_bytes());
+            out.push(evidence.flags());
+            18
+        }
+        Record::Reference { sequence, bytes } => {
+            put_number(out, *sequence);
+            put_bytes(out, bytes);
+            19
+        }
+        Record::Note { version, slot, change } => {
+            put_all(out, &[*version, (*slot).into()]);
+            encode_note_change(out, change);
+            20
+        }
+        Record::Boot(boot) => {
+            put_bytes(out, boot.as_bytes());
+            21
+        }
+        Record::PowerCut => 22,
+    }
+}
+
+fn encode_note_change(out: &mut Vec<u8>, change: &NoteChange) {
+    match change {
+        NoteChange::Set { key, value } => {
+            out.push(0);
+            put_bytes(out, key);
+            put_bytes(out, value);
+        }
+        NoteChange::Remove { key } => {
+            out.push(1);
+            put_bytes(out, key);
+        }
+        NoteChange::CopyOf(from) => put_all(out, &[2, (*from).into()]),
     }
 }
 

@@ -11,7 +11,7 @@ use http::Method;
 use http1::Fields;
 
 use super::codec::{Corrupt, Decoded, Input};
-use crate::{ClientKey, DeliveryState, Unanswered};
+use crate::{ClientKey, DeliveryState, Evidence, Unanswered};
 
 /// The length of kind, length and checksum together.
 pub(crate) const RECORD_HEADER: usize = 9;
@@ -60,6 +60,32 @@ pub(crate) enum Record {
     Reopened,
     /// The log was closed cleanly, with no attempt in flight.
     Closed,
+    /// An attempt is about to be sent; or, without `sent`, it never was.
+    Sending { slot: Slot, sequence: u64, sent: bool },
+    /// What judging needs of a node's answer.
+    Evidence { slot: Slot, sequence: u64, evidence: Evidence },
+    /// What the other nodes need of the answer that the client got.
+    Reference { sequence: u64, bytes: Bytes },
+    /// A node's notes change. Versions count the changes of all nodes, from 1.
+    Note { version: u64, slot: Slot, change: NoteChange },
+    /// Follows a snapshot: identifies the run of the kernel whose page cache holds the unsynced records.
+    Boot(String),
+    /// Follows [`Record::Reopened`] if unsynced records may have been lost.
+    PowerCut,
+}
+
+/// A change to the notes of one node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum NoteChange {
+    Set {
+        key: Bytes,
+        value: Bytes,
+    },
+    Remove {
+        key: Bytes,
+    },
+    /// They become a copy of another node's.
+    CopyOf(Slot),
 }
 
 /// The state before a segment's first record, as far as the segment and those after it need it.
@@ -239,7 +265,26 @@ fn decode_small(kind: u8, data: &mut Input<'_>) -> Decoded<Record> {
             let (slot, from, at_ms) = (data.small()?, data.small::<Slot>()?, data.number()?);
             Record::Clone { slot, from: from.checked_sub(1), at_ms }
         }
+        17 => Record::Sending { slot: data.small()?, sequence: data.number()?, sent: data.byte()? == 1 },
+        18 => Record::Evidence {
+            slot: data.small()?,
+            sequence: data.number()?,
+            evidence: Evidence::new(u64::from_le_bytes(data.array()?), data.byte()?),
+        },
+        19 => Record::Reference { sequence: data.number()?, bytes: data.owned()? },
+        20 => Record::Note { version: data.number()?, slot: data.small()?, change: note_change(data)? },
+        21 => Record::Boot(data.text()?.to_owned()),
+        22 => Record::PowerCut,
         _ => return Err(Corrupt("unknown record type")),
+    })
+}
+
+fn note_change(data: &mut Input<'_>) -> Decoded<NoteChange> {
+    Ok(match data.byte()? {
+        0 => NoteChange::Set { key: data.owned()?, value: data.owned()? },
+        1 => NoteChange::Remove { key: data.owned()? },
+        2 => NoteChange::CopyOf(data.small()?),
+        _ => return Err(Corrupt("unknown change of a note")),
     })
 }
 

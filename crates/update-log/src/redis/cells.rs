@@ -45,6 +45,7 @@ pub(super) fn cell(bytes: &[u8], index: usize, unreported: u32) -> Progress {
     let mut digest = [0; 8];
     digest.copy_from_slice(&bytes[13..21]);
     Progress {
+        evidence: crate::Evidence::default(),
         state,
         attempts: if open { attempts + unreported } else { attempts },
         failures: number(&bytes[5..9]) as u32,

@@ -21,8 +21,18 @@ fn copy(from: &Path, to: &Path) {
 /// Format 1 does not record unanswered writes, so a node gets its backlog one write at a time.
 #[test]
 fn a_log_of_format_1_opens_whole_and_goes_on() {
+    opens_whole_and_goes_on("tests/data/format-1");
+}
+
+#[test]
+fn a_log_of_format_2_opens_whole_and_goes_on() {
+    opens_whole_and_goes_on("tests/data/format-2");
+}
+
+/// Each sample has the same history: three nodes, one unreachable, a key, a dead letter and a large body.
+fn opens_whole_and_goes_on(sample: &str) {
     let dir = tempfile::tempdir().unwrap();
-    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-1"), dir.path());
+    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join(sample), dir.path());
     let options = || FileLogOptions::new(dir.path());
     let unreachable = "127.0.0.1:18083".parse().unwrap();
     for opened in 1..3 {
@@ -43,5 +53,5 @@ fn a_log_of_format_1_opens_whole_and_goes_on() {
         }
         wait(log.close()).unwrap();
     }
-    assert_eq!(std::fs::read_to_string(dir.path().join("update-log.format")).unwrap(), "2\n");
+    assert_eq!(std::fs::read_to_string(dir.path().join("update-log.format")).unwrap(), "3\n");
 }

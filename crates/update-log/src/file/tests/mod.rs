@@ -5,6 +5,7 @@ mod clone;
 mod cut;
 mod faults;
 mod formats;
+mod judging;
 mod keys;
 mod mem;
 mod model;

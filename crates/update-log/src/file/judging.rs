@@ -1,0 +1,174 @@
+//! The records for judging nodes: attempts in doubt, evidence, references and notes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use common::node::NodeId;
+use common::queue::Sequence;
+
+use super::FileLog;
+use super::core::Core;
+use super::inbox::Command;
+use super::state::State;
+use super::writer::MAX_UNSYNCED_RECORDS;
+use crate::format::record::{NoteChange, Record, Slot};
+use crate::roles::Judging;
+use crate::{DeliveryState, Evidence, LogError, LogFuture, NodeOutcome, WriteResponse};
+
+impl State {
+    pub(super) fn sending(&mut self, slot: Slot, sequence: u64, sent: bool) {
+        if !sent {
+            self.sent.remove(&(slot, sequence));
+        } else if self.progress(slot, sequence).is_some_and(|own| own.state == DeliveryState::Pending) {
+            self.sent.insert((slot, sequence));
+        }
+    }
+
+    pub(super) fn change_evidence(&mut self, slot: Slot, sequence: u64, change: impl FnOnce(&mut Evidence)) {
+        let Some(mut progress) = self.progress(slot, sequence) else { return };
+        change(&mut progress.evidence);
+        self.set(slot, sequence, progress);
+    }
+
+    /// The results of the attempts in flight to these nodes will never be known.
+    pub(super) fn doubt_sent(&mut self, to: impl Fn(Slot) -> bool) {
+        let lost: Vec<_> = self.sent.extract_if(|(slot, _)| to(*slot)).collect();
+        for (slot, sequence) in lost {
+            self.change_evidence(slot, sequence, |evidence| evidence.in_doubt = true);
+        }
+    }
+
+    /// Any node may have received as many writes as records can have been lost.
+    pub(super) fn doubt_unsynced(&mut self) {
+        for slot in self.live().map(|(slot, _)| slot).collect::<Vec<_>>() {
+            for sequence in self.pending(slot, 0, MAX_UNSYNCED_RECORDS) {
+                self.change_evidence(slot, sequence, |evidence| evidence.in_doubt = true);
+            }
+        }
+    }
+
+    fn unjudged(&self, slot: Slot) -> Vec<Sequence> {
+        let cells = self.segments().iter().flat_map(|segment| (segment.first..).zip(segment.cells(slot)));
+        let unjudged = cells.filter(|(_, cell)| {
+            let evidence = cell.evidence();
+            evidence.open || evidence.in_doubt && cell.state == DeliveryState::Pending
+        });
+        unjudged.map(|(sequence, _)| Sequence(sequence)).collect()
+    }
+}
+
+impl Core {
+    /// Applies a record at once, and queues it for the writer.
+    pub(super) fn queue_record(&mut self, record: Record) {
+        let applied = self.state.apply(record.clone());
+        debug_assert!(applied.is_ok(), "the state takes {record:?}");
+        self.outcomes.push(record);
+    }
+
+    pub(super) fn change_notes(&mut self, slot: Slot, change: NoteChange) {
+        let version = self.notes.change(slot, change.clone());
+        self.outcomes.push(Record::Note { version, slot, change });
+    }
+}
+
+impl FileLog {
+    /// Writes the queued records on the caller's thread, because a turn through the writer's would make every
+    /// delivery wait for the sync of other writes. False if it has to be the writer after all.
+    fn write_here(&self) -> bool {
+        !self.shared.writer_is_busy.load(Relaxed)
+            && self.writer.lock().is_ok_and(|mut writer| writer.write_queued())
+    }
+}
+
+impl Judging for FileLog {
+    fn announce_attempt(&self, node: &NodeId, sequence: Sequence) {
+        let mut core = self.shared.core();
+        if let Some(slot) = core.state.slot(node) {
+            core.queue_record(Record::Sending { slot, sequence: sequence.0, sent: true });
+        }
+    }
+
+    fn write_records(&self) -> LogFuture<'_, Result<(), LogError>> {
+        if self.write_here() {
+            return Box::pin(std::future::ready(Ok(())));
+        }
+        // The caller need not wait, and the writer still gets to them.
+        self.shared.inbox.wake();
+        self.sync_records()
+    }
+
+    fn sync_records(&self) -> LogFuture<'_, Result<(), LogError>> {
+        Box::pin(async move { self.ask(|reply| Command::Flush { reply }).await? })
+    }
+
+    fn outcomes(&self, sequence: Sequence, each: &mut dyn FnMut(NodeOutcome<'_>)) {
+        let core = self.shared.core();
+        for (slot, mut progress) in core.state.nodes_of(sequence.0) {
+            // A name may have had earlier subscriptions.
+            let Some(node) = core.state.node(slot).filter(|node| node.until.is_none() || node.parked) else {
+                continue;
+            };
+            if core.pending_dead_letters.contains_key(&(slot, sequence.0)) {
+                progress.state = DeliveryState::Dead;
+            }
+            let in_flight = core.attempting.contains(&(slot, sequence.0));
+            each(NodeOutcome { node: &node.name, progress, in_flight });
+        }
+    }
+
+    fn set_evidence(&self, node: &NodeId, sequence: Sequence, evidence: Evidence) {
+        let mut core = self.shared.core();
+        if let Some(slot) = core.state.slot(node) {
+            core.queue_record(Record::Evidence { slot, sequence: sequence.0, evidence });
+        }
+    }
+
+    fn unjudged(&self, node: &NodeId) -> Vec<Sequence> {
+        let core = self.shared.core();
+        core.state.slot(node).map(|slot| core.state.unjudged(slot)).unwrap_or_default()
+    }
+
+    fn reject_despite(
+        &self,
+        sequence: Sequence,
+        answer: Arc<WriteResponse>,
+        nodes: Vec<NodeId>,
+    ) -> LogFuture<'_, bool> {
+        Box::pin(async move {
+            let Some(rejection) = self.shared.core().reject(sequence.0, answer.status.as_u16(), &nodes)
+            else {
+                return false;
+            };
+            // Report it only once it is durable: a crash would make the write pending again. If the disk
+            // fails, it is written as soon as possible and a waiting client gets 202.
+            if self.sync_records().await.is_ok() {
+                self.shared.core().rejected(rejection, &answer);
+            }
+            true
+        })
+    }
+
+    fn set_reference(&self, sequence: Sequence, bytes: Bytes) {
+        self.shared.core().queue_record(Record::Reference { sequence: sequence.0, bytes });
+    }
+
+    fn reference(&self, sequence: Sequence) -> Option<Bytes> {
+        self.shared.core().state.references.get(&sequence.0).cloned()
+    }
+
+    fn set_note(&self, node: &NodeId, key: Bytes, value: Option<Bytes>) {
+        let mut core = self.shared.core();
+        let Some(slot) = core.state.slot(node) else { return };
+        let change = match value {
+            Some(value) => NoteChange::Set { key, value },
+            None => NoteChange::Remove { key },
+        };
+        core.change_notes(slot, change);
+    }
+
+    fn notes(&self, node: &NodeId) -> Vec<(Bytes, Bytes)> {
+        let core = self.shared.core();
+        core.state.slot(node).map(|slot| core.notes.of(slot)).unwrap_or_default()
+    }
+}
