@@ -10,6 +10,7 @@
 
 mod body_file;
 mod cloning;
+mod codec;
 mod disk;
 mod error;
 mod evidence;

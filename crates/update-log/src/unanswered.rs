@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use common::queue::Sequence;
 
-use crate::format::codec::{Corrupt, Decoded, Input, put_number};
+use crate::codec::{Corrupt, Decoded, Input, put_number};
 
 /// Maximum number of ranges. Beyond it, older writes count as answered, which only makes a write wait for
 /// more of them.

@@ -10,8 +10,8 @@ use common::queue::Sequence;
 use http::Method;
 
 use super::state::State;
+use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::disk::{self, Disk};
-use crate::format::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::format::record::Slot;
 use crate::{DeliveryState, Divergence, Write};
 

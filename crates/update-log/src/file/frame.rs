@@ -3,7 +3,7 @@
 //! A file starts with a header that names its kind, version, number and a random salt. Frames
 //! follow. The salt goes into every checksum, so that nothing a client sends can look like a frame.
 
-use crate::format::codec::{Corrupt, Input};
+use crate::codec::{Corrupt, Input};
 
 /// The format version of every file written. Version 1 did not record which writes were unanswered, and
 /// version 2 had no records for judging.

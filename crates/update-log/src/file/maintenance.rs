@@ -11,9 +11,9 @@ use super::segment::Segment;
 use super::shared::{Shared, disk_error};
 use super::writer::{FRAME_BYTES, Writer};
 use crate::LogError;
+use crate::codec::Input;
 use crate::disk;
 use crate::format::answers;
-use crate::format::codec::Input;
 use crate::format::record::Record;
 
 /// An answers file is closed when it has grown to this.

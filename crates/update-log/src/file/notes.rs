@@ -9,8 +9,8 @@ use std::io;
 use bytes::Bytes;
 
 use super::files::{RecoverError, damaged, read_file};
+use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::disk::Disk;
-use crate::format::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::format::record::{NoteChange, Slot};
 
 pub(crate) const FILE: &str = "notes";

@@ -12,9 +12,9 @@ use super::keys::{AnswerLocation, Key, Keys};
 use super::notes::Notes;
 use super::spool;
 use super::state::State;
+use crate::codec::{Corrupt, Decoded, Input, put_number};
 use crate::disk::{self, Disk, DiskFile};
 use crate::format::answers;
-use crate::format::codec::{Corrupt, Decoded, Input, put_number};
 use crate::format::record::{self, Record, Slot, Snapshot};
 use crate::{DeadLetter, DeliveryState, SpooledBody};
 

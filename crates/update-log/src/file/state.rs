@@ -8,7 +8,7 @@ use common::node::NodeId;
 use common::queue::{Cursor, Sequence};
 
 use super::segment::Segment;
-use crate::format::codec::{Corrupt, Decoded};
+use crate::codec::{Corrupt, Decoded};
 use crate::format::record::{Append, Record, Slot, Snapshot};
 use crate::{DeliveryState, FailedAttempt, Progress};
 

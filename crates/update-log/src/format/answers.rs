@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::StatusCode;
 
-use super::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use super::encode::put_headers;
 use super::record::headers;
+use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::{Digest, ResponseBody, WriteResponse};
 
 /// Responses with longer bodies are not stored.

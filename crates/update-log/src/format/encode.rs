@@ -3,10 +3,10 @@
 use http::Method;
 use http1::Fields;
 
-use super::codec::{put_bytes, put_number};
 use super::record::{
     APPEND, DELETE, KEYED, NoteChange, RECORD_HEADER, Record, SPOOLED, Snapshot, UNANSWERED,
 };
+use crate::codec::{put_bytes, put_number};
 use crate::{ClientKey, DeliveryState, NewWrite, Unanswered, Write, WriteBody};
 
 /// The borrowed fields of a [`NewWrite`] or an [`Write`].

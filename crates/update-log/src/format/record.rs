@@ -10,7 +10,7 @@ use common::queue::Sequence;
 use http::Method;
 use http1::Fields;
 
-use super::codec::{Corrupt, Decoded, Input};
+use crate::codec::{Corrupt, Decoded, Input};
 use crate::{ClientKey, DeliveryState, Evidence, Unanswered};
 
 /// The length of kind, length and checksum together.

@@ -16,8 +16,8 @@ use super::progress_rows::{ProgressRows, cells_of};
 use super::shared::Inner;
 use super::spooled_body;
 use super::view;
+use crate::codec::{Decoded, Input};
 use crate::format::answers;
-use crate::format::codec::{Decoded, Input};
 use crate::format::encode;
 use crate::format::record::{self, DecodedWrite};
 use crate::{
