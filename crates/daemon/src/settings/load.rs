@@ -8,6 +8,7 @@ use super::file;
 use super::hint::nearest;
 use super::place::Place;
 use super::problems::Problems;
+use super::profile::take_profile;
 use super::program::Program;
 use super::setting::{Kind, Setting};
 use super::value;
@@ -181,6 +182,7 @@ fn gather(
         take_flag(setting, flags, &mut values, problems);
     }
     check_names(program, environment, &values, problems);
+    take_profile(program, &mut values, problems);
     fill_defaults(&mut values);
     (values, file)
 }

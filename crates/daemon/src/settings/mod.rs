@@ -14,6 +14,7 @@ mod load;
 mod place;
 mod print;
 mod problems;
+mod profile;
 mod program;
 mod protections;
 mod setting;

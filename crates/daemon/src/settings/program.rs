@@ -28,6 +28,8 @@ pub struct Program {
     pub settings: &'static [Setting],
     /// Tables that it shares with other programs.
     pub shared: &'static [&'static [Setting]],
+    /// Settings files by name. The one that the setting `profile` names lies below the user's settings.
+    pub profiles: &'static [(&'static str, &'static str)],
     /// Subcommands in addition to the common ones.
     pub subcommands: &'static [Subcommand],
     /// Whether running the program without a subcommand is an error.
@@ -53,6 +55,7 @@ impl Program {
             examples: "",
             settings: &[],
             shared: &[],
+            profiles: &[],
             subcommands: &[],
             subcommand_required: false,
             api: Api::None,

@@ -21,6 +21,8 @@ pub enum Source {
         /// The line of its key.
         line: usize,
     },
+    /// The [profile](super::Program::profiles).
+    Profile,
     /// The default in the table of settings, or no value at all.
     Default,
 }
@@ -72,6 +74,11 @@ pub enum Row {
 }
 
 impl Row {
+    /// Whether the row is one of a profile, and not the user's own.
+    pub fn is_from_profile(&self) -> bool {
+        matches!(self, Self::Table(row) if row.entries.values().any(|entry| entry.source == Source::Profile))
+    }
+
     /// The place of the row, for messages about the whole row.
     pub fn place(&self) -> Place {
         match self {
@@ -228,6 +235,7 @@ impl Values {
         let file = self.file.as_deref();
         match (self.source(key), setting.flag, file) {
             (Source::File { line }, _, Some(file)) => Place::file(file, line),
+            (Source::Profile, ..) => Place::named("profile"),
             (Source::Env, ..) => Place::named(&setting.env_name(self.program)),
             (Source::Default, _, Some(file)) if self.line > 0 => Place::file(file, self.line),
             (_, Some(flag), _) => Place::flag(flag),
