@@ -15,7 +15,7 @@ use clap::{Parser, Subcommand};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-/// A small key-value store: PUT, GET and DELETE /kv/KEY, GET /info, GET /dump.
+/// A small key-value store: PUT, GET and DELETE /kv/KEY, GET /info, GET and PUT /dump.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Flags {

@@ -19,10 +19,12 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use crate::journal::Journal;
-use crate::store::Store;
+use crate::store::{Store, from_shown};
 
 /// Timeout for an idle connection, and for receiving a request head.
 const IDLE: Duration = Duration::from_secs(75);
+
+const MAX_DUMP: usize = 256 << 20;
 
 type Response = http::Response<Full<Bytes>>;
 
@@ -110,7 +112,9 @@ impl Service {
         let read = matches!(*request.method(), Method::GET | Method::HEAD);
         let path = request.uri().path();
         match path {
-            "/" | "/info" | "/dump" if !read => not_allowed("GET, HEAD"),
+            "/dump" if request.method() == Method::PUT => self.restore(request.into_body()).await,
+            "/dump" if !read => not_allowed("GET, HEAD, PUT"),
+            "/" | "/info" if !read => not_allowed("GET, HEAD"),
             "/" => text(StatusCode::OK, "a key-value store: PUT, GET and DELETE /kv/KEY; GET /info, /dump"),
             "/info" => self.info(),
             "/dump" => as_json(&self.values().store.dump()),
@@ -149,6 +153,34 @@ impl Service {
                 Err(error) => not_stored(&error),
             },
             _ => not_allowed("GET, HEAD, PUT, DELETE"),
+        }
+    }
+
+    /// Replaces all values with those of a dump.
+    async fn restore(&self, body: Incoming) -> Response {
+        let body = Limited::new(body, MAX_DUMP).collect().await.ok();
+        let dump = body
+            .and_then(|body| serde_json::from_slice::<serde_json::Map<String, Value>>(&body.to_bytes()).ok());
+        let entries = dump.and_then(|dump| {
+            dump.into_iter().map(|(key, shown)| Some((key, from_shown(&shown)?))).collect::<Option<Vec<_>>>()
+        });
+        let Some(entries) = entries else {
+            return text(
+                StatusCode::BAD_REQUEST,
+                format!("send the answer to GET /dump, of at most {MAX_DUMP} bytes"),
+            );
+        };
+        let mut values = self.values();
+        let old: Vec<String> = values.store.iter().map(|(key, _)| key.to_owned()).collect();
+        let emptied = old.iter().try_for_each(|key| values.delete(key).map(drop));
+        match emptied
+            .and_then(|()| entries.into_iter().try_for_each(|(key, value)| values.put(key, value).map(drop)))
+        {
+            Ok(()) => text(StatusCode::OK, "restored"),
+            Err(error) => text(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                format!("cannot write the journal, so the dump is restored in part: {error}"),
+            ),
         }
     }
 
