@@ -21,6 +21,7 @@ LAYERS = {
     "http-fetch": 0,
     "text-file": 0,
     "threads": 0,
+    "translate": 0,
     "zmq-link": 1,
     "consul-client": 1,
     "etcd-gateway": 1,

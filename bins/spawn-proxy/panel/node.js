@@ -19,6 +19,8 @@ export function prepareNode() {
   onPress(refs.maintenance, () => toggle(node(), "maintenance"));
   onPress(refs.tls, () => toggle(node(), "tls"));
   onPress(refs.drain, drain);
+  onPress(refs.primary, makePrimary);
+  onPress(refs.vouch, vouch);
   onPress(refs.discard, discard);
   onPress(refs.remove, () => remove(node()));
   onSubmit(refs["priority-form"], setPriority);
@@ -35,7 +37,7 @@ export function showNode(id) {
   show(refs["sync-error"], false);
   refs["sync-from"].value = "";
   refs.priority.value = node().priority;
-  const sources = [...state.nodes.values()].filter((other) => other.active && other.id !== id);
+  const sources = [...state.nodes.values()].filter((other) => other.active && !other.sync && other.id !== id);
   refs["clone-from"].replaceChildren(...sources.map((other) => make("option", "", other.id)));
   open(dialog);
   renderNode();
@@ -55,7 +57,9 @@ export function renderNode() {
   attribute(refs.tls, "aria-checked", one.tls);
   attribute(refs.drain, "aria-disabled", !one.active || one.maintenance || one.draining);
   attribute(refs.discard, "aria-disabled", !one.queue);
-  show(refs["clone-form"], !one.active && !isCloneTarget(one));
+  show(refs["primary-row"], one.active && !one.primary && !one.sync && [...state.nodes.values()].some((other) => other.primary));
+  show(refs["vouch-row"], one.sync !== null);
+  show(refs["clone-form"], (!one.active || one.sync !== null) && !isCloneTarget(one));
   show(refs.clone, isCloneTarget(one));
   text(refs["clone-how"], isCloneTarget(one) ? copying(one.clone) : "");
   text(refs.pending, one.queue ? count(one.queue.pending) : "–");
@@ -78,6 +82,26 @@ async function drain() {
   await call("POST", nodePath(node(), "/drain"));
   await refetch();
   say(`${id} is being drained: no more reads, and maintenance once its pending writes are delivered.`);
+}
+
+async function makePrimary() {
+  await call("POST", nodePath(node(), "/primary"));
+  await refetch();
+  say(`${node().id} is the primary.`);
+}
+
+async function vouch() {
+  const { id, sync } = node();
+  const sure = await ask({
+    title: `Is the data of ${id} right?`,
+    paragraphs: [`${sync.message}.`, "It would serve clients again, with the data that it has."],
+    yes: "Yes, it is in sync",
+    danger: true,
+  });
+  if (!sure) return;
+  const { results } = await call("POST", nodePath(node(), "/in-sync"));
+  results.forEach(putNode);
+  say(`${id} serves clients again.`);
 }
 
 async function discard() {

@@ -42,7 +42,7 @@ function byProblem(a, b) {
 
 function renderTiles() {
   const nodes = [...state.nodes.values()];
-  const serving = nodes.filter((node) => node.active && !node.maintenance && !node.draining && node.up !== false && node.queue?.state !== "parked");
+  const serving = nodes.filter((node) => node.active && !node.maintenance && !node.draining && node.up !== false && node.queue?.state !== "parked" && !node.sync);
   const { rates, samples } = state.total;
   text(tiles.serving, `${serving.length} of ${nodes.length}`);
   const out = nodes.filter((node) => ["bad", "busy"].includes(condition(node).mood));
@@ -90,8 +90,10 @@ export function badge(element, node) {
 /** The reason for a node's status; empty if there is nothing to explain. */
 export function reason(node) {
   if (node.clone) return copying(node.clone);
+  if (node.sync) return `${node.sync.message}. Fill it from another node.`;
   const error = node.up === false ? (node.upError ?? node.queue?.last_error) : node.queue?.pending > 0 && node.queue.last_error;
   if (error) return plainly(error, node.id);
+  if (node.queue?.sync && node.queue.sync.state !== "unchecked") return node.queue.sync.message;
   return node.queue?.limited_by === "order" ? "writes wait for earlier ones: see --ordering" : "";
 }
 

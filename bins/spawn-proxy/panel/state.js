@@ -54,14 +54,17 @@ export function condition(node) {
   if (node.clone) return { word: "clone failed", mood: "bad" };
   if (!node.active) return { word: "inactive", mood: "calm" };
   if (node.queue?.state === "parked") return { word: "parked", mood: "bad" };
+  if (node.sync) return { word: "out of sync", mood: "bad" };
   const down = node.up === false;
   if (node.maintenance) return { word: down ? "maintenance, down" : "maintenance", mood: "set" };
   if (down) return { word: "down", mood: "bad" };
   if (node.draining) return { word: "draining", mood: "set" };
   if (node.queue?.state === "cloning") return { word: "being copied", mood: "busy" };
   if (node.queue?.state === "waiting") return { word: "waiting", mood: "busy" };
+  if (node.queue?.sync?.state === "in-doubt") return { word: "in doubt", mood: "busy" };
+  if (node.queue?.sync?.state === "probation") return { word: "on probation", mood: "busy" };
   if (node.queue && node.queue.pending > 0 && node.queue.oldest_seconds > 2) return { word: "catching up", mood: "busy" };
-  return { word: "up", mood: "good" };
+  return { word: node.primary ? "primary" : "up", mood: "good" };
 }
 
 /** Applies a batch of events. */
@@ -132,6 +135,7 @@ export function putNode(record) {
   const { host, port, priority, active, maintenance } = record;
   const [draining, tls, clone] = [record.draining === true, record.tls === true, record.clone ?? null];
   Object.assign(known, { host, port, priority, active, maintenance, draining, tls, clone });
+  Object.assign(known, { primary: record.primary === true, sync: record.sync ?? null });
   if (!active) Object.assign(known, { queue: isCloneTarget(known) ? known.queue : null, up: null, upError: null });
   state.nodes.set(id, known);
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use arc_swap::ArcSwap;
@@ -20,21 +20,25 @@ use tokio::sync::Notify;
 
 use crate::api::{self, Api};
 use crate::auth::{Auth, passwd};
-use crate::config::Config;
+use crate::config::{Config, ReloadableConfig};
+use crate::floor::Floor;
+use crate::judge::Judge;
 use crate::metrics::Metrics;
 use crate::nodes::clone_command::run_clones;
+use crate::nodes::heal::heal;
 use crate::nodes::{ChangeError, Nodes};
-use crate::panel;
 use crate::proxy::service::Service;
+use crate::settings::profiles;
 use crate::shared::comparisons::Comparisons;
-use crate::shared::{AppliedNotifier, LogHealth, Shared};
+use crate::shared::{Hints, LogHealth, Shared};
 use crate::storage;
 use crate::tls::ActiveTls;
 use crate::upstream::table::NodeEntry;
-use crate::watchers::{finish_drains, follow_peers, keep_ready, watch_pressure};
+use crate::watchers::{finish_drains, follow_peers, keep_ready, review_nodes, watch_pressure};
 use crate::worker::{Spawner, Workers};
+use crate::{panel, probation};
 
-/// Timeout for deliveries in flight at shutdown.
+/// Deliveries in flight get this long at shutdown, even if clients have used up `--drain-timeout`.
 const DELIVERY_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for API requests in flight, after deliveries have stopped.
 const API_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -49,12 +53,16 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         let name = start.arguments.get("name").unwrap_or_default();
         return passwd::run(name, &start.config.passwd, &mut std::io::stdout().lock());
     }
+    if start.subcommand == Some("profile") {
+        start.one_shot();
+        return profiles::print(start.arguments.get("name"), &mut std::io::stdout().lock());
+    }
     let files = daemon::files::raise_limit();
     let control = threads::runtime(1)?;
     let _inside = control.enter();
     let config = start.config.clone();
     let state = storage::open_data_dir(&config)?;
-    let storage::OpenedLog { log, shared_log } = storage::open_log(&config)?;
+    let storage::OpenedLog { log, files: file_log, shared_log } = storage::open_log(&config)?;
     let proxies = bind_per_core(&address(&config.proxy_address)?, config.workers)?;
     let api_listener = bind(&address(&config.api_address)?)?;
     let api_addr = api_listener.addr();
@@ -63,6 +71,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     let tls = ActiveTls::new(&config.tls);
     let (spawner, jobs) = Workers::prepare(config.workers);
     let stored = storage::stored_nodes(&state)?;
+    let (floor, metrics) = (Arc::new(Floor::default()), Metrics::default());
     let shared = Arc::new(Shared {
         config: ArcSwap::from_pointee(config.reloadable.clone()),
         table: ArcSwap::default(),
@@ -71,9 +80,13 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         shared_log,
         log_health: LogHealth::default(),
         buffer: Buffer::default(),
-        applied_notifier: AppliedNotifier::default(),
+        answer_spool: Buffer::default(),
+        data_dir: config.data_dir.clone(),
+        judge: file_log.map(|log| Judge::new(log, floor.clone(), metrics.clone())),
+        floor,
+        hints: Hints::default(),
         comparisons: Comparisons::default(),
-        metrics: Metrics::default(),
+        metrics,
         api_url: api_url(&config, api_addr),
         end: Arc::new(Notify::new()),
     });
@@ -107,19 +120,30 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
                 "the Location of a 202 may be unreachable for clients: set updates.status-url to the API's public URL"
             );
         }
-        tokio::spawn(watch_pressure(nodes.clone(), config.log.max_pending_bytes));
-        tokio::spawn(finish_drains(nodes.clone()));
-        tokio::spawn(run_clones(nodes.clone()));
-        tokio::spawn(keep_ready(shared.clone(), lifecycle.readiness.clone()));
-        tokio::spawn(follow_peers(nodes.clone()));
-        let live = nodes.clone();
-        lifecycle.run(move |config: Config, _| apply(&live, &auth, &guard, &tls, config)).await;
-        finish(&nodes).await;
+        start_watchers(&nodes, &spawner, &config, &lifecycle);
+        let (live, drain) = (nodes.clone(), lifecycle.drain.clone());
+        let stop_began = async move {
+            drain.draining().await;
+            Instant::now()
+        };
+        let (began, ()) = tokio::join!(stop_began, lifecycle.run(move |config: Config, _| apply(&live, &auth, &guard, &tls, config)));
+        finish(&nodes, began).await;
         stop_api(&operators).await;
         anyhow::Ok(())
     })?;
     workers.join();
     Ok(())
+}
+
+fn start_watchers(nodes: &Arc<Nodes>, spawner: &Spawner, config: &Config, lifecycle: &Lifecycle) {
+    tokio::spawn(watch_pressure(nodes.clone(), config.log.max_pending_bytes));
+    tokio::spawn(finish_drains(nodes.clone()));
+    tokio::spawn(run_clones(nodes.clone()));
+    tokio::spawn(keep_ready(nodes.shared.clone(), lifecycle.readiness.clone()));
+    tokio::spawn(follow_peers(nodes.clone()));
+    tokio::spawn(review_nodes(nodes.shared.clone()));
+    tokio::spawn(heal(nodes.clone()));
+    spawner.run_on(0, |worker| drop(tokio::task::spawn_local(probation::watch(worker))));
 }
 
 /// Waits until the proxy knows each node's position in the log, so that no read goes to a node that is
@@ -228,18 +252,23 @@ fn apply(
     tokio::task::block_in_place(|| Handle::current().block_on(load))
         .map_err(|error| format!("cannot load the nodes: {error}"))?;
     listening.switch_to(tls);
-    nodes.shared.config.store(Arc::new(reloadable));
+    nodes
+        .shared
+        .config
+        .store(Arc::new(ReloadableConfig { mode: nodes.shared.config.load().mode, ..reloadable }));
     guard.store(Arc::new(rules));
     auth.reload(logins);
     Ok(())
 }
 
 /// Stops the deliveries, then closes the log. If a delivery does not end in time, its write may have been
-/// sent. The log is then left unclosed, so that the next start retries that write with a higher attempt
-/// number.
-async fn finish(nodes: &Nodes) {
-    if tokio::time::timeout(DELIVERY_DRAIN_TIMEOUT, nodes.stop()).await.is_err() {
-        tracing::warn!("deliveries were still in flight: they will be repeated");
+/// sent. The log is then left unclosed, so that the next start finds that write in doubt.
+async fn finish(nodes: &Nodes, began: Instant) {
+    let left = nodes.shared.config.load().drain_timeout.saturating_sub(began.elapsed());
+    if tokio::time::timeout(left.max(DELIVERY_DRAIN_TIMEOUT), nodes.stop()).await.is_err() {
+        tracing::warn!(
+            "deliveries were still in flight: they will be repeated; a longer --drain-timeout avoids that"
+        );
         return;
     }
     if let Err(error) = nodes.shared.log.close().await {

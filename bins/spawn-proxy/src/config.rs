@@ -8,12 +8,13 @@ use argon2::Params;
 use common::Backoff;
 use common::node::Node;
 use daemon::http::{BodyLimits, Guard, Limits, Token};
-use http::{HeaderName, HeaderValue, Method, Uri};
+use http::{HeaderName, HeaderValue, Uri};
 use regex::bytes::Regex;
 use update_log::RedisLogOptions;
 
 use crate::auth::AuthConfig;
 use crate::ordering::OrderingRules;
+use crate::rules::{RequestRule, Rules};
 use crate::tls::ListenersTls;
 use crate::tls::upstream::UpstreamTls;
 use crate::trace::NewTrace;
@@ -87,14 +88,28 @@ pub struct LogConfig {
 /// The settings that a reload can change.
 #[derive(Debug, Clone)]
 pub struct ReloadableConfig {
+    /// Which node gets a write first. A reload leaves it as it is.
+    pub mode: Mode,
     /// How a node is chosen for a read.
-    pub mode: QueryMode,
+    pub query_mode: QueryMode,
+    /// Whether a read sees every write that was answered before it.
+    pub strong_reads: bool,
+    /// Whether a node that differs is taken out of service, and not only reported.
+    pub takes_out: bool,
+    /// Which fields of answers are compared.
+    pub compared: ComparedFields,
+    /// Which values are translated in primary mode.
+    pub translate: TranslateConfig,
+    /// Total disk space for answers that clients read slowly, in bytes.
+    pub max_answer_spool: u64,
     /// How nodes are checked.
     pub health: HealthConfig,
     /// Which methods and paths are reads, and which are writes.
     pub rules: Rules,
     /// How long a client's request waits for a node's answer.
     pub timeout: Duration,
+    /// How long a shutdown waits for work in flight.
+    pub drain_timeout: Duration,
     /// Maximum stall within a request body.
     pub body_timeout: Duration,
     /// Maximum size of a request body, in bytes.
@@ -113,6 +128,35 @@ pub struct ReloadableConfig {
     pub writes: WritesConfig,
     /// How a node's data is copied to another one.
     pub clone: CloneConfig,
+}
+
+/// Which node gets a write first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// All at once.
+    Broadcast,
+    /// The primary, and the others once it has answered.
+    Primary,
+}
+
+/// The JSON fields of answers that are compared in another way than their names suggest.
+#[derive(Debug, Clone, Default)]
+pub struct ComparedFields {
+    /// As ids.
+    pub added: Vec<String>,
+    /// Not at all.
+    pub ignored: Vec<String>,
+}
+
+/// Which values are translated.
+#[derive(Debug, Clone)]
+pub struct TranslateConfig {
+    /// Which are learnt.
+    pub selection: translate::Selection,
+    /// How many are kept for each node.
+    pub limits: translate::Limits,
+    /// The requests that upload or download files, which are never changed.
+    pub stored: Vec<RequestRule>,
 }
 
 /// How a node is chosen for a read.
@@ -135,11 +179,20 @@ pub struct VerifyConfig {
     pub except: Vec<String>,
 }
 
+impl VerifyConfig {
+    /// Whether equal nodes answer a read of this path alike.
+    pub fn covers(&self, path: &str) -> bool {
+        !self.except.iter().any(|prefix| path.starts_with(prefix.as_str()))
+    }
+}
+
 /// How a node's data is copied to another one.
 #[derive(Debug, Clone)]
 pub struct CloneConfig {
     /// The command that copies the data, for `sh -c`; `None` if an operator copies it.
     pub command: Option<String>,
+    /// Whether nodes that are out of sync are cloned without being asked.
+    pub heals: bool,
     /// Timeout of a clone, counted from the API call.
     pub timeout: Duration,
 }
@@ -159,6 +212,8 @@ pub struct HealthConfig {
     pub strict: bool,
     /// The pattern that the response body must match.
     pub regexp: Option<Regex>,
+    /// The path of a page that is equal on equal nodes.
+    pub state_target: Option<Arc<str>>,
 }
 
 /// How writes are delivered and answered.
@@ -211,44 +266,6 @@ pub enum WhenFull {
     Refuse,
     /// Park the node that blocks the log, if another node keeps up.
     Park,
-}
-
-/// Whether a request is a read or a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Class {
-    /// A read, which goes to one node.
-    Read,
-    /// A write, which goes to all nodes.
-    Write,
-}
-
-/// Which requests are reads, and which are writes.
-#[derive(Debug, Clone)]
-pub struct Rules {
-    /// Rules by method and path prefix. The first match wins, and overrides the method lists.
-    pub overrides: Vec<(Class, Option<Method>, String)>,
-    /// Methods of reads.
-    pub reads: Vec<Method>,
-    /// Methods of writes.
-    pub writes: Vec<Method>,
-}
-
-impl Rules {
-    /// Classifies a request; `None` if its method is on neither list.
-    pub fn classify(&self, method: &Method, path: &str) -> Option<Class> {
-        for (class, only, prefix) in &self.overrides {
-            if only.as_ref().is_none_or(|only| only == method) && path.starts_with(prefix.as_str()) {
-                return Some(*class);
-            }
-        }
-        if self.reads.contains(method) {
-            Some(Class::Read)
-        } else if self.writes.contains(method) {
-            Some(Class::Write)
-        } else {
-            None
-        }
-    }
 }
 
 impl ReloadableConfig {

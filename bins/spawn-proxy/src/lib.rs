@@ -2,7 +2,7 @@
 //! that was unavailable catches up.
 //!
 //! From the top down: [`app`] starts everything; [`api`], [`proxy`] and [`watchers`] use [`nodes`], which
-//! runs [`delivery`]; all of them use [`shared`], [`upstream`] and [`config`]. No module imports one above
+//! runs [`delivery`]; all of them use [`shared`], [`judge`], [`upstream`] and [`config`]. No module imports one above
 //! it.
 
 pub mod api;
@@ -10,14 +10,19 @@ pub mod app;
 pub mod auth;
 pub mod config;
 pub mod delivery;
+pub mod floor;
+pub mod judge;
 pub mod metrics;
 pub mod nodes;
 pub mod ordering;
 pub mod panel;
 mod parse;
+mod probation;
 pub mod proxy;
 pub mod refusal;
 pub mod route;
+pub mod rules;
+mod scratch;
 pub mod settings;
 pub mod shared;
 pub mod shared_log;

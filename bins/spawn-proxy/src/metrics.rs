@@ -24,6 +24,14 @@ pub struct Metrics {
     pub read_divergences: Counter,
     /// 4xx answers to repeated attempts: the node may have applied the write at an earlier attempt.
     pub maybe_duplicates: Counter,
+    /// Differences between nodes that show different data.
+    pub conflicts: Counter,
+    /// Attempts that a node may have applied without answering.
+    pub doubts: Counter,
+    /// Answers to writes that had not ended when their connections were closed.
+    pub answers_cut: Counter,
+    /// Cookies and validators that were dropped from a node's table.
+    pub forgotten: Counter,
 }
 
 impl Metrics {
@@ -60,6 +68,26 @@ impl Metrics {
             "read_divergences",
             "Reads that nodes with the same writes answered differently",
             self.read_divergences.clone(),
+        );
+        registry.register(
+            "conflicts",
+            "Times that a node was found to have other data than the rest",
+            self.conflicts.clone(),
+        );
+        registry.register(
+            "doubts",
+            "Writes that a node may have applied without answering",
+            self.doubts.clone(),
+        );
+        registry.register(
+            "answers_cut",
+            "Answers to writes that did not end, and were cut off",
+            self.answers_cut.clone(),
+        );
+        registry.register(
+            "translations_forgotten",
+            "Cookies and validators dropped from a table, for their age or number",
+            self.forgotten.clone(),
         );
         registry.register(
             "maybe_duplicates",

@@ -1,28 +1,25 @@
 //! Builds the typed configuration from the settings, and reports all problems at once.
 
 mod health;
+mod rules;
 mod verify;
 
 use std::collections::HashSet;
 use std::net::IpAddr;
-use std::str::FromStr;
 
 use argon2::Params;
 use common::Backoff;
 use common::node::{Node, NodeId, Priority};
 use daemon::http::{Limits, Token, origin_problem};
-use daemon::settings::{Address, Config as DaemonConfig, Key, Problems, Row, Values, key};
-use http::Method;
+use daemon::settings::{Address, Config as DaemonConfig, Problems, Row, Values, key};
 use update_log::{Durability, RedisLogOptions};
 
 use crate::auth::AuthConfig;
 use crate::config::{
-    Ack, Class, CloneConfig, Config, DeliveryPolicy, LogConfig, LogLocation, QueryMode, ReloadableConfig,
-    Rules, WhenFull, WritesConfig,
+    Ack, CloneConfig, ComparedFields, Config, DeliveryPolicy, LogConfig, LogLocation, Mode, QueryMode,
+    ReloadableConfig, TranslateConfig, WhenFull, WritesConfig,
 };
 use crate::delivery::retry::FIRST_PAUSE;
-use crate::ordering::path::ConflictPath;
-use crate::ordering::{Ordering, OrderingRules};
 use crate::tls::ListenersTls;
 use crate::tls::upstream::UpstreamTls;
 use crate::trace::NewTrace;
@@ -32,6 +29,9 @@ impl DaemonConfig for Config {
         let nodes = nodes(values, problems);
         let reloadable = reloadable(values, problems);
         let log_location = log_location(values, problems);
+        if let Some((log, reloadable)) = log_location.as_ref().zip(reloadable.as_ref()) {
+            check_combination(values, log, reloadable, problems);
+        }
         let api_token = token(values, problems);
         let auth = AuthConfig::from_values(values, problems);
         let passwd = passwd_cost(values, problems);
@@ -109,17 +109,27 @@ fn processors() -> usize {
 }
 
 fn reloadable(values: &Values, problems: &mut Problems) -> Option<ReloadableConfig> {
-    let rules = rules(values, problems);
+    let (rules, translate) = (rules::rules(values, problems), translate(values, problems));
     let health = health::health(values, problems);
     let verify = verify::verify(values, problems);
     Some(ReloadableConfig {
-        mode: QueryMode {
+        mode: if values.opt_choice(key!("mode"))? == "primary" { Mode::Primary } else { Mode::Broadcast },
+        strong_reads: values.opt_choice(key!("reads.consistency"))? == "strong",
+        takes_out: values.opt_choice(key!("updates.on-divergence"))? == "out-of-sync",
+        compared: ComparedFields {
+            added: values.texts(key!("updates.compare-fields")),
+            ignored: values.texts(key!("updates.ignore-fields")),
+        },
+        translate: translate?,
+        max_answer_spool: values.opt_size(key!("max-answer-spool"))?,
+        query_mode: QueryMode {
             round_robin: values.switch(key!("query-mode.round-robin")),
             by_priority: values.switch(key!("query-mode.by-priority")),
         },
         health: health?,
         rules: rules?,
         timeout: values.opt_duration(key!("timeout"))?,
+        drain_timeout: values.opt_duration(key!("drain-timeout"))?,
         body_timeout: values.opt_duration(key!("body-timeout"))?,
         max_body: values.opt_size(key!("max-body"))?,
         max_buffer: values.opt_size(key!("max-buffer"))?,
@@ -134,9 +144,49 @@ fn reloadable(values: &Values, problems: &mut Problems) -> Option<ReloadableConf
         writes: writes(values, problems)?,
         clone: CloneConfig {
             command: values.opt_text(key!("clone-command")).filter(|command| !command.trim().is_empty()),
+            heals: values.switch(key!("heal")),
             timeout: values.opt_duration(key!("clone-timeout"))?,
         },
     })
+}
+
+fn translate(values: &Values, problems: &mut Problems) -> Option<TranslateConfig> {
+    let stored = values.tables(key!("translate.stored")).iter().map(|row| rules::request_rule(row, problems));
+    Some(TranslateConfig {
+        stored: stored.collect::<Option<_>>()?,
+        selection: translate::Selection {
+            fields: values.texts(key!("translate.fields")),
+            ignored_cookies: values.texts(key!("translate.ignore-cookies")),
+            shortest: values.opt_integer(key!("translate.min-length"))?,
+        },
+        limits: translate::Limits {
+            ids: values.opt_integer(key!("translate.max-ids"))?,
+            cookies: values.opt_integer(key!("translate.max-cookies"))?,
+            age: values.opt_duration(key!("translate.cookie-age"))?.as_secs(),
+        },
+    })
+}
+
+/// Reports settings that would do nothing with the others.
+fn check_combination(values: &Values, log: &LogLocation, config: &ReloadableConfig, problems: &mut Problems) {
+    let CloneConfig { heals, command, .. } = &config.clone;
+    if *heals && command.is_none() {
+        problems.report(values, key!("heal"), "needs a clone-command, which copies a node's data");
+    }
+    let needing_a_judge = [
+        (key!("mode"), config.mode == Mode::Primary),
+        (key!("heal"), *heals),
+        (key!("health-check.state-url"), config.health.state_target.is_some()),
+    ];
+    for (key, _) in
+        needing_a_judge.into_iter().filter(|(_, is_on)| *is_on && matches!(log, LogLocation::Redis { .. }))
+    {
+        problems.report(
+            values,
+            key,
+            format!("{key} works only with a log in files: run one proxy, without a log in Redis"),
+        );
+    }
 }
 
 fn writes(values: &Values, problems: &mut Problems) -> Option<WritesConfig> {
@@ -147,7 +197,7 @@ fn writes(values: &Values, problems: &mut Problems) -> Option<WritesConfig> {
             "all" => Ack::All,
             _ => Ack::First,
         },
-        ordering_rules: ordering_rules(values, problems)?.into(),
+        ordering_rules: rules::ordering(values, problems)?.into(),
         timeout: values.opt_duration(key!("updates.timeout"))?,
         delivery: DeliveryPolicy {
             concurrency: values.opt_integer(key!("updates.concurrency"))?,
@@ -163,88 +213,6 @@ fn writes(values: &Values, problems: &mut Problems) -> Option<WritesConfig> {
             .opt_text(key!("updates.status-url"))
             .map(|url| url.trim_end_matches('/').to_owned()),
     })
-}
-
-fn ordering_rules(values: &Values, problems: &mut Problems) -> Option<OrderingRules> {
-    let ordering = |values: &Values, key: Key| {
-        Some(match values.opt_choice(key)?.as_ref() {
-            "causal" => Ordering::Causal,
-            "path" => Ordering::Path,
-            _ => Ordering::Global,
-        })
-    };
-    let mut apart = Vec::new();
-    for row in values.tables(key!("updates.order")) {
-        let Row::Table(values) = row else {
-            problems.at(&row.place(), "write it as a table with path and ordering");
-            return None;
-        };
-        if !values.is_set(key!("path")) {
-            problems.at(&row.place(), "a path is required, such as path = \"/logs\"");
-            return None;
-        }
-        let prefix = path_prefix(values, problems)?;
-        let path = ConflictPath::of(&prefix);
-        if apart.iter().any(|(known, _)| *known == path) {
-            problems.at(&row.place(), format!("{prefix} is listed twice: list each path once"));
-            return None;
-        }
-        apart.push((path, ordering(values, key!("ordering"))?));
-    }
-    Some(OrderingRules { general: ordering(values, key!("updates.ordering"))?, apart })
-}
-
-fn rules(values: &Values, problems: &mut Problems) -> Option<Rules> {
-    let mut methods = |key: Key| -> Option<Vec<Method>> {
-        let parsed = values
-            .texts(key)
-            .iter()
-            .map(|name| Method::from_str(name).map_err(|_| name.clone()))
-            .collect::<Result<_, _>>();
-        parsed.map_err(|name| problems.report(values, key, format!("'{name}' is not a method"))).ok()
-    };
-    let (reads, writes) = (methods(key!("reads.methods")), methods(key!("updates.methods")));
-    let (reads, writes) = (reads?, writes?);
-    if let Some(both) = reads.iter().find(|method| writes.contains(method)) {
-        problems.report(
-            values,
-            key!("updates.methods"),
-            format!("{both} is in reads.methods too: a method is one or the other"),
-        );
-        return None;
-    }
-    let mut overrides = Vec::new();
-    for (key, class) in [(key!("reads.match"), Class::Read), (key!("updates.match"), Class::Write)] {
-        for row in values.tables(key) {
-            overrides.push((class, matched(row, problems)?));
-        }
-    }
-    let overrides = overrides.into_iter().map(|(class, (method, prefix))| (class, method, prefix)).collect();
-    Some(Rules { overrides, reads, writes })
-}
-
-fn matched(row: &Row, problems: &mut Problems) -> Option<(Option<Method>, String)> {
-    let Row::Table(values) = row else {
-        problems.at(&row.place(), "write it as a table with method and path");
-        return None;
-    };
-    let method = match values.opt_text(key!("method")).map(|name| Method::from_str(&name)).transpose() {
-        Ok(method) => method,
-        Err(error) => {
-            problems.report(values, key!("method"), error.to_string());
-            return None;
-        }
-    };
-    Some((method, path_prefix(values, problems)?))
-}
-
-fn path_prefix(values: &Values, problems: &mut Problems) -> Option<String> {
-    let prefix = values.opt_text(key!("path")).unwrap_or_else(|| "/".to_owned());
-    if !prefix.starts_with('/') {
-        problems.report(values, key!("path"), format!("'{prefix}' does not begin with a slash"));
-        return None;
-    }
-    Some(prefix)
 }
 
 fn log_location(values: &Values, problems: &mut Problems) -> Option<LogLocation> {

@@ -6,21 +6,33 @@ use daemon::http::LISTENER_SETTINGS;
 use daemon::settings::{Api, Argument, BareUnit, Kind, Program, Setting, Subcommand, Unit};
 
 mod logins;
+pub mod profiles;
+mod sameness;
 
 /// The command line, the settings and the service of spawn-proxy.
 pub static PROGRAM: Program = Program {
     examples: "spawn-proxy --node 10.0.0.1:8080 --node 10.0.0.2:8080 --node 10.0.0.3:8080 --round-robin\n\
+               spawn-proxy --profile couchdb --node 10.0.0.1:5984 --node 10.0.0.2:5984\n\
                spawn-proxy --config /etc/spawn.toml --check-config\n\
                spawn-proxy --config /etc/spawn.toml --print-config\n\
                spawn-proxy passwd alice >> users.toml",
     settings: SETTINGS,
-    subcommands: &[Subcommand {
-        name: "passwd",
-        about: "Ask for a password, or read it from stdin, and print an entry for auth.file",
-        settings: logins::PASSWD,
-        arguments: &[Argument::required("name", "The user's login name")],
-    }],
-    shared: &[LISTENER_SETTINGS, logins::SETTINGS],
+    subcommands: &[
+        Subcommand {
+            name: "passwd",
+            about: "Ask for a password, or read it from stdin, and print an entry for auth.file",
+            settings: logins::PASSWD,
+            arguments: &[Argument::required("name", "The user's login name")],
+        },
+        Subcommand {
+            name: "profile",
+            about: "Print the settings of a profile, or list the profiles",
+            settings: &[],
+            arguments: &[Argument::optional("name", "The profile")],
+        },
+    ],
+    profiles: profiles::FILES,
+    shared: &[sameness::SETTINGS, LISTENER_SETTINGS, logins::SETTINGS],
     api: Api::HostPort { host: "api.host", port: "api.port", certificates: &["tls.api-cert", "tls.cert"] },
     bare_service_words: true,
     unit: Unit {
@@ -98,6 +110,17 @@ static SETTINGS: &[Setting] = &[
         .flag("node")
         .warn_if_removed("no node is configured any more")
         .value_name("NODE"),
+    Setting::new("profile", Kind::Choice(&profiles::NAMES), "Defaults for a known service: see spawn-proxy profile")
+        .flag("profile")
+        .value_name("NAME"),
+    Setting::new(
+        "mode",
+        Kind::Choice(&["broadcast", "primary"]),
+        "Whether a write goes to all nodes at once, or to a primary first, whose ids are translated for the others",
+    )
+    .flag("mode")
+    .default("broadcast")
+    .at_start(),
     Setting::new(
         "traceparent",
         Kind::Choice(&["sampled", "unsampled", "none"]),
@@ -164,20 +187,27 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "timeout",
         Kind::WAIT,
-        "How long to wait for a node's answer; then 504 for a read, 202 for a write",
+        "How long to wait for a node's answer; then 504 for a read, and in broadcast mode 202 for a write",
     )
     .flag("timeout")
     .group(READS)
     .default("10s"),
+    Setting::new(
+        "reads.consistency",
+        Kind::Choice(&["strong", "eventual"]),
+        "Whether a read sees every write that was answered before it, or may go to a node that is behind",
+    )
+    .group(READS)
+    .default("strong"),
     Setting::new("reads.methods", Kind::Texts, "Methods that go to one node")
         .group(READS)
-        .default("GET HEAD OPTIONS TRACE PURGE"),
+        .default("GET HEAD OPTIONS TRACE PURGE PROPFIND REPORT SEARCH QUERY"),
     Setting::new("reads.match", Kind::Tables(MATCH), "Requests that are reads whatever their method")
         .group(READS),
     Setting::new(
         "reads.max-lag",
         Kind::DURATION,
-        "A node further behind than this gets no reads, unless all nodes are",
+        "With eventual consistency, a node further behind than this gets no reads, unless all nodes are",
     )
     .flag("max-lag")
     .group(READS)
@@ -222,6 +252,9 @@ static SETTINGS: &[Setting] = &[
     Setting::new("health-check.timeout", Kind::WAIT, "How long one health check may take")
         .group(HEALTH)
         .default("5s"),
+    Setting::new("health-check.state-url", Kind::Text, "Path of a page whose body is equal on nodes with equal data")
+        .value_name("PATH")
+        .group(HEALTH),
     // Writes.
     Setting::new(
         "updates.ack",
@@ -243,8 +276,8 @@ static SETTINGS: &[Setting] = &[
         .group(WRITES),
     Setting::new("updates.methods", Kind::Texts, "Methods that go to all nodes")
         .group(WRITES)
-        .default("POST PUT PATCH DELETE"),
-    Setting::new("updates.match", Kind::Tables(MATCH), "Requests that are writes whatever their method")
+        .default("POST PUT PATCH DELETE PROPPATCH MKCOL COPY MOVE LOCK UNLOCK MKCALENDAR ACL BIND UNBIND REBIND ORDERPATCH"),
+    Setting::new("updates.match", Kind::Tables(WRITE_MATCH), "Requests that are writes whatever their method")
         .group(WRITES),
     Setting::new(
         "updates.max-attempts",
@@ -339,6 +372,9 @@ static SETTINGS: &[Setting] = &[
         .flag("max-buffer")
         .group(LIMITS)
         .default("256MiB"),
+    Setting::new("max-answer-spool", Kind::SIZE, "Total disk space for answers to writes that clients read slowly")
+        .group(LIMITS)
+        .default("1GiB"),
     Setting::new(
         "max-pending-bytes",
         Kind::SIZE,
@@ -378,12 +414,35 @@ static NODE: &[Setting] = &[
 
 const ORDERINGS: Kind = Kind::Choice(&["global", "causal", "path"]);
 
+const METHOD: Setting = Setting::new("method", Kind::Text, "Only this method");
+const PREFIX: Setting = Setting::new("path", Kind::Text, "Only paths that begin with this");
+const PATTERN: Setting =
+    Setting::new("pattern", Kind::Regex, "Only paths that this matches whole, decoded and normalized");
+const QUERY: Setting =
+    Setting::new("query", Kind::Text, "NAME=PATTERN: only if the pattern matches that parameter whole");
+const NOT_QUERY: Setting =
+    Setting::new("not-query", Kind::Text, "NAME=PATTERN: not if the pattern matches that parameter whole");
+
 static ORDER: &[Setting] = &[
     Setting::new("path", Kind::Text, "Applies to this path and those below it"),
+    Setting::new(
+        "pattern",
+        Kind::Regex,
+        "Only paths that this matches whole; each value of its captures has an order of its own",
+    ),
+    QUERY,
+    NOT_QUERY,
     Setting::new("ordering", ORDERINGS, "Which of them keep their order").default("global"),
 ];
 
-static MATCH: &[Setting] = &[
-    Setting::new("method", Kind::Text, "Only this method"),
-    Setting::new("path", Kind::Text, "Only paths that begin with this"),
+static MATCH: &[Setting] = &[METHOD, PREFIX, PATTERN, QUERY, NOT_QUERY];
+
+static WRITE_MATCH: &[Setting] = &[
+    METHOD,
+    PREFIX,
+    PATTERN,
+    QUERY,
+    NOT_QUERY,
+    Setting::new("idempotent", Kind::Switch, "Whether applying them twice is harmless")
+        .default_note("as for other writes"),
 ];

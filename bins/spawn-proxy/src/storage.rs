@@ -57,7 +57,7 @@ pub(crate) fn open_log(config: &Config) -> anyhow::Result<OpenedLog> {
             };
             let log = FileLog::open(options)
                 .map_err(|error| Failure::code(error.exit_code(), error.to_string()))?;
-            Ok(OpenedLog { log, shared_log: None })
+            Ok(OpenedLog { log: log.clone(), files: Some(log), shared_log: None })
         }
         LogLocation::Redis { options, takeover } => {
             let options = RedisLogOptions {
@@ -74,7 +74,10 @@ pub(crate) fn open_log(config: &Config) -> anyhow::Result<OpenedLog> {
             let log = open_redis(&options, &leases)
                 .map_err(|error| Failure::code(error.exit_code(), error.to_string()))?;
             let shared_log = SharedLog::new(log.clone(), leases, url, name, *takeover)?;
-            Ok(OpenedLog { log, shared_log: Some(Arc::new(shared_log)) })
+            tracing::warn!(
+                "with a log in Redis, reads may be behind by reads.max-lag, and a node that differs is only reported: a log in files has neither limit"
+            );
+            Ok(OpenedLog { log, files: None, shared_log: Some(Arc::new(shared_log)) })
         }
     }
 }
@@ -93,9 +96,10 @@ fn open_redis(options: &RedisLogOptions, leases: &Arc<Leases>) -> Result<Arc<Red
     }
 }
 
-/// The update log; `shared_log` is set if several proxies share it.
+/// The update log, and again as what it is: `files`, or `shared_log` if several proxies share it.
 pub(crate) struct OpenedLog {
     pub(crate) log: Arc<dyn UpdateLog>,
+    pub(crate) files: Option<Arc<FileLog>>,
     pub(crate) shared_log: Option<Arc<SharedLog>>,
 }
 

@@ -1,16 +1,22 @@
-//! Background watchers: the conditions behind `/readyz`, log usage, drains, and changes by other proxies.
+//! Background watchers: the conditions behind `/readyz`, log usage, roles, drains, and changes by other proxies.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use daemon::readiness::{ConditionHandle, Readiness};
 use update_log::AppendError;
 
 use crate::nodes::Nodes;
 use crate::shared::Shared;
+use crate::upstream::table::NodeEntry;
 
 const READINESS_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_USAGE_INTERVAL: Duration = Duration::from_millis(100);
+const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
+/// A primary that takes longer over a write is checked early.
+const SLOW_PRIMARY: Duration = Duration::from_secs(1);
+const SLOW_FOLLOWER: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const DRAIN_INTERVAL: Duration = Duration::from_millis(200);
 /// A change that stays incomplete for this long counts as interrupted.
 const INTERRUPTED_CHANGE_INTERVAL: Duration = Duration::from_secs(5);
@@ -54,6 +60,35 @@ pub async fn follow_peers(nodes: Arc<Nodes>) {
                     }
                 };
             }
+        }
+    }
+}
+
+/// Lets the judge decide what no event triggers, and watches over the primary.
+pub async fn review_nodes(shared: Arc<Shared>) {
+    let Some(judge) = &shared.judge else { return };
+    let mut warned_at: Option<Instant> = None;
+    loop {
+        tokio::time::sleep(REVIEW_INTERVAL).await;
+        shared.in_court(|court| court.review());
+        judge.recent.allow_more();
+        judge.sync().await;
+        let table = shared.table.load();
+        let Some(primary) = table.entries().iter().find(|entry| entry.live.role.is_primary()) else {
+            continue;
+        };
+        if primary.live.lag() > SLOW_PRIMARY {
+            primary.live.ask_for_check();
+        }
+        let is_behind = |entry: &&NodeEntry| {
+            entry.serves_clients() && entry.live.lag().saturating_sub(primary.live.lag()) > SLOW_FOLLOWER
+        };
+        if let Some(slow) = table.entries().iter().find(is_behind)
+            && warned_at.is_none_or(|at| at.elapsed() > WARNING_INTERVAL)
+        {
+            warned_at = Some(Instant::now());
+            tracing::warn!(node = %slow.node.id, seconds = slow.live.lag().as_secs(),
+                "the node is far behind the primary, and a fail-over would wait for it: --ack quorum or all slows clients to its pace");
         }
     }
 }
@@ -107,7 +142,7 @@ fn watch_nodes(shared: &Shared, condition: &ConditionHandle) {
     let unusable: Vec<&str> = table
         .entries()
         .iter()
-        .filter(|entry| !entry.serves_reads())
+        .filter(|entry| !entry.serves_reads() || entry.live.role.is_out_of_sync())
         .map(|entry| entry.node.id.as_str())
         .collect();
     match table.entries().len() {

@@ -14,8 +14,7 @@ use rand::{RngExt, SeedableRng};
 use spawn_proxy::config::DeliveryPolicy;
 use spawn_proxy::delivery::retry::AttemptOutcome;
 use spawn_proxy::delivery::schedule::{NextAction, Schedule};
-use spawn_proxy::ordering::path::ConflictPath;
-use spawn_proxy::ordering::{Ordering, OrderingKey, OrderingRules};
+use spawn_proxy::ordering::{OrderRule, Ordering, OrderingKey, OrderingRules};
 use spawn_proxy::upstream::state::OutcomeCounts;
 use update_log::Unanswered;
 
@@ -70,7 +69,7 @@ impl World {
         };
         let ordering = [Ordering::Global, Ordering::Causal, Ordering::Path][(seed % 3) as usize];
         let apart = [Ordering::Global, Ordering::Causal, Ordering::Path][(seed / 3 % 3) as usize];
-        let orders = OrderingRules { general: ordering, apart: vec![(ConflictPath::of("/orders"), apart)] };
+        let orders = OrderingRules { general: ordering, apart: vec![OrderRule::below("/orders", apart)] };
         let poison = (1..=UPDATES).filter(|_| rng.random_bool(0.02)).map(Sequence).collect();
         Self {
             now: Duration::ZERO,
@@ -109,7 +108,7 @@ impl World {
 
     fn send_due(&mut self) -> Option<Duration> {
         while self.healthy {
-            match self.schedule.next(self.now, self.outcome_counts) {
+            match self.schedule.next(self.now, self.outcome_counts, |_| true) {
                 NextAction::Wait(until) => return until,
                 NextAction::Send(sequence, number) => self.sent(sequence, number, false),
                 NextAction::Instead(sequence, number) => self.sent(sequence, number, true),
@@ -296,7 +295,7 @@ fn causal_order_replays_with_the_concurrency_of_the_clients() {
         schedule.insert(Sequence(sequence), key, 0, 0, now);
     }
     let sent = |schedule: &mut Schedule| -> Vec<u64> {
-        std::iter::from_fn(|| match schedule.next(now, outcome_counts) {
+        std::iter::from_fn(|| match schedule.next(now, outcome_counts, |_| true) {
             NextAction::Send(sequence, _) => Some(sequence.0),
             NextAction::Instead(..) | NextAction::Wait(_) => None,
         })
@@ -327,13 +326,13 @@ fn no_write_goes_ahead_of_a_conflicting_one_that_is_in_flight() {
         // Longer than any back-off.
         now += Duration::from_secs(10);
         for _ in order {
-            let next = schedule.next(now, OutcomeCounts::default());
+            let next = schedule.next(now, OutcomeCounts::default(), |_| true);
             assert!(matches!(next, NextAction::Send(Sequence(1 | 2), _)), "{next:?}");
         }
         order.map(|sequence| {
             let refused = AttemptOutcome::Failed { retry_after: None };
             schedule.done(Sequence(sequence), refused, now, &mut rng);
-            schedule.next(now, OutcomeCounts::default())
+            schedule.next(now, OutcomeCounts::default(), |_| true)
         })
     };
     for _ in 0..3 {
@@ -352,7 +351,7 @@ fn a_write_that_is_entered_twice_does_not_wait_for_itself() {
         for _ in 0..2 {
             schedule.insert(Sequence(1), key.clone(), 0, 0, Duration::ZERO);
         }
-        let mut next = || schedule.next(Duration::ZERO, OutcomeCounts::default());
+        let mut next = || schedule.next(Duration::ZERO, OutcomeCounts::default(), |_| true);
         assert_eq!(
             (next(), next()),
             (NextAction::Send(Sequence(1), 1), NextAction::Wait(None)),

@@ -91,6 +91,8 @@ pub enum QueueState {
     Parked,
     /// The node is the source or target of a clone: writes wait until it ends.
     Cloning,
+    /// The node has other data than the rest. It gets writes, but serves no clients.
+    OutOfSync,
 }
 
 impl QueueState {
@@ -102,6 +104,7 @@ impl QueueState {
             Self::Maintenance => "maintenance",
             Self::Parked => "parked",
             Self::Cloning => "cloning",
+            Self::OutOfSync => "out-of-sync",
         }
     }
 }

@@ -51,6 +51,8 @@ pub struct Report {
     pub node: NodeId,
     /// The attempt that was answered or failed, from 1.
     pub attempt: u32,
+    /// The status of the response; 0 if none came. It is set from `answer`, which it outlives.
+    pub status: u16,
     /// Whether this finishes the write there.
     pub finished: bool,
     /// Whether the response has started but is incomplete; another report follows when the node has finished.
@@ -144,7 +146,8 @@ impl Tracker {
         }
         let mut inner = self.lock();
         let answer = report.answer.clone().filter(|_| inner.wants_answers());
-        inner.reports.push(Report { answer, ..report });
+        let status = report.answer.as_ref().map_or(0, |answer| answer.status.as_u16());
+        inner.reports.push(Report { answer, status, ..report });
         drop(inner);
         self.changed.notify_waiters();
     }
@@ -257,6 +260,7 @@ mod tests {
         let report = Report {
             node,
             attempt: 1,
+            status: 200,
             finished: true,
             begun: false,
             caught_up: true,

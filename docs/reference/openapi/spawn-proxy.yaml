@@ -286,6 +286,13 @@ paths:
                         type: array
                         items:
                           $ref: '#/components/schemas/Node'
+                      busy:
+                        type: array
+                        description: Nodes in maintenance that still work on a write
+                        items:
+                          type: string
+                      warning:
+                        type: string
                       success:
                         type: boolean
                       total:
@@ -693,6 +700,13 @@ paths:
                         type: array
                         items:
                           $ref: '#/components/schemas/Node'
+                      busy:
+                        type: array
+                        description: Nodes in maintenance that still work on a write
+                        items:
+                          type: string
+                      warning:
+                        type: string
                       success:
                         type: boolean
                       total:
@@ -1299,6 +1313,229 @@ paths:
                 $ref: '#/components/schemas/Failure'
         '500':
           description: The change could not be saved to disk, so it was not applied
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+  /nodes/{host}/{port}/in-sync:
+    post:
+      operationId: declareInSync
+      summary: Declares that the node has the right data
+      parameters:
+        - name: host
+          in: path
+          required: true
+          description: The node's host; an IPv6 address in brackets
+          schema:
+            type: string
+        - name: port
+          in: path
+          required: true
+          description: The node's port
+          schema:
+            type: integer
+            minimum: 1
+            maximum: 65535
+      security:
+        - token: []
+        - {}
+      responses:
+        '200':
+          description: The node, which serves clients again
+          content:
+            application/json:
+              schema:
+                type: object
+                required:
+                  - duration
+                  - took
+                  - data
+                properties:
+                  duration:
+                    type: integer
+                    format: int64
+                  took:
+                    type: string
+                  data:
+                    type: object
+                    required:
+                      - results
+                      - success
+                      - total
+                    properties:
+                      results:
+                        type: array
+                        items:
+                          $ref: '#/components/schemas/Node'
+                      success:
+                        type: boolean
+                      total:
+                        type: integer
+                        format: int64
+        '400':
+          description: Invalid parameter
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '404':
+          description: There is no such record
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '409':
+          description: The node is inactive, or the log is in Redis
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '401':
+          description: The bearer token is required
+          content:
+            application/json:
+              schema:
+                type: object
+        '403':
+          description: Changes are not allowed on this address, or from this page
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+  /nodes/{host}/{port}/primary:
+    post:
+      operationId: makePrimary
+      summary: Makes the node the primary
+      parameters:
+        - name: host
+          in: path
+          required: true
+          description: The node's host; an IPv6 address in brackets
+          schema:
+            type: string
+        - name: port
+          in: path
+          required: true
+          description: The node's port
+          schema:
+            type: integer
+            minimum: 1
+            maximum: 65535
+      security:
+        - token: []
+        - {}
+      responses:
+        '200':
+          description: The node, now primary
+          content:
+            application/json:
+              schema:
+                type: object
+                required:
+                  - duration
+                  - took
+                  - data
+                properties:
+                  duration:
+                    type: integer
+                    format: int64
+                  took:
+                    type: string
+                  data:
+                    type: object
+                    required:
+                      - results
+                      - success
+                      - total
+                    properties:
+                      results:
+                        type: array
+                        items:
+                          $ref: '#/components/schemas/Node'
+                      success:
+                        type: boolean
+                      total:
+                        type: integer
+                        format: int64
+        '400':
+          description: Invalid parameter
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '404':
+          description: There is no such record
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '409':
+          description: The mode is broadcast, or the node does not serve clients
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '401':
+          description: The bearer token is required
+          content:
+            application/json:
+              schema:
+                type: object
+        '403':
+          description: Changes are not allowed on this address, or from this page
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+  /nodes/{host}/{port}/translations:
+    get:
+      operationId: exportTranslations
+      summary: Exports the node's own values for those that clients know
+      parameters:
+        - name: host
+          in: path
+          required: true
+          description: The node's host; an IPv6 address in brackets
+          schema:
+            type: string
+        - name: port
+          in: path
+          required: true
+          description: The node's port
+          schema:
+            type: integer
+            minimum: 1
+            maximum: 65535
+      security:
+        - token: []
+        - {}
+      responses:
+        '200':
+          description: One JSON object a line, with kind, public and own
+          content:
+            text/plain:
+              schema:
+                type: string
+        '400':
+          description: Invalid parameter
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '404':
+          description: There is no such record
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '401':
+          description: The bearer token is required
+          content:
+            application/json:
+              schema:
+                type: object
+        '403':
+          description: Changes are not allowed on this address, or from this page
           content:
             application/json:
               schema:
@@ -2296,6 +2533,36 @@ components:
           type: boolean
         clone:
           $ref: '#/components/schemas/Clone'
+        primary:
+          type: boolean
+        sync:
+          $ref: '#/components/schemas/Sync'
+    Sync:
+      type: object
+      required:
+        - state
+        - message
+      properties:
+        state:
+          type: string
+          enum: [out-of-sync, in-doubt, probation, unchecked]
+        message:
+          type: string
+        sequence:
+          type: integer
+          format: int64
+        reason:
+          type: string
+          enum: [status, ids, body, dead-letter, repeated, unproven, broke-off, rejected, data, state, table-full]
+        answers:
+          type: object
+          additionalProperties:
+            type: integer
+        since:
+          type: string
+          format: date-time
+        next:
+          type: string
     Clone:
       type: object
       required:
@@ -2356,6 +2623,7 @@ components:
             - flowing
             - waiting
             - maintenance
+            - out-of-sync
             - parked
             - cloning
         pending:
@@ -2378,6 +2646,8 @@ components:
           enum:
             - order
             - null
+        sync:
+          $ref: '#/components/schemas/Sync'
     Update:
       type: object
       required:

@@ -67,6 +67,12 @@ pub(super) enum Call {
     Sync(NodeId, Option<Sequence>),
     /// Stops reads on a node, and puts it in maintenance once it has the writes that are pending now.
     Drain(NodeId),
+    /// Declares a node to be in sync.
+    Vouch(NodeId),
+    /// Makes a node primary.
+    MakePrimary(NodeId),
+    /// Exports a node's table of values.
+    Translations(NodeId),
     /// Starts a clone: copies the data of one node to another.
     BeginClone { from: NodeId, to: NodeId },
     /// Finishes a clone whose data has been copied.
@@ -118,6 +124,9 @@ impl Call {
             Self::RetryDeadLetter { .. } | Self::RetryDeadLetters { .. } => true,
             Self::DropDeadLetter(..) | Self::DropDeadLetters(_) | Self::Sync(..) | Self::Drain(_) => true,
             Self::BeginClone { .. } | Self::FinishClone(_) | Self::GiveUpClone(_) => true,
+            Self::Vouch(_) | Self::MakePrimary(_) => true,
+            // It changes nothing, but shows the sessions and tokens of clients.
+            Self::Translations(_) => true,
             // It changes nothing here, but lets the caller send requests to the nodes.
             Self::Verify => true,
             Self::Options(_) | Self::Info | Self::List(_) | Self::MetricsTable | Self::MetricsJson => false,
@@ -185,6 +194,9 @@ impl Call {
             (Resource::Events, _) => Self::Events,
             (Resource::Sync, _) => Self::Sync(node(part(0), part(1))?, from(&query)?),
             (Resource::Drain, _) => Self::Drain(node(part(0), part(1))?),
+            (Resource::InSync, _) => Self::Vouch(node(part(0), part(1))?),
+            (Resource::Primary, _) => Self::MakePrimary(node(part(0), part(1))?),
+            (Resource::Translations, _) => Self::Translations(node(part(0), part(1))?),
             (Resource::Clone, "DELETE") => Self::GiveUpClone(node(part(0), part(1))?),
             (Resource::Clone, _) => Self::BeginClone { to: node(part(0), part(1))?, from: source(&query)? },
             (Resource::CloneDone, _) => Self::FinishClone(node(part(0), part(1))?),

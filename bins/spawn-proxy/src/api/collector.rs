@@ -15,6 +15,7 @@ use update_log::{LogUsage, NodeQueue};
 use super::nodes_json::oldest_seconds;
 use super::timestamps::unix_ms;
 use crate::shared::Shared;
+use crate::upstream::role::Role;
 use crate::upstream::state::RequestCounts;
 use crate::upstream::table::NodeEntry;
 
@@ -48,6 +49,8 @@ impl Collector for Observer {
             per_node(&mut encoder, ("queue_held", "Whether this proxy delivers to the node"), &rows, held)?;
         }
         log(&mut encoder, &shared.log.usage())?;
+        let max_ids = shared.config.load().translate.limits.ids as u64;
+        single(&mut encoder, "translations_max_ids", "The limit of ids in each node's table", max_ids)?;
         single(&mut encoder, "buffer_bytes", "Memory used by request bodies", shared.buffer.used())
     }
 }
@@ -88,6 +91,25 @@ fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
     per_node(encoder, ("node_draining", "Whether the node is being drained"), rows, |row| {
         flag(row.entry.draining)
     })?;
+    let role = |row: &NodeRow, is: fn(&Role) -> bool| {
+        row.entry.node.active.then(|| f64::from(u8::from(is(&row.entry.live.role))))
+    };
+    let help = "Whether the node differs from the others, and so serves no clients";
+    per_node(encoder, ("node_out_of_sync", help), rows, |row| role(row, Role::is_out_of_sync))?;
+    let help = "Whether clients may get the node's answers: it is not out of sync, in doubt or on probation";
+    per_node(encoder, ("node_trusted", help), rows, |row| role(row, Role::is_trusted))?;
+    per_node(encoder, ("node_primary", "Whether the node is the primary"), rows, |row| {
+        role(row, Role::is_primary)
+    })?;
+    let help = "Pairs in the node's table of translated values, by kind: id, validator or cookie";
+    let mut metric = encoder.encode_descriptor("node_translations", help, None, MetricType::Gauge)?;
+    for NodeRow { entry, .. } in rows.iter().filter(|row| row.entry.node.active) {
+        for (kind, count) in entry.live.dictionary.table().counts() {
+            ConstGauge::new(count as u64).encode(
+                metric.encode_family(&[("node", entry.node.id.as_str()), ("kind", kind.as_str())])?,
+            )?;
+        }
+    }
     let lag = |row: &NodeRow| {
         let known = row.entry.node.active && row.entry.live.has_position();
         known.then(|| row.entry.live.lag()).filter(|lag| *lag != Duration::MAX).map(|lag| lag.as_secs_f64())

@@ -7,7 +7,7 @@ use common::node::NodeId;
 use common::queue::Sequence;
 use http::StatusCode;
 use serde_json::{Value, json};
-use update_log::{DeadLetter, RetryResult, UpdateLog};
+use update_log::{DeadLetter, RetryResult};
 
 use super::complete::finish_detached;
 use super::envelope::{Content, Reply, dropped, listed};
@@ -34,11 +34,12 @@ struct RetrySummary {
 /// Puts dead letters of a node back into its queue. Must run while no delivery to the node is in flight,
 /// because such a write could overtake them.
 async fn requeue(
-    log: Arc<dyn UpdateLog>,
+    shared: Arc<Shared>,
     node: NodeId,
     only: Option<Sequence>,
     reorder: bool,
 ) -> Result<RetrySummary, Fault> {
+    let log = &shared.log;
     let mut done = RetrySummary { back: Vec::new(), refused: Vec::new() };
     let found = log.dead_letters(Some(&node)).await.map_err(|error| Fault::log(&error))?;
     for letter in found.into_iter().filter(|letter| only.is_none_or(|only| letter.sequence == only)) {
@@ -55,6 +56,9 @@ async fn requeue(
             }
         }
     }
+    if !done.back.is_empty() {
+        shared.in_court(|court| court.retried(&node, None));
+    }
     Ok(done)
 }
 
@@ -64,7 +68,7 @@ async fn retry_on(
     only: Option<Sequence>,
     reorder: bool,
 ) -> Result<RetrySummary, Fault> {
-    let work = requeue(nodes.shared.log.clone(), node.clone(), only, reorder);
+    let work = requeue(nodes.shared.clone(), node.clone(), only, reorder);
     let (nodes, id) = (nodes.clone(), node.clone());
     let done = finish_detached(async move { nodes.run_while_idle(&id, work).await }).await?;
     done.map_err(|error| Fault::not_idle(error, node))?

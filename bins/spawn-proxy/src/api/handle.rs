@@ -1,11 +1,13 @@
 //! Dispatches API calls to their handlers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use common::node::{Node, NodeId};
 use common::queue::Sequence;
 use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
+use tokio::time::{Instant, timeout_at};
 use update_log::{RewindError, WriteFilter};
 
 use super::call::{Call, NodeSelector};
@@ -18,10 +20,13 @@ use super::plan::{self, Plan};
 use super::query::Query;
 use super::queues::{in_order, queues};
 use super::writes_json::{DivergenceView, WriteView};
-use super::{Api, RequestContext, clones, dead_letters, events, help, info, logins, patch, verify};
+use super::{Api, RequestContext, clones, dead_letters, events, help, info, logins, patch, roles, verify};
 use crate::nodes::Nodes;
 use crate::shared::Shared;
 use crate::upstream::table::NodeEntry;
+
+/// How long a change to maintenance waits for the node. Callers, such as reception-agent, give up after 5 s.
+const QUIET_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Executes a call.
 ///
@@ -85,6 +90,9 @@ pub(super) async fn handle(
         Call::Events => events::begin(api, context)?,
         Call::Sync(node, from) => sync(nodes, node, from).await?,
         Call::Drain(node) => drain(nodes, node).await?,
+        Call::Vouch(node) => roles::assign(nodes, &node, |court| court.vouch(&node)).await?,
+        Call::MakePrimary(node) => roles::assign(nodes, &node, |court| court.make_primary(&node)).await?,
+        Call::Translations(node) => roles::translations(nodes, &node).await?,
         Call::BeginClone { from, to } => clones::begin(nodes, from, to).await?,
         Call::FinishClone(node) => clones::finish(nodes, node).await?,
         Call::GiveUpClone(node) => clones::give_up(nodes, node).await?,
@@ -106,10 +114,10 @@ async fn change(
     nodes: &Arc<Nodes>,
     mut plan: impl FnMut(&[Node]) -> Result<Plan, Fault> + Send + 'static,
 ) -> Result<Reply, Fault> {
-    let nodes = nodes.clone();
+    let own = nodes.clone();
     let work = async move {
         let mut planned = Plan::default();
-        let made = nodes.change(|nodes| {
+        let made = own.change(|nodes| {
             let mut plan = plan(nodes)?;
             let change = std::mem::take(&mut plan.change);
             planned = plan;
@@ -119,11 +127,27 @@ async fn change(
         Ok::<_, Fault>((planned, changed.discarded))
     };
     let (planned, discarded) = finish_detached(work).await??;
-    Ok(changed(&planned, discarded))
+    Ok(changed(&planned, discarded, still_busy(nodes, &planned).await))
 }
 
-fn changed(plan: &Plan, discarded: u64) -> Reply {
-    let data = if plan.status == StatusCode::OK {
+/// Waits for the nodes that the call has put in maintenance to be quiet. Returns those that are not.
+async fn still_busy(nodes: &Nodes, plan: &Plan) -> Vec<String> {
+    let (deadline, mut busy) = (Instant::now() + QUIET_TIMEOUT, Vec::new());
+    for node in
+        plan.echo.iter().filter(|node| node.active && node.maintenance && nodes.shared.judge.is_some())
+    {
+        if timeout_at(deadline.max(Instant::now() + QUIET_TIMEOUT / 100), nodes.quiet(&node.id))
+            .await
+            .is_err()
+        {
+            busy.push(node.id.to_string());
+        }
+    }
+    busy
+}
+
+fn changed(plan: &Plan, discarded: u64, busy: Vec<String>) -> Reply {
+    let mut data = if plan.status == StatusCode::OK {
         dropped(discarded)
     } else {
         let views: Vec<NodeView> = plan.echo.iter().map(NodeView::from).collect();
@@ -134,6 +158,10 @@ fn changed(plan: &Plan, discarded: u64) -> Reply {
         }
         data
     };
+    if let (false, Value::Object(map)) = (busy.is_empty(), &mut data) {
+        map.shift_insert(0, "busy".to_owned(), busy.into());
+        map.insert("warning".to_owned(), "The busy nodes are not quiet: they still work on a write. Repeat the request before you stop or copy them".into());
+    }
     Reply::new(plan.status, Content::Wrapped(data))
 }
 
@@ -165,10 +193,16 @@ async fn sync(nodes: &Arc<Nodes>, id: NodeId, from: Option<Sequence>) -> Result<
         let info = format!("The next write is {next}: a sync cannot start after that");
         return Err(Fault::unrecognized("from", info));
     }
-    let (own, log, node) = (nodes.clone(), shared.log.clone(), id.clone());
+    let (own, inner, node) = (nodes.clone(), shared.clone(), id.clone());
     let work = async move {
         let target = node.clone();
-        own.run_while_idle(&node, async move { log.rewind(&target, from).await }).await
+        let rewind = async move {
+            let pending = inner.log.rewind(&target, from).await?;
+            let first = inner.log.queue(&target).map(|queue| queue.cursor.low());
+            inner.in_court(|court| court.retried(&target, from.or(first)));
+            Ok(pending)
+        };
+        own.run_while_idle(&node, rewind).await
     };
     let rewound = finish_detached(work).await?.map_err(|error| Fault::not_idle(error, &id))?;
     let pending = rewound.map_err(|error| match error {

@@ -24,6 +24,7 @@ mod patch;
 mod plan;
 mod query;
 mod queues;
+mod roles;
 mod routes;
 mod secrets;
 mod timestamps;
@@ -114,7 +115,7 @@ pub async fn answer(
     let call = Call::parse(&head.method, &head.uri);
     let (route, changes) = match &call {
         Ok(Call::Options(route)) => (Some(*route), false),
-        Ok(call) => (None, call.changes() && !matches!(call, Call::Verify)),
+        Ok(call) => (None, call.changes() && !matches!(call, Call::Verify | Call::Translations(_))),
         Err(_) => (None, false),
     };
     // A reload may replace the rules at any time: use one snapshot for the whole request.

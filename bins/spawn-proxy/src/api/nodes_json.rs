@@ -1,11 +1,16 @@
 //! The nodes JSON of `GET /nodes`, and the JSON of their queues in `GET /queues`.
 
+use std::collections::BTreeMap;
+
 use common::node::{Node, NodeId};
 use common::queue::QueueState;
 use serde::Serialize;
 use update_log::NodeQueue;
 
+use super::timestamps::time;
+use crate::judge::{NodeReport, Reason, SyncState};
 use crate::nodes::Nodes;
+use crate::shared::Shared;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::NodeEntry;
 
@@ -24,6 +29,68 @@ pub(super) struct NodeView {
     draining: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     clone: Option<CloneView>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    primary: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sync: Option<SyncView>,
+}
+
+/// Why a node is not known to be in sync.
+#[derive(Debug, Serialize, PartialEq)]
+pub(super) struct SyncView {
+    state: SyncState,
+    message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sequence: Option<u64>,
+    #[serde(flatten)]
+    finding: Option<FindingView>,
+}
+
+#[derive(Debug, Serialize, PartialEq)]
+struct FindingView {
+    reason: Reason,
+    /// The status of the node's answer, and of the one that it was compared with.
+    answers: BTreeMap<String, u16>,
+    since: Option<String>,
+    next: String,
+}
+
+impl SyncView {
+    /// `None` for a node that is in sync, or of which its queue says all that is known.
+    pub(super) fn of(shared: &Shared, entry: &NodeEntry) -> Option<Self> {
+        let id = &entry.node.id;
+        let NodeReport { state, finding, doubt } = shared.in_court(|court| court.report(id))??;
+        if let Some((finding, since_ms)) = finding {
+            let answers = finding
+                .status
+                .map(|own| (id.to_string(), own))
+                .into_iter()
+                .chain(finding.other.clone())
+                .collect();
+            let next = finding.next_step(&format!("/nodes/{}/{}", id.host(), id.port()));
+            let view = FindingView { reason: finding.reason, answers, since: time(since_ms), next };
+            return Some(Self {
+                state,
+                message: finding.message(),
+                sequence: finding.sequence,
+                finding: Some(view),
+            });
+        }
+        let message = match state {
+            SyncState::InDoubt => {
+                "It serves no clients until its answer to a write has been compared with another node's"
+            }
+            _ if !entry.serves_reads() => return None,
+            SyncState::Probation => {
+                "It was away, and serves no clients until it has caught up and agreed with another node"
+            }
+            SyncState::Unchecked => {
+                "It was away, and serves clients although there was nothing to compare it with"
+            }
+            SyncState::InSync | SyncState::OutOfSync => return None,
+        };
+        Some(Self { state, message: message.to_owned(), sequence: doubt, finding: None })
+    }
 }
 
 impl From<&Node> for NodeView {
@@ -44,7 +111,15 @@ impl From<&Node> for NodeView {
 impl NodeView {
     /// The configuration and the current state.
     pub(super) fn new(nodes: &Nodes, entry: &NodeEntry) -> Self {
-        Self { draining: entry.draining, clone: CloneView::of(nodes, entry), ..Self::from(&entry.node) }
+        let role = &entry.live.role;
+        let sync = role.is_out_of_sync().then(|| SyncView::of(&nodes.shared, entry)).flatten();
+        Self {
+            draining: entry.draining,
+            clone: CloneView::of(nodes, entry),
+            primary: entry.node.active && role.is_primary(),
+            sync,
+            ..Self::from(&entry.node)
+        }
     }
 }
 
@@ -96,6 +171,8 @@ pub(super) struct QueueView {
     cursor: u64,
     last_error: Option<String>,
     limited_by: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) sync: Option<SyncView>,
 }
 
 impl QueueView {
@@ -122,6 +199,7 @@ impl QueueView {
             cursor: queue.cursor.low().0.saturating_sub(1),
             last_error: live.queue_error(),
             limited_by: live.is_limited_by_order().then_some("order"),
+            sync: None,
         }
     }
 }

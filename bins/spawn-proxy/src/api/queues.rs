@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use common::queue::QueueState;
 
-use super::nodes_json::QueueView;
+use super::nodes_json::{QueueView, SyncView};
 use super::timestamps::unix_ms;
 use crate::shared::Shared;
 use crate::upstream::table::{NodeEntry, NodeTable};
@@ -12,7 +12,7 @@ use crate::upstream::table::{NodeEntry, NodeTable};
 /// The nodes in the order in which they are listed: as configured, or by priority if reads are routed by
 /// priority.
 pub(super) fn in_order<'a>(shared: &Shared, table: &'a NodeTable) -> Vec<&'a NodeEntry> {
-    if shared.config.load().mode.by_priority {
+    if shared.config.load().query_mode.by_priority {
         table.by_priority().iter().map(|&place| &table.entries()[place]).collect()
     } else {
         table.entries().iter().collect()
@@ -31,7 +31,9 @@ pub(super) fn queues(shared: &Shared) -> Vec<QueueView> {
             true => QueueState::Cloning,
             false => state(entry, queue.pending, shared.log.is_parked(&entry.node.id)),
         };
-        Some(QueueView::new(&entry.node.id, &queue, state, &entry.live, now_ms))
+        let mut view = QueueView::new(&entry.node.id, &queue, state, &entry.live, now_ms);
+        view.sync = SyncView::of(shared, entry);
+        Some(view)
     };
     in_order(shared, &table).into_iter().filter_map(view).collect()
 }
@@ -41,6 +43,8 @@ fn state(entry: &NodeEntry, pending: u64, parked: bool) -> QueueState {
         QueueState::Parked
     } else if entry.node.maintenance {
         QueueState::Maintenance
+    } else if entry.live.role.is_out_of_sync() {
+        QueueState::OutOfSync
     } else if !entry.live.is_healthy() || (entry.live.is_waiting() && pending > 0) {
         QueueState::Waiting
     } else {

@@ -43,6 +43,11 @@ pub(super) enum Resource {
     /// Resends the log to a node.
     Sync,
     Drain,
+    /// The operator's word that a node has the right data.
+    InSync,
+    Primary,
+    /// The public values, with those of one node.
+    Translations,
     /// Copies the data of another node to this one.
     Clone,
     /// Ends a clone whose data has been copied.
@@ -197,6 +202,30 @@ pub(super) const ROUTES: &[Route] = &[
             does: "Stop reads on this node, then put it in maintenance once it has its pending writes",
             query: &[],
         }],
+    },
+    Route {
+        path: "/nodes/:host/:port/in-sync",
+        options: true,
+        resource: Resource::InSync,
+        verbs: &[Verb {
+            method: "POST",
+            does: "Declare that this node has the right data, so that it serves clients again",
+            query: &[],
+        }],
+    },
+    Route {
+        path: "/nodes/:host/:port/primary",
+        options: true,
+        resource: Resource::Primary,
+        verbs: &[Verb { method: "POST", does: "Make this node the primary", query: &[] }],
+    },
+    Route {
+        path: "/nodes/:host/:port/translations",
+        options: true,
+        resource: Resource::Translations,
+        verbs: &[get(
+            "What this node calls the ids and cookies that clients know; needs the right to make changes",
+        )],
     },
     Route {
         path: "/nodes/:host/:port/clone",

@@ -12,7 +12,7 @@ pub fn may_answer_client(table: &NodeTable, node: &NodeId, max_lag: Duration) ->
     let behind = |entry: &&NodeEntry| entry.live.lag() > max_lag;
     let speaker = table.get(node);
     speaker.is_none_or(|entry| !behind(&entry))
-        || table.entries().iter().filter(|entry| entry.serves_reads()).all(|entry| behind(&entry))
+        || table.entries().iter().filter(|entry| entry.serves_clients()).all(|entry| behind(&entry))
 }
 
 /// The node whose answer is streamed to the client. Several may begin one before the client picks.
@@ -46,6 +46,7 @@ mod tests {
         let report = |port, begun, caught_up| Report {
             node: NodeId::new("h", port).unwrap(),
             attempt: 1,
+            status: 200,
             finished: true,
             begun,
             caught_up,

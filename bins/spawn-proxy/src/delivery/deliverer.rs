@@ -1,5 +1,7 @@
 //! The task that delivers the log to one node and keeps it caught up.
 
+mod attempts;
+
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
@@ -13,12 +15,11 @@ use futures_util::{FutureExt, StreamExt};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::sync::{mpsc, watch};
-use update_log::{DeliveryOutcome, DeliveryState, PendingWrite, Unanswered, Write};
+use update_log::{DeliveryState, PendingWrite, Unanswered, Write};
 
-use super::attempt::{self, Attempt, AttemptResult};
+use super::attempt::AttemptResult;
 use super::dead_letters::DeadLetterIndex;
-use super::retry::AttemptOutcome;
-use super::schedule::{NextAction, Schedule};
+use super::schedule::Schedule;
 use super::window::{Window, WindowEntry};
 use crate::config::DeliveryPolicy;
 use crate::ordering::OrderingRules;
@@ -87,6 +88,11 @@ pub struct Deliverer {
     retried: BTreeSet<Sequence>,
     tail: watch::Receiver<Sequence>,
     checks: watch::Receiver<CheckResult>,
+    turns: watch::Receiver<()>,
+    /// Whether the gate holds a write back.
+    is_gated: bool,
+    /// Whether results of attempts are only in memory.
+    has_records: bool,
     schedule: Schedule,
     window: Window,
     attempts: Attempts,
@@ -123,6 +129,13 @@ impl Deliverer {
             retried: BTreeSet::new(),
             tail: worker.shared.log.tail(),
             checks: live.checks(),
+            turns: worker
+                .shared
+                .judge
+                .as_ref()
+                .map_or_else(|| watch::channel(()).1, |judge| judge.turns.subscribe()),
+            is_gated: false,
+            has_records: false,
             schedule: Schedule::new(policy),
             window: Window::default(),
             attempts: FuturesUnordered::new(),
@@ -154,10 +167,12 @@ impl Deliverer {
                 DeliveryMode::Abandon => return,
             };
             if mode == DeliveryMode::Stop && self.attempts.is_empty() {
-                return;
+                return self.write_records();
             }
+            self.is_gated = false;
             let wake = if mode == DeliveryMode::Run && self.job.is_none() { self.send_due() } else { None };
             self.publish(mode);
+            self.write_records();
             let wake =
                 if readable { wake } else { Some(wake.unwrap_or(READ_RETRY_DELAY).min(READ_RETRY_DELAY)) };
             self.wait(wake).await;
@@ -187,6 +202,7 @@ impl Deliverer {
             Ok(()) = self.mode.changed() => {}
             Some(job) = self.jobs.recv(), if self.job.is_none() => self.job = Some(job),
             _ = self.tail.changed(), if !self.has_enough() => {}
+            Ok(()) = self.turns.changed(), if self.is_gated => {}
             _ = self.checks.changed() => self.apply_health_check(),
             () = tokio::time::sleep(wake.unwrap_or_default()), if wake.is_some() => {}
         }
@@ -325,7 +341,7 @@ impl Deliverer {
         self.schedule.insert(sequence, key, progress.attempts, progress.failures, self.now());
         let received = self.received(&write);
         let (last_status, last_error) = (progress.status, String::new());
-        self.window.insert(WindowEntry { write, received, last_status, last_error });
+        self.window.insert(WindowEntry { write, received, last_status, last_error, earlier: Vec::new() });
         self.read_from = sequence.next();
     }
 
@@ -386,97 +402,6 @@ impl Deliverer {
         self.window.retain(&kept);
     }
 
-    /// Sends the writes that are due. Returns the time until the next one is due.
-    fn send_due(&mut self) -> Option<Duration> {
-        while self.live.is_healthy() {
-            let now = self.now();
-            match self.schedule.next(now, self.live.outcome_counts()) {
-                NextAction::Send(sequence, number) => self.send(sequence, number, Vec::new()),
-                NextAction::Instead(sequence, number) => {
-                    let before = self.schedule.unfinished().take_while(|earlier| *earlier < sequence);
-                    let refused = before.filter_map(|earlier| self.as_dead_letter(earlier)).collect();
-                    self.send(sequence, number, refused);
-                }
-                NextAction::Wait(until) => return until.map(|until| until.saturating_sub(now)),
-            }
-        }
-        None
-    }
-
-    /// Sends a write. If the node accepts it, the `refused` ones become dead letters.
-    fn send(&mut self, sequence: Sequence, number: u32, refused: Vec<(Arc<Write>, DeliveryOutcome)>) {
-        let Some(WindowEntry { write, .. }) = self.window.get(sequence) else {
-            self.schedule.finish(sequence, self.now());
-            return;
-        };
-        let Some(key) = self.schedule.key(sequence) else { return };
-        let mut overtakes = self.dead_letters.overtaken_by(key, sequence);
-        overtakes.extend(refused.iter().map(|(write, _)| write.sequence));
-        let attempt = Attempt {
-            lease_token: self.lease_token,
-            overtakes,
-            refused,
-            ordering: key.ordering,
-            worker: self.worker.clone(),
-            live: self.live.clone(),
-            write: write.clone(),
-            number,
-            failures: self.schedule.failures(sequence),
-        };
-        self.attempts.push(Box::pin(attempt::run(attempt)));
-    }
-
-    fn finished(
-        &mut self,
-        AttemptResult { sequence, outcome, status, error, overtaken, dead_letters }: AttemptResult,
-    ) {
-        if !error.is_empty() {
-            self.window.failed(sequence, status, error);
-        }
-        let now = self.now();
-        self.schedule.done(sequence, outcome, now, &mut self.rng);
-        if outcome == AttemptOutcome::Finished {
-            self.take_out(sequence);
-            dead_letters.into_iter().for_each(|refused| self.give_up(refused));
-            if !overtaken.is_empty() {
-                self.dead_letters.remove(&overtaken);
-            }
-            self.live.set_queue_error(None);
-        }
-    }
-
-    /// After a health check, decides whether the failures before it count against the writes.
-    fn apply_health_check(&mut self) {
-        let error = self.checks.borrow_and_update().error.clone();
-        if error.is_some() {
-            self.live.set_queue_error(error);
-            self.schedule.node_failed_check(self.live.outcome_counts());
-            return;
-        }
-        for sequence in self.schedule.node_passed_check(self.now(), self.live.outcome_counts()) {
-            if let Some((write, dead)) = self.as_dead_letter(sequence) {
-                self.worker.shared.log.record_outcome(&self.live.id, &write, dead);
-            }
-            self.give_up(sequence);
-        }
-    }
-
-    /// The dead letter to record when giving up on a write.
-    fn as_dead_letter(&self, sequence: Sequence) -> Option<(Arc<Write>, DeliveryOutcome)> {
-        self.window.as_dead_letter(sequence, self.schedule.attempts(sequence))
-    }
-
-    /// Moves past a write that the log has recorded as a dead letter.
-    fn give_up(&mut self, sequence: Sequence) {
-        let (attempts, key) = (self.schedule.attempts(sequence), self.schedule.key(sequence).cloned());
-        self.schedule.finish(sequence, self.now());
-        let Some(one) = self.take_out(sequence) else { return };
-        self.live.add_missing(sequence.0);
-        key.into_iter().for_each(|key| self.dead_letters.insert(key, sequence));
-        tracing::error!(node = %self.live.id, %sequence, attempts, error = %one.last_error,
-            "giving up on a write: it is now a dead letter");
-    }
-
     fn publish(&self, mode: DeliveryMode) {
         let oldest = match self.state.waiting_since() {
             None => self.oldest(),
@@ -488,7 +413,8 @@ impl Deliverer {
         };
         let applied_before = self.first().unwrap_or(self.read_from);
         self.live.set_position(oldest, applied_before.0);
-        self.worker.shared.applied_notifier.notify();
+        let has = |sequence| sequence < self.read_from.0 && self.schedule.key(Sequence(sequence)).is_none();
+        self.worker.shared.floor.advance(&self.live, has);
         let pending = !self.schedule.is_empty();
         self.live.set_limited_by_order(self.schedule.is_limited_by_order());
         self.live.set_waiting(pending && (!self.live.is_healthy() || self.schedule.is_probing()));

@@ -107,7 +107,7 @@ impl LeasedDeliverer {
             self.forward_mode(mode);
             if !self.current.borrow().as_ref().is_some_and(|current| current.delivers) {
                 remote_progress.publish(&self.shared_log, &self.worker, &self.live);
-                self.worker.shared.applied_notifier.notify();
+                self.worker.shared.floor.wake();
                 remote_progress.fetch_error(&self.shared_log, &self.live).await;
             }
             self.live.set_parked(self.shared_log.log.is_parked(self.node()));

@@ -1,54 +1,78 @@
-//! Receives a node's answer to a write. An answer that does not arrive at once is streamed to the client.
+//! Reads a node's answer to a write to its end, whether or not a client wants it: hanging up would abort the
+//! node's work.
 
 use std::io;
-use std::sync::Mutex;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
-use http::{HeaderMap, HeaderValue, StatusCode};
-use http_body::Frame;
+use http::{HeaderMap, StatusCode};
+use http_body::{Body, Frame};
 use http_body_util::BodyExt;
 use http1::chunks::Piece;
 use http1::{Fields, framing};
-use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
+use translate::Direction;
 use update_log::{ResponseBody, WriteResponse};
 
+use super::relay::{Part, Relay};
+use crate::shared::Shared;
 use crate::upstream::headers::{self, SPAWN_NODE, SPAWN_REASON, SPAWN_TRAILER};
-use crate::upstream::pool::{NodeAnswer, NodeBody};
+use crate::upstream::pool::{NodeAnswer, NodeBody, is_malformed};
+use crate::upstream::state::NodeState;
 use crate::upstream::trailers;
+use crate::upstream::translation::{Translation, Translator};
 
-/// Answers up to this size are kept in the log. After this much of a larger one, the delivery counts as
-/// finished.
-const MAX_BUFFERED_ANSWER: usize = 64 * 1024;
-/// Overhead in bytes charged for each part, so that many small parts reach the limit, too.
-const PART: usize = 64;
-/// Parts that are read ahead of the client once the delivery has finished.
-const AHEAD: usize = 16;
+/// Answers up to this size are kept in the log, and can be given to a client at once.
+const MAX_KEPT: usize = 64 * 1024;
+/// Answers up to this size are searched for invented values.
+const MAX_LEARNT_FROM: usize = 1024 * 1024;
+/// A connection that no client reads from is closed after this many times `updates.timeout`.
+pub(super) const TIMEOUTS_UNTIL_CUT: u32 = 10;
 
-type Part = io::Result<Piece>;
+/// How an answer ended, or did not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    Complete,
+    /// The connection ended first, so the node may not have finished its work.
+    BrokeOff,
+    /// The node finished, but the answer cannot be read.
+    Malformed,
+    /// It is still coming after `updates.timeout`.
+    Endless,
+    /// It is not complete after that time, and has stopped coming.
+    Stalled,
+}
 
 /// An answer whose head has been received.
-pub(super) struct AnswerReceiver {
-    status: StatusCode,
-    headers: Fields,
-    body: NodeBody,
-    held: BytesMut,
-    /// The channel to the client, once the answer is being streamed.
-    relay: Option<mpsc::Sender<Part>>,
+pub(super) struct Receiver {
+    pub(super) status: StatusCode,
+    /// As the node sent them, without those for one hop.
+    pub(super) headers: Fields,
+    pub(super) ending: Ending,
+    /// `None` once it has ended.
+    body: Option<NodeBody>,
+    /// The body so far; `None` once it is too large.
+    held: Option<BytesMut>,
+    trailers: Option<HeaderMap>,
+    error: Option<io::Error>,
+    /// Set in primary mode.
+    translation: Option<Translation>,
+    client: Option<Stream>,
 }
 
-/// The result of reading from the body.
-enum BodyEvent {
-    Data(Bytes),
-    /// The body has ended, with these trailers.
-    End(Option<HeaderMap>),
-    Broken(io::Error),
+/// The way to a client.
+struct Stream {
+    relay: Relay,
+    translator: Option<Translator>,
+    /// The last part, which would complete the answer before the delivery is on record.
+    last: Bytes,
 }
 
-impl AnswerReceiver {
-    pub(super) fn new(answer: NodeAnswer, node: &HeaderValue) -> Self {
+impl Receiver {
+    pub(super) fn new(answer: NodeAnswer, live: &NodeState, translation: Option<Translation>) -> Self {
         let NodeAnswer { mut head, body } = answer;
         headers::prepare_answer(&mut head.fields);
         head.fields.remove(SPAWN_TRAILER);
@@ -56,133 +80,195 @@ impl AnswerReceiver {
         if let Some(reason) = &head.reason {
             head.fields.push(SPAWN_REASON, &**reason);
         }
-        head.fields.set(SPAWN_NODE, node);
-        let (status, headers) = (head.status, head.fields);
-        Self { status, headers, body, held: BytesMut::new(), relay: None }
+        head.fields.set(SPAWN_NODE, &live.header);
+        let held = Some(BytesMut::new());
+        Self {
+            headers: head.fields,
+            body: Some(body),
+            held,
+            translation,
+            ..Self::of_status(head.status, Ending::Endless)
+        }
     }
 
-    /// Resolves when the delivery has finished: with the complete answer, after 64 KiB of it, or after
-    /// `longest`.
-    ///
-    /// If the answer does not arrive at once, `begin` gets it as a stream for the client. It returns false if
-    /// no client is waiting. The returned answer is complete, or a stream that only its first reader gets.
-    pub(super) async fn delivered(
-        mut self,
+    /// An answer of which only the status could be read.
+    pub(super) fn of_status(status: StatusCode, ending: Ending) -> Self {
+        let (headers, body, held, trailers, error, translation, client) = Default::default();
+        Self { status, headers, ending, body, held, trailers, error, translation, client }
+    }
+
+    /// Reads the answer for at most `longest`. `offer` gets it once, as a stream for the client, and returns whether
+    /// one wants it. That happens when it is too large to keep, and unless it is `held`, as soon as it pauses.
+    pub(super) async fn read(
+        &mut self,
+        shared: &Shared,
         longest: Duration,
-        begin: impl Fn(WriteResponse) -> bool,
-    ) -> WriteResponse {
-        let done_by = Instant::now() + longest;
-        let (mut size, mut offered) = (0, false);
-        loop {
-            let next = match next(&mut self.body).now_or_never() {
-                Some(next) => next,
-                None => {
-                    if !std::mem::replace(&mut offered, true) {
-                        let answer = self.relayed();
-                        self.relay = self.relay.take().filter(|_| begin(answer));
-                    }
-                    match timeout_at(done_by, next(&mut self.body)).await {
-                        Ok(next) => next,
-                        Err(_) => return self.relay_rest(longest),
-                    }
+        held: bool,
+        offer: impl FnOnce(WriteResponse) -> bool,
+    ) {
+        let is_events =
+            self.headers.get("content-type").is_some_and(|kind| kind.starts_with(b"text/event-stream"));
+        let limit = if self.translation.is_some() { MAX_LEARNT_FROM } else { MAX_KEPT };
+        let (mut offer, mut last_heard) = (Some(offer), Instant::now());
+        let deadline = last_heard + longest;
+        while self.body.is_some() {
+            let mut next = self.next().now_or_never();
+            if next.is_none() {
+                if let Some(offer) = offer.take_if(|_| !held || is_events) {
+                    self.begin_stream(offer, shared).await;
                 }
-            };
-            match next {
-                BodyEvent::Data(part) => {
-                    size += part.len() + PART;
-                    self.held.extend_from_slice(&part);
-                    if let Some(relay) = &self.relay {
-                        // The channel has capacity for all parts of this size; an error means that the client
-                        // has gone.
-                        let _ = relay.try_send(Ok(Piece::Data(part)));
-                    }
-                    if size > MAX_BUFFERED_ANSWER {
-                        return self.relay_rest(longest);
-                    }
+                next = timeout_at(deadline, self.next()).await.ok();
+            }
+            if let Some(Some(data)) = next {
+                last_heard = Instant::now();
+                self.held.iter_mut().for_each(|held| held.extend_from_slice(&data));
+                self.pass_on(data, shared).await;
+                if let Some(offer) = offer.take_if(|_| self.kept().is_none()) {
+                    self.begin_stream(offer, shared).await;
                 }
-                BodyEvent::End(trailers) => return self.whole(trailers),
-                BodyEvent::Broken(error) => {
-                    if let Some(relay) = &self.relay {
-                        let _ = relay.try_send(Err(error));
-                    }
-                    // A client that has received nothing yet gets no body: only the status is known.
-                    return self.answer(ResponseBody::Streamed(Mutex::new(None)));
-                }
+                self.held.take_if(|held| held.len() > limit);
+            }
+            if self.body.is_some() && Instant::now() >= deadline {
+                let is_stalled = !is_events && last_heard.elapsed() > longest / 2;
+                self.ending = if is_stalled { Ending::Stalled } else { Ending::Endless };
+                return;
             }
         }
     }
 
-    fn whole(self, trailers: Option<HeaderMap>) -> WriteResponse {
-        let Self { status, mut headers, held, relay, .. } = self;
-        headers.remove(framing::LENGTH);
-        if let Some(trailers) = trailers {
-            trailers::store(&trailers, &mut headers);
-            if let Some(relay) = relay {
-                let _ = relay.try_send(Ok(Piece::Trailers(trailers)));
+    /// The next data; `None` at the end.
+    async fn next(&mut self) -> Option<Bytes> {
+        match self.body.as_mut()?.frame().await.map(|frame| frame.map(Frame::into_data)) {
+            Some(Ok(Ok(data))) => return Some(data),
+            Some(Ok(Err(last))) => {
+                (self.ending, self.trailers) = (Ending::Complete, last.into_trailers().ok())
+            }
+            None => self.ending = Ending::Complete,
+            Some(Err(error)) => {
+                self.ending = if is_malformed(&error) { Ending::Malformed } else { Ending::BrokeOff };
+                self.error = Some(io::Error::other(error));
             }
         }
-        WriteResponse { status, headers, body: ResponseBody::Whole(held.freeze()) }
+        self.body = None;
+        None
     }
 
-    /// The answer as a stream that begins with the parts received so far.
-    fn relayed(&mut self) -> WriteResponse {
-        let (sender, parts) = mpsc::channel(MAX_BUFFERED_ANSWER / PART + 2);
-        if !self.held.is_empty() {
-            let _ = sender.try_send(Ok(Piece::Data(Bytes::copy_from_slice(&self.held))));
+    fn kept(&self) -> Option<&BytesMut> {
+        self.held.as_ref().filter(|held| held.len() <= MAX_KEPT)
+    }
+
+    async fn begin_stream(&mut self, offer: impl FnOnce(WriteResponse) -> bool, shared: &Shared) {
+        let translator =
+            self.translation.as_ref().and_then(|own| own.translator(Direction::ToClient, &self.headers));
+        let ((relay, parts), mut headers) = (Relay::new(), self.public_headers());
+        if translator.is_some() {
+            headers.remove(framing::LENGTH);
         }
-        self.relay = Some(sender);
-        self.answer(ResponseBody::Streamed(Mutex::new(Some(parts))))
+        if offer(WriteResponse {
+            status: self.status,
+            headers,
+            body: ResponseBody::Streamed(Mutex::new(Some(parts))),
+        }) {
+            self.client = Some(Stream { relay, translator, last: Bytes::new() });
+            self.pass_on(self.held.clone().unwrap_or_default().freeze(), shared).await;
+        }
     }
 
-    /// The answer for the log: without a body if the client is getting it, else with one that can still be
-    /// read.
-    fn answer_for_log(&mut self) -> WriteResponse {
-        if self.relay.is_some() {
-            self.answer(ResponseBody::Streamed(Mutex::new(None)))
+    async fn pass_on(&mut self, data: Bytes, shared: &Shared) {
+        let Some(Stream { relay, mut translator, last }) = self.client.take() else { return };
+        let data = translator.as_mut().map_or(data.clone(), |translator| translator.next(Some(&data)));
+        self.client = if self.body.as_ref().is_none_or(Body::is_end_stream) {
+            Some(Stream { relay, translator, last: data })
+        } else if data.is_empty() {
+            Some(Stream { relay, translator, last })
         } else {
-            self.relayed()
+            relay.send(data, shared).await.map(|relay| Stream { relay, translator, last })
+        };
+    }
+
+    /// The body as the node sent it, if it is complete, not too large, and not compressed.
+    pub(super) fn own_body(&self) -> Option<&[u8]> {
+        self.held
+            .as_deref()
+            .filter(|_| self.ending == Ending::Complete && !self.headers.has("content-encoding"))
+    }
+
+    /// The headers with public values.
+    pub(super) fn public_headers(&self) -> Fields {
+        self.translation
+            .as_ref()
+            .map_or_else(|| self.headers.clone(), |own| own.fields(Direction::ToClient, &self.headers))
+    }
+
+    /// The answer with public values, and the body by which to compare it. The answer lacks a body that is
+    /// incomplete or large.
+    pub(super) fn take_answer(&mut self) -> (WriteResponse, Option<Bytes>) {
+        let (is_kept, is_readable) = (self.kept().is_some(), self.own_body().is_some());
+        let mut whole = self.held.take().filter(|_| self.ending == Ending::Complete).map(BytesMut::freeze);
+        let mut headers = std::mem::take(&mut self.headers);
+        if let Some(translation) = &self.translation {
+            whole = whole.map(|body| translation.body(Direction::ToClient, &headers, &body));
+            headers = translation.fields(Direction::ToClient, &headers);
+        }
+        let mut body = ResponseBody::Streamed(Mutex::new(None));
+        if let Some(whole) = whole.clone().filter(|_| is_kept) {
+            headers.remove(framing::LENGTH);
+            self.trailers.iter().for_each(|trailers| trailers::store(trailers, &mut headers));
+            body = ResponseBody::Whole(whole);
+        }
+        (WriteResponse { status: self.status, headers, body }, whole.filter(|_| is_readable))
+    }
+
+    /// Called once the attempt is on record: lets the client have the end, and reads on if there is more.
+    pub(super) fn release(self, shared: &Arc<Shared>, live: &Arc<NodeState>) {
+        if self.body.is_some() || self.client.is_some() {
+            tokio::task::spawn_local(self.read_rest(shared.clone(), live.clone()));
         }
     }
 
-    fn answer(&self, body: ResponseBody) -> WriteResponse {
-        WriteResponse { status: self.status, headers: self.headers.clone(), body }
-    }
-
-    /// The delivery has finished, but the answer has not: streams the rest as fast as the client reads.
-    fn relay_rest(mut self, silence: Duration) -> WriteResponse {
-        let answer = self.answer_for_log();
-        let (relay, mut body) = (self.relay, self.body);
-        tokio::task::spawn_local(async move {
-            let Some(relay) = relay else { return };
-            let behind = relay.max_capacity() - AHEAD + 1;
-            loop {
-                let part = match timeout(silence, next(&mut body)).await {
-                    Ok(BodyEvent::Data(part)) => Ok(Piece::Data(part)),
-                    Ok(BodyEvent::End(Some(trailers))) => Ok(Piece::Trailers(trailers)),
-                    Ok(BodyEvent::End(None)) => return,
-                    Ok(BodyEvent::Broken(error)) => Err(error),
-                    Err(_) => Err(io::ErrorKind::TimedOut.into()),
-                };
-                let ended = part.is_err();
-                // The client has gone: close the connection. The node has still accepted the write.
-                let Ok(mut permits) = relay.reserve_many(behind).await else { return };
-                if let Some(permit) = permits.next() {
-                    permit.send(part);
-                }
-                if ended {
-                    return;
+    async fn read_rest(mut self, shared: Arc<Shared>, live: Arc<NodeState>) {
+        let (timeout, overdue) = (shared.config.load().writes.timeout, Overdue::new(&live));
+        let cut_at = Instant::now() + timeout * (TIMEOUTS_UNTIL_CUT - 1);
+        while self.body.is_some() {
+            let deadline = if self.client.is_some() { Instant::now() + timeout } else { cut_at };
+            match timeout_at(deadline, self.next()).await.ok().filter(|_| Instant::now() < deadline) {
+                Some(Some(data)) => self.pass_on(data, &shared).await,
+                Some(None) => {}
+                None => {
+                    shared.metrics.answers_cut.inc();
+                    tracing::warn!(node = %live.id, "the answer to a write does not end, and is cut off: if the node was still working, raise updates.timeout");
+                    (self.body, self.error) = (None, Some(io::ErrorKind::TimedOut.into()));
                 }
             }
-        });
-        answer
+        }
+        drop(overdue);
+        let Some(Stream { relay, translator, last }) = self.client else { return };
+        let mut relay = Some(relay);
+        for data in [last, translator.map(|mut translator| translator.next(None)).unwrap_or_default()] {
+            if let Some(open) = relay.take_if(|_| !data.is_empty()) {
+                relay = open.send(data, &shared).await;
+            }
+        }
+        let end: Option<Part> =
+            self.error.map(Err).or(self.trailers.map(|trailers| Ok(Piece::Trailers(trailers))));
+        if let Some(relay) = relay {
+            relay.end(end).await;
+        }
     }
 }
 
-async fn next(body: &mut NodeBody) -> BodyEvent {
-    match body.frame().await.map(|frame| frame.map(Frame::into_data)) {
-        None => BodyEvent::End(None),
-        Some(Ok(Ok(part))) => BodyEvent::Data(part),
-        Some(Ok(Err(last))) => BodyEvent::End(last.into_trailers().ok()),
-        Some(Err(error)) => BodyEvent::Broken(io::Error::other(error)),
+/// Counts among a node's overdue writes until it is dropped.
+pub(super) struct Overdue(Arc<NodeState>);
+
+impl Overdue {
+    pub(super) fn new(live: &Arc<NodeState>) -> Self {
+        live.role.overdue.fetch_add(1, SeqCst);
+        Self(live.clone())
+    }
+}
+
+impl Drop for Overdue {
+    fn drop(&mut self) {
+        self.0.role.overdue.fetch_sub(1, SeqCst);
     }
 }

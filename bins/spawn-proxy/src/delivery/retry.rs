@@ -54,7 +54,7 @@ pub fn is_final(status: StatusCode) -> bool {
 }
 
 /// Whether the node may have received the whole write, although there was no answer.
-pub(super) fn was_sent(error: &ExchangeError) -> bool {
+pub fn was_sent(error: &ExchangeError) -> bool {
     !matches!(
         error,
         ExchangeError::Connect { .. }

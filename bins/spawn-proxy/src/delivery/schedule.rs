@@ -180,12 +180,20 @@ impl Schedule {
 
     /// Decides what to do next. After [`NextAction::Send`] and [`NextAction::Instead`], [`done`](Self::done)
     /// must follow.
-    pub fn next(&mut self, now: Duration, outcome_counts: OutcomeCounts) -> NextAction {
+    ///
+    /// A write that `may_go` refuses is passed over.
+    pub fn next(
+        &mut self,
+        now: Duration,
+        outcome_counts: OutcomeCounts,
+        mut may_go: impl FnMut(Sequence) -> bool,
+    ) -> NextAction {
         if self.instead.is_some() {
             // The earlier writes must not be sent at the same time.
             return NextAction::Wait(None);
         }
         if let Some(sequence) = self.failed.take().and_then(|failed| self.second_opinion(failed))
+            && may_go(sequence)
             && let Some(entry) = self.entries.get_mut(&sequence)
         {
             self.instead = Some(sequence);
@@ -197,12 +205,14 @@ impl Schedule {
         if self.under_way >= limit {
             return NextAction::Wait(None);
         }
-        let Some(&(due, sequence)) = self.due.first() else { return NextAction::Wait(None) };
-        let due = self.node_failures.probe_at().map_or(due, |probe_at| due.max(probe_at));
-        if due > now {
-            return NextAction::Wait(Some(due));
+        let Some(&(due, sequence)) = self.due.iter().find(|(_, sequence)| may_go(*sequence)) else {
+            return NextAction::Wait(None);
+        };
+        let at = self.node_failures.probe_at().map_or(due, |probe_at| due.max(probe_at));
+        if at > now {
+            return NextAction::Wait(Some(at));
         }
-        self.due.pop_first();
+        self.due.remove(&(due, sequence));
         let Some(entry) = self.entries.get_mut(&sequence) else { return NextAction::Wait(None) };
         entry.state = WritePhase::Sent;
         entry.attempts.begin(outcome_counts);

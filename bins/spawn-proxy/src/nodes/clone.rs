@@ -16,6 +16,9 @@ pub enum CloneError {
     /// The source is unknown.
     #[error("{0} is unknown")]
     Unknown(NodeId),
+    /// The source is known to differ from the other nodes.
+    #[error("{0} is out of sync")]
+    OutOfSync(NodeId),
     /// The target is active, and its data would be overwritten.
     #[error("{0} is active: its data would be overwritten")]
     Active(NodeId),
@@ -80,14 +83,32 @@ impl Nodes {
     }
 
     /// Starts a clone of `from` to `to`. If `to` is unknown, it is added as an inactive node, with TLS if
-    /// `from` uses TLS.
+    /// `from` uses TLS. If it is out of sync, it is deactivated.
     ///
     /// # Errors
     /// [`CloneError`]; no clone was started.
     pub async fn begin_clone<E>(&self, from: &NodeId, to: &NodeId) -> Result<(), ChangeError<E>> {
         let known = |id: &NodeId| self.shared.table.load().get(id).map(|entry| entry.node.clone());
         let copied = known(from).ok_or_else(|| CloneError::Unknown(from.clone()))?;
+        let is_out_of_sync =
+            |id| self.shared.table.load().get(id).is_some_and(|entry| entry.live.role.is_out_of_sync());
+        if is_out_of_sync(from) {
+            return Err(CloneError::OutOfSync(from.clone()).into());
+        }
         match known(to) {
+            Some(node) if node.active && is_out_of_sync(to) => {
+                self.check_source(&copied, to)?;
+                let deactivated = |nodes: &[Node]| {
+                    let nodes = nodes
+                        .iter()
+                        .map(|node| Node { active: node.active && node.id != *to, ..node.clone() });
+                    Ok::<_, E>(NodeChange { nodes: nodes.collect(), discard: true, ..NodeChange::default() })
+                };
+                self.change(deactivated).await?;
+                // The copy must not begin while the node still works on a write.
+                let ended = self.editor.lock().await.tasks.ended(to);
+                ended.await;
+            }
             Some(node) if node.active => return Err(CloneError::Active(to.clone()).into()),
             Some(_) => {}
             None => {

@@ -29,7 +29,9 @@ pub async fn watch(worker: Rc<Worker>, live: Arc<NodeState>, mut stop: watch::Re
             let begun = Instant::now();
             let config = worker.shared.config.load().health.clone();
             let error = check(&live, &config).await.err();
-            report(&live, error);
+            if report(&live, error) {
+                worker.shared.health_changed();
+            }
             tokio::select! {
                 () = tokio::time::sleep_until(begun + config.interval) => {}
                 () = live.check_requested(begun) => {}
@@ -43,16 +45,17 @@ pub async fn watch(worker: Rc<Worker>, live: Arc<NodeState>, mut stop: watch::Re
     }
 }
 
-fn report(live: &NodeState, error: Option<String>) {
-    let text = error.clone();
-    if live.checked(error) {
-        match text {
-            None => tracing::info!(node = %live.id, "node is healthy"),
-            Some(error) => {
-                tracing::warn!(node = %live.id, %error, "node failed its health check: no more traffic")
-            }
+/// Returns whether the node's health has changed.
+fn report(live: &NodeState, error: Option<String>) -> bool {
+    let changed = live.checked(error.clone());
+    match error {
+        _ if !changed => {}
+        None => tracing::info!(node = %live.id, "node is healthy"),
+        Some(error) => {
+            tracing::warn!(node = %live.id, %error, "node failed its health check: no more traffic")
         }
     }
+    changed
 }
 
 /// Runs one check, always on a new connection, to verify that the node accepts connections.

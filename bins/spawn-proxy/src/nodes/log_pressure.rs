@@ -28,6 +28,7 @@ struct NodeBacklog {
     served: bool,
     /// Whether the node keeps up with the log.
     flows: bool,
+    is_out_of_sync: bool,
     /// The target, if this node is the source of a clone. A source gets no writes until the clone ends.
     copied_to: Option<NodeId>,
 }
@@ -56,9 +57,15 @@ impl Behind {
 
 /// Finds the node that blocks the log: the lagging node with the largest backlog, provided that another node
 /// keeps up and has at most half that backlog. If no node keeps up, a node that lags only because it is the
-/// source of a clone. Pure.
+/// source of a clone. A node that is out of sync goes first, if it has much of the backlog. Pure.
 fn find_blocking_node(backlogs: &[NodeBacklog]) -> Option<&NodeBacklog> {
     let mut behind = backlogs.iter().filter(|backlog| !backlog.flows && backlog.bytes > 0);
+    let largest = backlogs.iter().map(|backlog| backlog.bytes).max().unwrap_or_default();
+    if let Some(useless) =
+        behind.clone().find(|backlog| backlog.is_out_of_sync && backlog.bytes > largest / 2)
+    {
+        return Some(useless);
+    }
     match backlogs.iter().filter(|backlog| backlog.flows).map(|backlog| backlog.bytes).min() {
         Some(least) => behind.max_by_key(|backlog| backlog.bytes).filter(|most| least <= most.bytes / 2),
         None => behind.find(|backlog| backlog.served && backlog.copied_to.is_some()),
@@ -164,12 +171,13 @@ async fn backlogs(shared: &Shared, max_lag: Duration) -> Vec<NodeBacklog> {
         let live = &entry.live;
         let clone = clones.iter().find(|clone| clone.from.as_ref() == Some(&entry.node.id));
         let copied_to = clone.map(|clone| clone.to.clone());
-        let served = !entry.node.maintenance && live.is_healthy() && !live.is_waiting();
+        let is_out_of_sync = live.role.is_out_of_sync();
+        let served = !entry.node.maintenance && live.is_healthy() && !live.is_waiting() && !is_out_of_sync;
         let lag = live.lag();
         let flows = served && copied_to.is_none() && lag <= max_lag;
         let known = shared.log.queue(&entry.node.id)?.bytes;
         let bytes = waiting.as_ref().map_or(known, |now| now.get(&entry.node.id).copied().unwrap_or(0));
-        Some(NodeBacklog { id: entry.node.id.clone(), bytes, lag, served, flows, copied_to })
+        Some(NodeBacklog { id: entry.node.id.clone(), bytes, lag, served, flows, is_out_of_sync, copied_to })
     };
     active.filter_map(backlog).collect()
 }
@@ -181,6 +189,7 @@ mod tests {
     fn blamed_of(backlogs: &[(u64, bool)], copied: Option<u16>) -> Option<u16> {
         let id = |port| NodeId::new("h", port).unwrap();
         let backlog = |(port, &(bytes, flows)): (u16, &(u64, bool))| NodeBacklog {
+            is_out_of_sync: false,
             id: id(port),
             bytes,
             lag: Duration::ZERO,

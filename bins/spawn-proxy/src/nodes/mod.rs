@@ -6,21 +6,22 @@
 pub mod clone;
 pub mod clone_command;
 pub mod drain;
+pub mod heal;
 pub mod health_check;
+mod idle;
 pub mod log_pressure;
 pub mod plan;
 mod shared_list;
 pub mod store;
 mod task_set;
 
-use std::future::Future;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use common::node::{Node, NodeId};
 use daemon::state_dir::StateDir;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::Mutex;
 use update_log::{LogError, UnsubscribeError};
 
 use clone::{CloneError, CloneNotes};
@@ -38,11 +39,6 @@ use crate::worker::Spawner;
 
 /// Retries after losing a race with another proxy.
 const MAX_CONFLICT_RETRIES: usize = 100;
-
-/// Maximum number of attempts to run a job whose deliverer ended before it began.
-const MAX_JOB_ATTEMPTS: usize = 10;
-/// Pause between these attempts.
-const JOB_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The nodes and the tasks that serve them.
 pub struct Nodes {
@@ -388,6 +384,7 @@ impl Nodes {
             entry.live.set_tls(upstream_tls.of(&entry.node));
         }
         let table = Arc::new(NodeTable::new(entries));
+        self.shared.in_court(|court| court.seat(&table));
         self.shared.table.store(table.clone());
         editor.tasks.update(&table, renamed);
         let changed = table.entries().iter().zip(changed).filter(|(_, changed)| *changed);
@@ -421,49 +418,12 @@ impl Nodes {
     pub async fn discard(&self, id: &NodeId) -> Result<u64, LogError> {
         let editor = self.editor.lock().await;
         let discarded = self.shared.log.discard(id).await?;
+        if discarded > 0 || self.shared.table.load().get(id).is_some_and(|entry| entry.live.is_parked()) {
+            self.shared.in_court(|court| court.recheck(id));
+        }
         self.refresh_parked();
         editor.tasks.refresh(id);
         Ok(discarded)
-    }
-
-    /// Runs `work` while no delivery to a node is in flight; its queue is read again afterwards. Waits for
-    /// the deliveries in flight, at most `updates.timeout`. Retries if deliveries move to another proxy
-    /// meanwhile.
-    ///
-    /// # Errors
-    /// [`IdleError`].
-    pub async fn run_while_idle<T: Send + 'static>(
-        &self,
-        id: &NodeId,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> Result<T, IdleError> {
-        // The job that runs takes the work out. If a job is dropped before it runs, the next one finds the
-        // work here.
-        let work = Arc::new(std::sync::Mutex::new(Some(work)));
-        let take = |work: &std::sync::Mutex<Option<_>>| work.lock().ok().and_then(|mut work| work.take());
-        for _ in 0..MAX_JOB_ATTEMPTS {
-            let Some(jobs) = self.editor.lock().await.tasks.jobs(id) else {
-                return Err(IdleError::Inactive);
-            };
-            let (reply, done) = oneshot::channel();
-            let own = work.clone();
-            let job = Box::pin(async move {
-                if let Some(work) = take(&own) {
-                    let _ = reply.send(work.await);
-                }
-            });
-            if jobs.send(job).await.is_ok()
-                && let Ok(done) = done.await
-            {
-                self.refresh_parked();
-                return Ok(done);
-            }
-            if work.lock().is_ok_and(|work| work.is_none()) {
-                return Err(IdleError::Interrupted);
-            }
-            tokio::time::sleep(JOB_RETRY_DELAY).await;
-        }
-        Err(IdleError::Interrupted)
     }
 
     /// Stops all deliveries. Attempts in flight are finished; other writes stay in the log.

@@ -104,6 +104,16 @@ impl TaskSet {
         }
     }
 
+    /// Resolves when the attempts to a node that is no longer active have ended.
+    pub(super) fn ended(&self, id: &NodeId) -> impl Future<Output = ()> + use<> {
+        let mode = self.ending.get(id).cloned();
+        async move {
+            if let Some(mode) = mode {
+                mode.closed().await;
+            }
+        }
+    }
+
     /// Stops the deliveries to a node without waiting for answers. Only for a log in files.
     pub(super) async fn abandon(&mut self, id: &NodeId) {
         let current = self.tasks.remove(id).map(|tasks| {

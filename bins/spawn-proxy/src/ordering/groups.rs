@@ -12,7 +12,7 @@ use super::{Ordering, OrderingKey};
 
 /// The unfinished writes of one node, by group.
 #[derive(Debug, Default)]
-pub struct OrderingGroups(Vec<Group>);
+pub struct OrderingGroups(foldhash::HashMap<u64, Group>);
 
 #[derive(Debug, Default)]
 struct Group {
@@ -32,10 +32,7 @@ impl OrderingGroups {
         if key.ordering == Ordering::Path {
             return false;
         }
-        if self.0.len() <= key.group {
-            self.0.resize_with(key.group + 1, Group::default);
-        }
-        let group = &mut self.0[key.group];
+        let group = self.0.entry(key.group).or_default();
         // Under load, most of the free ones are too new for this write to depend on them, and are skipped.
         let old = ..key.depends_before();
         for earlier in group.free.extract_if(old, |earlier| key.depends_on(*earlier)) {
@@ -53,10 +50,16 @@ impl OrderingGroups {
     /// Removes a finished write. Returns the writes that no longer depend on any other.
     pub fn finish(&mut self, sequence: Sequence, key: &OrderingKey) -> SmallVec<[Sequence; 4]> {
         let mut released = SmallVec::new();
-        let Some(group) = self.0.get_mut(key.group) else { return released };
+        let Some(group) = self.0.get_mut(&key.group) else { return released };
         group.free.remove(&sequence);
         group.held.remove(&sequence);
-        let Some(needed_by) = group.first.remove(&sequence) else { return released };
+        let Some(needed_by) = group.first.remove(&sequence) else {
+            // Clients choose the captures, and so the number of groups.
+            if key.group != 0 && group.free.is_empty() && group.first.is_empty() {
+                self.0.remove(&key.group);
+            }
+            return released;
+        };
         if let Some(count) = group.needed_by.get_mut(&needed_by) {
             *count -= 1;
             if *count == 0 {

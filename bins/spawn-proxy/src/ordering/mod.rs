@@ -3,9 +3,12 @@
 pub mod groups;
 pub mod path;
 
+use std::hash::BuildHasher;
+
 use common::queue::Sequence;
 use update_log::{Unanswered, Write};
 
+use crate::rules::{Class, Patterns};
 use path::ConflictPath;
 
 /// Which writes keep their order.
@@ -21,29 +24,64 @@ pub enum Ordering {
 }
 
 /// The configured orderings: a general one, and one for each path that is ordered separately.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct OrderingRules {
-    /// The order of writes that match no path in `apart`.
+    /// The order of writes that match no rule in `apart`.
     pub general: Ordering,
-    /// Paths whose writes are ordered only among themselves. The first match wins.
-    pub apart: Vec<(ConflictPath, Ordering)>,
+    /// Writes that are ordered only among themselves. The first match wins.
+    pub apart: Vec<OrderRule>,
+}
+
+/// One row of `updates.order`.
+#[derive(Debug, Clone, PartialEq)]
+pub struct OrderRule {
+    /// It applies to this path and those below it.
+    pub path: ConflictPath,
+    /// Further tests. Each value of the captures is a group of its own.
+    pub patterns: Patterns,
+    /// The order within a group.
+    pub ordering: Ordering,
+}
+
+impl OrderRule {
+    /// One group for a path and those below it.
+    pub fn below(path: &str, ordering: Ordering) -> Self {
+        Self { path: ConflictPath::of(path), patterns: Patterns::default(), ordering }
+    }
 }
 
 impl OrderingRules {
+    /// Whether every write waits for all earlier ones.
+    pub fn is_one_order(&self) -> bool {
+        self.general == Ordering::Global && self.apart.is_empty()
+    }
+
     /// The ordering key of a write.
     pub fn key(&self, write: &Write) -> OrderingKey {
-        self.key_of(&write.target, write.unanswered.clone())
+        let mut key = self.key_of(&write.target, write.unanswered.clone());
+        if let Some(path) = &mut key.path
+            && matches!(write.method.as_str(), "MOVE" | "COPY")
+            && let Some(destination) = write.headers.get("destination")
+        {
+            let destination = String::from_utf8_lossy(translate::without_origin(destination));
+            *path = path.above(&ConflictPath::of(&destination));
+        }
+        key
     }
 
     /// The ordering key of a write with this target.
     pub fn key_of(&self, target: &str, unanswered: Unanswered) -> OrderingKey {
-        if self.general == Ordering::Global && self.apart.is_empty() {
+        if self.is_one_order() {
             return OrderingKey { path: None, group: 0, ordering: Ordering::Global, unanswered };
         }
         let path = ConflictPath::of(target);
-        let row = self.apart.iter().position(|(prefix, _)| prefix.contains(&path));
-        let ordering = row.map_or(self.general, |row| self.apart[row].1);
-        OrderingKey { path: Some(path), group: row.map_or(0, |row| row + 1), ordering, unanswered }
+        let mut rules = self.apart.iter().enumerate().filter(|(_, rule)| rule.path.contains(&path));
+        let own = rules.find_map(|(row, rule)| {
+            let group = (row, rule.patterns.captures(target, Class::Write)?);
+            Some((foldhash::quality::FixedState::default().hash_one(group), rule.ordering))
+        });
+        let (group, ordering) = own.unwrap_or((0, self.general));
+        OrderingKey { path: Some(path), group, ordering, unanswered }
     }
 }
 
@@ -53,7 +91,7 @@ pub struct OrderingKey {
     /// The path that it changes; `None` if all writes of the group are in one order.
     pub path: Option<ConflictPath>,
     /// The group of writes within which it is ordered.
-    pub group: usize,
+    pub group: u64,
     /// The order within the group.
     pub ordering: Ordering,
     unanswered: Unanswered,
@@ -92,10 +130,18 @@ mod tests {
 
     #[test]
     fn a_path_may_have_an_order_of_its_own() {
-        let of = ConflictPath::of;
+        let pattern = crate::rules::Pattern::new("/repos/([^/]+)/.*").ok();
+        let each = OrderRule {
+            patterns: Patterns { path: pattern, ..Patterns::default() },
+            ..OrderRule::below("/", Ordering::Global)
+        };
         let orders = OrderingRules {
             general: Ordering::Global,
-            apart: vec![(of("/logs"), Ordering::Path), (of("/a"), Ordering::Global)],
+            apart: vec![
+                OrderRule::below("/logs", Ordering::Path),
+                OrderRule::below("/a", Ordering::Global),
+                each,
+            ],
         };
         let key = |target| orders.key_of(target, Unanswered::NONE);
         let follows = |later, earlier| key(later).follows(Sequence(1), &key(earlier));
@@ -106,6 +152,7 @@ mod tests {
         }
         // Every path is below the root, so a write to the root conflicts with all.
         assert!(follows("/", "/logs/1") && follows("/logs/1", "/"));
+        assert!(follows("/repos/a/x", "/repos/%61/y") && !follows("/repos/a/x", "/repos/b/x"));
         assert_eq!(key("/logs-old").group, 0);
     }
 }

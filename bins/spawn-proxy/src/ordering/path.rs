@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use common::queue::Sequence;
-use percent_encoding::percent_decode_str;
+
+use crate::rules;
 
 /// The path of a write, normalized to compare it with others.
 ///
@@ -17,20 +18,16 @@ pub struct ConflictPath(String);
 impl ConflictPath {
     /// The path of a request target in origin form.
     pub fn of(target: &str) -> Self {
-        let path = first_segments(target.split(['?', '#']).next().unwrap_or_default());
-        if is_plain(path) {
-            return Self(path.strip_suffix('/').unwrap_or(path).to_owned());
-        }
-        let decoded = percent_decode_str(path).decode_utf8_lossy();
-        let mut kept: Vec<&str> = Vec::new();
-        for segment in decoded.split('/') {
-            match segment {
-                "" | "." => {}
-                ".." => drop(kept.pop()),
-                other => kept.push(other),
-            }
-        }
-        Self(kept.iter().flat_map(|segment| ["/", segment]).collect())
+        Self(rules::normalized(first_segments(rules::path(target))).into_owned())
+    }
+
+    /// The longest path that contains both.
+    #[must_use]
+    pub fn above(&self, other: &Self) -> Self {
+        self.self_and_above()
+            .map(|above| Self(above.to_owned()))
+            .find(|above| above.contains(other))
+            .unwrap_or(Self(String::new()))
     }
 
     /// This path and all paths above it, the root last.
@@ -61,11 +58,6 @@ const DEEPEST: usize = 64;
 fn first_segments(path: &str) -> &str {
     let end = path.match_indices('/').nth(DEEPEST).map_or(path.len(), |(slash, _)| slash);
     &path[..end]
-}
-
-/// Whether a path is normalized already. That is the common case, and saves allocations.
-fn is_plain(path: &str) -> bool {
-    path.starts_with('/') && !path.contains(['%', '\0']) && !path.contains("//") && !path.contains("/.")
 }
 
 /// The newest unfinished write of each path. A new write must wait for those that conflict with it.

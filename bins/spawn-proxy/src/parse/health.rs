@@ -23,7 +23,19 @@ pub(super) fn health(values: &Values, problems: &mut Problems) -> Option<HealthC
             return None;
         }
     };
+    let state_target = values.opt_text(key!("health-check.state-url")).filter(|path| !path.is_empty());
+    if let Some(odd) =
+        state_target.as_ref().filter(|path| !path.starts_with('/') || path.parse::<PathAndQuery>().is_err())
+    {
+        problems.report(
+            values,
+            key!("health-check.state-url"),
+            format!("'{odd}' is not a path: write one such as /checksum"),
+        );
+        return None;
+    }
     Some(HealthConfig {
+        state_target: state_target.map(Into::into),
         interval: values.opt_duration(key!("health-check.seconds"))?,
         timeout: values.opt_duration(key!("health-check.timeout"))?,
         target,

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use crate::upstream::pool::NodeBody;
 use crate::upstream::trailers::WithTrailers;
+use crate::upstream::translation::TranslatedBody;
 use crate::verify::answer::SummarizedBody;
 
 /// The body of an answer to a client.
@@ -22,6 +23,8 @@ pub enum ClientBody {
     Node(NodeBody),
     /// Streamed from a node, and summarized for a comparison with another node's answer.
     Summarized(Box<SummarizedBody>),
+    /// Streamed from a node, with public values for its own.
+    Translated(Box<TranslatedBody<NodeBody>>),
     /// The answer to a write, streamed by the deliverer that receives it.
     Relayed {
         /// The remaining parts.
@@ -45,6 +48,7 @@ impl Body for ClientBody {
             Self::Whole(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
             Self::Node(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
             Self::Summarized(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
+            Self::Translated(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
             Self::Relayed { chunks, .. } => {
                 chunks.poll_recv(cx).map(|chunk| chunk.map(|chunk| Ok(chunk?.into())))
             }
@@ -57,7 +61,7 @@ impl Body for ClientBody {
             Self::Whole(bytes) => bytes.is_none(),
             Self::Node(body) => body.is_end_stream(),
             Self::Summarized(body) => body.is_end_stream(),
-            Self::Relayed { .. } | Self::WithTrailers(_) => false,
+            Self::Translated(_) | Self::Relayed { .. } | Self::WithTrailers(_) => false,
         }
     }
 
@@ -67,6 +71,7 @@ impl Body for ClientBody {
             Self::Node(body) => body.size_hint(),
             Self::Summarized(body) => body.size_hint(),
             Self::Relayed { length, .. } => length.map_or_else(SizeHint::default, SizeHint::with_exact),
+            Self::Translated(body) => body.size_hint(),
             Self::WithTrailers(body) => body.size_hint(),
         }
     }

@@ -1,22 +1,14 @@
 //! `Spawn-Min-Sequence`: read-your-writes consistency, by choosing a node that has applied the client's
 //! write.
 
-use std::time::Duration;
-
 use common::queue::Sequence;
 use http::StatusCode;
 use http1::Fields;
-use tokio::time::Instant;
 
-use crate::config::ReloadableConfig;
 use crate::refusal::Refusal;
-use crate::route;
 use crate::shared::Shared;
 use crate::upstream::headers::SPAWN_MIN_SEQUENCE;
 use crate::upstream::table::NodeEntry;
-
-/// Interval for checking the nodes even without a notification.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The write that must be applied before this read.
 ///
@@ -46,37 +38,6 @@ pub(super) fn has_applied(shared: &Shared, entry: &NodeEntry, min_sequence: Sequ
     // The deliverer's position is newer than the log's; with a shared log only the log knows it.
     shared.shared_log.is_none() && entry.live.applied_before() > min_sequence.0
         || shared.log.has_applied(&entry.node.id, min_sequence)
-}
-
-/// Waits until a node that serves reads has applied a write.
-///
-/// # Errors
-/// 503 if no node has applied it within `timeout`.
-pub(super) async fn wait(
-    shared: &Shared,
-    config: &ReloadableConfig,
-    min_sequence: Sequence,
-) -> Result<(), Refusal> {
-    let there = || {
-        let table = shared.table.load();
-        let applied = |entry: &NodeEntry| has_applied(shared, entry, min_sequence);
-        !route::candidates(&table, config.mode, &shared.ring, config.max_lag, applied).is_empty()
-    };
-    if there() {
-        return Ok(());
-    }
-    let waiter = shared.applied_notifier.wait();
-    let deadline = Instant::now() + config.timeout;
-    while Instant::now() < deadline {
-        let _ = tokio::time::timeout(POLL_INTERVAL, waiter.notified()).await;
-        if there() {
-            return Ok(());
-        }
-    }
-    Err(Refusal::unavailable(
-        format!("No usable node has applied update {min_sequence}"),
-        "Try again, or read without Spawn-Min-Sequence; /queues in the API shows each node's progress",
-    ))
 }
 
 #[cfg(test)]

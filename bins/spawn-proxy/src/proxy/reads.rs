@@ -2,38 +2,44 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use common::queue::Sequence;
 use daemon::http::{Intake, Reserved};
 use http::{Method, StatusCode};
 use http_body::Body;
+use http_body_util::BodyExt;
 use http1::server::{Early, Request, Upgrade};
-use http1::{AnswerHead, Fields, Incoming};
+use http1::{AnswerHead, Fields, Incoming, framing};
 use tracing::Span;
+use translate::Direction;
 
 use super::body::ClientBody;
 use super::client::Client;
-use super::min_sequence;
+use super::read_choice::ReadChoice;
 use super::reply::Answer;
-use super::target::path;
 use super::tunnel;
 use crate::config::ReloadableConfig;
 use crate::delivery::retry::is_final;
 use crate::refusal::Refusal;
-use crate::route;
+use crate::route::Choice;
+use crate::rules::path;
+use crate::shared::Shared;
 use crate::upstream::body::OutBody;
 use crate::upstream::body_relay::{RelayState, RelayedBody};
 use crate::upstream::headers::{self, SPAWN_LAG, SPAWN_NODE};
-use crate::upstream::pool::{ExchangeError, NodeAnswer, NodeRequest, Pool};
+use crate::upstream::pool::{ExchangeError, NodeAnswer, NodeBody, NodeRequest, Pool};
 use crate::upstream::state::{NodeState, RequestKind};
 use crate::upstream::table::NodeEntry;
+use crate::upstream::translation::{TranslatedBody, Translation};
 use crate::verify::sample::Sample;
 use crate::worker::Worker;
 
 /// Bodies up to this size are kept in memory, so that they can be sent to a second node.
 const REPLAYABLE: u64 = 64 * 1024;
+/// A read that takes longer, such as a long poll, is not repeated to compare nodes.
+const QUICK: Duration = Duration::from_secs(1);
 
 /// Serves a read. With `min_sequence`, from a node that has applied that write. With `upgrade`, it asks the
 /// node to switch to one of these protocols.
@@ -58,67 +64,105 @@ pub(super) async fn serve(
         tunnel::ask(&mut outgoing.fields, protocols);
     }
     let relay = outgoing.relay();
-    let shared = &worker.shared;
-    if let Some(min_sequence) = min_sequence {
-        Box::pin(min_sequence::wait(shared, &config, min_sequence)).await?;
-    }
-    let table = worker.table();
-    let fits = |entry: &NodeEntry| {
-        min_sequence.is_none_or(|min_sequence| min_sequence::has_applied(shared, entry, min_sequence))
-    };
-    let choices = route::candidates(&table, config.mode, &shared.ring, config.max_lag, fits);
     let logs_in = headers::logs_in_connection(&outgoing.fields);
     let pool = if logs_in { client.login_pool() } else { &worker.pool };
-    let compared = upgrade.is_none()
-        && !logs_in
-        && outgoing.can_go_again()
-        && Sample::is_due(&config.verify, &outgoing.method, path(&outgoing.target));
-    let request_to = |second: &NodeState| outgoing.request_to(second, config.host_of_node, true);
-    let mut sample = if compared { Sample::begin(worker, &config, &choices, request_to) } else { None };
-    let mut choices = choices.into_iter().zip(1u32..).peekable();
-    let mut last: Option<Refusal> = None;
-    while let Some((choice, attempt)) = choices.next() {
-        let live = &choice.entry.live;
+    let is_plain = upgrade.is_none() && !logs_in && outgoing.can_go_again();
+    let mut compared = is_plain && Sample::is_due(&config.verify, &outgoing.method, path(&outgoing.target));
+    let (mut choice, mut last) = (ReadChoice::new(&worker.shared, &config, min_sequence), None);
+    let mut attempt = 0u32;
+    loop {
+        let table = worker.table();
+        let choices = choice.nodes(&table);
+        let Some(Choice { entry: NodeEntry { live, .. }, lag }) = choices.first() else {
+            Box::pin(choice.wait(&mut last)).await?;
+            continue;
+        };
+        let request_to = |second: &NodeState| outgoing.request_to(second, config.host_of_node, true);
+        let sample = std::mem::take(&mut compared)
+            .then(|| Sample::begin(worker, &config, &choices, request_to))
+            .flatten();
+        attempt += 1;
         span.record("node", live.id.as_str());
         span.record("attempt", attempt);
-        let request = outgoing.request_to(live, config.host_of_node, choices.peek().is_some());
+        let noted = is_plain.then(|| outgoing.to_note(&worker.shared, &config)).flatten();
+        let mut request = outgoing.request_to(live, config.host_of_node, table.entries().len() > 1);
+        let translation = live
+            .dictionary
+            .is_in_use()
+            .then(|| Translation::new(live, &config.translate, &request.method, &request.target));
+        translation.iter().for_each(|translation| translation.request(&mut request));
         let answer = match &relay {
             None => pool.exchange(live, request, config.timeout).await,
             Some(relay) => Box::pin(pass_on(pool, live, request, relay, config.timeout)).await?,
         };
-        match answer {
-            Ok(answer) => {
-                if is_final(answer.head.status) {
-                    live.answered(RequestKind::Get);
-                } else {
-                    live.failed(RequestKind::Get);
-                }
-                let NodeAnswer { head, body } = match tunnel::join(answer, live) {
-                    Ok((head, join)) => return Ok(switched(head, live, join)),
-                    Err(answer) => answer,
-                };
-                let body = body.read_by_client(live);
-                let body = match sample.take().filter(|sample| sample.includes(&live.id, &head)) {
-                    Some(sample) => ClientBody::Summarized(Box::new(sample.watch(&head, body))),
-                    None => ClientBody::Node(body),
-                };
-                return Ok(Answer { head: to_client(head, live, choice.lag), body, upgrade: None });
-            }
+        let answer = match answer {
+            Ok(answer) => answer,
             Err(error) => {
                 let (refusal, another) = classify_failure(live, error, &outgoing);
-                last = Some(refusal);
+                worker.shared.health_changed();
                 if !another {
-                    break;
+                    return Err(refusal);
                 }
+                last = Some(refusal);
+                choice.exclude(&live.id);
+                continue;
             }
+        };
+        if is_final(answer.head.status) {
+            live.answered(RequestKind::Get)
+        } else {
+            live.failed(RequestKind::Get)
         }
+        if !choice.may_show(live) && !Box::pin(choice.hold(live, outgoing.can_go_again())).await? {
+            continue;
+        }
+        let NodeAnswer { mut head, body } = match tunnel::join(answer, live) {
+            Ok((head, join)) => return Ok(switched(head, live, join)),
+            Err(answer) => answer,
+        };
+        if let Some((judge, (fields, began))) = worker.shared.judge.as_ref().zip(noted)
+            && head.status.is_success()
+            && began.elapsed() < QUICK
+        {
+            judge.recent.add(outgoing.target.clone(), &fields, live.applied_before().saturating_sub(1));
+        }
+        let body = body.read_by_client(live);
+        let body = match (translation, sample.filter(|sample| sample.includes(&live.id, &head))) {
+            (Some(translation), _) => {
+                Box::pin(translated(&translation, &mut head.fields, body, config.timeout)).await?
+            }
+            (None, Some(sample)) => ClientBody::Summarized(Box::new(sample.watch(&head, body))),
+            (None, None) => ClientBody::Node(body),
+        };
+        return Ok(Answer { head: to_client(head, live, *lag), body, upgrade: None });
     }
-    Err(last.unwrap_or_else(|| {
-        Refusal::unavailable(
-            "No node can serve this read",
-            "There is no node, or every node is inactive, in maintenance or failing its health check",
-        )
-    }))
+}
+
+/// Translates an answer. A small one keeps a `Content-Length`.
+async fn translated(
+    translation: &Translation,
+    fields: &mut Fields,
+    body: NodeBody,
+    timeout: Duration,
+) -> Result<ClientBody, Refusal> {
+    *fields = translation.fields(Direction::ToClient, fields);
+    let Some(translator) =
+        translation.translator(Direction::ToClient, fields).filter(|_| !body.is_end_stream())
+    else {
+        return Ok(ClientBody::Node(body));
+    };
+    fields.remove(framing::LENGTH);
+    if body.size_hint().exact().is_none_or(|length| length > REPLAYABLE) {
+        return Ok(ClientBody::Translated(TranslatedBody::new(body, translator)));
+    }
+    let Ok(Ok(whole)) = tokio::time::timeout(timeout, body.collect()).await else {
+        return Err(Refusal::new(
+            StatusCode::BAD_GATEWAY,
+            "The node broke the connection",
+            "Its answer is incomplete",
+        ));
+    };
+    Ok(ClientBody::Whole(Some(translation.body(Direction::ToClient, fields, &whole.to_bytes()))))
 }
 
 /// Handles a failed exchange with a node. Returns the error to send if no other node answers, and whether to
@@ -134,10 +178,8 @@ fn classify_failure(live: &NodeState, error: ExchangeError, outgoing: &OutgoingR
         }
         ExchangeError::Broken { .. } => {
             live.failed(RequestKind::Get);
-            (
-                Refusal::new(StatusCode::BAD_GATEWAY, "The node broke the connection", info),
-                outgoing.may_be_repeated(),
-            )
+            live.ask_for_check();
+            (Refusal::new(StatusCode::BAD_GATEWAY, "The node broke the connection", info), replayable)
         }
         ExchangeError::TimedOut { connecting, .. } => {
             live.failed(RequestKind::Get);
@@ -187,7 +229,7 @@ impl OutgoingRead {
     /// The request for one node. `more` says that another node may need it later.
     fn request_to(&mut self, live: &NodeState, host_of_node: bool, more: bool) -> NodeRequest {
         let more = more && self.can_go_again();
-        let again = self.may_be_repeated();
+        let again = self.can_go_again();
         let body = self.body.take(more);
         let mut fields = if more { self.fields.clone() } else { std::mem::take(&mut self.fields) };
         if host_of_node || !fields.has("host") {
@@ -205,9 +247,10 @@ impl OutgoingRead {
         }
     }
 
-    /// Whether a node may get the read twice without harm.
-    fn may_be_repeated(&self) -> bool {
-        self.can_go_again() && (self.method.is_idempotent() || self.method.as_str() == "PURGE")
+    /// The headers and the time, if a node that returns may be asked for this target.
+    fn to_note(&self, shared: &Shared, config: &ReloadableConfig) -> Option<(Fields, Instant)> {
+        let is_wanted = shared.judge.as_ref()?.recent.wants_one() && self.method == Method::GET;
+        (is_wanted && config.verify.covers(path(&self.target))).then(|| (self.fields.clone(), Instant::now()))
     }
 
     fn can_go_again(&self) -> bool {

@@ -19,11 +19,12 @@ use super::body::ClientBody;
 use super::client::Client;
 use super::reply::{self, Answer};
 use super::run_to_completion::RunToCompletion;
-use super::target::{normalize, path};
+use super::target::normalize;
+use super::write_answer::StoredWrite;
 use super::{min_sequence, reads, writes};
-use crate::config::Class;
 use crate::nodes::Nodes;
 use crate::refusal::Refusal;
+use crate::rules::Class;
 use crate::trace;
 use crate::upstream::headers;
 use crate::worker::Worker;
@@ -68,7 +69,7 @@ fn answer(
 ) -> impl Future<Output = Answer> + use<> {
     let config = worker.shared.config.load();
     let head = &mut request.head;
-    let class = normalize(head).map(|()| config.rules.classify(&head.method, path(&head.target)));
+    let class = normalize(head).map(|()| config.rules.classify(&head.method, &head.target));
     trace::normalize(&mut head.fields, config.traceparent, || rand::rng().random());
     let span = trace::request_span(head);
     let own = span.clone();
@@ -78,7 +79,7 @@ fn answer(
                 RunToCompletion::new(store_write(nodes.clone(), client, request).instrument(span.clone()));
             Either::Left(async move {
                 let answered = match taking.await {
-                    Ok(stored) => Ok(writes::answer(&worker.shared, stored, &own).await),
+                    Ok(stored) => Ok(stored.answer(&worker.shared, &own).await),
                     Err(refusal) => Err(refusal),
                 };
                 respond(&worker, answered)
@@ -115,7 +116,7 @@ async fn store_write(
     nodes: Arc<Nodes>,
     client: Rc<Client>,
     mut request: Request,
-) -> Result<writes::StoredWrite, Refusal> {
+) -> Result<StoredWrite, Refusal> {
     let version = request.head.version;
     headers::prepare_request(&mut request.head.fields, &client.origin, version);
     writes::store(&nodes, request, &client.certificate).await
@@ -132,6 +133,7 @@ async fn read(
     if class.is_none() {
         let message = format!("The method {} is neither a read nor an update", head.method);
         let info = "Add it to reads.methods or to updates.methods in the configuration";
+        worker.shared.hints.once(head.method.as_str(), || tracing::warn!(method = %head.method, "a client uses a method that is refused: add it to reads.methods or to updates.methods"));
         return Err(Refusal::new(StatusCode::NOT_IMPLEMENTED, message, info).closing());
     }
     if let Some(own) = count_max_forwards(head) {

@@ -7,11 +7,6 @@ use http1::head::RequestHead;
 use crate::refusal::Refusal;
 use crate::upstream::headers;
 
-/// The path of a target in origin form.
-pub(super) fn path(target: &str) -> &str {
-    target.split(['?', '#']).next().unwrap_or_default()
-}
-
 /// Checks that a request is for exactly one host, and converts it to origin form without changing the bytes
 /// of the path. If the target is an absolute URL, its host replaces the header (RFC 9112, 3.2).
 pub(super) fn normalize(head: &mut RequestHead) -> Result<(), Refusal> {

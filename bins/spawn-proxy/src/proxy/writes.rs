@@ -1,34 +1,29 @@
-//! The write path: appends writes to the log, from which they go to every node, and gives the client one
-//! node's answer.
+//! Appends writes to the log, from which they go to every node.
 
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use common::node::NodeId;
-use common::queue::Sequence;
 use daemon::http::{Intake, Parts, Reserved};
 use http::{HeaderMap, StatusCode};
 use http1::fields::is;
-use http1::server::{Early, Request};
-use http1::{AnswerHead, Fields, Incoming, Version, framing};
+use http1::server::Request;
+use http1::{Fields, Incoming};
 use rand::RngExt;
-use serde_json::json;
 use sha2::{Digest as _, Sha256};
-use update_log::{
-    AppendError, Appended, Digest, NewWrite, Report, ResponseBody, Spool, Tracker, WriteBody, WriteResponse,
-};
+use update_log::{AppendError, Appended, Digest, NewWrite, Spool, Tracker, WriteBody};
 
-use super::ack::{AckDecision, RequiredAcks, decide};
-use super::body::ClientBody;
+use super::ack::RequiredAcks;
 use super::client_key;
-use super::reply::{self, json_answer};
-use crate::config::{Ack, ReloadableConfig};
+use super::write_answer::{AwaitedTracker, StoredWrite};
+use crate::config::{Ack, Mode, ReloadableConfig};
 use crate::nodes::Nodes;
 use crate::refusal::Refusal;
 use crate::shared::Shared;
-use crate::upstream::headers::{IDEMPOTENCY_KEY, SPAWN_NODE, SPAWN_REASON, SPAWN_SEQUENCE, prepare_trailers};
-use crate::upstream::trailers::{self, WithTrailers};
+use crate::upstream::headers::{IDEMPOTENCY_KEY, prepare_trailers};
+use crate::upstream::table::NodeEntry;
+use crate::upstream::trailers;
 
 /// Bodies up to this size stay in memory; larger ones are spooled to the data directory.
 const MAX_BUFFERED_BODY: u64 = 64 * 1024;
@@ -36,41 +31,6 @@ const MAX_BUFFERED_BODY: u64 = 64 * 1024;
 const MAX_PARKED: usize = 8;
 /// Maximum length of an `Idempotency-Key`.
 const MAX_KEY: usize = 256;
-/// The header that marks the answer to a repeated request.
-const REPLAYED: &str = "idempotency-replayed";
-
-/// The tracker of a write whose client waits for an answer. When it is dropped, the client has its answer or
-/// has disconnected.
-struct AwaitedTracker(Arc<Tracker>);
-
-impl std::ops::Deref for AwaitedTracker {
-    type Target = Tracker;
-
-    fn deref(&self) -> &Tracker {
-        &self.0
-    }
-}
-
-impl Drop for AwaitedTracker {
-    fn drop(&mut self) {
-        self.0.mark_answered();
-    }
-}
-
-/// A write that is in the log.
-pub struct StoredWrite {
-    config: Arc<ReloadableConfig>,
-    sequence: Sequence,
-    /// The first answer, if the client sent this write before.
-    answer: Option<Arc<WriteResponse>>,
-    /// Follows the nodes' answers.
-    tracker: Option<AwaitedTracker>,
-    /// The nodes that must answer first, if one answer is not enough.
-    required: Option<RequiredAcks>,
-    repeated: bool,
-    early: Early,
-}
-
 /// Stores a write. Its headers must already be prepared for the nodes. `certificate` is the client's, or empty.
 ///
 /// # Errors
@@ -80,6 +40,22 @@ pub async fn store(nodes: &Nodes, request: Request, certificate: &[u8]) -> Resul
     let config = shared.config.load_full();
     let Request { head, body, early } = request;
     let (id, own_key) = identify(&head.fields)?;
+    let takes_202 = config.mode == Mode::Broadcast
+        || config.writes.ack == Ack::Queued
+        || own_key
+        || head.fields.list("prefer").any(|preference| preference.eq_ignore_ascii_case("respond-async"));
+    let may_lead = |entry: &NodeEntry| {
+        let NodeEntry { node, live, .. } = entry;
+        node.active
+            && !node.maintenance
+            && live.is_healthy()
+            && !live.is_parked()
+            && !live.role.is_out_of_sync()
+    };
+    if !takes_202 && !shared.table.load().entries().iter().any(may_lead) {
+        let info = "No node can be primary: each is inactive, in maintenance, out of sync or failing its health check";
+        return Err(Refusal::unavailable("The update was not taken, and no node got it", info).closing());
+    }
     let mut reserved = shared.buffer.reserve();
     let received = receive(nodes, &config, body, own_key, &mut reserved).await?;
     let key = received.digest.map(|body| client_key::of(&head, &id, body, certificate));
@@ -121,32 +97,9 @@ pub async fn store(nodes: &Nodes, request: Request, certificate: &[u8]) -> Resul
         tracker: tracker.map(AwaitedTracker),
         required,
         repeated,
+        takes_202,
         early,
     })
-}
-
-/// Answers the client of a stored write.
-pub async fn answer(shared: &Shared, stored: StoredWrite, span: &tracing::Span) -> reply::Answer {
-    let StoredWrite { config, sequence, answer, tracker, required, repeated, early } = stored;
-    span.record("sequence", sequence.0);
-    let mut given = match (answer, tracker) {
-        (Some(answer), _) => {
-            to_client(&answer, sequence).unwrap_or_else(|| accepted(shared, &config, sequence, &[]))
-        }
-        (None, Some(tracker)) => {
-            answer_when(shared, &config, sequence, &tracker, required.as_ref(), &early).await
-        }
-        (None, None) => accepted(shared, &config, sequence, &[]),
-    };
-    if !span.is_none()
-        && let Some(node) = given.head.fields.text(SPAWN_NODE)
-    {
-        span.record("node", node);
-    }
-    if repeated {
-        given.head.fields.push(REPLAYED, "true");
-    }
-    given
 }
 
 /// The nodes that the client does not wait for: those in maintenance, being copied or leaving. Empty if one
@@ -330,89 +283,6 @@ fn not_appended(error: AppendError, keyed: bool, size: u64) -> Refusal {
         ),
         AppendError::NoNodes | AppendError::Log(_) => refusal,
     }
-}
-
-/// Waits for the answers of nodes, and answers the client of a stored write.
-async fn answer_when(
-    shared: &Shared,
-    config: &ReloadableConfig,
-    sequence: Sequence,
-    tracker: &Tracker,
-    required: Option<&RequiredAcks>,
-    early: &Early,
-) -> reply::Answer {
-    let metrics = &shared.metrics;
-    if config.writes.ack == Ack::Queued {
-        metrics.accepted.inc();
-        // The client does not wait for a node.
-        return accepted(shared, config, sequence, &tracker.wait_for(|reports| Some(reports.to_vec())).await);
-    }
-    let interim = |head: &AnswerHead| early.send(head);
-    let spoken =
-        tracker.wait_with_interim(interim, |reports| match decide(reports, &tracker.nodes, required) {
-            AckDecision::Answer(report) => Some(Ok(report.answer.clone()?)),
-            AckDecision::Wait => None,
-            AckDecision::Impossible => Some(Err(reports.to_vec())),
-        });
-    let mut spoken = std::pin::pin!(spoken);
-    match tokio::time::timeout(config.timeout, spoken.as_mut()).await {
-        Ok(Err(reports)) => {
-            metrics.accepted.inc();
-            accepted(shared, config, sequence, &reports)
-        }
-        Ok(Ok(answer)) => {
-            metrics.answered.inc();
-            let given = to_client(&answer, sequence);
-            given.unwrap_or_else(|| accepted(shared, config, sequence, &tracker.reports()))
-        }
-        // The timeout has passed: the 202 names the nodes that have answered.
-        Err(_) => {
-            metrics.accepted.inc();
-            accepted(shared, config, sequence, &tracker.reports())
-        }
-    }
-}
-
-/// A node's answer for the client; `None` if it was too large to be kept, and another client got it.
-fn to_client(answer: &WriteResponse, sequence: Sequence) -> Option<reply::Answer> {
-    let mut body = match &answer.body {
-        ResponseBody::Whole(bytes) if bytes.is_empty() => ClientBody::Whole(None),
-        ResponseBody::Whole(bytes) => ClientBody::Whole(Some(bytes.clone())),
-        ResponseBody::Streamed(chunks) => {
-            let length = answer.headers.text(framing::LENGTH).and_then(|length| length.parse().ok());
-            let chunks = chunks.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()?;
-            ClientBody::Relayed { chunks, length }
-        }
-    };
-    let mut fields = answer.headers.copy(|_| true);
-    if let Some(trailers) = trailers::take(&mut fields) {
-        body = ClientBody::WithTrailers(WithTrailers::new(body, trailers));
-    }
-    fields.set(SPAWN_SEQUENCE, sequence.0.to_string());
-    let reason = fields.text(SPAWN_REASON).map(Into::into);
-    fields.remove(SPAWN_REASON);
-    let head = AnswerHead { status: answer.status, reason, version: Version::Http11, fields };
-    Some(reply::Answer { head, body, upgrade: None })
-}
-
-/// 202: the write is stored, and `Location` reports its progress.
-fn accepted(
-    shared: &Shared,
-    config: &ReloadableConfig,
-    sequence: Sequence,
-    reports: &[Report],
-) -> reply::Answer {
-    let base = config.writes.status_url.as_ref().unwrap_or(&shared.api_url);
-    let location = format!("{base}/updates/{sequence}");
-    let answered: serde_json::Map<String, serde_json::Value> = reports
-        .iter()
-        .filter_map(|report| Some((report.node.to_string(), json!(report.answer.as_ref()?.status.as_u16()))))
-        .collect();
-    let body = json!({"success": true, "sequence": sequence.0, "location": location, "answered": answered});
-    let mut given = json_answer(StatusCode::ACCEPTED, &body);
-    given.head.fields.push("location", location);
-    given.head.fields.push(SPAWN_SEQUENCE, sequence.0.to_string());
-    given
 }
 
 fn unix_ms(time: SystemTime) -> u64 {

@@ -2,8 +2,10 @@
 
 pub mod comparisons;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::collections::HashSet;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
 use common::ring::RoundRobin;
@@ -12,6 +14,8 @@ use tokio::sync::Notify;
 use update_log::UpdateLog;
 
 use crate::config::ReloadableConfig;
+use crate::floor::Floor;
+use crate::judge::{Court, Judge};
 use crate::metrics::Metrics;
 use crate::shared_log::SharedLog;
 use crate::upstream::table::NodeTable;
@@ -33,8 +37,16 @@ pub struct Shared {
     pub log_health: LogHealth,
     /// The memory budget for request bodies.
     pub buffer: Buffer,
-    /// Wakes reads that wait until a node has applied a write.
-    pub applied_notifier: AppliedNotifier,
+    /// The disk budget for answers that clients read slowly.
+    pub answer_spool: Buffer,
+    /// The directory for files that are only needed for a moment.
+    pub data_dir: PathBuf,
+    /// What clients have been shown.
+    pub floor: Arc<Floor>,
+    /// `None` with a log in Redis.
+    pub judge: Option<Judge>,
+    /// Advice for operators.
+    pub hints: Hints,
     /// Reads that are compared between nodes.
     pub comparisons: Comparisons,
     /// Counters.
@@ -43,6 +55,18 @@ pub struct Shared {
     pub api_url: String,
     /// Ends the worker threads.
     pub end: Arc<Notify>,
+}
+
+impl Shared {
+    /// Tells the judge of an event, or asks it something; `None` without a judge.
+    pub fn in_court<T>(&self, event: impl FnOnce(&mut Court<'_>) -> T) -> Option<T> {
+        Some(event(&mut self.judge.as_ref()?.court(&self.config.load())))
+    }
+
+    /// Gives the nodes the roles that follow from a change of their health, without waiting for the next review.
+    pub fn health_changed(&self) {
+        self.in_court(|_| ());
+    }
 }
 
 /// Whether the update log could be written when it was last tried.
@@ -69,40 +93,17 @@ impl LogHealth {
     }
 }
 
-/// Wakes reads that wait until a node has applied a write.
+/// The advice that has been logged, so that none is logged twice.
 #[derive(Debug, Default)]
-pub struct AppliedNotifier {
-    waiting: AtomicUsize,
-    changed: Notify,
-}
+pub struct Hints(Mutex<HashSet<String>>);
 
-impl AppliedNotifier {
-    /// Reports that a node has applied more writes. Cheap while no read waits.
-    pub fn notify(&self) {
-        if self.waiting.load(Relaxed) > 0 {
-            self.changed.notify_waiters();
+impl Hints {
+    /// Calls `log` the first time for each subject. Clients choose some subjects, so their number is bounded.
+    pub fn once(&self, subject: &str, log: impl FnOnce()) {
+        let mut given = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if given.len() < 256 && !given.contains(subject) {
+            given.insert(subject.to_owned());
+            log();
         }
-    }
-
-    /// Registers a waiting read.
-    pub fn wait(&self) -> AppliedWaiter<'_> {
-        self.waiting.fetch_add(1, Relaxed);
-        AppliedWaiter(self)
-    }
-}
-
-/// A read that waits.
-pub struct AppliedWaiter<'a>(&'a AppliedNotifier);
-
-impl AppliedWaiter<'_> {
-    /// Resolves when a node has applied more writes.
-    pub async fn notified(&self) {
-        self.0.changed.notified().await;
-    }
-}
-
-impl Drop for AppliedWaiter<'_> {
-    fn drop(&mut self) {
-        self.0.waiting.fetch_sub(1, Relaxed);
     }
 }

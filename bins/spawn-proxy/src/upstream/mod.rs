@@ -2,9 +2,12 @@
 
 pub mod body;
 pub mod body_relay;
+pub mod dictionary;
 pub mod headers;
 pub mod pool;
+pub mod role;
 pub mod state;
 pub mod stream;
 pub mod table;
 pub mod trailers;
+pub mod translation;

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use common::node::NodeId;
 use http::{Method, StatusCode};
 use http_body::{Body, Frame, SizeHint};
+use http1::body::BadBody;
 use http1::client::{Client, ClientError};
 use http1::joined::Joined;
 use http1::server::Early;
@@ -35,6 +36,9 @@ use crate::tls::upstream::NodeTls;
 const MAX_IDLE: usize = 256;
 /// An idle connection is not reused after this time, because many servers close theirs after 60 s or 75 s.
 const IDLE_FOR: Duration = Duration::from_secs(50);
+/// The same for a request that cannot be sent again. If a server closed the connection just then, which some do
+/// after 2 s, nobody could tell whether it got the request.
+const IDLE_FOR_WRITES: Duration = Duration::from_secs(1);
 /// Interval for retrying when no file descriptor is free.
 const DESCRIPTOR_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -58,6 +62,8 @@ pub enum ExchangeError {
         reason: String,
         /// The answer's status, if it was received.
         status: Option<StatusCode>,
+        /// Whether the answer was invalid, and did not just end.
+        is_malformed: bool,
     },
     /// The body of the request could not be read: the client disconnected, or sent an invalid body.
     #[error("the request's body ended early: {0}")]
@@ -72,6 +78,11 @@ pub enum ExchangeError {
         /// Whether connecting took too long. Nothing was sent then.
         connecting: bool,
     },
+}
+
+/// Whether an answer could not be read because it was invalid, and not because it broke off.
+pub fn is_malformed(error: &ClientError) -> bool {
+    !matches!(error, ClientError::Closed | ClientError::Broken(_) | ClientError::BadBody(BadBody::EndedEarly))
 }
 
 /// A request to a node.
@@ -185,13 +196,13 @@ impl Pool {
     }
 
     /// An idle connection to the node that still works.
-    fn take(&self, live: &NodeState) -> Option<Box<Upstream>> {
+    fn take(&self, live: &NodeState, idle_for: Duration) -> Option<Box<Upstream>> {
         let mut idle = self.0.idle.borrow_mut();
         let waiting = idle.get_mut(&live.id)?;
         let (tls, addresses) = (live.tls(), live.addresses.load());
         while let Some(mut upstream) = waiting.pop() {
             let current = upstream.is_current(tls.as_ref(), addresses.as_ref());
-            if current && upstream.idle_since.elapsed() < IDLE_FOR && upstream.client.is_free() {
+            if current && upstream.idle_since.elapsed() < idle_for && upstream.client.is_free() {
                 upstream.reused = true;
                 return Some(upstream);
             }
@@ -265,7 +276,12 @@ impl Pool {
         })
     }
 
-    async fn attempt(
+    /// As [`exchange`](Self::exchange), without a timeout. `connecting` says at any time whether nothing has
+    /// been sent yet.
+    ///
+    /// # Errors
+    /// [`ExchangeError`].
+    pub async fn attempt(
         &self,
         live: &NodeState,
         mut request: NodeRequest,
@@ -273,8 +289,10 @@ impl Pool {
     ) -> Result<NodeAnswer, ExchangeError> {
         let upgrade = request.fields.has("upgrade");
         let logs_in = headers::logs_in_connection(&request.fields);
+        let idle_for = if request.again { IDLE_FOR } else { IDLE_FOR_WRITES };
         // Neither an upgraded connection nor one with a login returns to a shared pool, so open a new one.
-        let mut taken = if upgrade || logs_in && !self.0.of_one_client { None } else { self.take(live) };
+        let mut taken =
+            if upgrade || logs_in && !self.0.of_one_client { None } else { self.take(live, idle_for) };
         let mut body = std::mem::replace(&mut request.body, OutBody::empty());
         loop {
             let mut upstream = match taken.take() {
@@ -287,7 +305,7 @@ impl Pool {
                 Ok(head) if head.status == StatusCode::SWITCHING_PROTOCOLS && !upgrade => {
                     let (node, reason) =
                         (live.id.clone(), "it switched protocols without being asked".into());
-                    return Err(ExchangeError::Broken { node, reason, status: None });
+                    return Err(ExchangeError::Broken { node, reason, status: None, is_malformed: true });
                 }
                 Ok(head) => {
                     let goes_on = self.0.of_one_client && head.status == StatusCode::UNAUTHORIZED;
@@ -304,7 +322,12 @@ impl Pool {
                     }
                     _ => {
                         let (node, status) = (live.id.clone(), upstream.client.status());
-                        return Err(ExchangeError::Broken { node, reason: error.to_string(), status });
+                        return Err(ExchangeError::Broken {
+                            node,
+                            reason: error.to_string(),
+                            status,
+                            is_malformed: is_malformed(&error),
+                        });
                     }
                 },
             }

@@ -12,6 +12,8 @@ use http::HeaderValue;
 use tokio::sync::{Notify, watch};
 use update_log::ReadCounter;
 
+use super::dictionary::Dictionary;
+use super::role::Role;
 use crate::tls::upstream::NodeTls;
 
 /// Request counts by kind, as the legacy program counted them: `set` is POST, PUT, PATCH and so on.
@@ -76,6 +78,10 @@ pub struct NodeState {
     pub id: NodeId,
     /// The address as a header value, for `Spawn-Node` and `Host`.
     pub header: HeaderValue,
+    /// What it may do.
+    pub role: Role,
+    /// Its own values for those that clients know.
+    pub dictionary: Dictionary,
     /// Requests that were not refused.
     pub success: RequestCounts,
     /// Requests that were refused (5xx, 408, 425, 429) or got no answer.
@@ -130,6 +136,8 @@ impl NodeState {
         Self {
             id,
             header,
+            role: Role::default(),
+            dictionary: Dictionary::default(),
             success: RequestCounts::default(),
             failure: RequestCounts::default(),
             tls: ArcSwapOption::empty(),
@@ -165,6 +173,7 @@ impl NodeState {
     /// starts at once.
     pub fn unreachable(&self) {
         if self.healthy.swap(false, Relaxed) {
+            self.role.went_away();
             tracing::warn!(node = %self.id, "cannot reach the node, taking it out until a health check passes");
             self.check_now.notify_one();
         }
@@ -213,8 +222,19 @@ impl NodeState {
     pub fn checked(&self, error: Option<String>) -> bool {
         let healthy = error.is_none();
         let changed = self.healthy.swap(healthy, Relaxed) != healthy;
+        if changed && !healthy {
+            self.role.went_away();
+        }
         self.checks.send_modify(|last| *last = CheckResult { number: last.number + 1, error });
         changed
+    }
+
+    /// Has the node checked at once, and waits for the result.
+    pub async fn passes_check(&self, timeout: Duration) -> bool {
+        let mut checks = self.checks();
+        self.check_now.notify_one();
+        let _ = tokio::time::timeout(timeout, checks.changed()).await;
+        self.is_healthy()
     }
 
     /// The results of the checks.
@@ -343,9 +363,14 @@ impl NodeState {
         self.missing_count.store(missing.len() as u64, Relaxed);
     }
 
+    /// Whether the node has any dead letter.
+    pub fn has_dead_letters(&self) -> bool {
+        self.missing_count.load(Relaxed) > 0
+    }
+
     /// Whether a write is a dead letter of the node.
     pub fn is_missing(&self, sequence: u64) -> bool {
-        self.missing_count.load(Relaxed) > 0
+        self.has_dead_letters()
             && self.missing.lock().unwrap_or_else(PoisonError::into_inner).contains(&sequence)
     }
 

@@ -28,6 +28,11 @@ impl NodeEntry {
             && !self.live.is_parked()
             && self.live.is_healthy()
     }
+
+    /// Whether it may, and nothing says that it differs from the others.
+    pub fn serves_clients(&self) -> bool {
+        self.serves_reads() && self.live.role.is_trusted()
+    }
 }
 
 /// All nodes, in configured order and by priority.

@@ -6,13 +6,14 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http::HeaderName;
 use http_body::{Body, Frame, SizeHint};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Either};
 use http1::{AnswerHead, ClientError};
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;
 
 use crate::shared::comparisons::Summary;
 use crate::upstream::pool::{NodeAnswer, NodeBody};
+use crate::upstream::translation::{TranslatedBody, Translator};
 
 /// An answer that is being read.
 struct Summarizer {
@@ -44,14 +45,24 @@ impl Summarizer {
     }
 }
 
-/// Reads an answer to its end.
+/// Reads an answer to its end, through the translator if there is one.
 ///
 /// # Errors
 /// If the body ends early.
-pub async fn summarize(answer: NodeAnswer, names: &[HeaderName]) -> Result<Summary, ClientError> {
-    let NodeAnswer { head, mut body } = answer;
-    let mut reading = Summarizer::begin(&head, names);
-    while let Some(frame) = body.frame().await {
+pub async fn summarize(
+    answer: NodeAnswer,
+    translator: Option<Translator>,
+    names: &[HeaderName],
+) -> Result<Summary, ClientError> {
+    let mut reading = Summarizer::begin(&answer.head, names);
+    let mut body = match translator {
+        Some(translator) => Either::Left(*TranslatedBody::new(answer.body, translator)),
+        None => Either::Right(answer.body),
+    };
+    while let Some(frame) = match &mut body {
+        Either::Left(body) => body.frame().await,
+        Either::Right(body) => body.frame().await,
+    } {
         reading.take(&frame?);
     }
     Ok(reading.end())

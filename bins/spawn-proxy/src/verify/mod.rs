@@ -13,7 +13,7 @@ use crate::upstream::state::NodeState;
 /// A moment at which no write was pending for a set of nodes. If two such moments are equal, no write came
 /// between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct QuietPoint {
+pub(crate) struct QuietPoint {
     tail: Sequence,
     /// For each node, the number of changes that operators made to its queue.
     changes: Vec<u64>,
@@ -21,7 +21,7 @@ struct QuietPoint {
 
 impl QuietPoint {
     /// `None` while a write is pending for one of the nodes.
-    fn of<'a>(shared: &Shared, nodes: impl IntoIterator<Item = &'a NodeState>) -> Option<Self> {
+    pub(crate) fn of<'a>(shared: &Shared, nodes: impl IntoIterator<Item = &'a NodeState>) -> Option<Self> {
         // The tail is read first, so that a write after this line makes the moments differ.
         let tail = *shared.log.tail().borrow();
         let changes = nodes.into_iter().map(|live| {

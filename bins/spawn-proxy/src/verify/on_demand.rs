@@ -10,6 +10,7 @@ use http::{HeaderMap, Uri};
 use http1::Fields;
 use rand::RngExt;
 use tokio::sync::oneshot;
+use translate::Direction;
 
 use super::answer::summarize;
 use super::sample::LONGEST;
@@ -18,6 +19,7 @@ use crate::shared::Shared;
 use crate::shared::comparisons::Summary;
 use crate::upstream::pool::NodeRequest;
 use crate::upstream::state::NodeState;
+use crate::upstream::translation::Translation;
 use crate::worker::{Spawner, Worker};
 
 /// Attempts to find a moment without writes before giving up.
@@ -113,7 +115,7 @@ async fn ask(worker: &Rc<Worker>, target: &Uri, headers: &HeaderMap) -> Vec<Comp
 
 async fn ask_one(
     worker: &Worker,
-    live: &NodeState,
+    live: &Arc<NodeState>,
     target: &Uri,
     headers: &HeaderMap,
 ) -> Result<Summary, String> {
@@ -122,11 +124,20 @@ async fn ask_one(
     if !fields.has("host") {
         fields.push("host", config.health.host.as_ref().unwrap_or(&live.header));
     }
-    let request = NodeRequest::get(target.to_string(), fields);
+    let mut request = NodeRequest::get(target.to_string(), fields);
+    let translation = live
+        .dictionary
+        .is_in_use()
+        .then(|| Translation::new(live, &config.translate, &request.method, &request.target));
+    translation.iter().for_each(|translation| translation.request(&mut request));
     let answer = async {
         let answer = worker.pool.exchange(live, request, config.timeout).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        let read = summarize(answer, &config.verify.headers).await;
+        let mut answer = answer.map_err(|error| error.to_string())?;
+        let translator = translation.and_then(|translation| {
+            answer.head.fields = translation.fields(Direction::ToClient, &answer.head.fields);
+            translation.translator(Direction::ToClient, &answer.head.fields)
+        });
+        let read = summarize(answer, translator, &config.verify.headers).await;
         read.map_err(|error| format!("{} sent an incomplete answer: {error}", live.id))
     };
     let late = |_| Err(format!("{} gave no complete answer within {LONGEST:?}", live.id));

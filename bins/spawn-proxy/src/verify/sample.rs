@@ -39,11 +39,11 @@ impl Sample {
             && rand::rng().random::<f64>() < config.share
             && method != Method::TRACE
             && method.as_str() != "PURGE"
-            && !config.except.iter().any(|prefix| path.starts_with(prefix.as_str()))
+            && config.covers(path)
     }
 
     /// Sends `request` to a node other than the first choice. `None` if there is no other, if a write is
-    /// pending for one of the two, or if too many comparisons are running.
+    /// pending for one of the two, if one has other ids, or if too many comparisons are running.
     pub fn begin(
         worker: &Rc<Worker>,
         config: &ReloadableConfig,
@@ -55,6 +55,9 @@ impl Sample {
             let (first, others) = choices.split_first()?;
             let second = others.get(rand::rng().random_range(0..others.len().max(1)))?;
             let nodes = [first, second].map(|choice| choice.entry.live.clone());
+            if nodes.iter().any(|live| live.dictionary.is_in_use()) {
+                return None;
+            }
             let before = QuietPoint::of(shared, nodes.iter().map(|live| &**live))?;
             Some((nodes, before, shared.comparisons.begin()?))
         };
@@ -109,7 +112,7 @@ impl Comparison {
         let (method, path) = (request.method.to_string(), request.target.to_string());
         let second = async {
             let answer = worker.pool.exchange(&nodes[1], request, timeout).await.map_err(drop)?;
-            summarize(answer, &names).await.map_err(drop)
+            summarize(answer, None, &names).await.map_err(drop)
         };
         let both = async { tokio::try_join!(async { first.await.map_err(drop) }, second) };
         let Ok(Ok((first, second))) = tokio::time::timeout(LONGEST, both).await else {

@@ -120,7 +120,7 @@ async fn the_status_counts_even_if_the_rest_cannot_be_read() {
         let (node, writes) = says(answer).await;
         let proxy = Flags::new().node(node).and(&["--retry-max", "50ms", "--timeout", "2s"]).start().await;
         let mut client = Raw::connect(proxy.addr).await;
-        client.send("PUT /x HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx").await;
+        client.send("POST /x HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx").await;
         let head = String::from_utf8(client.read_until(b"\r\n\r\n").await.unwrap()).unwrap();
         let status: u16 = head.split(' ').nth(1).unwrap().parse().unwrap();
         assert!(expected.contains(&status), "{head} for {}", String::from_utf8_lossy(answer));

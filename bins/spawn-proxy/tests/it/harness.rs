@@ -15,6 +15,9 @@ use testkit::{Process, Program, RecorderNode, TempDir, eventually};
 /// Long enough for anything that is not stuck.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
 
+/// The setting with which reads may go to a node that is behind.
+pub(crate) const EVENTUAL: &str = "reads.consistency = 'eventual'";
+
 /// A running proxy.
 pub(crate) struct Proxy {
     pub(crate) addr: SocketAddr,
@@ -42,6 +45,11 @@ impl Flags {
     pub(crate) fn and(mut self, flags: &[&str]) -> Self {
         self.0.extend(flags.iter().map(ToString::to_string));
         self
+    }
+
+    /// Adds a settings file with this text.
+    pub(crate) fn settings(self, dir: &TempDir, text: &str) -> Self {
+        self.and(&["--config", dir.write("settings.toml", text).to_str().unwrap()])
     }
 
     pub(crate) fn node(self, addr: SocketAddr) -> Self {

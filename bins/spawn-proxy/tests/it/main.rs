@@ -8,6 +8,7 @@ mod api;
 mod auth;
 mod bad_input;
 mod clones;
+mod copies;
 mod dead_letters;
 mod faults;
 mod fidelity;

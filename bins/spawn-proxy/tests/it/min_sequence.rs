@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use testkit::http::{Response, ask};
 use testkit::{Act, RecorderNode, Rng, Rule};
 
-use crate::harness::{Flags, Proxy};
+use crate::harness::{EVENTUAL, Flags, Proxy};
 
 /// Concurrent clients. All write to one path, so a node's write count tells which writes it has.
 const CLIENTS: u64 = 6;
@@ -44,8 +44,9 @@ async fn a_client_never_sees_what_was_there_before_it_wrote() {
     let nodes = RecorderNode::start_many(3);
     nodes.iter().zip(1..).for_each(|(node, n)| lags(node, seed % 1_000_000 + n * 1000));
     let modes: [&[&str]; 3] = [&["--round-robin"], &["--by-priority"], &["--round-robin", "--by-priority"]];
+    let dir = testkit::TempDir::new();
     let flags = Flags::new().nodes(&nodes).and(modes[(seed % 3) as usize]);
-    let proxy = Arc::new(flags.and(&["--timeout", "60s"]).start().await);
+    let proxy = Arc::new(flags.and(&["--timeout", "60s"]).settings(&dir, EVENTUAL).start().await);
     let stale_without = Arc::new(AtomicU64::new(0));
     let client = |_| {
         let (proxy, stale_without) = (proxy.clone(), stale_without.clone());

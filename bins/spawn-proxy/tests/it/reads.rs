@@ -7,7 +7,7 @@ use bytes::Bytes;
 use testkit::http::ask;
 use testkit::{Act, Raw, RecorderNode, Rule, eventually};
 
-use crate::harness::{Flags, SOON};
+use crate::harness::{EVENTUAL, Flags, SOON};
 
 /// How many of `n` reads each node served, by name as in `Spawn-Node`.
 async fn served(proxy: &crate::harness::Proxy, n: usize) -> BTreeMap<String, usize> {
@@ -217,7 +217,9 @@ async fn a_server_error_of_a_read_is_the_answer_and_takes_no_node_out() {
 async fn a_node_that_is_behind_gets_no_reads() {
     let nodes = RecorderNode::start_many(2);
     nodes[0].rule(Rule::new(Act::Status(503)).writes());
-    let proxy = Flags::new().nodes(&nodes).and(&["--max-lag", "100ms"]).start().await;
+    let dir = testkit::TempDir::new();
+    let proxy =
+        Flags::new().nodes(&nodes).and(&["--max-lag", "100ms"]).settings(&dir, EVENTUAL).start().await;
     assert_eq!(proxy.put("/k", "1").await.status, 200);
     let level = nodes[1].addr().to_string();
     eventually("reads to leave the node that is behind", SOON, async || {

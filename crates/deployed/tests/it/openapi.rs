@@ -177,8 +177,9 @@ impl Caller {
         if [405, 501].contains(&answer.status) || refused.iter().any(|words| answer.text().contains(words)) {
             found.push(format!("{what}: {}", answer.text()));
         }
-        // These may fail: there are no dead letters to retry, and `--hold-empty` holds no nodes.
-        let has_nothing = path.contains("{sequence}") || path.starts_with("/confirm-empty/");
+        // These may fail: there are no dead letters to retry, the demo has no primary, and `--hold-empty` holds no nodes.
+        let has_nothing =
+            path.contains("{sequence}") || path.ends_with("/primary") || path.starts_with("/confirm-empty/");
         if answer.status >= 400 && !has_nothing {
             found.push(format!("{what}: {}", answer.text()));
         }

@@ -370,6 +370,7 @@ fn finished_report(node: NodeId, attempt: u32) -> Report {
         node,
         attempt,
         finished: true,
+        status: 0,
         begun: false,
         caught_up: false,
         rejected: false,

@@ -205,6 +205,7 @@ pub(super) fn report(node: &NodeId, attempt: u32, finished: bool) -> Report {
         node,
         attempt,
         finished,
+        status: 0,
         begun: false,
         caught_up: false,
         rejected: false,

@@ -86,7 +86,7 @@ async fn changes_are_sent_as_events() {
     stream.event("dead-letter", |data| data["removed"] == true && data["sequence"] == 2).await;
     nodes[1].stop();
     assert_eq!(proxy.put("/late", "x").await.status, 200);
-    stream.event("queue", |data| data["state"] == "waiting" && data["pending"] == 1).await;
+    stream.event("queue", |data| data["state"] == "out-of-sync" && data["pending"] == 1).await;
     stream.event("health", |data| data["node"] == name.as_str() && data["up"] == false).await;
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);
     stream.event("node", |data| data["maintenance"] == true).await;

@@ -1,0 +1,124 @@
+//! Passes a node's answer on to a client. What a slow client has not read waits in a file, because the node must
+//! be read at its own pace: many stop working while their answer is stuck.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use daemon::http::Reserved;
+use http1::chunks::Piece;
+use tokio::sync::mpsc::error::SendTimeoutError;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use crate::scratch;
+use crate::shared::Shared;
+
+/// Parts that wait in memory.
+const AHEAD: usize = 32;
+/// How long, in all, a client may hold the node up before the rest goes through a file.
+const PATIENCE: Duration = Duration::from_millis(250);
+const FILE_CHUNK: u64 = 64 * 1024;
+
+pub(super) type Part = io::Result<Piece>;
+
+/// The sending end of one answer.
+pub(super) struct Relay {
+    client: mpsc::Sender<Part>,
+    patience: Duration,
+    spool: Option<Spool>,
+}
+
+struct Spool {
+    file: Arc<File>,
+    written: watch::Sender<u64>,
+    reader: JoinHandle<io::Result<()>>,
+    reserved: Reserved,
+}
+
+impl Relay {
+    pub(super) fn new() -> (Self, mpsc::Receiver<Part>) {
+        let (client, parts) = mpsc::channel(AHEAD);
+        (Self { client, patience: PATIENCE, spool: None }, parts)
+    }
+
+    /// Passes data on. Returns `None` if the client has gone, or has been cut off.
+    pub(super) async fn send(mut self, data: Bytes, shared: &Shared) -> Option<Self> {
+        if self.spool.is_none() {
+            let began = Instant::now();
+            match self.client.send_timeout(Ok(Piece::Data(data.clone())), self.patience).await {
+                Ok(()) => {
+                    return Some(Self { patience: self.patience.saturating_sub(began.elapsed()), ..self });
+                }
+                Err(SendTimeoutError::Closed(_)) => return None,
+                Err(SendTimeoutError::Timeout(_)) => {}
+            }
+        }
+        let sent = if self.client.is_closed() {
+            Err(io::ErrorKind::BrokenPipe.into())
+        } else {
+            self.append(data, shared).await
+        };
+        let Err(error) = sent else { return Some(self) };
+        if !self.client.is_closed() {
+            tracing::warn!(%error, "a client reads the answer to its write too slowly, and is cut off");
+        }
+        self.spool.take().inspect(|spool| spool.reader.abort());
+        tokio::task::spawn_local(self.end(Some(Err(error))));
+        None
+    }
+
+    async fn append(&mut self, data: Bytes, shared: &Shared) -> io::Result<()> {
+        let spool = match &mut self.spool {
+            Some(spool) => spool,
+            empty => {
+                let dir = shared.data_dir.clone();
+                let file = Arc::new(threads::blocking(move || scratch::file(&dir)).await?);
+                let (written, grown) = watch::channel(0);
+                let reader = tokio::task::spawn_local(read_back(file.clone(), grown, self.client.clone()));
+                empty.insert(Spool { file, written, reader, reserved: shared.answer_spool.reserve() })
+            }
+        };
+        let (file, at, length) = (spool.file.clone(), *spool.written.borrow(), data.len() as u64);
+        let grown = spool.reserved.grow(length, shared.config.load().max_answer_spool);
+        grown.map_err(|_| io::Error::other("max-answer-spool is used up"))?;
+        threads::blocking(move || file.write_all_at(&data, at)).await?;
+        spool.written.send_replace(at + length);
+        Ok(())
+    }
+
+    /// Ends the answer, with trailers or an error if there is a `last` part, once the client has read the rest.
+    pub(super) async fn end(self, mut last: Option<Part>) {
+        if let Some(Spool { written, reader, reserved: _reserved, .. }) = self.spool {
+            drop(written);
+            if let Ok(Err(error)) = reader.await {
+                last = Some(Err(error));
+            }
+        }
+        if let Some(last) = last {
+            let _ = self.client.send(last).await;
+        }
+    }
+}
+
+/// Sends the file to the client while it grows.
+async fn read_back(
+    file: Arc<File>,
+    mut written: watch::Receiver<u64>,
+    client: mpsc::Sender<Part>,
+) -> io::Result<()> {
+    let mut at = 0;
+    while let Ok(end) = written.wait_for(|end| *end > at).await.map(|end| *end) {
+        let (file, mut data) = (file.clone(), vec![0; FILE_CHUNK.min(end - at) as usize]);
+        let data = threads::blocking(move || file.read_exact_at(&mut data, at).map(|()| data)).await?;
+        at += data.len() as u64;
+        if client.send(Ok(Piece::Data(data.into()))).await.is_err() {
+            break;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,166 @@
+//! Sends one attempt, up to the head of its answer.
+
+use std::cell::Cell;
+use std::future::Future;
+use std::rc::Rc;
+
+use http::StatusCode;
+use http1::server::Early;
+use tokio::time::timeout;
+use translate::Direction;
+use update_log::WriteBody;
+
+use super::attempt::Attempt;
+use super::receive::{Ending, Overdue, Receiver, TIMEOUTS_UNTIL_CUT};
+use crate::config::Mode;
+use crate::judge::fingerprint::Fingerprint;
+use crate::upstream::body::OutBody;
+use crate::upstream::headers::{IDEMPOTENCY_KEY, SPAWN_ATTEMPT, SPAWN_SEQUENCE, SPAWN_TERM};
+use crate::upstream::pool::{ExchangeError, NodeAnswer, NodeRequest};
+use crate::upstream::trailers::{self, WithTrailers};
+use crate::upstream::translation::Translation;
+
+/// Conditions on validators, which each node makes up for itself.
+const CONDITIONS: [&str; 3] = ["if-match", "if-unmodified-since", "if"];
+
+impl Attempt {
+    pub(super) async fn send(&mut self, leads: bool) -> Result<Receiver, ExchangeError> {
+        let (config, write) = (&self.config, &self.write);
+        let translation = (config.mode == Mode::Primary || self.live.dictionary.is_in_use())
+            .then(|| Translation::new(&self.live, &config.translate, &write.method, &write.target));
+        let request = self.request(translation.as_ref(), leads).await?;
+        if let Some(tracker) = &self.write.tracker {
+            tracker.sent(&self.live.reads);
+            if self.live.is_watched() {
+                tracker.mark_answered();
+            }
+        }
+        let mut answer = self.head(request).await;
+        if !leads && answer.as_ref().is_ok_and(|answer| self.is_failed_condition(answer.head.status)) {
+            // The primary has decided that the condition holds.
+            let mut request = self.request(translation.as_ref(), leads).await?;
+            let locks = request.fields.text("if").and_then(translate::without_validators);
+            CONDITIONS.iter().for_each(|name| request.fields.remove(name));
+            locks.into_iter().for_each(|locks| request.fields.push("if", locks));
+            drop(answer);
+            answer = self.head(request).await;
+        }
+        match answer {
+            Ok(answer) => Ok(Receiver::new(answer, &self.live, translation)),
+            // The status decides the outcome even if the rest of the answer cannot be read.
+            Err(ExchangeError::Broken { status: Some(status), reason, is_malformed, .. }) => {
+                tracing::warn!(node = %self.live.id, sequence = %self.write.sequence, %status, reason, "the rest of an answer cannot be read");
+                Ok(Receiver::of_status(
+                    status,
+                    if is_malformed { Ending::Malformed } else { Ending::BrokeOff },
+                ))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether this status says, in primary mode, that a validator did not match. Not after an attempt in doubt,
+    /// which may have changed it.
+    pub(super) fn is_failed_condition(&self, status: StatusCode) -> bool {
+        status == StatusCode::PRECONDITION_FAILED
+            && self.config.mode == Mode::Primary
+            && CONDITIONS.iter().any(|name| self.write.headers.has(name))
+            && (self.is_idempotent() && !self.live.role.is_primary() || !self.is_in_doubt())
+    }
+
+    async fn request(
+        &self,
+        translation: Option<&Translation>,
+        leads: bool,
+    ) -> Result<NodeRequest, ExchangeError> {
+        let write = &self.write;
+        let body = match (
+            &write.body,
+            translation.and_then(|own| own.translator(Direction::ToNode, &write.headers)),
+        ) {
+            (WriteBody::Spooled(spooled), Some(translator)) => {
+                translator.file(spooled.path.clone(), self.shared().data_dir.clone()).await
+            }
+            _ => OutBody::of_write(&write.body).await,
+        };
+        let body = body.map_err(|error| {
+            ExchangeError::Body(format!("write {} cannot be sent: {error}", write.sequence))
+        })?;
+        let speaks = leads || self.config.mode == Mode::Broadcast && self.live.role.is_trusted();
+        let early =
+            write.tracker.clone().filter(|tracker| tracker.own && speaks).map_or(Early::NONE, |tracker| {
+                let live = self.live.clone();
+                Early::to(move |head| tracker.report_interim(&live.id, head))
+            });
+        let (method, target, fields) =
+            (write.method.clone(), write.target.clone(), write.headers.copy(|_| true));
+        // Not sent again on another connection: each attempt has its own number.
+        let mut request = NodeRequest { method, target, fields, body, again: false, early };
+        translation.inspect(|translation| translation.request(&mut request));
+        let fields = &mut request.fields;
+        if let Some(trailers) = trailers::take(fields) {
+            request.body = OutBody::WithTrailers(WithTrailers::new(request.body, trailers));
+        }
+        fields.push(IDEMPOTENCY_KEY, &*write.id);
+        fields.push(SPAWN_SEQUENCE, write.sequence.0.to_string());
+        fields.push(SPAWN_ATTEMPT, self.number.to_string());
+        if let Some(token) = self.lease_token {
+            fields.push(SPAWN_TERM, token.to_string());
+        }
+        if self.config.host_of_node || !fields.has("host") {
+            fields.set("host", &self.live.header);
+        }
+        Ok(request)
+    }
+
+    /// Waits for the head of the answer. After `updates.timeout` the connection stays open, since the node may
+    /// still be working.
+    async fn head(&mut self, request: NodeRequest) -> Result<NodeAnswer, ExchangeError> {
+        let (after, connecting) = (self.config.writes.timeout, Rc::new(Cell::new(true)));
+        let (pool, live, own) = (self.worker.pool.clone(), self.live.clone(), connecting.clone());
+        let mut open = Box::pin(async move { pool.attempt(&live, request, &own).await });
+        if let Ok(ended) = timeout(after, &mut open).await {
+            return ended;
+        }
+        let timed_out =
+            ExchangeError::TimedOut { node: self.live.id.clone(), after, connecting: connecting.get() };
+        if connecting.get() {
+            return Err(timed_out);
+        }
+        self.live.ask_for_check();
+        let open = timeout(after * (TIMEOUTS_UNTIL_CUT - 1), open);
+        if self.config.mode == Mode::Broadcast {
+            let late = self.late_answer(async { open.await.ok()?.ok() });
+            self.earlier.push(tokio::task::spawn_local(late));
+            return Err(timed_out);
+        }
+        // The service need not tolerate repeats, so nothing is sent again while an answer may come.
+        let (was_in_doubt, sequence) = (self.is_in_doubt(), self.write.sequence);
+        self.live.set_queue_error(Some(timed_out.to_string()));
+        self.shared().in_court(|court| court.unanswered(&self.live, sequence));
+        let answer = open.await.unwrap_or(Err(timed_out))?;
+        if !was_in_doubt {
+            self.shared().in_court(|court| court.answered_late(&self.live, sequence));
+        }
+        Ok(answer)
+    }
+
+    /// Reads the answer to an attempt that has timed out. Resolves to its fingerprint if it accepts the write.
+    fn late_answer<F>(&self, answer: F) -> impl Future<Output = Option<Fingerprint>> + use<F>
+    where
+        F: Future<Output = Option<NodeAnswer>>,
+    {
+        let (shared, live, config) = (self.shared().clone(), self.live.clone(), self.config.clone());
+        let overdue = Overdue::new(&live);
+        async move {
+            let mut receiver = Receiver::new(answer.await?, &live, None);
+            receiver.read(&shared, config.writes.timeout, true, |_| false).await;
+            let fingerprint =
+                Fingerprint::of(receiver.headers.get("location"), receiver.own_body(), &config.compared);
+            let is_accepted = receiver.status.as_u16() < 400;
+            receiver.release(&shared, &live);
+            drop(overdue);
+            is_accepted.then_some(fingerprint)
+        }
+    }
+}

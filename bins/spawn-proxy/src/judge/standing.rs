@@ -1,0 +1,130 @@
+//! What the proxy has concluded about a node. It is stored in the log, as a note of that node.
+
+use serde::{Deserialize, Serialize};
+
+/// The key of the note.
+pub(super) const NOTE: &[u8] = b"standing";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Standing {
+    pub(super) out_of_sync: Option<OutOfSync>,
+    /// It was away, and serves nobody until it has been compared with another node.
+    pub(super) probation: bool,
+    /// It was let in without that comparison.
+    pub(super) unchecked: bool,
+    /// Its answers to earlier writes are from before it was last out of sync, and count for nothing.
+    pub(super) since: u64,
+    pub(super) primary: bool,
+}
+
+/// The state of a node that differs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OutOfSync {
+    pub(super) finding: Finding,
+    /// When it was found, in milliseconds since the Unix epoch.
+    pub(super) found_ms: u64,
+    /// The first write that a sync must resend to repair it; `None` if it only lacks dead letters, or a sync is
+    /// resending that write.
+    pub(super) first_wrong: Option<u64>,
+    /// An operator has sent writes again: it is on probation once it has those before this sequence.
+    pub(super) retried_before: Option<u64>,
+}
+
+/// How a node was found to differ.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// The kind of difference.
+    pub reason: Reason,
+    /// The write that showed it; `None` if a read did.
+    pub sequence: Option<u64>,
+    /// The status of the node's answer.
+    pub status: Option<u16>,
+    /// The node that it was compared with, and the status of that one's answer.
+    pub other: Option<(String, u16)>,
+}
+
+/// The kinds of difference.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reason {
+    /// Another class of status.
+    Status,
+    /// Another `Location` or id.
+    Ids,
+    /// Another body, several times in a row.
+    Body,
+    /// It never accepted a write that another node did.
+    DeadLetter,
+    /// It got a write twice, and its answer shows that.
+    Repeated,
+    /// It got a write twice, and its answer shows nothing.
+    Unproven,
+    /// Its answer broke off.
+    BrokeOff,
+    /// It may have applied a write that the others never will.
+    Rejected,
+    /// It answers a read differently after an absence.
+    Data,
+    /// Its `health-check.state-url` differs.
+    State,
+    /// Its table of ids is full.
+    TableFull,
+}
+
+impl Reason {
+    /// Whether the cause lies with the node itself, so that no majority is needed to tell who is right.
+    pub(super) fn is_own_fault(self) -> bool {
+        matches!(
+            self,
+            Self::DeadLetter | Self::Repeated | Self::Unproven | Self::BrokeOff | Self::Rejected | Self::Data
+        )
+    }
+}
+
+impl Finding {
+    /// What happened, as a sentence.
+    pub fn message(&self) -> String {
+        let (write, status) = (self.sequence.unwrap_or_default(), self.status.unwrap_or_default());
+        let (other, theirs) = self.other.as_ref().map_or(("", 0), |(node, status)| (node, *status));
+        match self.reason {
+            Reason::Status => format!("It answered write {write} with {status}, and {other} with {theirs}"),
+            Reason::Ids => {
+                format!("Its answer to write {write} has another id or Location than that of {other}")
+            }
+            Reason::Body => {
+                format!("It alone answered five writes in a row with another body, the last being {write}")
+            }
+            Reason::DeadLetter => format!("Write {write} is a dead letter here, and {other} accepted it"),
+            Reason::Repeated => format!(
+                "It may have applied write {write} twice: its answer ({status}) is not that of {other} ({theirs})"
+            ),
+            Reason::Unproven => format!(
+                "It may have applied write {write} twice, and its answer ({status}) shows neither way"
+            ),
+            Reason::BrokeOff => {
+                format!("Its answer to write {write} broke off, while that of {other} ended in order")
+            }
+            Reason::Rejected => format!("It may have applied write {write}, which was rejected"),
+            Reason::Data => {
+                format!("It answers a recent read with {status}, and {other} with {theirs}: it has lost data")
+            }
+            Reason::State => {
+                format!("Its health-check.state-url differs from that of {other}, with the same writes")
+            }
+            Reason::TableFull => format!("Its table of ids was full at write {write}"),
+        }
+    }
+
+    /// What an operator does about the node at this path of the API.
+    pub fn next_step(&self, path: &str) -> String {
+        let first = match self.reason {
+            Reason::DeadLetter => "Repair the node and retry its dead letters, or copy",
+            Reason::TableFull => "Raise translate.max-ids, then copy",
+            _ => "Copy",
+        };
+        format!(
+            "{first} the data of a node that is in sync: POST {path}/clone?from=HOST:PORT. If you know that its data is right: POST {path}/in-sync"
+        )
+    }
+}

@@ -1,0 +1,179 @@
+//! Applies a node's [dictionary](super::dictionary) to one request and its answer.
+
+use std::borrow::Cow;
+use std::io::{self, Read, Seek, Write};
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Bytes, BytesMut};
+use http::Method;
+use http_body::{Body, Frame};
+use http1::Fields;
+use translate::{Content, Direction, Rewriter};
+
+use super::body::OutBody;
+use super::pool::NodeRequest;
+use super::state::NodeState;
+use crate::config::TranslateConfig;
+use crate::rules::Class;
+use crate::scratch;
+
+/// Parts of the names of headers which say that a body is encoded, partial, or covered by a checksum.
+const SEALS: [&str; 6] = ["content-encoding", "content-range", "digest", "md5", "sha256", "signature"];
+
+/// The translation of one exchange with a node.
+#[derive(Clone)]
+pub struct Translation {
+    live: Arc<NodeState>,
+    /// The direction in which the body is a file, if it is one.
+    stored: Option<Direction>,
+}
+
+impl Translation {
+    /// The translation for this request.
+    pub fn new(live: &Arc<NodeState>, config: &TranslateConfig, method: &Method, target: &str) -> Self {
+        let is_stored = config.stored.iter().any(|rule| rule.matches(method, target, Class::Write));
+        let direction = if method == Method::GET { Direction::ToClient } else { Direction::ToNode };
+        Self { live: live.clone(), stored: is_stored.then_some(direction) }
+    }
+
+    /// Translates a request whose body, if it has one, is in memory, and asks for an answer that can be read.
+    pub fn request(&self, request: &mut NodeRequest) {
+        if self.stored != Some(Direction::ToClient) && request.fields.has("accept-encoding") {
+            request.fields.set("accept-encoding", "identity");
+        }
+        if !self.live.dictionary.is_in_use() {
+            return;
+        }
+        if let OutBody::Whole(Some(body)) = &mut request.body {
+            *body = self.body(Direction::ToNode, &request.fields, body);
+        }
+        let target = self.live.dictionary.table().url(Direction::ToNode, request.target.as_bytes());
+        if let Cow::Owned(target) = target {
+            request.target = String::from_utf8_lossy(&target).into();
+        }
+        request.fields = self.fields(Direction::ToNode, &request.fields);
+    }
+
+    /// Translates header fields.
+    pub fn fields(&self, direction: Direction, fields: &Fields) -> Fields {
+        if !self.live.dictionary.is_in_use() {
+            return fields.copy(|_| true);
+        }
+        let (table, mut translated) = (self.live.dictionary.table(), Fields::default());
+        for (name, value) in fields.iter() {
+            translated.take(name, &table.header(direction, name, value));
+        }
+        translated
+    }
+
+    /// Translates a complete body that comes with these fields.
+    pub fn body(&self, direction: Direction, fields: &Fields, body: &Bytes) -> Bytes {
+        if self.applies_to(direction, fields)
+            && let Cow::Owned(translated) = self.live.dictionary.table().text(direction, body)
+        {
+            return translated.into();
+        }
+        body.clone()
+    }
+
+    /// The translator for a body that comes with these fields; `None` if the body stays as it is.
+    pub fn translator(&self, direction: Direction, fields: &Fields) -> Option<Translator> {
+        self.applies_to(direction, fields).then(|| Translator {
+            live: self.live.clone(),
+            direction,
+            rewriter: Rewriter::default(),
+        })
+    }
+
+    fn applies_to(&self, direction: Direction, fields: &Fields) -> bool {
+        let is_translated = |content| content == Content::Structured || direction == Direction::ToClient;
+        let is_seal = |(name, _): (&[u8], &[u8])| {
+            let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+            SEALS.iter().any(|seal| name.contains(seal))
+        };
+        self.stored != Some(direction)
+            && self.live.dictionary.is_in_use()
+            && fields.get("content-type").and_then(Content::of).is_some_and(is_translated)
+            && !fields.iter().any(is_seal)
+    }
+}
+
+/// Translates a body part by part.
+pub struct Translator {
+    live: Arc<NodeState>,
+    direction: Direction,
+    rewriter: Rewriter,
+}
+
+impl Translator {
+    /// Translates the next part, but for a token at its end; for `None`, returns that token.
+    pub fn next(&mut self, part: Option<&[u8]>) -> Bytes {
+        let (table, direction, mut out) = (self.live.dictionary.table(), self.direction, Vec::new());
+        match part {
+            Some(part) => self.rewriter.feed(part, &mut out, |token| table.get(direction, token)),
+            None => self.rewriter.finish(&mut out, |token| table.get(direction, token)),
+        }
+        out.into()
+    }
+
+    /// Translates a file into a new one in `dir`, because many services need to be told the length.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub async fn file(mut self, from: PathBuf, dir: PathBuf) -> io::Result<OutBody> {
+        let copy = move || {
+            let (mut from, mut to, mut part) =
+                (std::fs::File::open(from)?, scratch::file(&dir)?, vec![0; 64 * 1024]);
+            while let read @ 1.. = from.read(&mut part)? {
+                to.write_all(&self.next(Some(&part[..read])))?;
+            }
+            to.write_all(&self.next(None))?;
+            let length = to.stream_position()?;
+            to.rewind().map(|()| (to, length))
+        };
+        let (file, left) = threads::blocking(copy).await?;
+        Ok(OutBody::File { file: file.into(), left, buffer: BytesMut::new() })
+    }
+}
+
+/// A body that is translated while it streams. It declares no length.
+pub struct TranslatedBody<B> {
+    body: B,
+    /// `None` once the data has ended.
+    translator: Option<Translator>,
+    trailers: Option<Frame<Bytes>>,
+}
+
+impl<B> TranslatedBody<B> {
+    /// Translates `body`.
+    pub fn new(body: B, translator: Translator) -> Box<Self> {
+        Box::new(Self { body, translator: Some(translator), trailers: None })
+    }
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Body for TranslatedBody<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        let this = self.get_mut();
+        while let Some(translator) = &mut this.translator {
+            let frame = ready!(Pin::new(&mut this.body).poll_frame(cx)).transpose()?;
+            let data = frame.as_ref().and_then(Frame::data_ref);
+            let part = translator.next(data.map(|data| &data[..]));
+            if data.is_none() {
+                (this.translator, this.trailers) = (None, frame);
+            }
+            if !part.is_empty() {
+                return Poll::Ready(Some(Ok(Frame::data(part))));
+            }
+        }
+        Poll::Ready(this.trailers.take().map(Ok))
+    }
+}

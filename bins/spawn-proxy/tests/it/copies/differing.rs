@@ -1,0 +1,143 @@
+//! A node that differs is out of sync and serves nobody, until it is repaired.
+
+use std::time::Duration;
+
+use testkit::{TempDir, eventually};
+
+use super::service::{Data, Fault, Service};
+use super::{in_front_of, three};
+use crate::harness::{Proxy, SOON};
+
+async fn assert_serves_nobody(proxy: &Proxy, odd: &Service, path: &str) {
+    for _ in 0..6 {
+        let read = proxy.get(path).await;
+        assert_eq!(read.status, 200);
+        assert_ne!(read.header("spawn-node").unwrap(), odd.addr.to_string());
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_refuses_what_others_stored_stays_out_until_an_operator_says_otherwise() {
+    let copies = three(false);
+    copies[2].fail(Fault::Answers(403));
+    let mut proxy = in_front_of(&copies).and(&["--round-robin", "--ack", "quorum"]).spawn().await;
+    assert_eq!(proxy.put("/items/a", "1").await.status, 200);
+    let why = proxy.out_of_sync(copies[2].addr).await;
+    assert_eq!(
+        (&why["reason"], &why["sequence"], &why["answers"][copies[2].addr.to_string()]),
+        (&"status".into(), &1.into(), &403.into())
+    );
+    assert!(proxy.process.logs("out of sync").await.contains("/clone?from="));
+    proxy.put("/items/b", "2").await;
+    proxy.caught_up().await;
+    assert!(copies[2].data().items.contains_key("b"), "it still gets writes");
+    proxy.restart().await;
+    assert_eq!(proxy.results("/nodes").await[2]["sync"], why);
+    assert_eq!(proxy.metric("node_out_of_sync{").await, 1.0);
+    assert_serves_nobody(&proxy, &copies[2], "/items/a").await;
+    assert_eq!(proxy.act(copies[0].addr, &format!("clone?from={}", copies[2].addr)).await.status, 409);
+    assert_eq!(proxy.act(copies[2].addr, "in-sync").await.status, 200);
+    proxy.all_serve().await;
+}
+
+#[tokio::test]
+async fn a_sync_that_ends_in_agreeing_answers_brings_a_node_back() {
+    let copies = three(false);
+    copies[2].fail(Fault::Answers(403));
+    let proxy = in_front_of(&copies).and(&["--ack", "quorum"]).start().await;
+    proxy.put("/items/a", "1").await;
+    proxy.out_of_sync(copies[2].addr).await;
+    assert_eq!(proxy.act(copies[2].addr, "sync?from=1").await.status, 202);
+    eventually("the node to be back", SOON, async || {
+        (proxy.queue(copies[2].addr).await["state"] == "flowing").then_some(())
+    })
+    .await;
+    proxy.all_serve().await;
+    assert_eq!(copies[2].data(), copies[0].data());
+}
+
+#[tokio::test]
+async fn the_only_copy_of_what_a_client_was_told_is_not_outvoted() {
+    let copies = three(false);
+    for copy in &copies[1..] {
+        copy.fail(Fault::Answers(401));
+        copy.slow_down(Duration::from_millis(500));
+    }
+    let proxy = in_front_of(&copies).and(&["--round-robin"]).start().await;
+    assert_eq!(proxy.put("/items/a", "1").await.status, 200);
+    for copy in &copies[1..] {
+        proxy.out_of_sync(copy.addr).await;
+        assert_serves_nobody(&proxy, copy, "/items/a").await;
+    }
+}
+
+#[tokio::test]
+async fn a_quorum_gives_the_answer_of_the_majority_and_not_of_the_fastest() {
+    let copies = three(false);
+    copies[0].fail(Fault::Answers(404));
+    copies[1..].iter().for_each(|copy| copy.slow_down(Duration::from_millis(200)));
+    let proxy = in_front_of(&copies).and(&["--ack", "quorum"]).start().await;
+    proxy.create("1").await;
+    proxy.out_of_sync(copies[0].addr).await;
+}
+
+#[tokio::test]
+async fn a_node_that_returns_empty_serves_nobody_and_is_healed() {
+    let (copies, dir) = (three(false), TempDir::new());
+    let (asked, copied) = (dir.join("asked"), dir.join("copied"));
+    let command = format!("touch {}; until [ -e {} ]; do sleep 0.1; done", asked.display(), copied.display());
+    let proxy = in_front_of(&copies)
+        .and(&["--round-robin", "--timeout", "3s", "--heal", "--clone-command", &command])
+        .spawn()
+        .await;
+    proxy.put("/items/old", "1").await;
+    proxy.caught_up().await;
+    copies[1].kill().await;
+    proxy.healthy(copies[1].addr, false).await;
+    copies[1].set_data(Data::default());
+    copies[1].resume();
+    eventually("the clone to begin", SOON, async || {
+        assert_serves_nobody(&proxy, &copies[1], "/items/old").await;
+        asked.exists().then_some(())
+    })
+    .await;
+    copies[1].set_data(copies[0].data());
+    dir.write("copied", "");
+    proxy.all_serve().await;
+}
+
+#[tokio::test]
+async fn the_state_page_shows_a_restart_that_nobody_saw() {
+    let (copies, dir) = (three(false), TempDir::new());
+    let proxy = in_front_of(&copies)
+        .settings(&dir, "timeout = '2s'\nhealth-check.state-url = '/state'")
+        .start()
+        .await;
+    proxy.post("/counter", "").await;
+    proxy.caught_up().await;
+    copies[0].set_data(Data::default());
+    assert_eq!(proxy.out_of_sync(copies[0].addr).await["reason"], "state");
+    assert_eq!(proxy.get("/counter").await.json()["value"], 1);
+}
+
+#[tokio::test]
+async fn a_body_that_differs_five_times_in_a_row_takes_its_node_out() {
+    let copies = three(false);
+    copies[1].set_data(Data { counter: 7, ..copies[1].data() });
+    let proxy = in_front_of(&copies).and(&["--ack", "all"]).start().await;
+    eventually("the node to be out", SOON, async || {
+        proxy.post("/counter", "").await;
+        (proxy.queue(copies[1].addr).await["sync"]["reason"] == "body").then_some(())
+    })
+    .await;
+    assert!(copies[0].data().counter >= 5);
+}
+
+#[tokio::test]
+async fn ids_that_every_node_invents_name_the_mode_and_take_nobody_out() {
+    let copies = three(true);
+    let mut proxy = in_front_of(&copies).spawn().await;
+    proxy.create("1").await;
+    proxy.process.logs("--mode primary").await;
+    proxy.all_serve().await;
+}

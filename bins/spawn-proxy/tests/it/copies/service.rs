@@ -1,0 +1,275 @@
+//! An ordinary service: it knows nothing of the proxy, does not recognize repeats, and puts times into its answers.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, SystemTime};
+
+use serde_json::json;
+use testkit::free_port;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::sleep;
+
+/// Rows that `POST /import` stores, each after it has reported the one before.
+pub(super) const ROWS: u64 = 2000;
+
+/// All that a copy stores.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Data {
+    pub(super) counter: u64,
+    /// Body and ETag, by id.
+    pub(super) items: BTreeMap<String, (String, String)>,
+    pub(super) sessions: BTreeSet<String>,
+}
+
+/// What happens to one write.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Fault {
+    /// The connection closes before the write is applied.
+    DiesBefore,
+    /// The connection closes once it is applied.
+    DiesAfter,
+    /// The answer begins with 200 and breaks off, and nothing is applied.
+    BreaksOff,
+    /// This status, and nothing is applied.
+    Answers(u16),
+    /// It is applied at once, and answered after this time.
+    Lingers(Duration),
+}
+
+#[derive(Default)]
+struct State {
+    data: Data,
+    faults: VecDeque<Fault>,
+    /// How long each write waits before it is applied.
+    delay: Duration,
+    invents: bool,
+    writes: usize,
+}
+
+/// One copy.
+pub(super) struct Service {
+    pub(super) addr: SocketAddr,
+    state: Arc<Mutex<State>>,
+    server: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl Service {
+    pub(super) fn start(invents: bool) -> Self {
+        let state = Arc::new(Mutex::new(State { invents, ..State::default() }));
+        let copy = Self { addr: ([127, 0, 0, 1], free_port()).into(), state, server: Mutex::default() };
+        copy.resume();
+        copy
+    }
+
+    /// Listens again.
+    pub(super) fn resume(&self) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_reuseaddr(true).unwrap();
+        socket.bind(self.addr).unwrap();
+        let (listener, state) = (socket.listen(128).unwrap(), self.state.clone());
+        *self.server.lock().unwrap() = Some(tokio::spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((stream, _)) = listener.accept().await {
+                while connections.try_join_next().is_some() {}
+                connections.spawn(serve(stream, state.clone()));
+            }
+        }));
+    }
+
+    /// Closes the port and all connections. The data stays.
+    pub(super) async fn kill(&self) {
+        let server = self.server.lock().unwrap().take().unwrap();
+        server.abort();
+        server.await.unwrap_err();
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    pub(super) fn data(&self) -> Data {
+        self.state().data.clone()
+    }
+
+    pub(super) fn set_data(&self, data: Data) {
+        self.state().data = data;
+    }
+
+    /// The next write that has no fault yet gets this one.
+    pub(super) fn fail(&self, fault: Fault) {
+        self.state().faults.push_back(fault);
+    }
+
+    pub(super) fn slow_down(&self, delay: Duration) {
+        self.state().delay = delay;
+    }
+
+    /// How many writes have arrived.
+    pub(super) fn writes(&self) -> usize {
+        self.state().writes
+    }
+}
+
+struct Request {
+    method: String,
+    path: String,
+    headers: HashMap<String, String>,
+    body: String,
+}
+
+async fn read(stream: &mut BufReader<TcpStream>) -> Option<Request> {
+    let mut lines = (&mut *stream).lines();
+    let first = lines.next_line().await.ok()??;
+    let (mut words, mut headers) = (first.split(' ').map(str::to_owned), HashMap::new());
+    while let Some((name, value)) = lines.next_line().await.ok()??.split_once(": ") {
+        headers.insert(name.to_ascii_lowercase(), value.to_owned());
+    }
+    let mut body = vec![0; headers.get("content-length").map_or(0, |length| length.parse().unwrap())];
+    stream.read_exact(&mut body).await.ok()?;
+    Some(Request {
+        method: words.next()?,
+        path: words.next()?,
+        headers,
+        body: String::from_utf8_lossy(&body).into(),
+    })
+}
+
+async fn serve(stream: TcpStream, state: Arc<Mutex<State>>) -> Option<()> {
+    stream.set_nodelay(true).ok()?;
+    let mut stream = BufReader::new(stream);
+    loop {
+        let request = read(&mut stream).await?;
+        let (mut fault, mut delay) = (None, Duration::ZERO);
+        if request.method != "GET" {
+            let mut state = state.lock().unwrap();
+            (fault, delay, state.writes) = (state.faults.pop_front(), state.delay, state.writes + 1);
+        }
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+        let (status, headers, body) = match (fault, &*request.path) {
+            (Some(Fault::DiesBefore), _) => return None,
+            (Some(Fault::BreaksOff), _) => {
+                return stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{").await.ok();
+            }
+            (Some(Fault::Answers(status)), _) => (status, String::new(), String::new()),
+            (_, "/import") => return import(stream.into_inner(), &state).await,
+            (_, "/download") => {
+                return download(stream.into_inner(), request.headers["x-mebibytes"].parse().unwrap()).await;
+            }
+            _ => state.lock().unwrap().answer(&request),
+        };
+        match fault {
+            Some(Fault::DiesAfter) => return None,
+            Some(Fault::Lingers(time)) => sleep(time).await,
+            _ => {}
+        }
+        let head = format!(
+            "HTTP/1.1 {status} -\r\nContent-Type: application/json\r\nX-Request-Id: {}\r\n{headers}",
+            token()
+        );
+        stream
+            .write_all(format!("{head}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes())
+            .await
+            .ok()?;
+    }
+}
+
+/// Stops working as soon as nobody reads its reports.
+async fn import(mut stream: TcpStream, state: &Mutex<State>) -> Option<()> {
+    stream
+        .write_all(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n")
+        .await
+        .ok()?;
+    for row in 0..ROWS {
+        stream.write_all(format!("2000\r\n{:8192}\r\n", row).as_bytes()).await.ok()?;
+        state.lock().unwrap().data.counter += 1;
+    }
+    stream.write_all(b"0\r\n\r\n").await.ok()
+}
+
+async fn download(mut stream: TcpStream, mebibytes: usize) -> Option<()> {
+    let head = format!(
+        "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
+        mebibytes << 20
+    );
+    stream.write_all(head.as_bytes()).await.ok()?;
+    let part = vec![b'a'; 1 << 20];
+    for _ in 0..mebibytes {
+        stream.write_all(&part).await.ok()?;
+    }
+    Some(())
+}
+
+fn token() -> String {
+    format!("t{:032x}", rand::random::<u128>())
+}
+
+impl State {
+    /// Status, header lines and body.
+    fn answer(&mut self, request: &Request) -> (u16, String, String) {
+        let Self { data, invents, .. } = self;
+        let noted = |mut answer: serde_json::Value| {
+            answer["created"] = jiff::Timestamp::try_from(SystemTime::now()).unwrap().to_string().into();
+            (answer["took"], answer["request_id"]) =
+                (format!("{} ms", rand::random::<u8>()).into(), token().into());
+            answer.to_string()
+        };
+        let etag = |body: &str| format!("\"{}\"", if *invents { token() } else { body.len().to_string() });
+        let ok = |body: String| (200, String::new(), body);
+        let id = request.path.strip_prefix("/items/").map(str::to_owned);
+        match (&*request.method, &*request.path, id) {
+            ("GET", "/", _) => ok(String::new()),
+            ("GET", "/counter", _) => ok(json!({"value": data.counter}).to_string()),
+            ("GET", "/state", _) => ok(json!([data.counter, data.items.len()]).to_string()),
+            ("GET", "/items", _) => ok(json!(data.items.keys().collect::<Vec<_>>()).to_string()),
+            ("POST", "/counter" | "/silent", _) => {
+                data.counter += 1;
+                ok(if request.path == "/silent" {
+                    "ok".into()
+                } else {
+                    noted(json!({"value": data.counter}))
+                })
+            }
+            ("POST", "/items", _) => {
+                let id = if *invents { token() } else { (data.items.len() + 1).to_string() };
+                data.items.insert(id.clone(), (request.body.clone(), etag(&request.body)));
+                (
+                    201,
+                    format!("Location: /items/{id}\r\nETag: {}\r\n", data.items[&id].1),
+                    noted(json!({"id": id})),
+                )
+            }
+            ("POST", "/receipts", _) => ok(json!({"receipt": token()}).to_string()),
+            ("POST", "/login", _) => {
+                let session = format!("sid={}", token());
+                data.sessions.insert(session.clone());
+                (200, format!("Set-Cookie: {session}; HttpOnly\r\n"), String::new())
+            }
+            (_, "/me", _)
+                if request.headers.get("cookie").is_some_and(|cookie| data.sessions.contains(cookie)) =>
+            {
+                ok(String::new())
+            }
+            ("PUT", _, Some(id)) => {
+                if request
+                    .headers
+                    .get("if-match")
+                    .is_some_and(|want| data.items.get(&id).is_none_or(|(_, own)| own != want))
+                {
+                    return (412, String::new(), String::new());
+                }
+                data.items.insert(id.clone(), (request.body.clone(), etag(&request.body)));
+                (200, format!("ETag: {}\r\n", data.items[&id].1), String::new())
+            }
+            ("GET", _, Some(id)) if data.items.contains_key(&id) => {
+                (200, format!("ETag: {}\r\n", data.items[&id].1), data.items[&id].0.clone())
+            }
+            ("DELETE", _, Some(id)) if data.items.remove(&id).is_some() => ok(String::new()),
+            _ => (404, String::new(), String::new()),
+        }
+    }
+}

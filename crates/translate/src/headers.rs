@@ -1,0 +1,116 @@
+//! Translates targets and headers, and says which bodies are translated.
+
+use std::borrow::Cow;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
+
+use crate::{Direction, Table};
+
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+/// The kinds of body in which a service may name its values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Content {
+    /// JSON, XML or a form: translated both ways.
+    Structured,
+    /// A page: translated in answers only, since an uploaded one is a file.
+    Html,
+}
+
+impl Content {
+    /// The kind of a `Content-Type`; `None` for bodies that are never changed.
+    pub fn of(content_type: &[u8]) -> Option<Self> {
+        let media = content_type.split(|byte| *byte == b';').next()?.trim_ascii().to_ascii_lowercase();
+        let subtype = media.rsplit(|byte| b"/+".contains(byte)).next()?;
+        match subtype {
+            _ if media.starts_with(b"image/") => None,
+            b"json" | b"x-ndjson" | b"xml" | b"x-www-form-urlencoded" => Some(Self::Structured),
+            b"html" => Some(Self::Html),
+            _ => None,
+        }
+    }
+}
+
+impl Table {
+    /// Translates a URL or a target: its tokens, and values of its query that were learnt whole.
+    pub fn url<'a>(&self, direction: Direction, url: &'a [u8]) -> Cow<'a, [u8]> {
+        let Some(mark) = url.iter().position(|byte| *byte == b'?') else { return self.text(direction, url) };
+        let parameter = |parameter: &[u8]| {
+            let (name, value) = parameter.split_at(after_equals(parameter));
+            match self.get(direction, &Cow::from(percent_decode(value))) {
+                Some(whole) => [name, percent_encode(whole, RESERVED).to_string().as_bytes()].concat(),
+                None => self.text(direction, parameter).into_owned(),
+            }
+        };
+        let query =
+            url[mark + 1..].split(|byte| *byte == b'&').map(parameter).collect::<Vec<_>>().join(&b'&');
+        Cow::Owned([&self.text(direction, &url[..=mark])[..], &query].concat())
+    }
+
+    /// Translates the value of a header field.
+    pub fn header<'a>(&self, direction: Direction, name: &[u8], value: &'a [u8]) -> Cow<'a, [u8]> {
+        let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
+        if is("location") || is("content-location") {
+            self.url(direction, value)
+        } else if is("cookie") || is("set-cookie") {
+            let cookie = |cookie: &[u8]| {
+                let space = cookie.len() - cookie.trim_ascii_start().len();
+                match self.get(direction, cookie.trim_ascii()) {
+                    Some(whole) => [&cookie[..space], whole].concat(),
+                    None => self.text(direction, cookie).into_owned(),
+                }
+            };
+            Cow::Owned(value.split(|byte| *byte == b';').map(cookie).collect::<Vec<_>>().join(&b';'))
+        } else if let Some(translated) = is("authorization").then(|| self.basic(direction, value)).flatten() {
+            Cow::Owned(translated)
+        } else if is("host") {
+            Cow::Borrowed(value)
+        } else {
+            // A token with `+` or `/` was learnt whole, and comes back alone or after a word such as Bearer.
+            let (scheme, last) =
+                value.split_at(value.iter().rposition(|byte| *byte == b' ').map_or(0, |at| at + 1));
+            match self.get(direction, last) {
+                Some(whole) => Cow::Owned([scheme, whole].concat()),
+                None => self.text(direction, value),
+            }
+        }
+    }
+
+    /// `None` unless these are Basic credentials with something to translate.
+    fn basic(&self, direction: Direction, value: &[u8]) -> Option<Vec<u8>> {
+        let (scheme, encoded) =
+            value.split_at_checked(6).filter(|(scheme, _)| scheme.eq_ignore_ascii_case(b"basic "))?;
+        let credentials = STANDARD.decode(encoded.trim_ascii()).ok()?;
+        let Cow::Owned(translated) = self.text(direction, &credentials) else { return None };
+        Some([scheme, STANDARD.encode(translated).as_bytes()].concat())
+    }
+}
+
+/// Where the value of `NAME=VALUE` begins; at the end if there is none.
+pub(crate) fn after_equals(pair: &[u8]) -> usize {
+    pair.iter().position(|byte| *byte == b'=').map_or(pair.len(), |at| at + 1)
+}
+
+/// WebDAV's `If` (RFC 4918, 10.4) with its lock tokens, but without ETags. `None` if no condition is left.
+pub fn without_validators(conditions: &str) -> Option<String> {
+    let (mut kept, mut tag) = (Vec::new(), None);
+    let mut rest = conditions.trim_start();
+    while let Some(close) = rest.chars().next().map(|open| if open == '<' { '>' } else { ')' }) {
+        let (item, after) = rest.split_at(rest.find(close)? + 1);
+        rest = after.trim_start();
+        if close == '>' {
+            tag = Some(item);
+            continue;
+        }
+        let list = item.strip_prefix('(')?.strip_suffix(')')?;
+        let tokens = list.split_inclusive(['>', ']']).filter(|condition| condition.ends_with('>'));
+        let tokens: Vec<&str> = tokens.map(str::trim).collect();
+        if !tokens.is_empty() {
+            kept.extend(tag.take().map(str::to_owned));
+            kept.push(format!("({})", tokens.join(" ")));
+        }
+    }
+    (!kept.is_empty()).then(|| kept.join(" "))
+}

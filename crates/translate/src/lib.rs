@@ -1,0 +1,20 @@
+//! Translates the values that each copy of a service invents: ids, tokens, cookies and validators. Pure.
+//!
+//! Clients see one set of values, the *public* ones: those in the answer that they got. Each node has a
+//! [`Table`] of public values and its own. The [`Values`] of two answers to one write show which belong
+//! together ([`learn`]), and a [`Rewriter`] substitutes them, in either [`Direction`].
+
+#![forbid(unsafe_code)]
+
+mod headers;
+mod learn;
+pub mod names;
+mod table;
+mod tokens;
+mod values;
+
+pub use headers::{Content, without_validators};
+pub use learn::{Lesson, learn};
+pub use table::{Direction, Kind, Limits, Pair, Table, TableFull};
+pub use tokens::{Rewriter, SHORTEST_TOKEN};
+pub use values::{Selection, Values, without_origin};

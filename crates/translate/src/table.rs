@@ -1,0 +1,204 @@
+//! The table of one node: public values and its own.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use bytes::Bytes;
+use foldhash::HashMap;
+
+use crate::tokens;
+
+/// How long a pair is kept, and whether it may be bound again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// Names an item or is a credential: kept for ever, and bound once.
+    Id,
+    /// An ETag, a lock token or a signed value, which the next write may replace.
+    Validator,
+    /// `NAME=VALUE` of a cookie.
+    Cookie,
+}
+
+impl Kind {
+    const ALL: [Self; 3] = [Self::Id, Self::Validator, Self::Cookie];
+
+    /// The name for people.
+    pub fn as_str(self) -> &'static str {
+        ["id", "validator", "cookie"][self as usize]
+    }
+
+    pub(crate) fn of_code(code: u8) -> Option<Self> {
+        Self::ALL.get(usize::from(code)).copied()
+    }
+}
+
+/// A public value, and what one node calls the same thing. It has no `Debug`, because values are secrets.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Pair {
+    /// What the values are.
+    pub kind: Kind,
+    /// The value that clients know.
+    pub public: Bytes,
+    /// The node's value.
+    pub own: Bytes,
+    /// When it was learnt, in seconds since the Unix epoch.
+    pub learnt: u64,
+}
+
+impl Pair {
+    /// Everything but the public value, under which it is stored.
+    pub fn encode(&self) -> Bytes {
+        [&[self.kind as u8][..], &self.learnt.to_le_bytes(), &self.own].concat().into()
+    }
+
+    /// The inverse of [`encode`](Self::encode). The pair shares the memory of its arguments.
+    pub fn decode(public: Bytes, stored: &Bytes) -> Option<Self> {
+        let (kind, rest) = stored.split_first()?;
+        let (learnt, own) = rest.split_first_chunk()?;
+        Some(Self {
+            kind: Kind::of_code(*kind)?,
+            public,
+            own: stored.slice_ref(own),
+            learnt: u64::from_le_bytes(*learnt),
+        })
+    }
+}
+
+/// Which way values are translated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    /// In a request.
+    ToNode,
+    /// In an answer.
+    ToClient,
+}
+
+/// The bounds of a table.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Maximum number of ids. No more are learnt beyond it, since none can be forgotten.
+    pub ids: usize,
+    /// Maximum number of cookies, and of validators. Beyond it, the oldest that no client has sent goes first.
+    pub cookies: usize,
+    /// Cookies and validators are forgotten after so many seconds.
+    pub age: u64,
+}
+
+/// The table has as many ids as it may.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TableFull;
+
+struct Entry {
+    pair: Pair,
+    /// A client has sent it since it was last due to be forgotten.
+    used: AtomicBool,
+}
+
+/// The pairs of one node.
+#[derive(Default)]
+pub struct Table {
+    by_public: HashMap<Bytes, Entry>,
+    /// The newest public value of each own one.
+    by_own: HashMap<Bytes, Bytes>,
+    ids: usize,
+    /// The public values of validators, and of cookies, in the order in which they are due to be forgotten.
+    queues: [VecDeque<Bytes>; 2],
+}
+
+impl Table {
+    /// A table of stored pairs.
+    pub fn new(mut pairs: Vec<Pair>) -> Self {
+        pairs.sort_by_key(|pair| pair.learnt);
+        let mut table = Self::default();
+        pairs.into_iter().for_each(|pair| table.bind(pair));
+        table
+    }
+
+    /// Whether nothing is translated.
+    pub fn is_empty(&self) -> bool {
+        self.by_public.is_empty()
+    }
+
+    /// The number of pairs of each kind.
+    pub fn counts(&self) -> [(Kind, usize); 3] {
+        [(Kind::Id, self.ids), (Kind::Validator, self.queues[0].len()), (Kind::Cookie, self.queues[1].len())]
+    }
+
+    /// All pairs, in any order.
+    pub fn pairs(&self) -> impl Iterator<Item = &Pair> {
+        self.by_public.values().map(|entry| &entry.pair)
+    }
+
+    /// The counterpart of one whole value.
+    pub fn get(&self, direction: Direction, value: &[u8]) -> Option<&[u8]> {
+        match direction {
+            Direction::ToClient => self.by_own.get(value).map(|public| &public[..]),
+            Direction::ToNode => {
+                let entry = self.by_public.get(value)?;
+                entry.used.store(true, Relaxed);
+                Some(&entry.pair.own)
+            }
+        }
+    }
+
+    /// Translates the tokens in `text`.
+    pub fn text<'a>(&self, direction: Direction, text: &'a [u8]) -> Cow<'a, [u8]> {
+        if self.is_empty() {
+            Cow::Borrowed(text)
+        } else {
+            tokens::rewrite(text, |token| self.get(direction, token))
+        }
+    }
+
+    pub(crate) fn of_public(&self, public: &[u8]) -> Option<&Pair> {
+        self.by_public.get(public).map(|entry| &entry.pair)
+    }
+
+    /// Adds a pair, or binds its public value again. Returns the pairs that were forgotten to make room.
+    ///
+    /// # Errors
+    /// [`TableFull`]; nothing was changed.
+    pub fn insert(&mut self, pair: Pair, limits: Limits) -> Result<Vec<Pair>, TableFull> {
+        let (mut forgotten, Some(queue)) = (Vec::new(), (pair.kind as usize).checked_sub(1)) else {
+            if self.ids >= limits.ids {
+                return Err(TableFull);
+            }
+            self.bind(pair);
+            return Ok(Vec::new());
+        };
+        while let Some(entry) = self.queues[queue].front().and_then(|oldest| self.by_public.get(oldest)) {
+            let expired = entry.pair.learnt.saturating_add(limits.age) < pair.learnt;
+            if !expired && self.queues[queue].len() < limits.cookies {
+                break;
+            }
+            // Anybody can ask for cookies without end. That must not push out the sessions that are in use.
+            if !expired && entry.used.swap(false, Relaxed) {
+                self.queues[queue].rotate_left(1);
+            } else if let Some(oldest) = self.queues[queue].pop_front() {
+                forgotten.extend(self.unbind(&oldest));
+            }
+        }
+        self.bind(pair);
+        Ok(forgotten)
+    }
+
+    fn bind(&mut self, mut pair: Pair) {
+        match (self.unbind(&pair.public), pair.kind) {
+            // It keeps its place in the count or in a queue.
+            (Some(before), _) => pair.kind = before.kind,
+            (None, Kind::Id) => self.ids += 1,
+            (None, kind) => self.queues[kind as usize - 1].push_back(pair.public.clone()),
+        }
+        self.by_own.insert(pair.own.clone(), pair.public.clone());
+        self.by_public.insert(pair.public.clone(), Entry { pair, used: AtomicBool::new(false) });
+    }
+
+    fn unbind(&mut self, public: &[u8]) -> Option<Pair> {
+        let pair = self.by_public.remove(public)?.pair;
+        if self.by_own.get(&pair.own) == Some(&pair.public) {
+            self.by_own.remove(&pair.own);
+        }
+        Some(pair)
+    }
+}

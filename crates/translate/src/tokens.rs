@@ -1,0 +1,104 @@
+//! Finds tokens in bytes that arrive in any pieces, and replaces some of them.
+
+use std::borrow::Cow;
+
+/// Shorter tokens are never looked up.
+pub const SHORTEST_TOKEN: usize = 8;
+/// Longer runs are data, not names. They pass through unheld.
+pub(crate) const LONGEST_TOKEN: usize = 4096;
+
+fn is_in_token(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-'
+}
+
+/// What the next bytes belong to.
+#[derive(Debug, Clone, Copy, Default)]
+enum Place {
+    /// A token, or what lies between two.
+    #[default]
+    Text,
+    /// The letter after a backslash.
+    Escaped,
+    /// So many more characters of `%2F` or `\u002F`, which are no part of the token that follows.
+    Code(u8),
+    /// The rest of a run that is too long.
+    Data,
+}
+
+/// Replaces tokens, which are runs of `[A-Za-z0-9_-]`. It holds back at most one token, and gives the same
+/// bytes however its input is split.
+#[derive(Debug, Default)]
+pub struct Rewriter {
+    token: Vec<u8>,
+    place: Place,
+}
+
+impl Rewriter {
+    /// Appends `input` to `out`, each token replaced by what `replace` gives for it.
+    pub fn feed<'a>(
+        &mut self,
+        input: &[u8],
+        out: &mut Vec<u8>,
+        mut replace: impl FnMut(&[u8]) -> Option<&'a [u8]>,
+    ) {
+        out.reserve(input.len());
+        for &byte in input {
+            self.place = match (self.place, is_in_token(byte)) {
+                (Place::Text, true) if self.token.len() < LONGEST_TOKEN => {
+                    self.token.push(byte);
+                    continue;
+                }
+                (Place::Text | Place::Data, true) => {
+                    out.append(&mut self.token);
+                    Place::Data
+                }
+                (Place::Escaped, _) if byte == b'u' => Place::Code(4),
+                (Place::Escaped, _) | (Place::Code(1), true) => Place::Text,
+                (Place::Code(left), true) => Place::Code(left - 1),
+                (_, false) => {
+                    self.finish(out, &mut replace);
+                    match byte {
+                        b'%' => Place::Code(2),
+                        b'\\' => Place::Escaped,
+                        _ => Place::Text,
+                    }
+                }
+            };
+            out.push(byte);
+        }
+    }
+
+    /// Appends what was held back, at the end of the input.
+    pub fn finish<'a>(&mut self, out: &mut Vec<u8>, mut replace: impl FnMut(&[u8]) -> Option<&'a [u8]>) {
+        let replaced = if self.token.len() >= SHORTEST_TOKEN { replace(&self.token) } else { None };
+        out.extend_from_slice(replaced.unwrap_or(&self.token));
+        self.token.clear();
+    }
+}
+
+/// Rewrites all of `input` at once.
+pub(crate) fn rewrite<'a, 'b>(
+    input: &'b [u8],
+    mut replace: impl FnMut(&[u8]) -> Option<&'a [u8]>,
+) -> Cow<'b, [u8]> {
+    if input.len() < SHORTEST_TOKEN {
+        return Cow::Borrowed(input);
+    }
+    let (mut rewriter, mut out) = (Rewriter::default(), Vec::new());
+    rewriter.feed(input, &mut out, &mut replace);
+    rewriter.finish(&mut out, replace);
+    if out == input { Cow::Borrowed(input) } else { Cow::Owned(out) }
+}
+
+/// The tokens of `input` that have at least `shortest` characters, and not only digits: a counter that differs
+/// is a divergence.
+pub(crate) fn tokens(input: &[u8], shortest: usize) -> Vec<Vec<u8>> {
+    let mut found = Vec::new();
+    rewrite(input, |token| {
+        if token.len() >= shortest && !token.iter().all(|byte| byte.is_ascii_digit() || *byte == b'-') {
+            found.push(token.to_vec());
+        }
+        None
+    });
+    found
+}
