@@ -69,11 +69,30 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} writes were never delivered to a node: see /dead-letters"
+      - alert: SpawnProxyNodeOutOfSync
+        expr: spawn_proxy_node_out_of_sync == 1
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.node }} has other data than the rest and serves no clients: /nodes says why; clone another node to it"
+      - alert: SpawnProxyNodeNotLetIn
+        expr: spawn_proxy_node_trusted == 0 and spawn_proxy_node_up == 1 and spawn_proxy_node_maintenance == 0 and spawn_proxy_node_out_of_sync == 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.node }} is healthy, but still in doubt or on probation: see sync in /queues"
       - alert: SpawnProxyDivergence
-        expr: increase(spawn_proxy_divergences_total[10m]) > 0
+        # Times in answers are no conflicts. With a log in Redis, which exports queue_held, every difference counts.
+        expr: >-
+          increase(spawn_proxy_conflicts_total[10m]) > 0
+          or (increase(spawn_proxy_divergences_total[10m]) > 0 and on (instance) spawn_proxy_queue_held)
         labels: {severity: ticket}
         annotations:
           summary: "nodes answered the same write differently: /divergences"
+      - alert: SpawnProxyTranslationsFilling
+        expr: spawn_proxy_node_translations{kind="id"} > on (instance) group_left 0.8 * spawn_proxy_translations_max_ids
+        labels: {severity: ticket}
+        annotations:
+          summary: "the table of ids of {{ $labels.node }} is over 80 % full: raise translate.max-ids"
       - alert: SpawnProxyReadDivergence
         expr: increase(spawn_proxy_read_divergences_total[10m]) > 0
         labels: {severity: ticket}

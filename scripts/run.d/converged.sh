@@ -50,6 +50,8 @@ proxy_knows() {
         return
     }
     [ "${usable:-0}" = "$1" ] || return 1
+    # A node that has returned is in sync or healed.
+    has_count 0 '"state":"(probation|in-doubt|out-of-sync|cloning)"' "$proxy_api/queues" || return 1
     # No writes are pending for a running node.
     for number in $(numbers demo 3); do
         has_count 0 "\"${demos[number - 1]#http://}\",\"state\":\"[a-z-]*\",\"pending\":[1-9]" "$proxy_api/queues" || return 1

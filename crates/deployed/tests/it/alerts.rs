@@ -37,6 +37,18 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, node: "n2:80"}
             exp_annotations: {summary: "n2:80 is in maintenance and does not answer"}
+  - name: one service puts times into its answers, and another has a node that differs
+    interval: 1m
+    input_series:
+      - {series: 'spawn_proxy_divergences_total{instance="a:7118"}', values: 0+100x9}
+      - {series: 'spawn_proxy_conflicts_total{instance="a:7118"}', values: 0+0x9}
+      - {series: 'spawn_proxy_conflicts_total{instance="b:7118"}', values: 0 0 1+0x7}
+    alert_rule_test:
+      - alertname: SpawnProxyDivergence
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: "b:7118"}
+            exp_annotations: {summary: "nodes answered the same write differently: /divergences"}
   - name: the nodes of one proxy are dead and in maintenance or deleted, and another one has a good node
     interval: 1m
     input_series:

@@ -126,7 +126,7 @@ fn panels_show_rates_over_five_minutes_at_least() {
 }
 
 /// PromQL keywords, which are not metric names.
-const WORDS: [&str; 8] = ["and", "or", "unless", "bool", "sum", "max", "min", "avg"];
+const WORDS: [&str; 9] = ["and", "or", "unless", "bool", "group_left", "sum", "max", "min", "avg"];
 
 /// Collects the metric names in a query, skipping functions, labels and durations.
 fn names(file: &std::path::Path, expression: &str, found: &mut Vec<(String, String)>) {

@@ -45,8 +45,8 @@ fn the_tour_shows_what_the_readme_says() {
     assert_eq!(before.len(), 8);
 
     let said = run(kill);
-    let (replaced, after) = said.split_once('\n').expect("two answers");
-    assert_eq!(replaced, "replaced", "the write is taken with a node away");
+    let (created, after) = said.split_once('\n').expect("two answers");
+    assert_eq!(created, "created", "the write is taken with a node away");
     let (after, gone) = (owner_of(after), address(&demo, "demo", 1));
     for ((key, was), (_, is)) in before.iter().zip(&after) {
         assert!(
@@ -56,8 +56,12 @@ fn the_tour_shows_what_the_readme_says() {
     }
 
     let said = run(back);
-    let (dump, again) = said.split_once('\n').expect("two answers");
-    assert_eq!((dump, owner_of(again)), ("{\"greeting\":\"again\"}", before));
+    let said = said.strip_prefix(&"hello\n".repeat(6)).unwrap_or_else(|| panic!("a read was wrong: {said}"));
+    let [noticed, dump, again] = said.lines().collect::<Vec<_>>()[..] else {
+        panic!("three answers: {said}")
+    };
+    assert!(noticed.ends_with("it has lost data"), "{noticed}");
+    assert_eq!((dump, owner_of(again)), ("{\"farewell\":\"bye\",\"greeting\":\"hello\"}", before));
 
     let said = run(job);
     let lines: Vec<(&str, u64)> = said.lines().map(beat).collect();
