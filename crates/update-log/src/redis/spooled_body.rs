@@ -96,11 +96,13 @@ async fn store(inner: Arc<Inner>, key: String, at: u64, bytes: Bytes) -> Result<
     // Writing by offset is idempotent, so a part can be resent.
     parts.cmd("SETRANGE").arg(&key).arg(at).arg(&bytes[..]).ignore();
     parts.cmd("EXPIRE").arg(&key).arg(UNUSED_BODY_TTL_SECONDS).ignore();
-    let mut connection = inner.bulk().await?;
-    if let Err(error) = parts.query_async::<()>(&mut connection).await {
-        inner.drop_bulk().await;
-        let what = format!("storing a body: {error}");
-        return Err(LogError::Unavailable { log: inner.options.address(), what });
+    // Redis may have closed the connection while it was idle.
+    let mut tried = false;
+    while let Err(error) = parts.query_async::<()>(&mut inner.bulk().await?).await {
+        inner.reads_again(&error, &mut tried).await.map_err(|_| LogError::Unavailable {
+            log: inner.options.address(),
+            what: format!("storing a body: {error}"),
+        })?;
     }
     Ok(())
 }

@@ -34,6 +34,17 @@ async fn a_redis_that_may_lose_writes_is_refused_unless_durability_is_relaxed() 
 }
 
 #[tokio::test]
+async fn a_redis_that_closes_idle_connections_costs_no_large_write() {
+    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(1));
+    set(&server, "timeout", "2").await;
+    let proxy = flags(&server).nodes(&nodes).start().await;
+    for quiet in [0, 7] {
+        tokio::time::sleep(std::time::Duration::from_secs(quiet)).await;
+        assert_eq!(proxy.put("/k", &"v".repeat(100_000)).await.status, 200);
+    }
+}
+
+#[tokio::test]
 async fn a_mistake_in_the_address_is_reported_at_the_start() {
     let url = format!("redis://127.0.0.1:{}", free_port());
     let (code, said) = ends(Flags::new().and(&["--log", &url])).await;
