@@ -195,6 +195,10 @@ impl Finder<'_> {
         let place = Place::ROOT.then(":").then(name);
         match name {
             "location" | "content-location" => self.url(place, value),
+            // A time. With its quotes it is no token, so it is replaced only as a whole header, and never in data.
+            "etag" if is_long_number(value, self.selection.shortest) => {
+                self.found.0.push((place, Pairing::Whole(Kind::Validator), Bytes::copy_from_slice(value)));
+            }
             "etag" | "lock-token" => self.add(place, Pairing::Tokens(Kind::Validator), value),
             "set-cookie" => {
                 let cookie = value.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
@@ -220,6 +224,17 @@ impl Finder<'_> {
             self.add(place.then(name), pairing, &value);
         }
     }
+}
+
+fn is_long_number(etag: &[u8], shortest: usize) -> bool {
+    let digits = etag
+        .strip_prefix(b"W/")
+        .unwrap_or(etag)
+        .strip_prefix(b"\"")
+        .and_then(|rest| rest.strip_suffix(b"\""));
+    digits.is_some_and(|digits| {
+        (shortest..=LONGEST_TOKEN).contains(&digits.len()) && digits.iter().all(u8::is_ascii_digit)
+    })
 }
 
 /// Whether it looks like base64, or like parts of it with dots between them, and not like a path.

@@ -99,6 +99,15 @@ fn a_node_that_differs_teaches_nothing() {
 }
 
 #[test]
+fn an_etag_that_is_a_time_is_translated_in_headers_only() {
+    let mut table = Table::default();
+    assert_eq!(teach(&mut table, "", "ETag: \"3\"", "ETag: \"4\""), 0);
+    assert_eq!(teach(&mut table, "", "ETag: \"1798371939210\"", "ETag: \"1798371939222\""), 1);
+    assert_eq!(text(table.header(ToNode, b"if-match", b"\"1798371939210\"")), "\"1798371939222\"");
+    assert_eq!(text(table.text(ToNode, b"[\"1798371939210\"]")), "[\"1798371939210\"]");
+}
+
+#[test]
 fn a_field_that_is_not_selected_is_named() {
     let answer = |value: &str, at: &str| {
         values(&format!("\n\n{{\"slug\":\"{value}\",\"at\":\"2026-01-01T{at}:00Z\"}}"))
