@@ -46,7 +46,8 @@ async fn unsupported_requests_are_refused() {
     assert_eq!(chunked.of(addr).await.status, 413);
     let posted = ask("POST", "/kv/a").body("x").of(addr).await;
     assert_eq!((posted.status, posted.header("allow")), (405, Some("GET, HEAD, PUT, DELETE")));
-    assert_eq!(ask("PUT", "/dump").body("x").of(addr).await.status, 405);
+    assert_eq!(ask("POST", "/dump").body("x").of(addr).await.status, 405);
+    assert_eq!(ask("PUT", "/dump").body("x").of(addr).await.status, 400);
     assert_eq!(ask("HEAD", "/dump").of(addr).await.body, b"");
 }
 

@@ -135,6 +135,12 @@ impl Caller {
             let login = ask("POST", "/login").header("Content-Type", "application/json");
             let answer = login.body(caller.login.clone()).of(api).await.json();
             caller.session = answer["token"].as_str().unwrap_or("none").to_owned();
+            // With the tour's clone-command, no clone could be finished by hand.
+            std::fs::write(demo.path("spawn-proxy.toml"), "heal = false").expect("scripts/run made it");
+            let (_, pid) = demo.processes().into_iter().find(|(own, _)| own == name).expect("it runs");
+            demo.sh(&format!(
+                "kill -HUP {pid}; until grep -q reloaded target/demo/spawn-proxy.log; do sleep 0.1; done"
+            ));
             // Give the routes something to show: a write delivered to every node.
             let proxy = demo.address("spawn-proxy", "proxy");
             assert_eq!(ask("PUT", "/kv/a").body("1").of(proxy).await.status, 201);

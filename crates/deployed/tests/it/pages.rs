@@ -65,7 +65,7 @@ fn every_command_of_ours_is_understood() {
 }
 
 /// The guides that are run, either below or by a test of their own.
-const RUN: [&str; 11] = [
+const RUN: [&str; 12] = [
     "cluster-node",
     "compose",
     "consul-template",
@@ -77,6 +77,7 @@ const RUN: [&str; 11] = [
     "sharding",
     "spawn-proxy",
     "spawn-proxy-clone",
+    "spawn-proxy-copies",
 ];
 
 #[test]
@@ -118,6 +119,11 @@ fn the_guide_to_sticky_sessions_is_true() {
 #[test]
 fn the_guide_to_sharding_is_true() {
     go_through("sharding", &[8080, 7101, 7102, 7103, 7201, 7202, 7203, 8011, 8012, 8021, 8022, 8031, 8032]);
+}
+
+#[test]
+fn the_guide_to_modes_and_repairs_is_true() {
+    go_through("spawn-proxy-copies", &[]);
 }
 
 #[test]
