@@ -227,7 +227,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new("reads.verify-except", Kind::Texts, "Path prefixes whose answers are not compared")
         .group(READS),
     // Health.
-    Setting::new("health-check.seconds", SECONDS, "Time between two health checks of a node")
+    Setting::new("health-check.seconds", SECONDS, "Time between two health checks of a node; in primary mode 1s unless it is set")
         .flag("check-sec")
         .bare(BareUnit::Seconds)
         .group(HEALTH)

@@ -68,7 +68,7 @@ impl Attempt {
         if !pairs.is_empty() && self.live.dictionary.table().counts().into_iter().any(is_filling) {
             shared.hints.once("filling table", || tracing::warn!(%node, "the node's table of ids is over 80 % full: raise translate.max-ids"));
         }
-        (!unlisted.is_empty()).then_some(public)
+        (!unlisted.is_empty() && self.live.role.is_trusted()).then_some(public)
     }
 
     /// Names the fields that still differ in the node's translated answer.

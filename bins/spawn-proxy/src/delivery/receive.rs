@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use translate::Direction;
 use update_log::{ResponseBody, WriteResponse};
 
-use super::relay::{Part, Relay};
+use super::relay::Relay;
 use crate::shared::Shared;
 use crate::upstream::headers::{self, SPAWN_NODE, SPAWN_REASON, SPAWN_TRAILER};
 use crate::upstream::pool::{NodeAnswer, NodeBody, is_malformed};
@@ -249,8 +249,7 @@ impl Receiver {
                 relay = open.send(data, &shared).await;
             }
         }
-        let end: Option<Part> =
-            self.error.map(Err).or(self.trailers.map(|trailers| Ok(Piece::Trailers(trailers))));
+        let end = self.error.map_or(Ok(Piece::Trailers(self.trailers.unwrap_or_default())), Err);
         if let Some(relay) = relay {
             relay.end(end).await;
         }

@@ -68,7 +68,7 @@ impl Relay {
             tracing::warn!(%error, "a client reads the answer to its write too slowly, and is cut off");
         }
         self.spool.take().inspect(|spool| spool.reader.abort());
-        tokio::task::spawn_local(self.end(Some(Err(error))));
+        tokio::task::spawn_local(self.end(Err(error)));
         None
     }
 
@@ -91,17 +91,15 @@ impl Relay {
         Ok(())
     }
 
-    /// Ends the answer, with trailers or an error if there is a `last` part, once the client has read the rest.
-    pub(super) async fn end(self, mut last: Option<Part>) {
+    /// Ends the answer, with trailers or an error, once the client has read the rest.
+    pub(super) async fn end(self, mut last: Part) {
         if let Some(Spool { written, reader, reserved: _reserved, .. }) = self.spool {
             drop(written);
             if let Ok(Err(error)) = reader.await {
-                last = Some(Err(error));
+                last = Err(error);
             }
         }
-        if let Some(last) = last {
-            let _ = self.client.send(last).await;
-        }
+        let _ = self.client.send(last).await;
     }
 }
 

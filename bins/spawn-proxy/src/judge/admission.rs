@@ -90,9 +90,8 @@ impl Court<'_> {
                 member.back_at.get_or_insert(floor.sequence());
             }
         }
-        // A node that is alone has nobody to differ from.
-        let mut in_sync = self.members.iter_mut().filter(|member| !member.is_out_of_sync());
-        if let (Some(only), None) = (in_sync.next(), in_sync.next()) {
+        // A single node has nobody to differ from. The last one in sync does: it may have returned empty.
+        if let [only] = &mut self.members[..] {
             only.standing.unchecked = false;
         }
         self.publish();
@@ -156,6 +155,7 @@ impl Court<'_> {
         match (outcome, self.members[at].contested.take()) {
             (Outcome::ReferenceLacks(status, theirs), _) => {
                 self.take_out(reference, finding(Reason::Data, status, &comparison.node, theirs));
+                self.admit(at, true);
             }
             (Outcome::NodeDiffers(reason, status, theirs), _) => {
                 self.take_out(at, finding(reason, status, &comparison.reference, theirs));
@@ -187,9 +187,9 @@ impl Court<'_> {
         serving.map(|member| member.live().clone()).collect()
     }
 
-    /// A node's state differs from that of the others. Without a `majority` against it, any of them may be wrong.
+    /// A node answers a read differently from the others. Without a `majority` against it, any of them may be wrong.
     pub fn suspect(&mut self, live: &NodeState, majority: bool) {
-        let Some(at) = self.find_live(live) else { return };
+        let Some(at) = self.find_live(live).filter(|_| self.config.takes_out) else { return };
         self.members[at].begin_probation();
         if !majority {
             self.members.iter_mut().for_each(|member| member.standing.unchecked = true);

@@ -196,11 +196,25 @@ impl Court<'_> {
         }
         let next = finding.next_step(&format!("/nodes/{}/{}", node.host(), node.port()));
         tracing::error!(%node, reason = finding.message(), next, "the node is out of sync, and serves no more clients");
+        let sequence = finding.sequence;
         let found_ms =
             SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
         member.standing.out_of_sync =
             Some(OutOfSync { finding, found_ms, first_wrong, retried_before: None });
         member.contested = None;
         member.strikes.clear();
+        let alike = self.members.iter().filter(|member| {
+            member
+                .standing
+                .out_of_sync
+                .as_ref()
+                .is_some_and(|out| sequence.is_some() && out.finding.sequence == sequence)
+        });
+        if alike.count() + 1 == self.members.len().max(3) {
+            tracing::warn!(
+                sequence,
+                "all nodes but one differ on the same write, so a clone may not help: check that they have the same secrets, and the log for a setting to add"
+            );
+        }
     }
 }

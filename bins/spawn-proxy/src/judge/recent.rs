@@ -67,6 +67,11 @@ impl RecentTargets {
         self.lock().retain(|known| !is_below(&known.target));
     }
 
+    /// Whether this is one of them.
+    pub fn has(&self, target: &str) -> bool {
+        self.lock().iter().any(|known| *known.target == *target)
+    }
+
     /// All targets.
     pub fn all(&self) -> Vec<Target> {
         self.lock().clone()

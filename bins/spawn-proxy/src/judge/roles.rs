@@ -60,6 +60,9 @@ impl Court<'_> {
             && let Some(at) =
                 self.members.iter().position(|member| member.is_present() && !member.is_out_of_sync())
         {
+            if self.members.len() > 1 {
+                tracing::warn!(node = %self.members[at].entry.node.id, "the node is back and serves clients unchecked, since no other node is in sync and up: make sure that it has its data");
+            }
             self.admit(at, false);
         }
     }

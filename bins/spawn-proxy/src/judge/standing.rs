@@ -120,6 +120,9 @@ impl Finding {
     pub fn next_step(&self, path: &str) -> String {
         let first = match self.reason {
             Reason::DeadLetter => "Repair the node and retry its dead letters, or copy",
+            Reason::Ids => {
+                "If the service invents these ids, use --mode primary, with a translate.min-length that covers them. Then copy"
+            }
             Reason::TableFull => "Raise translate.max-ids, then copy",
             _ => "Copy",
         };

@@ -62,6 +62,9 @@ pub async fn heal(nodes: Arc<Nodes>) {
                 _ => {
                     let Some(from) = shared.in_court(|court| court.source_for_healing(own_fault)).flatten()
                     else {
+                        shared.hints.once(&format!("no source for {node}"), || {
+                            tracing::warn!(%node, "healing waits: no node is certain to have the right data; clone by hand if you know one");
+                        });
                         continue;
                     };
                     (healing.clones, healing.last, healing.own_fault) =

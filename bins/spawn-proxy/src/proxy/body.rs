@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
@@ -27,7 +27,7 @@ pub enum ClientBody {
     Translated(Box<TranslatedBody<NodeBody>>),
     /// The answer to a write, streamed by the deliverer that receives it.
     Relayed {
-        /// The remaining parts.
+        /// The remaining parts. A complete answer ends with trailers, which may be empty.
         chunks: mpsc::Receiver<io::Result<Piece>>,
         /// The length, if the node declared one.
         length: Option<u64>,
@@ -49,9 +49,14 @@ impl Body for ClientBody {
             Self::Node(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
             Self::Summarized(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
             Self::Translated(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
-            Self::Relayed { chunks, .. } => {
-                chunks.poll_recv(cx).map(|chunk| chunk.map(|chunk| Ok(chunk?.into())))
-            }
+            Self::Relayed { chunks, .. } => Poll::Ready(match ready!(chunks.poll_recv(cx)).transpose()? {
+                Some(Piece::Data(data)) => Some(Ok(Frame::data(data))),
+                Some(Piece::Trailers(trailers)) => {
+                    *self = Self::Whole(None);
+                    (!trailers.is_empty()).then(|| Ok(Frame::trailers(trailers)))
+                }
+                None => Some(Err("the delivery was abandoned".into())),
+            }),
             Self::WithTrailers(body) => Pin::new(body).poll_frame(cx),
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use common::node::NodeId;
 use common::queue::Sequence;
+use http::StatusCode;
 use tokio::time::Instant;
 
 use super::min_sequence;
@@ -71,6 +72,34 @@ impl<'a> ReadChoice<'a> {
     /// The node is not tried again.
     pub(super) fn exclude(&mut self, node: &NodeId) {
         self.failed.push(node.clone());
+    }
+
+    /// Whether another node should be asked, because this one lacks a target that was there. It may have returned
+    /// empty between two health checks.
+    pub(super) fn doubts(&mut self, live: &NodeState, target: &str, status: StatusCode) -> bool {
+        let was_there = || self.shared.judge.as_ref().is_some_and(|judge| judge.recent.has(target));
+        if !(matches!(status.as_u16(), 401 | 403 | 404 | 410)
+            && self.config.takes_out
+            && self.failed.is_empty()
+            && was_there())
+        {
+            return false;
+        }
+        self.exclude(&live.id);
+        let table = self.shared.table.load();
+        let has_another =
+            table.entries().iter().any(|entry| entry.serves_reads() && self.fits(&table)(entry));
+        self.failed.truncate(has_another.into());
+        has_another
+    }
+
+    /// Acts on the other node's answer.
+    pub(super) fn second_opinion(&mut self, first: &NodeState, target: &str, status: StatusCode) {
+        match (&self.shared.judge, status) {
+            (Some(judge), _) if status.is_success() => judge.court(self.config).suspect(first, true),
+            (Some(judge), StatusCode::NOT_FOUND | StatusCode::GONE) => judge.recent.remove(target),
+            _ => {}
+        }
     }
 
     fn deadline(&mut self) -> Instant {

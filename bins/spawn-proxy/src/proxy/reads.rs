@@ -69,7 +69,7 @@ pub(super) async fn serve(
     let is_plain = upgrade.is_none() && !logs_in && outgoing.can_go_again();
     let mut compared = is_plain && Sample::is_due(&config.verify, &outgoing.method, path(&outgoing.target));
     let (mut choice, mut last) = (ReadChoice::new(&worker.shared, &config, min_sequence), None);
-    let mut attempt = 0u32;
+    let (mut attempt, mut lacking) = (0u32, None::<Arc<NodeState>>);
     loop {
         let table = worker.table();
         let choices = choice.nodes(&table);
@@ -112,6 +112,15 @@ pub(super) async fn serve(
             live.answered(RequestKind::Get)
         } else {
             live.failed(RequestKind::Get)
+        }
+        if let Some(first) = lacking.take() {
+            choice.second_opinion(&first, &outgoing.target, answer.head.status);
+        } else if is_plain
+            && outgoing.can_go_again()
+            && choice.doubts(live, &outgoing.target, answer.head.status)
+        {
+            lacking = Some(live.clone());
+            continue;
         }
         if !choice.may_show(live) && !Box::pin(choice.hold(live, outgoing.can_go_again())).await? {
             continue;

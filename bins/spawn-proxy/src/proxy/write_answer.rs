@@ -177,13 +177,13 @@ impl StoredWrite {
         let longest = self.config.writes.timeout;
         tokio::task::spawn_local(async move {
             // With a declared length, the last part is the end.
-            let (mut held, mut left) = (None, length);
+            let (mut held, mut left) = (Vec::new(), length);
             while let Some(part) = parts.recv().await {
                 if let Ok(Piece::Data(data)) = &part {
                     left = left.map(|left| left.saturating_sub(data.len() as u64));
                 }
                 if left == Some(0) || matches!(part, Ok(Piece::Trailers(_))) {
-                    held = Some(part);
+                    held.push(part);
                 } else if client.send(part).await.is_err() {
                     return;
                 }
@@ -195,9 +195,11 @@ impl StoredWrite {
             while confirmed.is_none() && Instant::now() < deadline && !client.is_closed() {
                 confirmed = timeout(REVIEW_INTERVAL, tracker.wait_for(are_enough)).await.ok();
             }
-            let unconfirmed = || Err(io::Error::other("too few nodes finished the write"));
-            if let Some(last) = if confirmed == Some(true) { held } else { Some(unconfirmed()) } {
-                let _ = client.send(last).await;
+            if confirmed != Some(true) {
+                held = vec![Err(io::Error::other("too few nodes finished the write"))];
+            }
+            for part in held {
+                let _ = client.send(part).await;
             }
         });
         passed_on

@@ -107,6 +107,34 @@ async fn a_node_that_returns_empty_serves_nobody_and_is_healed() {
 }
 
 #[tokio::test]
+async fn the_last_node_in_sync_heals_nobody_after_an_absence() {
+    let copies = three(false);
+    let mut proxy = in_front_of(&copies[..2]).and(&["--heal", "--clone-command", "true"]).spawn().await;
+    copies[0].kill().await;
+    proxy.healthy(copies[0].addr, false).await;
+    copies[1].kill().await;
+    proxy.healthy(copies[1].addr, false).await;
+    copies[0].resume();
+    proxy.process.logs("serves clients unchecked").await;
+    proxy.post("/counter", "").await;
+    copies[1].fail(Fault::BreaksOff);
+    copies[1].resume();
+    proxy.process.logs("healing waits").await;
+}
+
+#[tokio::test]
+async fn a_read_of_a_known_target_shows_a_restart_that_nobody_saw() {
+    let copies = three(true);
+    let proxy = in_front_of(&copies).and(&["--mode", "primary", "--timeout", "2s"]).start().await;
+    let path = proxy.create("1").await;
+    proxy.get(&path).await;
+    proxy.all_serve().await;
+    copies[0].set_data(Data::default());
+    assert_serves_nobody(&proxy, &copies[0], &path).await;
+    assert_eq!(proxy.out_of_sync(copies[0].addr).await["reason"], "data");
+}
+
+#[tokio::test]
 async fn the_state_page_shows_a_restart_that_nobody_saw() {
     let (copies, dir) = (three(false), TempDir::new());
     let proxy = in_front_of(&copies)
