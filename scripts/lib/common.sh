@@ -59,8 +59,8 @@ apt_install() {
     say "installing $*"
     # The lists may be old or absent on a fresh machine, and an update that partly fails may still do.
     "${as_root[@]}" apt-get update -q >&2 || say "apt-get update failed; trying with the lists that are there"
-    # Run level 1: keeps the packages from starting their services.
-    "${as_root[@]}" env RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$@" >&2
+    # The first two variables keep the packages from starting their services, without systemd and with it.
+    "${as_root[@]}" env RUNLEVEL=1 SYSTEMD_OFFLINE=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$@" >&2
 }
 
 # need COMMAND=PACKAGE...: installs the packages of the commands that are not there, in one go.
