@@ -98,12 +98,14 @@ impl Containers {
             ("deploy/docker-compose.yml:deploy/docker-compose.proxies.yml", 16),
             ("deploy/docker-compose.consul-template.yml", 7),
             ("deploy/docker-compose.shards.yml", 10),
+            ("deploy/docker-compose.registry.yml", 4),
         ] {
             let mut command = compose();
             let form = run(command
                 .env("FILES", file)
                 .env("MUSTER_USER", "1:1")
                 .env("SERVICES_DIR", "/srv")
+                .env("REGISTRY_SECRET", "secret")
                 .arg("config"));
             let form: Value = serde_yaml_ng::from_str(&form).expect("what config prints is YAML");
             let services = form["services"].as_mapping().expect("there are services");
