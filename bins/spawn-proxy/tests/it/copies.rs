@@ -7,6 +7,7 @@ mod linearizable;
 mod primary;
 mod profiles;
 mod reads;
+mod real;
 mod service;
 
 use std::net::SocketAddr;
