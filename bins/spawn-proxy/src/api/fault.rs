@@ -144,14 +144,6 @@ impl Fault {
             CloneError::Unknown(id) => return Self::unlisted(id),
             CloneError::NotIdle(id, error) => return Self::not_idle(*error, id),
             CloneError::Log(error) => return Self::log(error),
-            CloneError::OutOfSync(id) => (
-                "The source is out of sync",
-                format!(
-                    "Copy another node. If the data of {id} is right: POST /nodes/{}/{}/in-sync",
-                    id.host(),
-                    id.port()
-                ),
-            ),
             CloneError::Active(id) => (
                 "The node is active, and its data would be overwritten",
                 format!("Deactivate {id} first, with ?discard=true if it has pending writes"),

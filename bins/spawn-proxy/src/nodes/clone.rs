@@ -16,9 +16,6 @@ pub enum CloneError {
     /// The source is unknown.
     #[error("{0} is unknown")]
     Unknown(NodeId),
-    /// The source is known to differ from the other nodes.
-    #[error("{0} is out of sync")]
-    OutOfSync(NodeId),
     /// The target is active, and its data would be overwritten.
     #[error("{0} is active: its data would be overwritten")]
     Active(NodeId),
@@ -92,9 +89,6 @@ impl Nodes {
         let copied = known(from).ok_or_else(|| CloneError::Unknown(from.clone()))?;
         let is_out_of_sync =
             |id| self.shared.table.load().get(id).is_some_and(|entry| entry.live.role.is_out_of_sync());
-        if is_out_of_sync(from) {
-            return Err(CloneError::OutOfSync(from.clone()).into());
-        }
         match known(to) {
             Some(node) if node.active && is_out_of_sync(to) => {
                 self.check_source(&copied, to)?;

@@ -97,7 +97,7 @@ async fn says(
             tokio::spawn(async move {
                 let mut request = vec![0; 4096];
                 let length = stream.read(&mut request).await.unwrap_or(0);
-                let write = request[..length].starts_with(b"PUT");
+                let write = !request[..length].starts_with(b"GET");
                 count.fetch_add(usize::from(write), std::sync::atomic::Ordering::SeqCst);
                 let check = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
                 let _ = stream.write_all(if write { answer } else { check }).await;

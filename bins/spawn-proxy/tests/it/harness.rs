@@ -18,6 +18,9 @@ pub(crate) const SOON: Duration = Duration::from_secs(30);
 /// The setting with which reads may go to a node that is behind.
 pub(crate) const EVENTUAL: &str = "reads.consistency = 'eventual'";
 
+/// The setting with which a node that differs stays in service.
+pub(crate) const REPORT: &str = "updates.on-divergence = 'report'";
+
 /// A running proxy.
 pub(crate) struct Proxy {
     pub(crate) addr: SocketAddr,

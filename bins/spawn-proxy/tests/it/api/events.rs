@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::call;
-use crate::harness::{Flags, Proxy, SOON};
+use crate::harness::{Flags, Proxy, REPORT, SOON};
 
 /// One client's `/events` stream.
 struct Stream {
@@ -48,7 +48,8 @@ impl Stream {
 async fn changes_are_sent_as_events() {
     let mut nodes = RecorderNode::start_many(2);
     let flags = ["--max-attempts", "1", "--retry-max", "20ms", "--ordering", "path"];
-    let proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
+    let dir = testkit::TempDir::new();
+    let proxy = Flags::new().nodes(&nodes).and(&flags).settings(&dir, REPORT).start().await;
     let name = nodes[1].addr().to_string();
     assert_eq!(proxy.put("/before", "x").await.status, 200);
     proxy.caught_up().await;
@@ -86,7 +87,7 @@ async fn changes_are_sent_as_events() {
     stream.event("dead-letter", |data| data["removed"] == true && data["sequence"] == 2).await;
     nodes[1].stop();
     assert_eq!(proxy.put("/late", "x").await.status, 200);
-    stream.event("queue", |data| data["state"] == "out-of-sync" && data["pending"] == 1).await;
+    stream.event("queue", |data| data["state"] == "waiting" && data["pending"] == 1).await;
     stream.event("health", |data| data["node"] == name.as_str() && data["up"] == false).await;
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);
     stream.event("node", |data| data["maintenance"] == true).await;

@@ -35,7 +35,6 @@ async fn a_node_that_refuses_what_others_stored_stays_out_until_an_operator_says
     assert_eq!(proxy.results("/nodes").await[2]["sync"], why);
     assert_eq!(proxy.metric("node_out_of_sync{").await, 1.0);
     assert_serves_nobody(&proxy, &copies[2], "/items/a").await;
-    assert_eq!(proxy.act(copies[0].addr, &format!("clone?from={}", copies[2].addr)).await.status, 409);
     assert_eq!(proxy.act(copies[2].addr, "in-sync").await.status, 200);
     proxy.all_serve().await;
 }

@@ -80,7 +80,7 @@ async fn a_node_is_drained_given_a_priority_and_synced() {
 async fn panel_asks_before_syncing_from_a_trimmed_sequence() {
     let nodes = RecorderNode::start_many(1);
     let dir = TempDir::new();
-    let file = dir.write("spawn.toml", "[updates]\nretain = \"0s\"\nretain-bytes = \"0B\"\n");
+    let file = dir.write("spawn.toml", "timeout = '3s'\n[updates]\nretain = \"0s\"\nretain-bytes = \"0B\"\n");
     let file = file.to_str().unwrap().to_owned();
     let mut proxy = Flags::new().nodes(&nodes).and(&["--config", &file]).spawn_in(dir).await;
     for _ in 0..5 {
@@ -89,7 +89,9 @@ async fn panel_asks_before_syncing_from_a_trimmed_sequence() {
     proxy.caught_up().await;
     assert!(proxy.process.stop().await.success());
     proxy.restart().await;
-    assert_eq!(proxy.put("/k", "x").await.status, 200);
+    // The log keeps the sixth write, because it stays pending.
+    proxy.change(nodes[0].addr(), r#"{"maintenance":true}"#).await;
+    assert_eq!(proxy.put("/k", "x").await.status, 202);
     eventually("the log to let go", SOON, async || {
         (get(proxy.api, "/updates/1").await.status == 404).then_some(())
     })
@@ -249,5 +251,27 @@ async fn a_node_is_filled_from_another_one() {
     begin().await;
     end("when you end its maintenance").await;
     panel.node_shows(new, "badge", "maintenance").await;
+    panel.assert_clean(&[]).await;
+}
+
+#[tokio::test]
+async fn the_panel_shows_the_primary_and_a_node_that_is_out_of_sync() {
+    let nodes = RecorderNode::start_many(3);
+    let [first, second, odd] = [0, 1, 2].map(|at| nodes[at].addr());
+    nodes[2].rule(testkit::Rule::new(testkit::Act::Status(403)).writes());
+    let proxy = Flags::new().nodes(&nodes).and(&["--mode", "primary"]).start().await;
+    proxy.put("/k", "x").await;
+    let panel = Panel::of(&proxy).await;
+    panel.node_shows(first, "badge", "primary").await;
+    panel.node_shows(odd, "badge", "out of sync").await;
+    panel.open_node(odd).await;
+    panel.browser.sees("#node [data-ref=error]", "It answered write 1 with 403").await;
+    panel.browser.click("#node [data-ref=vouch]").await;
+    panel.browser.click("#ask-yes").await;
+    panel.browser.sees("#node .said", "serves clients again").await;
+    panel.browser.press("Escape").await;
+    panel.open_node(second).await;
+    panel.browser.click("#node [data-ref=primary]").await;
+    panel.browser.sees("#node .said", "is the primary").await;
     panel.assert_clean(&[]).await;
 }

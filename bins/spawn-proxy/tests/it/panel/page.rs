@@ -5,7 +5,7 @@ use testkit::http::{ask, get};
 use testkit::{Act, RecorderNode, Rule, eventually};
 
 use super::{Panel, maintenance_of};
-use crate::harness::{Flags, SOON};
+use crate::harness::{Flags, REPORT, SOON};
 
 #[tokio::test]
 async fn the_panel_is_at_the_root_of_the_api() {
@@ -83,7 +83,9 @@ async fn a_phone_shows_it_without_scrolling_sideways_and_the_dark_is_dark() {
     nodes[1].rule(Rule::new(Act::Status(404)).writes().path("/odd"));
     let long =
         format!("--node={}.example:8080", "a-rather-long-name-of-a-node-".repeat(2).trim_end_matches('-'));
-    let proxy = Flags::new().nodes(&nodes).and(&[&long, "--max-attempts=1"]).start().await;
+    let dir = testkit::TempDir::new();
+    let proxy =
+        Flags::new().nodes(&nodes).and(&[&long, "--max-attempts=1"]).settings(&dir, REPORT).start().await;
     proxy.put(&format!("/odd/{}", "x".repeat(300)), "x").await;
     let panel = Panel::of(&proxy).await;
     let background = "return getComputedStyle(document.body).backgroundColor";
