@@ -4,7 +4,7 @@ info:
   title: 'spawn-proxy: the API'
   description: Nodes, queues and writes. JSON is wrapped in the envelope `{duration, took, data}`; a trailing slash is ignored;
     `?pretty=true` indents.
-  version: 0.1.0
+  version: 0.2.0
   license:
     name: MIT
 servers:
