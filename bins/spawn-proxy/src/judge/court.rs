@@ -97,7 +97,7 @@ impl Court<'_> {
         for entry in by_priority.filter(|entry| entry.node.active) {
             let known = before.iter().position(|member| Arc::ptr_eq(member.live(), &entry.live));
             let mut member = known.map_or_else(|| self.load(entry, at_start), |at| before.swap_remove(at));
-            // Nobody watched what became of its data: it is new here, or an operator has worked on it.
+            // Its data is unknown: it is new here, or an operator has worked on it.
             let is_back =
                 known.is_none() && !at_start || member.entry.node.maintenance && !entry.node.maintenance;
             if is_back && self.config.takes_out {
