@@ -25,9 +25,14 @@ pub(crate) trait Disk: Send + Sync + 'static {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes the names in a folder durable.
     fn sync_folder(&self, folder: &str) -> io::Result<()>;
-    /// Whether the disk is so full that the remaining space is reserved for cleanup.
-    fn is_short(&self) -> bool {
-        false
+    /// What is so full that the remaining space is reserved for cleanup, if anything.
+    fn shortage(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Resolves when what was written survives a kill of this process; `None` if it does at once.
+    fn outlives_process(&self) -> Option<crate::LogFuture<'static, ()>> {
+        None
     }
     /// The path of a file, for opening it without the log.
     fn path(&self, name: &str) -> PathBuf;
@@ -111,9 +116,7 @@ impl RealDisk {
     pub(crate) fn new(root: &Path) -> Self {
         Self { root: root.to_owned(), looked: Mutex::default() }
     }
-}
 
-impl Disk for RealDisk {
     fn is_short(&self) -> bool {
         let mut looked = self.looked.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
@@ -125,6 +128,12 @@ impl Disk for RealDisk {
         let short = free < (all / RESERVE_SHARE).min(RESERVE);
         *looked = Some((now + FREE_SPACE_INTERVAL, short));
         short
+    }
+}
+
+impl Disk for RealDisk {
+    fn shortage(&self) -> Option<&'static str> {
+        self.is_short().then_some("the file system is almost full")
     }
 
     fn list(&self, folder: &str) -> io::Result<Vec<String>> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use common::node::NodeId;
 use common::queue::Sequence;
 
-/// Why an append failed. The client may retry: no node got the write, except after [`AppendError::InDoubt`].
+/// Why an append failed. The client may retry: no node got the write.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
     /// Undelivered writes have reached their size limit.
@@ -21,13 +21,6 @@ pub enum AppendError {
     TooManyKeys {
         /// Maximum number of keys.
         limit: u64,
-    },
-    /// The connection broke before the reply and was not restored in time: the write is stored once or not at
-    /// all. Retrying with the same key results in exactly one write either way.
-    #[error("the write may or may not have been stored: {what}")]
-    InDoubt {
-        /// The cause.
-        what: String,
     },
     /// No node is subscribed, so none would ever get it.
     #[error("no node is active")]
@@ -60,16 +53,6 @@ pub enum LogError {
         /// What is wrong there.
         what: String,
     },
-    /// A write in Redis is missing or corrupt.
-    #[error("{log} is damaged at write {sequence}: {what}")]
-    DamagedWrite {
-        /// The log's address, without secrets.
-        log: String,
-        /// The write.
-        sequence: u64,
-        /// What is wrong with it.
-        what: &'static str,
-    },
     /// The node is not subscribed, or the new name of a rename already is.
     #[error("the log has no queue for {0}, or already has one for its new name")]
     Node(NodeId),
@@ -79,34 +62,6 @@ pub enum LogError {
     /// The log was closed.
     #[error("the update log is closed")]
     Closed,
-    /// The log's server is unreachable or refuses writes. Nothing was changed; the request can be retried.
-    #[error("{log} is unavailable: {what}")]
-    Unavailable {
-        /// The log's address, without secrets.
-        log: String,
-        /// The cause.
-        what: String,
-    },
-    /// The connection broke before the reply: the request may have been executed. Retrying gives the same
-    /// outcome.
-    #[error("{log} did not answer: {what}")]
-    Unanswered {
-        /// The log's address, without secrets.
-        log: String,
-        /// The cause.
-        what: String,
-    },
-    /// Another process delivers to the node now, under a newer token, or this one never claimed it.
-    #[error("this process does not deliver to {0}: another process has claimed the node")]
-    Stale(NodeId),
-    /// The server sent an unexpected reply.
-    #[error("{log}: unexpected reply: {what}")]
-    Answer {
-        /// The log's address, without secrets.
-        log: String,
-        /// The reply, truncated.
-        what: String,
-    },
 }
 
 /// Why a rewind failed.

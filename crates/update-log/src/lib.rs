@@ -4,7 +4,8 @@
 //! nodes it is for, and is durable once appended. A delivery is recorded shortly after it happened and never
 //! before, so a crash can only repeat it, with the same key and a higher attempt number.
 //!
-//! Engines implement the [`roles`] of an [`UpdateLog`]; callers do not depend on which one they use.
+//! There is one engine, [`FileLog`], with the [`roles`] of an [`UpdateLog`]. Its files are in a local directory, or in
+//! Redis for the [`Term`] of one process among several.
 
 #![forbid(unsafe_code)]
 
@@ -16,7 +17,7 @@ mod error;
 mod evidence;
 mod file;
 mod format;
-mod lease;
+
 mod progress;
 mod redis;
 pub mod roles;
@@ -35,11 +36,9 @@ pub use cloning::OngoingClone;
 pub use error::{AppendError, LogError, RewindError, UnsubscribeError};
 pub use evidence::Evidence;
 pub use file::{FileLog, FileLogOptions, OpenError};
-pub use lease::Lease;
+
 pub use progress::{DeliveryState, Progress};
-pub use redis::{
-    Durability, NodePosition, RedisLog, RedisLogOptions, RedisOpenError, ShareError, SharedText,
-};
+pub use redis::{Contender, Durability, RedisConnection, RedisOptions, Sight, StoreError, Term};
 pub use redis_link::UrlError as RedisUrlError;
 pub use roles::UpdateLog;
 pub use tracker::{ReadCounter, Report, ResponseBody, Tracker, WriteResponse};
@@ -258,8 +257,7 @@ pub struct LogUsage {
     pub dead_letters: u64,
     /// Appends refused because the log was full, or disk or fsync failed.
     pub refused: u64,
-    /// Acknowledged writes that the log's server lost.
-    pub lost: u64,
+
     /// First responses since startup that differed from another node's.
     pub divergences: u64,
 }

@@ -18,7 +18,7 @@ pub struct Progress {
     pub status: u16,
     /// Digest of the response to the first attempt, for comparing nodes; 0 if unknown.
     pub digest: u64,
-    /// What judging needs. A log in Redis does not keep it.
+    /// What judging needs.
     pub evidence: Evidence,
 }
 

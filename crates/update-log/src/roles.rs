@@ -3,7 +3,7 @@
 //! Every method is safe to call from any thread and any runtime. A future that is dropped before it resolves
 //! may or may not have taken effect, but never partially.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use common::node::NodeId;
@@ -16,9 +16,9 @@ use crate::{
     RewindError, Spool, UnsubscribeError, Write, WriteFilter, WriteResponse, WriteStatus,
 };
 
-/// A whole log, in files or in Redis.
+/// A whole log.
 pub trait UpdateLog:
-    Intake + Deliveries + Claims + Queues + Clones + DeadLetters + Inspection + Send + Sync + 'static
+    Intake + Deliveries + Queues + Clones + DeadLetters + Inspection + Send + Sync + 'static
 {
     /// Flushes everything and marks the log as closed cleanly. Appends fail afterwards.
     fn close(&self) -> LogFuture<'_, Result<(), LogError>>;
@@ -30,7 +30,7 @@ pub trait Intake {
     /// [`Appended::New`], the write is durable and only then do readers see it.
     ///
     /// # Errors
-    /// [`AppendError`]. Except after [`AppendError::InDoubt`], the write is not stored and no node gets it.
+    /// [`AppendError`]. The write is not stored and no node gets it.
     fn append(&self, write: NewWrite) -> LogFuture<'_, Result<Appended, AppendError>>;
 
     /// Starts spooling a body that is too large for memory.
@@ -55,8 +55,8 @@ pub trait Deliveries {
     /// The first write that [`read`](Self::read) holds back from `node`, because its data is being copied.
     fn held_from(&self, node: &NodeId) -> Option<Sequence>;
 
-    /// Starts an attempt. False if none is needed: the write was rejected or discarded, or the node is no
-    /// longer claimed. While the attempt is in flight, [`reject`](Self::reject) refuses. Resolves once every
+    /// Starts an attempt. False if none is needed: the write was rejected or discarded.
+    /// While the attempt is in flight, [`reject`](Self::reject) refuses. Resolves once every
     /// dead letter of the node is durable: no write may overtake one that a crash would make pending again.
     fn begin_attempt(&self, node: &NodeId, sequence: Sequence) -> LogFuture<'_, bool>;
 
@@ -78,39 +78,6 @@ pub trait Deliveries {
     /// Marks a write as rejected on every node that has not finished it. Returns false and changes nothing if
     /// it was delivered to a node or an attempt is in flight.
     fn reject(&self, sequence: Sequence, answer: Arc<WriteResponse>) -> LogFuture<'_, bool>;
-}
-
-/// Decides which process records the deliveries to a node, where several share the log.
-pub trait Claims {
-    /// Takes over deliveries to `node` under the token of this process's lease. Until another process claims
-    /// it with a newer token, only this one's [`failed`](Deliveries::failed),
-    /// [`record_outcome`](Deliveries::record_outcome) and [`reject`](Deliveries::reject) apply to the node. If the
-    /// previous holder did not [`release`](Self::release) it, every pending write counts one more attempt.
-    /// Claim a node before reading its queue. Does nothing in a single-process log.
-    ///
-    /// # Errors
-    /// [`LogError::Stale`] if this process has no lease, or a newer one exists.
-    fn claim(&self, _node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
-
-    /// Ends a [`claim`](Self::claim). No attempt may be in flight; all results have been recorded when this
-    /// resolves.
-    fn release(&self, _node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
-
-    /// Changes when this process may have lost a claim without releasing it (check
-    /// [`is_claimed`](Self::is_claimed)), or when another process has made an admin request.
-    fn claims(&self) -> watch::Receiver<u64> {
-        static NEVER: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
-        NEVER.subscribe()
-    }
-
-    /// Whether this process may record deliveries to `node`, as far as it knows.
-    fn is_claimed(&self, _node: &NodeId) -> bool {
-        true
-    }
 }
 
 /// Creates, moves, empties and refills the queues of nodes.
@@ -135,9 +102,9 @@ pub trait Queues {
 
     /// Makes all stored writes from `from` on (`None`: from the oldest) pending for `node` again, including
     /// dead letters, whatever their outcome was and even if the node was not subscribed then. Skips rejected
-    /// writes, and in Redis also those that no node applied and whose key may be reused. Resumes a parked
+    /// writes. Resumes a parked
     /// node. Durable when it resolves; returns the number of pending writes. This process must have nothing
-    /// in flight to the node; if another process delivers to it, the call waits for that one.
+    /// in flight to the node.
     ///
     /// # Errors
     /// [`RewindError::Gone`] with the oldest stored write, if `from` is before it; [`LogError::Copied`].
@@ -165,7 +132,7 @@ pub trait Clones {
     /// Subscribes `to` as a clone of `from`, whose data the caller then copies. `to` gets all later writes.
     /// These are held back from `from` until [`finish_clone`](Self::finish_clone), or until
     /// [`unsubscribe`](Queues::unsubscribe) of `to` cancels the clone. Durable when it resolves. This process
-    /// must have nothing in flight to `from`; if another process delivers to it, the call waits for that one.
+    /// must have nothing in flight to `from`.
     ///
     /// # Errors
     /// [`LogError::Node`] when `from` is not subscribed, parked or part of another clone, or `to` is
@@ -199,8 +166,7 @@ pub trait DeadLetters {
     /// Makes a dead letter pending again at its old position: [`read`](Deliveries::read) returns it before later
     /// writes, and its attempt numbers continue. It reverts to a dead letter if the retry fails or its queue
     /// is discarded. Refused if a later write overtook it, unless `reorder` is set. Durable when it resolves.
-    /// This process must have nothing in flight to the node; if another process delivers to it, the call
-    /// waits for that one.
+    /// This process must have nothing in flight to the node.
     ///
     /// # Errors
     /// [`LogError::Node`] when the node is not subscribed; [`LogError::Copied`].
@@ -239,7 +205,7 @@ pub trait Inspection {
     fn usage(&self) -> LogUsage;
 }
 
-/// The records by which nodes are judged. Only the log in files keeps them.
+/// The records by which nodes are judged.
 ///
 /// Records take effect at once, are stored in the order in which they were made, and survive a kill of the
 /// process once [`write_records`](Self::write_records) has resolved.

@@ -75,8 +75,7 @@ pub struct Report {
 pub struct Tracker {
     /// The nodes that were subscribed at the append.
     pub nodes: Arc<[NodeId]>,
-    /// Whether the write's client is connected to this process.
-    pub own: bool,
+
     inner: Mutex<Inner>,
     changed: Notify,
     answered: AtomicBool,
@@ -104,15 +103,10 @@ impl Inner {
 }
 
 impl Tracker {
-    /// A tracker for a write to `nodes` from a client of this process.
+    /// A tracker for a write to `nodes` .
     pub fn new(nodes: Arc<[NodeId]>) -> Self {
         let (inner, changed, answered) = Default::default();
-        Self { nodes, own: true, inner, changed, answered }
-    }
-
-    /// The same for a write of another process.
-    pub(crate) fn of_another(nodes: Arc<[NodeId]>) -> Self {
-        Self { own: false, ..Self::new(nodes) }
+        Self { nodes, inner, changed, answered }
     }
 
     /// Call before sending the write to a node. Reads from there may see its effect from now on.
@@ -198,11 +192,10 @@ impl Tracker {
         }
     }
 
-    /// Whether a client waits for responses, or (where the write is this process's `own`) has yet to start
-    /// waiting.
-    pub fn is_awaited(&self, own: bool) -> bool {
+    /// Whether a client waits for responses, or has yet to start waiting for a write that `is_new`.
+    pub fn is_awaited(&self, is_new: bool) -> bool {
         let inner = self.lock();
-        inner.waiting > 0 || own && !inner.waited
+        inner.waiting > 0 || is_new && !inner.waited
     }
 
     /// Calls `at` with the reports so far, without copying them.

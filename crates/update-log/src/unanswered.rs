@@ -42,11 +42,6 @@ impl Unanswered {
         Sequence(self.since)
     }
 
-    /// All from `since` on, and nothing before.
-    pub(crate) fn from(since: u64) -> Self {
-        Self { since, before: None }
-    }
-
     /// The set of `open`, which must be ascending, plus all writes from `next` on.
     pub fn new(open: impl DoubleEndedIterator<Item = u64>, next: u64) -> Self {
         let (mut since, mut ranges) = (next, Vec::<Range<u64>>::new());

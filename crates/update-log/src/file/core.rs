@@ -388,6 +388,11 @@ pub(crate) struct Cache {
 }
 
 impl Cache {
+    /// Sets the sequence of the first write, while it is empty.
+    pub(crate) fn begin_at(&mut self, first: u64) {
+        self.first = first;
+    }
+
     /// Adds the next write.
     pub(crate) fn push(&mut self, write: Arc<Write>, len: u64) {
         // A write in memory is larger than its record: headers in a table, the tracker, the reports.

@@ -91,7 +91,13 @@ impl Judging for FileLog {
 
     fn write_records(&self) -> LogFuture<'_, Result<(), LogError>> {
         if self.write_here() {
-            return Box::pin(std::future::ready(Ok(())));
+            let kept = self.shared.disk.outlives_process();
+            return Box::pin(async move {
+                if let Some(kept) = kept {
+                    kept.await;
+                }
+                Ok(())
+            });
         }
         // The caller need not wait, and the writer still gets to them.
         self.shared.inbox.wake();
@@ -99,7 +105,14 @@ impl Judging for FileLog {
     }
 
     fn sync_records(&self) -> LogFuture<'_, Result<(), LogError>> {
-        Box::pin(async move { self.ask(|reply| Command::Flush { reply }).await? })
+        Box::pin(async move {
+            let flushed = self.ask(|reply| Command::Flush { reply }).await;
+            // Also after an error, which callers take for a full disk and go on: a deposed leader must not.
+            if let Some(kept) = self.shared.disk.outlives_process() {
+                kept.await;
+            }
+            flushed?
+        })
     }
 
     fn outcomes(&self, sequence: Sequence, each: &mut dyn FnMut(NodeOutcome<'_>)) {

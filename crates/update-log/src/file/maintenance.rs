@@ -139,7 +139,7 @@ impl Writer {
             self.copy_answer(sequence);
         }
         let (mut retain_ms, mut retain_bytes) = (self.limits.retain_ms, self.limits.retain_bytes);
-        let short = self.shared.disk.is_short();
+        let short = self.shared.disk.shortage().is_some();
         if let Err(error) = self.rotate_segment(now_ms, short) {
             tracing::debug!(%error, "cannot start a new segment yet, retrying");
         }

@@ -1,4 +1,4 @@
-//! The file engine: a write-ahead log in a local directory.
+//! The engine: a write-ahead log in files, which are in a local directory or in Redis.
 
 mod batch;
 mod clone;
@@ -8,7 +8,7 @@ mod divergences;
 pub(crate) mod files;
 mod frame;
 mod inbox;
-mod journal;
+pub(crate) mod journal;
 mod judging;
 mod keys;
 mod maintenance;
@@ -17,12 +17,13 @@ mod notes;
 mod open;
 mod query;
 mod read;
-mod recover;
+pub(crate) mod recover;
 mod redelivery;
 mod rewind;
 mod segment;
 pub(crate) mod shared;
-mod spool;
+mod skip;
+pub(crate) mod spool;
 mod state;
 mod unanswered_writes;
 mod writer;
@@ -47,14 +48,14 @@ use self::shared::{Shared, disk_error};
 use self::writer::{LogClock, Writer};
 use crate::format::encode::{self, Parts};
 use crate::format::record;
-use crate::roles::{Claims, Clones, DeadLetters, Deliveries, Inspection, Intake, Judging, Queues};
+use crate::roles::{Clones, DeadLetters, Deliveries, Inspection, Intake, Judging, Queues};
 use crate::{
     AppendError, Appended, DeadLetter, DeliveryOutcome, Divergence, FailedAttempt, LogError, LogFuture,
     LogUsage, NewWrite, NodeQueue, OngoingClone, PendingWrite, RetryResult, RewindError, Spool,
     UnsubscribeError, UpdateLog, Write, WriteFilter, WriteResponse, WriteStatus,
 };
 
-/// An [`UpdateLog`] in a local directory, for a single process.
+/// An [`UpdateLog`] in files, which one process at a time has open.
 pub struct FileLog {
     shared: Arc<Shared>,
     clock: LogClock,
@@ -106,6 +107,16 @@ impl FileLog {
                 Appended::Known { sequence, answer, tracker }
             }
         })
+    }
+
+    /// Finds the write with this id among those from `since` on, and returns what a repeated request would get.
+    ///
+    /// # Errors
+    /// If the log cannot be read.
+    pub async fn find(&self, id: &str, since: Sequence) -> Result<Option<Appended>, LogError> {
+        let Some(sequence) = read::find(&self.shared, id, since.0).await? else { return Ok(None) };
+        let (_, tracker) = self.shared.core().known(sequence.0);
+        Ok(Some(Appended::Known { sequence, answer: None, tracker }))
     }
 
     async fn stored_answer(&self, stored: StoredAnswer, sequence: Sequence) -> Option<Arc<WriteResponse>> {
@@ -210,8 +221,6 @@ impl Deliveries for FileLog {
         self.reject_despite(sequence, answer, Vec::new())
     }
 }
-
-impl Claims for FileLog {}
 
 impl Queues for FileLog {
     fn subscribe(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
@@ -367,7 +376,7 @@ impl Inspection for FileLog {
             keys: core.keys.len(),
             dead_letters: (core.dead.len() - core.retried.len()) as u64,
             refused: core.refused,
-            lost: 0,
+
             divergences: core.diverged.count,
         }
     }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use common::queue::Sequence;
 use daemon::state_dir::{StateDir, StateDirError};
 
 use super::FileLog;
@@ -163,6 +164,16 @@ impl FileLog {
         options: FileLogOptions,
         dir: Option<StateDir>,
     ) -> Result<Arc<Self>, OpenError> {
+        Self::open_from(disk, options, dir, Sequence::FIRST).map(|(log, _)| log)
+    }
+
+    /// The same, and skips the sequences before `next` that the log lacks. Returns their number too.
+    pub(crate) fn open_from(
+        disk: Arc<dyn Disk>,
+        options: FileLogOptions,
+        dir: Option<StateDir>,
+        next: Sequence,
+    ) -> Result<(Arc<Self>, u64), OpenError> {
         let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let limits = Limits {
             segment_bytes: options.segment_bytes.clamp(1, 1 << 30),
@@ -199,6 +210,7 @@ impl FileLog {
         let shared = Arc::new(Shared::new(core, disk, options.max_pending_bytes, options.max_keys));
         let mut writer = Writer::new(shared.clone(), log, answers, clock, limits, options.boot);
         writer.start(last.is_some() && !clean).map_err(open_error)?;
+        let skipped = writer.skip_to(next.0).map_err(open_error)?;
         let writer = Arc::new(Mutex::new(writer));
         let own = writer.clone();
         let thread = threads::spawn("update-log", move || Writer::run(&own));
@@ -207,7 +219,7 @@ impl FileLog {
             path: options.dir.clone(),
             source,
         })?;
-        Ok(Arc::new(Self { shared, clock, writer, thread: Some(thread), _dir: dir }))
+        Ok((Arc::new(Self { shared, clock, writer, thread: Some(thread), _dir: dir }), skipped))
     }
 }
 

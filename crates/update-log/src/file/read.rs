@@ -197,6 +197,25 @@ fn read_run(shared: &Shared, run: Vec<RecordLocation>, writes: &mut Vec<Arc<Writ
     Ok(())
 }
 
+/// The sequence of the first write from `since` on that has this id.
+pub(crate) async fn find(shared: &Arc<Shared>, id: &str, since: u64) -> Result<Option<Sequence>, LogError> {
+    const AT_A_TIME: usize = 64;
+    let (first, end) = {
+        let core = shared.core();
+        (core.state.first().max(since), core.state.next())
+    };
+    for from in (first..end).step_by(AT_A_TIME) {
+        let items = {
+            let core = shared.core();
+            (from..end).take(AT_A_TIME).filter_map(|sequence| Some(locate(&core, sequence)?.0)).collect()
+        };
+        if let Some(write) = fetch(shared.clone(), items).await?.iter().find(|write| *write.id == *id) {
+            return Ok(Some(write.sequence));
+        }
+    }
+    Ok(None)
+}
+
 /// See [`Inspection::list`](crate::roles::Inspection::list).
 pub(crate) async fn list(shared: Arc<Shared>, filter: WriteFilter) -> Result<Vec<WriteStatus>, LogError> {
     let mut matching = Vec::new();

@@ -55,13 +55,14 @@ impl Shared {
 
     /// The error for an append that would use the space reserved for cleanup.
     pub(crate) fn disk_full_error(&self) -> AppendError {
-        let error = std::io::Error::new(std::io::ErrorKind::StorageFull, "the file system is almost full");
+        let error =
+            io::Error::new(io::ErrorKind::StorageFull, self.disk.shortage().unwrap_or("space is short"));
         AppendError::Log(disk_error(&*self.disk, "write", "log", error))
     }
 
     /// Fails if the disk is nearly full, or if `bytes` more would exceed the pending limit.
     pub(crate) fn check_capacity(&self, bytes: u64) -> Result<(), AppendError> {
-        if self.disk.is_short() {
+        if self.disk.shortage().is_some() {
             self.core().refused += 1;
             // The writer may have something to clean up.
             self.inbox.wake();

@@ -268,7 +268,7 @@ impl Writer {
     fn begin_group(&mut self, commands: Vec<Command>) -> Option<Syncing> {
         self.answers_first();
         let appends = commands.iter().any(|command| matches!(command, Command::Append { .. }));
-        let short = appends && self.shared.disk.is_short();
+        let short = appends && self.shared.disk.shortage().is_some();
         let mut batch = {
             let mut core = self.shared.core();
             let mut batch = Batch::new(std::mem::take(&mut core.outcomes), short);

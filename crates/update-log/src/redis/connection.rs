@@ -1,162 +1,173 @@
-//! Connects to Redis, checks that it is durable enough, and finds the log.
+//! What every process does with Redis, whether it leads or not: it looks at the log, and exchanges messages.
 
-use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use redis::aio::MultiplexedConnection;
-use redis::{PushInfo, PushKind, RedisError, Value};
-use redis_link::{Server, server_message};
+use redis::{PushInfo, PushKind, Value};
 
-use super::options::{Durability, RedisLogOptions, RedisOpenError};
-use super::shared::Inner;
+use super::options::{RedisOptions, StoreError};
+use super::{checks, convert, scripts};
+use crate::file::journal::random;
 
-/// A push message from Redis.
-pub(super) enum Push {
-    /// Notifications of other processes.
-    Notification(Vec<u8>),
-    /// The connection is broken.
-    Broken,
+/// The state of a log in Redis at one moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Sight {
+    /// Tells this log from another one of the same name.
+    pub id: String,
+    /// The server's run id.
+    pub run: String,
+    /// Whether the last term began on this run of the server, and no loss was reported since.
+    pub is_continuous: bool,
+    /// The number of the last term; 0 before the first.
+    pub term: u64,
+    /// The number of the last commit.
+    pub position: u64,
+    /// The lease of the last term; zero if it was released.
+    pub lease: Duration,
+    /// The address of the process that the lease was released to; 0 for any.
+    pub heir: u64,
+    /// What the leader stored for the others with its last commit.
+    pub view: Bytes,
 }
 
-/// What this process knows of the log, for [`hello`].
-#[derive(Debug, Clone, Default)]
-pub(super) struct KnownLog {
-    /// The log's identity; empty at first.
-    pub(super) id: String,
-    /// Incremented whenever the log is found on a restarted or different server.
-    pub(super) epoch: u64,
-    /// The last batch whose results are known.
-    pub(super) acknowledged: u64,
-    /// The next sequence.
-    pub(super) next: u64,
-}
-
-/// The log's answer to [`hello`].
+/// A connection to the server of a log. Clones share it. After an error, open a new one.
 #[derive(Debug, Clone)]
-pub(super) struct HelloReply {
-    pub(super) id: String,
-    pub(super) epoch: u64,
-    pub(super) next: u64,
-    /// The first lost sequence among those that this process knew; equal to its `next` if none was lost.
-    pub(super) lost_from: u64,
-    /// Batches of this process that were acknowledged, and lost.
-    pub(super) lost_batches: u64,
+pub struct RedisConnection {
+    options: Arc<RedisOptions>,
+    connection: MultiplexedConnection,
+    address: u64,
 }
 
-/// Connects and subscribes to the notifications.
-pub(super) async fn open(
-    inner: &Inner,
-    push: impl Fn(Push) + Send + Sync + 'static,
-) -> Result<MultiplexedConnection, RedisOpenError> {
-    let options = &inner.options;
-    let opening = async {
-        let on_push = move |info: PushInfo| match info.kind {
-            PushKind::Message => {
-                if let Some(Value::BulkString(message)) = info.data.into_iter().nth(1) {
-                    push(Push::Notification(message));
-                }
+/// Set in the address of a process that listens on a channel of its own.
+const OWN_CHANNEL: u64 = 1;
+
+impl RedisConnection {
+    /// Connects, and checks the server. `on_message` gets what is [sent](Self::send) to this connection's
+    /// [address](Self::address), and must not block.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn open(
+        options: Arc<RedisOptions>,
+        on_message: impl Fn(Bytes) + Send + Sync + 'static,
+    ) -> Result<Self, StoreError> {
+        redis_link::check(&options.url)?;
+        // Small enough for Lua and JSON, and never 0.
+        let shared = (random() >> 12 | 2) & !OWN_CHANNEL;
+        let on_push = move |info: PushInfo| {
+            if info.kind == PushKind::Message
+                && let Some(Value::BulkString(message)) = info.data.into_iter().nth(1)
+                && message.first_chunk().is_some_and(|to| u64::from_le_bytes(*to) & !OWN_CHANNEL == shared)
+            {
+                on_message(Bytes::from(message).split_off(8));
             }
-            PushKind::Disconnection => push(Push::Broken),
-            _ => {}
         };
         let dialed = redis_link::dial(&options.url, options.timeout, on_push).await;
-        let mut connection = dialed.map_err(|error| unavailable(options, error.to_string()))?;
-        check(options, &mut connection).await?;
-        let subscribed = connection.subscribe(options.key("news")).await;
-        subscribed.map_err(|error| failed(options, "subscribing", &error))?;
-        Ok(connection)
-    };
-    let opened = tokio::time::timeout(options.timeout, opening).await;
-    opened.unwrap_or_else(|_| Err(unavailable(options, format!("no answer within {:?}", options.timeout))))
-}
-
-/// The first version that can trim a stream by id.
-const OLDEST: (u32, u32) = (6, 2);
-
-/// Checks the server's version and durability settings. If the settings cannot be read, only `relaxed`
-/// continues.
-async fn check(
-    options: &RedisLogOptions,
-    connection: &mut MultiplexedConnection,
-) -> Result<(), RedisOpenError> {
-    let server = Server::query(connection).await;
-    let server = server.map_err(|error| failed(options, "reading the server version", &error))?;
-    if server.version < OLDEST {
-        return Err(RedisOpenError::TooOld { log: options.address(), found: server.to_string() });
+        let mut connection = dialed.map_err(|error| options.unavailable(error.to_string()))?;
+        checks::settings(&options, &mut connection).await?;
+        checks::permissions(&options, &mut connection).await?;
+        let mut address = shared | OWN_CHANNEL;
+        if connection.subscribe(channel(&options, address)).await.is_err() {
+            address = shared;
+            let subscribed = connection.subscribe(channel(&options, address)).await;
+            subscribed.map_err(|error| options.failed("listening with SUBSCRIBE", &error))?;
+        }
+        Ok(Self { options, connection, address })
     }
-    for (setting, required, directive) in [
-        ("appendonly", "yes", "appendonly yes"),
-        ("appendfsync", "always", "appendfsync always"),
-        // Otherwise Redis does not sync during an AOF rewrite.
-        ("no-appendfsync-on-rewrite", "no", "no-appendfsync-on-rewrite no"),
-        ("maxmemory-policy", "noeviction", "maxmemory-policy noeviction"),
-    ] {
-        let reply: Result<HashMap<String, String>, RedisError> =
-            redis::cmd("CONFIG").arg("GET").arg(setting).query_async(connection).await;
-        let found = match reply {
-            Ok(settings) => settings.get(setting).cloned().unwrap_or_default(),
-            Err(error) if error.is_io_error() || error.is_timeout() => {
-                return Err(failed(options, &format!("reading {setting}"), &error));
+
+    /// Where other processes send messages to this connection. Each connection has a new one, so a sender never
+    /// takes a stream with a gap for a whole one.
+    pub fn address(&self) -> u64 {
+        self.address
+    }
+
+    /// Sends messages, each to its address, in order. One is lost if nobody listens there.
+    ///
+    /// # Errors
+    /// If the connection is broken.
+    pub async fn send(&self, messages: &[(u64, Vec<u8>)]) -> Result<(), StoreError> {
+        let mut pipeline = redis::pipe();
+        for (to, message) in messages {
+            let addressed = [&to.to_le_bytes()[..], message].concat();
+            pipeline.cmd("PUBLISH").arg(channel(&self.options, *to)).arg(addressed).ignore();
+        }
+        let sent = pipeline.exec_async(&mut self.connection.clone()).await;
+        sent.map_err(|error| self.options.failed("sending a message with PUBLISH", &error))
+    }
+
+    /// The state of the log. It creates or converts the log if necessary, and reports the commits of `before`, the
+    /// last sight of this process, that Redis has lost.
+    ///
+    /// # Errors
+    /// [`StoreError`], also while a conversion has to wait, and if the log is not that of `before`.
+    pub async fn look(&self, before: Option<&Sight>) -> Result<Sight, StoreError> {
+        let (options, mut connection) = (&*self.options, self.connection.clone());
+        let (mut format, mut sight) = self.read().await?;
+        if format != "2" {
+            match (format.as_str(), before) {
+                ("", Some(_)) => return Err(options.unavailable(
+                    "the log is not in this Redis any more (flushed, or an empty server took its place): restore it, \
+                     or restart this process to start with an empty log",
+                )),
+                ("", None) => {
+                    let mut create = scripts::call(options, scripts::CREATE);
+                    let created = create.arg(format!("{:016x}", random())).exec_async(&mut connection).await;
+                    created.map_err(|error| options.failed("creating the log", &error))?;
+                }
+                ("1" | "converting", _) => convert::convert(&mut connection, options).await?,
+                _ => return Err(StoreError::Newer { log: options.address(), found: format }),
             }
-            Err(error) => format!("unknown (CONFIG GET was refused: {})", server_message(&error)),
+            (format, sight) = self.read().await?;
+        }
+        if format != "2" {
+            return Err(options.unavailable("the log is being converted from format 1"));
+        }
+        let Some(before) = before else { return Ok(sight) };
+        if before.id != sight.id {
+            return Err(options.unavailable(
+                "the log was replaced by a different one: restart this process to use that one",
+            ));
+        }
+        // The leader sends a commit only when the replicas have the one before, so the last may not have counted.
+        if before.position > sight.position + u64::from(options.replicas > 0) {
+            let mut report = scripts::call(options, scripts::REPORT_LOSS);
+            report.arg(before.position).arg(before.term).arg(&before.view[..]);
+            report
+                .exec_async(&mut connection)
+                .await
+                .map_err(|error| options.failed("reporting a loss", &error))?;
+            sight.is_continuous = false;
+        }
+        Ok(sight)
+    }
+
+    async fn read(&self) -> Result<(String, Sight), StoreError> {
+        let (run, fields): (String, [Option<Vec<u8>>; 8]) = scripts::call(&self.options, scripts::LOOK)
+            .query_async(&mut self.connection.clone())
+            .await
+            .map_err(|error| self.options.failed("reading the log's state", &error))?;
+        let [format, id, term_run, term, position, lease, heir, view] = fields.map(Option::unwrap_or_default);
+        let text = |bytes| String::from_utf8(bytes).unwrap_or_default();
+        let number = |bytes| text(bytes).parse().unwrap_or_default();
+        let sight = Sight {
+            id: text(id),
+            is_continuous: term_run == run.as_bytes(),
+            run,
+            term: number(term),
+            position: number(position),
+            lease: Duration::from_millis(number(lease)),
+            heir: number(heir),
+            view: view.into(),
         };
-        if found == required {
-            continue;
-        }
-        let log = options.address();
-        if options.durability == Durability::Strict {
-            return Err(RedisOpenError::Unsafe {
-                log,
-                found: format!("{setting} {found}"),
-                required: directive,
-            });
-        }
-        tracing::warn!(%log, setting, %found, required, "Redis may lose acknowledged writes");
-    }
-    Ok(())
-}
-
-/// Opens or creates the log, and learns what was lost since the last connection.
-pub(super) async fn hello(
-    inner: &Inner,
-    connection: &mut MultiplexedConnection,
-    known: &KnownLog,
-) -> Result<HelloReply, RedisOpenError> {
-    let options = &inner.options;
-    let mut call = inner.scripts.hello.prepare_invoke();
-    call.key(options.key("meta")).arg(&inner.instance).arg(&known.id).arg(known.epoch);
-    call.arg(known.acknowledged).arg(known.next).arg(super::random());
-    let answer: Vec<String> =
-        call.invoke_async(connection).await.map_err(|error| failed(options, "opening the log", &error))?;
-    let field = |index: usize| answer.get(index).cloned().unwrap_or_default();
-    let number = |index: usize| field(index).parse().unwrap_or_default();
-    let log = options.address();
-    match field(0).as_str() {
-        "ok" => Ok(HelloReply {
-            id: field(1),
-            epoch: number(2),
-            next: number(3),
-            lost_from: number(4),
-            lost_batches: number(6),
-        }),
-        "format" => Err(RedisOpenError::Newer { log, found: field(1) }),
-        "vanished" => Err(RedisOpenError::Unavailable {
-            log,
-            what: "the log is not in this Redis any more (flushed, or an empty server took its place): restore it, \
-                   or restart this process to start with an empty log"
-                .into(),
-        }),
-        "another" => Err(RedisOpenError::Unavailable {
-            log,
-            what: "the log was replaced by a different one: restart this process to use that one".into(),
-        }),
-        other => Err(RedisOpenError::Unavailable { log, what: format!("unexpected reply {other:?}") }),
+        Ok((text(format), sight))
     }
 }
 
-pub(super) fn unavailable(options: &RedisLogOptions, what: String) -> RedisOpenError {
-    RedisOpenError::Unavailable { log: options.address(), what }
-}
-
-fn failed(options: &RedisLogOptions, doing: &str, error: &RedisError) -> RedisOpenError {
-    unavailable(options, format!("{doing}: {}", server_message(error)))
+fn channel(options: &RedisOptions, address: u64) -> String {
+    match address & OWN_CHANNEL {
+        0 => options.key("news"),
+        _ => options.key(&format!("news:{address}")),
+    }
 }

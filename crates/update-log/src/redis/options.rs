@@ -1,4 +1,4 @@
-//! Opening a log in Redis: options and errors.
+//! The options and errors of a log in Redis.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,47 +15,33 @@ pub enum Durability {
     Relaxed,
 }
 
-/// Settings of a [`RedisLog`](crate::RedisLog).
+/// Where in Redis a log is kept, and how.
 #[derive(Debug, Clone)]
-pub struct RedisLogOptions {
+pub struct RedisOptions {
     /// The address of Redis or its Sentinels.
     pub url: RedisUrl,
     /// The log's name; every key begins with `{muster:NAME}:`.
     pub name: String,
-    /// A directory for bodies that are too large for memory, for this process alone; emptied on open.
-    pub spool_dir: PathBuf,
-    /// Appends are refused while undelivered writes exceed this size.
-    pub max_pending_bytes: u64,
-    /// Writes that every node has are kept for this long, counted from when the last one got it ...
-    pub retain: Duration,
-    /// ... unless they take more than this.
-    pub retain_bytes: u64,
-    /// An idempotency key is remembered for this long, and as long as its write is undelivered anywhere.
-    pub remember: Duration,
-    /// Appends with a key are refused while this many are remembered.
-    pub max_keys: u64,
-    /// Size of the in-memory cache of the newest writes.
-    pub cache_bytes: u64,
-    /// Maximum delay before a delivery outcome is recorded, if no client waits for it.
-    pub outcome_delay: Duration,
+    /// A directory for the leader's copy of the files, for this process alone.
+    pub dir: PathBuf,
     /// The durability required of Redis.
     pub durability: Durability,
-    /// Number of replicas that must have an append before it is answered; 0: only the server.
+    /// Number of replicas that must have a commit before it counts; 0: only the server.
     pub replicas: u32,
     /// Timeout for connecting and for each reply.
     pub timeout: Duration,
-    /// How long an append without a reply waits for a reconnect before it is in doubt.
-    pub reconnect_timeout: Duration,
+    /// Maximum time until another process leads after the leader has died.
+    pub takeover: Duration,
 }
 
-impl RedisLogOptions {
+impl RedisOptions {
     /// The defaults for the log at a URL: `redis://HOST[:PORT][/DB][?stream=NAME]`, `rediss://` for TLS,
     /// `?sentinel=MASTER` for Sentinels. The log's own options are `stream` (default `spawn`) and `replicas`
     /// (0).
     ///
     /// # Errors
     /// [`UrlError`] if the URL is invalid; it never shows the password.
-    pub fn new(url: &str, spool_dir: impl Into<PathBuf>) -> Result<Self, UrlError> {
+    pub fn new(url: &str, dir: impl Into<PathBuf>) -> Result<Self, UrlError> {
         let (mut name, mut replicas) = ("spawn".to_owned(), 0);
         let mut own = |option: &str, value: &str| {
             let bad = || Err("stream=NAME (1 to 100 bytes, no braces and no spaces), replicas=N".to_owned());
@@ -73,19 +59,33 @@ impl RedisLogOptions {
         Ok(Self {
             url,
             name,
-            spool_dir: spool_dir.into(),
-            max_pending_bytes: 1 << 30,
-            retain: Duration::from_secs(600),
-            retain_bytes: 256 << 20,
-            remember: Duration::from_secs(600),
-            max_keys: 1_000_000,
-            cache_bytes: 64 << 20,
-            outcome_delay: Duration::from_millis(10),
+            dir: dir.into(),
             durability: Durability::Strict,
             replicas,
             timeout: Duration::from_secs(2),
-            reconnect_timeout: Duration::from_secs(3),
+            takeover: Duration::from_secs(5),
         })
+    }
+
+    /// How long the lease lasts. The last fifth of `takeover` is for loading the log.
+    pub fn lease(&self) -> Duration {
+        self.takeover / 5 * 4
+    }
+
+    pub(super) fn unavailable(&self, what: impl Into<String>) -> StoreError {
+        StoreError::Unavailable { log: self.address(), what: what.into() }
+    }
+
+    pub(super) fn failed(&self, doing: &str, error: &redis::RedisError) -> StoreError {
+        let reason = redis_link::server_message(error);
+        if error.code() == Some("NOPERM") || reason.contains("user executing the script") {
+            return StoreError::Forbidden {
+                log: self.address(),
+                what: format!("a command for {doing}"),
+                reason,
+            };
+        }
+        self.unavailable(format!("{doing}: {reason}"))
     }
 
     /// The address for messages, without the password.
@@ -104,9 +104,9 @@ fn is_name(text: &str) -> bool {
     (1..=100).contains(&text.len()) && !text.contains(bad)
 }
 
-/// Why a log in Redis cannot be opened.
+/// Why a log in Redis cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum RedisOpenError {
+pub enum StoreError {
     /// A certificate in the URL is invalid.
     #[error(transparent)]
     Url(#[from] UrlError),
@@ -140,16 +140,26 @@ pub enum RedisOpenError {
         required: &'static str,
     },
     /// The log has a newer format.
-    #[error("{log} has format {found}, but this version only supports format 1: use a newer version")]
+    #[error("{log} has format {found}, but this version supports at most format 2: use a newer version")]
     Newer {
         /// The log's address.
         log: String,
         /// Its format.
         found: String,
     },
-    /// The directory for large bodies cannot be used.
+    /// The user in Redis lacks a permission.
+    #[error("{log}: the user in Redis may not use {what}: allow it with ACL SETUSER ({reason})")]
+    Forbidden {
+        /// The log's address.
+        log: String,
+        /// The command.
+        what: String,
+        /// What Redis said.
+        reason: String,
+    },
+    /// The directory for the copy of the files cannot be used.
     #[error("cannot use {}: {source}", path.display())]
-    Spool {
+    Directory {
         /// The directory.
         path: PathBuf,
         /// The underlying error.
@@ -157,12 +167,16 @@ pub enum RedisOpenError {
     },
 }
 
-impl RedisOpenError {
+impl StoreError {
     /// The daemon's exit code: 78 if only a configuration change can help, otherwise 1.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Newer { .. } | Self::TooOld { .. } | Self::Unsafe { .. } | Self::Url(_) => 78,
-            Self::Unavailable { .. } | Self::Spool { .. } => 1,
+            Self::Newer { .. }
+            | Self::TooOld { .. }
+            | Self::Unsafe { .. }
+            | Self::Forbidden { .. }
+            | Self::Url(_) => 78,
+            Self::Unavailable { .. } | Self::Directory { .. } => 1,
         }
     }
 }

@@ -1,39 +1,25 @@
-//! The Lua scripts, which read and change the log inside Redis.
+//! The Lua scripts. They are short enough to be sent with each call, so no server needs to have seen them.
 
-use redis::Script;
+use redis::Cmd;
 
-/// The scripts that run in Redis.
-pub(super) struct Scripts {
-    pub(super) batch: Script,
-    pub(super) hello: Script,
-    pub(super) view: Script,
-    pub(super) load: Script,
-    pub(super) status: Script,
-    pub(super) letters: Script,
-    pub(super) diverged: Script,
-    pub(super) tend: Script,
-    pub(super) remove_unused_body: Script,
+use super::options::RedisOptions;
+
+macro_rules! script {
+    ($file:literal) => {
+        concat!(include_str!("lua/prelude.lua"), include_str!(concat!("lua/", $file)))
+    };
 }
 
-impl Scripts {
-    pub(super) fn new() -> Self {
-        let with = |own: &str| Script::new(&format!("{}{own}", include_str!("lua/prelude.lua")));
-        let batch = [
-            include_str!("lua/batch.lua"),
-            include_str!("lua/members.lua"),
-            include_str!("lua/operate.lua"),
-            include_str!("lua/run.lua"),
-        ];
-        Self {
-            batch: with(&batch.concat()),
-            hello: with(include_str!("lua/hello.lua")),
-            view: with(include_str!("lua/view.lua")),
-            load: with(include_str!("lua/load.lua")),
-            status: with(include_str!("lua/status.lua")),
-            letters: with(include_str!("lua/letters.lua")),
-            diverged: Script::new(include_str!("lua/diverged.lua")),
-            tend: with(include_str!("lua/tend.lua")),
-            remove_unused_body: Script::new(include_str!("lua/remove_unused_body.lua")),
-        }
-    }
+pub(super) const ACQUIRE: &str = script!("acquire.lua");
+pub(super) const COMMIT: &str = script!("commit.lua");
+pub(super) const CREATE: &str = script!("create.lua");
+pub(super) const LOOK: &str = script!("look.lua");
+pub(super) const PERMISSIONS: &str = script!("permissions.lua");
+pub(super) const REPORT_LOSS: &str = script!("report_loss.lua");
+
+/// A call of a script, without its arguments.
+pub(super) fn call(options: &RedisOptions, script: &str) -> Cmd {
+    let mut call = redis::cmd("EVAL");
+    call.arg(script).arg(1).arg(options.key("meta"));
+    call
 }

@@ -1,0 +1,225 @@
+//! Commits the batches of one term, one at a time, which also renews its lease.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use redis::InfoDict;
+use redis::aio::MultiplexedConnection;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::batch::Batch;
+use super::options::{RedisOptions, StoreError};
+use super::scripts;
+
+/// Interval for noticing changes of the view that nobody waits for.
+const VIEW_INTERVAL: Duration = Duration::from_millis(25);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Redis's memory is checked this often, and after each large batch.
+const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
+const LARGE_BATCH: usize = 64 * 1024;
+
+/// Makes the view; `None` keeps the stored one.
+pub(super) type ViewSource = Arc<dyn Fn() -> Option<Vec<u8>> + Send + Sync>;
+
+/// The changes that wait for a commit, and the callers that wait for them.
+#[derive(Default)]
+pub(super) struct Commits {
+    state: Mutex<State>,
+    asked: Notify,
+    /// The same news twice: for threads and for tasks.
+    progress: Condvar,
+    confirmed: watch::Sender<u64>,
+    ending: watch::Sender<Option<String>>,
+    pub(super) is_short_of_memory: AtomicBool,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) batch: Batch,
+    pub(super) view: Option<ViewSource>,
+    /// The number of rounds that have begun.
+    begun: u64,
+    is_asked: bool,
+}
+
+impl Commits {
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Asks for a commit of all changes so far, with a view from after now. Returns the number of its round.
+    fn ask(&self) -> u64 {
+        let mut state = self.lock();
+        state.is_asked = true;
+        self.asked.notify_one();
+        state.begun + 1
+    }
+
+    /// Commits, and blocks until that is confirmed. After an error the result is unknown.
+    pub(super) fn commit_blocking(&self) -> io::Result<()> {
+        let round = self.ask();
+        let waits = |_: &mut State| *self.confirmed.borrow() < round && self.ending.borrow().is_none();
+        drop(self.progress.wait_while(self.lock(), waits));
+        match &*self.ending.borrow() {
+            Some(why) if *self.confirmed.borrow() < round => {
+                Err(io::Error::other(format!("the term is over: {why}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Commits. Never resolves if the term ends first, since nothing may be said or sent then.
+    pub(super) fn commit(&self) -> impl Future<Output = ()> + Send + use<> {
+        let (round, mut confirmed) = (self.ask(), self.confirmed.subscribe());
+        async move {
+            if confirmed.wait_for(|confirmed| *confirmed >= round).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Ends the term. The first reason stands.
+    pub(super) fn end(&self, why: String) {
+        let view = self.lock().view.take();
+        self.ending.send_if_modified(|ending| ending.is_none() && ending.replace(why).is_none());
+        self.wake_threads();
+        // It may own the log, whose writer must have woken before it is dropped.
+        drop(view);
+    }
+
+    /// Resolves to the reason when the term is over.
+    pub(super) async fn ended(&self) -> String {
+        let mut ending = self.ending.subscribe();
+        ending.wait_for(Option::is_some).await.ok().and_then(|why| why.clone()).unwrap_or_default()
+    }
+
+    fn wake_threads(&self) {
+        // With the lock, no thread is between its check and its wait.
+        let _state = self.lock();
+        self.progress.notify_all();
+    }
+}
+
+/// The sending side of a term.
+pub(super) struct Committer {
+    pub(super) options: Arc<RedisOptions>,
+    pub(super) commits: Arc<Commits>,
+    pub(super) connection: Option<MultiplexedConnection>,
+    pub(super) run: String,
+    pub(super) term: u64,
+    pub(super) position: u64,
+    /// When the last confirmed commit was first sent. Others count the lease from later than that.
+    pub(super) renewed: Instant,
+    pub(super) memory_checked: Option<Instant>,
+}
+
+impl Committer {
+    /// Commits until the term is over.
+    pub(super) async fn run(mut self) {
+        let commits = self.commits.clone();
+        tokio::select! {
+            why = self.commit_all() => commits.end(why),
+            _ = commits.ended() => {}
+        }
+    }
+
+    async fn commit_all(&mut self) -> String {
+        let (commits, lease) = (self.commits.clone(), self.options.lease());
+        let mut stored_view = None;
+        loop {
+            let _ = timeout(VIEW_INTERVAL.min(lease / 8), commits.asked.notified()).await;
+            let (round, is_asked, source) = {
+                let mut state = commits.lock();
+                state.begun += 1;
+                (state.begun, std::mem::take(&mut state.is_asked), state.view.clone())
+            };
+            // First the view, so that the batch has every record that was written before it.
+            let view = source.and_then(|source| source()).filter(|view| Some(view) != stored_view.as_ref());
+            let mut batch = std::mem::take(&mut commits.lock().batch);
+            if let Some(view) = view {
+                batch.push("HSET", "meta", &[b"view", &view]);
+                stored_view = Some(view);
+            }
+            // A leader that was paused for long gets no confirmation either, since a renewal is due.
+            if !batch.is_empty() || self.renewed.elapsed() >= lease / 8 {
+                let (sent, mut trouble) = (Instant::now(), "Redis does not answer".to_owned());
+                let expiry = self.renewed + lease / 10 * 9;
+                match timeout_at(expiry, self.commit(batch, &mut trouble)).await {
+                    Ok(true) if Instant::now() < expiry => self.renewed = sent,
+                    Ok(false) => return "another proxy leads, or Redis was restarted or replaced".to_owned(),
+                    _ => return format!("the lease could not be renewed: {trouble}"),
+                }
+            }
+            if is_asked {
+                commits.confirmed.send_replace(round);
+                commits.wake_threads();
+            }
+        }
+    }
+
+    /// Repeats a commit until it is confirmed; false if it is refused.
+    async fn commit(&mut self, batch: Batch, trouble: &mut String) -> bool {
+        self.position += 1;
+        let checks_memory = batch.bytes() >= LARGE_BATCH
+            || self.memory_checked.is_none_or(|at| at.elapsed() >= MEMORY_INTERVAL);
+        let mut call = scripts::call(&self.options, scripts::COMMIT);
+        batch.encode(call.arg(&self.run).arg(self.term).arg(self.position));
+        loop {
+            match self.try_commit(&call, checks_memory).await {
+                Ok(is_accepted) => return is_accepted,
+                Err(error) => *trouble = error.to_string(),
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn try_commit(&mut self, call: &redis::Cmd, checks_memory: bool) -> Result<bool, StoreError> {
+        let options = &*self.options;
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => dial(options).await?,
+        };
+        let failed = |error| options.failed("committing", &error);
+        if !call.query_async::<bool>(&mut connection).await.map_err(failed)? {
+            return Ok(false);
+        }
+        wait_for_replicas(options, &mut connection).await?;
+        if checks_memory {
+            let info: InfoDict =
+                redis::cmd("INFO").arg("memory").query_async(&mut connection).await.map_err(failed)?;
+            let [used, most] =
+                ["used_memory", "maxmemory"].map(|name| info.get::<u64>(name).unwrap_or_default());
+            self.commits.is_short_of_memory.store(most > 0 && used > most / 10 * 9, Relaxed);
+            self.memory_checked = Some(Instant::now());
+        }
+        self.connection = Some(connection);
+        Ok(true)
+    }
+}
+
+/// A connection of its own, because `WAIT` holds up everything behind it.
+pub(super) async fn dial(options: &RedisOptions) -> Result<MultiplexedConnection, StoreError> {
+    redis_link::dial(&options.url, options.timeout, drop)
+        .await
+        .map_err(|error| options.unavailable(error.to_string()))
+}
+
+/// Waits until enough replicas have what this connection has written.
+pub(super) async fn wait_for_replicas(
+    options: &RedisOptions,
+    connection: &mut MultiplexedConnection,
+) -> Result<(), StoreError> {
+    let wanted = options.replicas;
+    if wanted == 0 {
+        return Ok(());
+    }
+    let patience = (options.timeout / 2).min(options.lease() / 4).as_millis().max(1) as u64;
+    let waited = redis::cmd("WAIT").arg(wanted).arg(patience).query_async::<u32>(connection).await;
+    match waited.map_err(|error| options.failed("waiting for replicas", &error))? {
+        found if found >= wanted => Ok(()),
+        found => Err(options.unavailable(format!("only {found} of {wanted} replica(s) confirm writes"))),
+    }
+}

@@ -1,0 +1,118 @@
+//! Decides from what a process sees, and from its own clock alone, whether the log has a leader. Pure.
+
+use std::time::{Duration, Instant};
+
+use super::connection::Sight;
+
+/// Follows the sights of one process.
+#[derive(Debug)]
+pub struct Contender {
+    /// This process's own lease.
+    lease: Duration,
+    last: Option<Seen>,
+    current_until: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Seen {
+    sight: Sight,
+    /// When the answer came that first showed this commit, term and server.
+    since: Instant,
+    /// When it was last asked for.
+    asked: Instant,
+}
+
+impl Contender {
+    /// For a process whose own terms have this lease.
+    pub fn new(lease: Duration) -> Self {
+        Self { lease, last: None, current_until: None }
+    }
+
+    /// The last sight.
+    pub fn sight(&self) -> Option<&Sight> {
+        self.last.as_ref().map(|last| &last.sight)
+    }
+
+    /// Takes a sight that was asked for and came at these times.
+    pub fn see(&mut self, sight: Sight, asked: Instant, came: Instant) {
+        let mut since = came;
+        match self.last.as_ref().filter(|last| last.sight.run == sight.run) {
+            // The commit was made after the last look began, and that may be long ago.
+            Some(last) if sight.position > last.sight.position => {
+                self.current_until = Some(last.asked + self.lease.max(sight.lease) / 4 * 3);
+            }
+            Some(last) if sight.term == last.sight.term => since = last.since,
+            Some(_) => {}
+            None => self.current_until = None,
+        }
+        self.current_until.take_if(|_| !sight.is_continuous);
+        self.last = Some(Seen { sight, since, asked });
+    }
+
+    /// Until when no other server can have a leader, so that the view on this one is the newest.
+    pub fn current_until(&self) -> Option<Instant> {
+        self.current_until
+    }
+
+    /// Whether the process with this address may try to begin a term.
+    pub fn may_lead(&self, address: u64) -> bool {
+        let Some(Seen { sight, since, asked }) = &self.last else { return false };
+        // On another server, a release may be older than a term that still goes on elsewhere.
+        let is_free = sight.lease.is_zero() && (sight.is_continuous || sight.view.is_empty());
+        is_free && [0, address].contains(&sight.heir) || *asked >= *since + sight.lease.max(self.lease)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEASE: Duration = Duration::from_secs(4);
+
+    fn held(position: u64) -> Sight {
+        Sight {
+            is_continuous: true,
+            term: 1,
+            position,
+            lease: LEASE,
+            view: "view".into(),
+            ..Sight::default()
+        }
+    }
+
+    /// A contender after these sights, each at its second.
+    fn after(start: Instant, sights: &[(u64, Sight)]) -> Contender {
+        let mut contender = Contender::new(LEASE);
+        for (second, sight) in sights {
+            let at = start + Duration::from_secs(*second);
+            contender.see(sight.clone(), at, at);
+        }
+        contender
+    }
+
+    #[test]
+    fn a_lease_is_taken_only_after_a_whole_lease_without_a_commit_on_one_server() {
+        let may_lead = |sights: &[(u64, Sight)]| after(Instant::now(), sights).may_lead(7);
+        assert!(!may_lead(&[(0, held(1)), (3, held(1))]));
+        assert!(may_lead(&[(0, held(1)), (4, held(1))]));
+        assert!(!may_lead(&[(0, held(1)), (4, held(2))]));
+        let elsewhere = Sight { run: "other".into(), is_continuous: false, lease: Duration::ZERO, ..held(1) };
+        assert!(!may_lead(&[(0, held(1)), (4, elsewhere.clone())]));
+        assert!(may_lead(&[(0, elsewhere.clone()), (4, elsewhere)]));
+    }
+
+    #[test]
+    fn a_released_lease_is_for_its_heir_first() {
+        let released = Sight { lease: Duration::ZERO, heir: 7, ..held(1) };
+        let now = after(Instant::now(), &[(0, released.clone())]);
+        assert!(now.may_lead(7) && !now.may_lead(8));
+        assert!(after(Instant::now(), &[(0, released.clone()), (4, released)]).may_lead(8));
+    }
+
+    #[test]
+    fn a_view_is_current_for_most_of_a_lease_after_the_earliest_time_of_its_commit() {
+        let start = Instant::now();
+        assert_eq!(after(start, &[(0, held(1)), (1, held(1))]).current_until(), None);
+        assert_eq!(after(start, &[(0, held(1)), (60, held(2))]).current_until(), Some(start + LEASE / 4 * 3));
+    }
+}

@@ -1,0 +1,195 @@
+//! A term: the time for which one process has the lease, and alone may change the log.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use common::queue::Sequence;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::commits::{self, Commits, Committer};
+use super::connection::Sight;
+use super::options::{RedisOptions, StoreError};
+use super::scripts;
+use super::term_disk::TermDisk;
+use crate::disk::{self, Disk};
+use crate::{FileLog, FileLogOptions, OpenError};
+
+/// Small, because a segment is deleted whole, and Redis keeps it in memory until then.
+const SEGMENT_BYTES: u64 = 8 << 20;
+/// The file for the caller's list of nodes.
+const NODES: &str = "shared";
+
+/// This process's term. Dropping it ends the term without releasing the lease.
+pub struct Term {
+    disk: Arc<TermDisk>,
+    lease: Lease,
+}
+
+/// What Redis said when the term began.
+struct Granted {
+    number: u64,
+    losses: u64,
+    lost_view: Option<Vec<u8>>,
+}
+
+struct Lease {
+    granted: Granted,
+    commits: Arc<Commits>,
+    dir: PathBuf,
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.commits.end("it was given up".to_owned());
+        // The next term removes what is left.
+        let _ = std::fs::remove_dir_all(&self.dir);
+    }
+}
+
+impl fmt::Debug for Term {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Term").field("number", &self.number()).finish_non_exhaustive()
+    }
+}
+
+impl Term {
+    /// Takes the lease and downloads the log. `None` if the log has changed since `sight`, for which a
+    /// [`Contender`](super::Contender) must have allowed this.
+    ///
+    /// # Errors
+    /// [`StoreError`]. The lease may have been taken, and then expires.
+    pub async fn begin(options: Arc<RedisOptions>, sight: &Sight) -> Result<Option<Self>, StoreError> {
+        let commits = Arc::new(Commits::default());
+        let (reply, granted) = oneshot::channel();
+        let (own_options, own_commits, sight) = (options.clone(), commits.clone(), sight.clone());
+        let renew = async move {
+            match acquire(own_options, own_commits, sight).await {
+                Ok(Some((granted, committer))) => {
+                    if reply.send(Ok(Some(granted))).is_ok() {
+                        committer.run().await;
+                    }
+                }
+                other => drop(reply.send(other.map(|_| None))),
+            }
+        };
+        // On a thread of its own, so that no other work delays the lease.
+        threads::spawn("commits", || threads::local_runtime().map(|runtime| runtime.block_on(renew)))
+            .map_err(|error| options.unavailable(format!("cannot start a thread: {error}")))?;
+        let granted = granted.await.map_err(|_| options.unavailable("cannot start a runtime"))?;
+        let Some(granted) = granted? else { return Ok(None) };
+        let (number, dir) = (granted.number, options.dir.join(format!("term-{}", granted.number)));
+        let lease = Lease { granted, commits: commits.clone(), dir: dir.clone() };
+        let _ = std::fs::remove_dir_all(&options.dir);
+        let mut connection = commits::dial(&options).await?;
+        let disk = Arc::new(TermDisk::download(&options, &mut connection, dir, commits, number).await?);
+        Ok(Some(Self { disk, lease }))
+    }
+
+    /// Larger than that of every earlier term.
+    pub fn number(&self) -> u64 {
+        self.lease.granted.number
+    }
+
+    /// The newest view that another process saw and Redis lost, until a leader has [dealt](Self::settle_loss) with it.
+    pub fn lost_view(&self) -> Option<&[u8]> {
+        self.lease.granted.lost_view.as_deref()
+    }
+
+    /// Forgets the lost view with the next commit.
+    pub fn settle_loss(&self) {
+        self.lease.commits.lock().batch.push("HDEL", "meta", &[b"lost_view"]);
+    }
+
+    /// Opens the log, once; `options.dir` is not used. Sequences before `next` that the log lacks are skipped, and
+    /// their number is returned. Blocks.
+    ///
+    /// # Errors
+    /// [`OpenError`].
+    pub fn open_log(
+        &self,
+        options: FileLogOptions,
+        next: Sequence,
+    ) -> Result<(Arc<FileLog>, u64), OpenError> {
+        // After a loss the log is what a power cut would have left.
+        let boot = format!("redis {}", self.lease.granted.losses);
+        let options =
+            FileLogOptions { boot, segment_bytes: options.segment_bytes.min(SEGMENT_BYTES), ..options };
+        FileLog::open_from(self.disk.clone(), options, None, next)
+    }
+
+    /// Sets what makes the [view](Sight::view) for each commit. It must not block for long. While it returns `None`,
+    /// the stored view stays.
+    pub fn show(&self, view: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) {
+        self.lease.commits.lock().view = Some(Arc::new(view));
+    }
+
+    /// Resolves when Redis has all that was written so far, and a view from after this call. Never resolves if the
+    /// term ends first.
+    pub fn commit(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.lease.commits.commit()
+    }
+
+    /// What [`store_nodes`](Self::store_nodes) has stored in any term.
+    ///
+    /// # Errors
+    /// If the local copy cannot be read.
+    pub fn nodes(&self) -> io::Result<Option<Vec<u8>>> {
+        match self.disk.open(NODES) {
+            Ok(file) => disk::read(&*file, 0, file.len()? as usize).map(Some),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Replaces the list of nodes. Blocks until Redis has it.
+    ///
+    /// # Errors
+    /// If the local disk fails, or the term ends.
+    pub fn store_nodes(&self, nodes: &[u8]) -> io::Result<()> {
+        disk::replace(&*self.disk, NODES, nodes)
+    }
+
+    /// Resolves to the reason when the term is over.
+    pub async fn ended(&self) -> String {
+        self.lease.commits.ended().await
+    }
+
+    /// Ends the term at once.
+    pub fn end(&self) {
+        self.lease.commits.end("it was given up".to_owned());
+    }
+
+    /// Ends the term, and lets the process with the address `heir` begin the next at once; any process if it is 0.
+    /// Nothing may be in flight to a node.
+    pub async fn release(&self, heir: u64) {
+        let heir = heir.to_string();
+        self.lease.commits.lock().batch.push("HSET", "meta", &[b"lease", b"0", b"heir", heir.as_bytes()]);
+        tokio::select! {
+            () = self.commit() => self.end(),
+            _ = self.ended() => {}
+        }
+    }
+}
+
+async fn acquire(
+    options: Arc<RedisOptions>,
+    commits: Arc<Commits>,
+    sight: Sight,
+) -> Result<Option<(Granted, Committer)>, StoreError> {
+    let mut connection = commits::dial(&options).await?;
+    let mut call = scripts::call(&options, scripts::ACQUIRE);
+    call.arg(&sight.run).arg(sight.term).arg(sight.position).arg(options.lease().as_millis() as u64);
+    let renewed = Instant::now();
+    let reply: Option<(u64, u64, u64, Option<Vec<u8>>)> = call
+        .query_async(&mut connection)
+        .await
+        .map_err(|error| options.failed("taking the lease", &error))?;
+    let Some((term, position, losses, lost_view)) = reply else { return Ok(None) };
+    commits::wait_for_replicas(&options, &mut connection).await?;
+    let (connection, run) = (Some(connection), sight.run);
+    let committer =
+        Committer { options, commits, connection, run, term, position, renewed, memory_checked: None };
+    Ok(Some((Granted { number: term, losses, lost_view }, committer)))
+}

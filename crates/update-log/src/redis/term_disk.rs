@@ -1,0 +1,234 @@
+//! The leader's disk: a copy in a local directory for reading, whose changes all go to Redis too. A sync is a commit.
+
+use std::collections::HashMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use redis::aio::MultiplexedConnection;
+
+use super::commits::Commits;
+use super::options::{RedisOptions, StoreError};
+use crate::LogFuture;
+use crate::disk::{self, Disk, DiskFile, RealDisk};
+use crate::file::recover::FOLDERS;
+use crate::file::spool;
+
+/// The size of a string in Redis.
+const MAX_FILE: u64 = 512 << 20;
+/// Bytes that are fetched at once, and that an upload may be ahead of Redis.
+const PIECE: usize = 1 << 20;
+
+pub(super) struct TermDisk {
+    local: RealDisk,
+    commits: Arc<Commits>,
+    term: u64,
+    created: AtomicU64,
+    /// The key of each file. Links share one.
+    keys: Mutex<HashMap<String, Arc<Key>>>,
+}
+
+struct Key {
+    name: String,
+    /// Its number of files. At 0 it is deleted, and an open file must not bring it back.
+    links: AtomicU64,
+}
+
+impl TermDisk {
+    /// Copies the log's files from Redis to the empty directory `dir`.
+    pub(super) async fn download(
+        options: &RedisOptions,
+        connection: &mut MultiplexedConnection,
+        dir: PathBuf,
+        commits: Arc<Commits>,
+        term: u64,
+    ) -> Result<Self, StoreError> {
+        let local = RealDisk::new(&dir);
+        let unusable = |source| StoreError::Directory { path: dir.clone(), source };
+        let failed = |error| options.failed("loading the log", &error);
+        [""].into_iter().chain(FOLDERS).try_for_each(|folder| local.make_folder(folder)).map_err(unusable)?;
+        let files: Vec<(String, String)> =
+            redis::cmd("HGETALL").arg(options.key("files")).query_async(connection).await.map_err(failed)?;
+        let (mut keys, mut by_name) = (HashMap::new(), HashMap::<String, Arc<Key>>::new());
+        for (name, key) in files {
+            if !is_file_name(&name) {
+                return Err(
+                    options.unavailable(format!("{name:?} in its list of files is not a file of a log"))
+                );
+            }
+            let (file, mut offset) = (local.create(&name).map_err(unusable)?, 0);
+            loop {
+                let mut range = redis::cmd("GETRANGE");
+                range.arg(options.key(&key)).arg(offset).arg(offset + PIECE - 1);
+                let piece: Vec<u8> = range.query_async(connection).await.map_err(failed)?;
+                disk::write_all(&*file, &piece, offset as u64).map_err(unusable)?;
+                offset += piece.len();
+                if piece.len() < PIECE {
+                    break;
+                }
+            }
+            let key =
+                by_name.entry(key.clone()).or_insert_with(|| Arc::new(Key { name: key, links: 0.into() }));
+            key.links.fetch_add(1, Relaxed);
+            keys.insert(name, key.clone());
+        }
+        Ok(Self { local, commits, term, created: 0.into(), keys: Mutex::new(keys) })
+    }
+
+    fn keys(&self) -> MutexGuard<'_, HashMap<String, Arc<Key>>> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn key(&self, name: &str) -> io::Result<Arc<Key>> {
+        self.keys().get(name).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    /// Gives names other keys or none, within one batch. A key goes with its last name.
+    fn assign(&self, changes: &[(&str, Option<&Arc<Key>>)]) {
+        let (mut keys, mut state) = (self.keys(), self.commits.lock());
+        for (name, key) in changes {
+            let before = match key {
+                Some(key) => {
+                    key.links.fetch_add(1, Relaxed);
+                    state.batch.push("HSET", "files", &[name.as_bytes(), key.name.as_bytes()]);
+                    keys.insert((*name).to_owned(), Arc::clone(key))
+                }
+                None => {
+                    state.batch.push("HDEL", "files", &[name.as_bytes()]);
+                    keys.remove(*name)
+                }
+            };
+            if let Some(before) = before.filter(|before| before.links.fetch_sub(1, Relaxed) == 1) {
+                state.batch.push("UNLINK", &before.name, &[]);
+            }
+        }
+    }
+
+    fn file(&self, name: &str, local: Arc<dyn DiskFile>, key: Arc<Key>) -> Arc<dyn DiskFile> {
+        Arc::new(TermFile {
+            local,
+            key,
+            commits: self.commits.clone(),
+            is_upload: name.starts_with(spool::FOLDER),
+        })
+    }
+}
+
+/// Whether a name stays inside the directory. Whatever can write to Redis must not be able to write elsewhere.
+fn is_file_name(name: &str) -> bool {
+    let (folder, file) = name.split_once('/').unwrap_or((FOLDERS[0], name));
+    FOLDERS.contains(&folder) && !file.contains('/') && !file.starts_with('.') && !file.is_empty()
+}
+
+impl Disk for TermDisk {
+    fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        self.local.list(folder)
+    }
+
+    fn make_folder(&self, folder: &str) -> io::Result<()> {
+        self.local.make_folder(folder)
+    }
+
+    fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        let local = self.local.create(name)?;
+        let number = self.created.fetch_add(1, Relaxed);
+        let key = Arc::new(Key { name: format!("file:{}-{number}", self.term), links: 0.into() });
+        self.assign(&[(name, Some(&key))]);
+        Ok(self.file(name, local, key))
+    }
+
+    fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.file(name, self.local.open(name)?, self.key(name)?))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let key = self.key(from)?;
+        self.local.rename(from, to).map(|()| self.assign(&[(to, Some(&key)), (from, None)]))
+    }
+
+    fn link(&self, from: &str, to: &str) -> io::Result<()> {
+        let key = self.key(from)?;
+        self.local.link(from, to).map(|()| self.assign(&[(to, Some(&key))]))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.local.remove(name).map(|()| self.assign(&[(name, None)]))
+    }
+
+    fn sync_folder(&self, _: &str) -> io::Result<()> {
+        self.commits.commit_blocking()
+    }
+
+    fn shortage(&self) -> Option<&'static str> {
+        let memory = self.commits.is_short_of_memory.load(Relaxed);
+        memory.then_some("Redis has almost reached its maxmemory").or_else(|| self.local.shortage())
+    }
+
+    fn outlives_process(&self) -> Option<LogFuture<'static, ()>> {
+        Some(Box::pin(self.commits.commit()))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.local.path(name)
+    }
+}
+
+struct TermFile {
+    local: Arc<dyn DiskFile>,
+    key: Arc<Key>,
+    commits: Arc<Commits>,
+    /// It is a client's body, which is written on a thread that may block.
+    is_upload: bool,
+}
+
+impl DiskFile for TermFile {
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
+        if offset + bytes.len() as u64 > MAX_FILE {
+            return Err(io::Error::new(
+                io::ErrorKind::FileTooLarge,
+                "Redis stores at most 512 MiB in one piece",
+            ));
+        }
+        // Whole or not at all, so that Redis never has a part of a frame.
+        disk::write_all(&*self.local, bytes, offset)?;
+        let mut state = self.commits.lock();
+        if self.key.links.load(Relaxed) > 0 {
+            state.batch.write(&self.key.name, offset, bytes);
+        }
+        let must_wait = self.is_upload && state.batch.bytes() >= PIECE;
+        drop(state);
+        if must_wait {
+            self.commits.commit_blocking()?;
+        }
+        Ok(bytes.len())
+    }
+
+    fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.local.read_at(bytes, offset)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.commits.commit_blocking()
+    }
+
+    fn allocate(&self, _: u64, _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Redis cannot shorten a string, so it gets the rest again. That is only needed after an error.
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.local.set_len(len)?;
+        let rest = disk::read(&*self.local, 0, len as usize)?;
+        let mut state = self.commits.lock();
+        if self.key.links.load(Relaxed) > 0 {
+            state.batch.push("UNLINK", &self.key.name, &[]);
+            state.batch.write(&self.key.name, 0, &rest);
+        }
+        Ok(())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.local.len()
+    }
+}
