@@ -59,7 +59,10 @@ impl Reading {
             Self::Bytes(left) => {
                 let take = usize::try_from(*left).unwrap_or(usize::MAX).min(input.len());
                 *left -= take as u64;
-                Ok(Some(Piece::Data(input.split_to(take).freeze())))
+                // Splitting allocates, which a body that ends with the input does not need.
+                let is_rest = *left == 0 && take == input.len();
+                let data = if is_rest { std::mem::take(input) } else { input.split_to(take) };
+                Ok(Some(Piece::Data(data.freeze())))
             }
         }
     }

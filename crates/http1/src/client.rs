@@ -6,7 +6,7 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker, ready};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use http::{Method, StatusCode};
 use http_body::{Body, Frame};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -20,8 +20,6 @@ use crate::framing::{self, Length, Unclear};
 use crate::head::{AnswerHead, BadHead, HeadLimits, MOST_FIELDS, RequestHead, Version};
 use crate::io::{Out, poll_read, put_number};
 
-/// The methods whose requests usually have no body.
-const WITHOUT_BODY: [Method; 5] = [Method::GET, Method::HEAD, Method::DELETE, Method::OPTIONS, Method::TRACE];
 const LIMITS: HeadLimits = HeadLimits { bytes: 256 * 1024, fields: MOST_FIELDS };
 
 /// Why a response is missing or incomplete.
@@ -97,7 +95,11 @@ where
         let length = if body.is_end_stream() { Some(0) } else { body.size_hint().exact() };
         match length {
             // Methods that usually have a body get an explicit zero length (RFC 9110, 8.6).
-            Some(0) if WITHOUT_BODY.contains(method) => {}
+            Some(0)
+                if matches!(
+                    *method,
+                    Method::GET | Method::HEAD | Method::DELETE | Method::OPTIONS | Method::TRACE
+                ) => {}
             Some(length) => {
                 out.extend_from_slice(b"content-length: ");
                 put_number(length, out);
@@ -155,6 +157,7 @@ where
                 }
             }
             match self.out.poll_send(&mut self.stream, context) {
+                Poll::Ready(Ok(())) if self.sending.is_none() => self.out.release(),
                 Poll::Ready(Ok(())) => {}
                 Poll::Ready(Err(error)) => self.unsent = Some(error),
                 Poll::Pending => return Ok(()),
@@ -184,7 +187,7 @@ where
                     self.status = AnswerHead::status_of(&self.input);
                 }
                 if let Some((mut head, used)) = parsed? {
-                    let _ = self.input.split_to(used);
+                    self.input.advance(used);
                     self.head_bytes += used;
                     if head.status == StatusCode::CONTINUE {
                         continue;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::io;
 use std::task::{Context, Poll};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use http_body::Frame;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -47,15 +47,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     ) -> Poll<Result<Option<RequestHead>, BadHead>> {
         loop {
             // Only a line end can complete a head, so parse again only after one.
-            if *known == 0 && !self.input.is_empty() || memchr::memchr(b'\n', &self.input[*known..]).is_some()
-            {
+            let new = &self.input[*known..];
+            if !new.is_empty() && (*known == 0 || memchr::memchr(b'\n', new).is_some()) {
                 watch.begins();
                 if let Some((head, used)) = RequestHead::parse(&self.input, limits)? {
-                    if used == self.input.len() {
-                        self.input.clear();
-                    } else {
-                        let _ = self.input.split_to(used);
-                    }
+                    self.input.advance(used);
                     return Poll::Ready(Ok(Some(head)));
                 }
             } else if self.input.len() >= limits.bytes {

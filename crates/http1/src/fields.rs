@@ -4,6 +4,10 @@ use std::fmt;
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 
+use crate::names::Class;
+pub use crate::names::{Names, is};
+use crate::plain;
+
 /// Spare capacity for what a proxy adds to a message: fields and bytes.
 const SPARE: (usize, usize) = (8, 256);
 const BETWEEN: &[u8] = b": ";
@@ -14,90 +18,41 @@ const END: &[u8] = b"\r\n";
 pub struct Fields {
     text: Vec<u8>,
     lines: Vec<Line>,
-    /// The union of the [`name_bit`]s of all added names: a Bloom filter. Most names that a proxy looks up
-    /// are absent, and this detects that without a scan.
-    name_bits: u64,
+    /// The set of the lines' classes, and perhaps of removed ones. Most names that a proxy looks up are
+    /// absent, and this detects that without a scan.
+    classes: u64,
 }
 
 /// One field: `text[start..end]` is `Name: value`, and a line end follows.
 #[derive(Debug, Clone, Copy)]
-struct Line {
-    name_bit: u64,
+pub(crate) struct Line {
+    class: Class,
     start: u32,
-    /// The length of the name.
-    name: u32,
+    /// The start of the value.
+    value: u32,
     end: u32,
 }
 
-/// A hash of a field's name with one of 64 bits set. Upper and lower case give the same bit. The factors are chosen so
-/// that names that a proxy looks for differ from those that browsers and servers send.
-const fn name_bit(name: &[u8]) -> u64 {
-    let (Some(first), Some(last)) = (name.first(), name.last()) else { return 1 };
-    let sum = name.len() * 13 + (*first | 0x20) as usize * 57 + (*last | 0x20) as usize;
-    1 << (sum % 64)
-}
-
-/// A set of field names, for fast case-insensitive lookup.
-#[derive(Debug)]
-pub struct Names<const N: usize> {
-    names: [&'static str; N],
-    name_bits: u64,
-}
-
-impl<const N: usize> Names<N> {
-    /// Builds the set, at compile time if need be.
-    pub const fn new(names: [&'static str; N]) -> Self {
-        let (mut name_bits, mut at) = (0, 0);
-        while at < N {
-            name_bits |= name_bit(names[at].as_bytes());
-            at += 1;
-        }
-        Self { names, name_bits }
-    }
-
-    /// Whether `name` is in the set, ignoring case.
-    pub fn has(&self, name: &[u8]) -> bool {
-        self.name_bits & name_bit(name) != 0 && self.names.iter().any(|known| is(name, known))
-    }
-}
-
+// Methods that take a name are always inlined, so that the class of a literal is a constant.
 impl Fields {
     /// An empty list with capacity for `fields` fields of `bytes` bytes in total.
     pub fn with_capacity(fields: usize, bytes: usize) -> Self {
-        Self { text: Vec::with_capacity(bytes), lines: Vec::with_capacity(fields), name_bits: 0 }
+        Self { text: Vec::with_capacity(bytes), lines: Vec::with_capacity(fields), classes: 0 }
     }
 
-    /// The fields of a parsed `head`, with spare capacity. `parsed` borrows from `head`. The fields are
-    /// nearly always in our wire format already, and are then copied in one piece.
-    pub(crate) fn of_head(head: &[u8], parsed: &[httparse::Header<'_>]) -> Self {
-        let mut fields = Self::with_capacity(parsed.len() + SPARE.0, head.len() + SPARE.1);
-        if fields.copy_lines(head, parsed).is_none() {
-            fields.lines.clear();
-            parsed.iter().for_each(|field| fields.push(field.name, field.value));
-        }
+    /// The fields that `lines` locate in `wire`, with spare capacity.
+    #[inline]
+    pub(crate) fn of_lines(wire: &[u8], lines: Vec<Line>) -> Self {
+        let mut text = Vec::with_capacity(wire.len() + SPARE.1);
+        text.extend_from_slice(wire);
+        Self { text, classes: lines.iter().fold(0, |all, line| all | line.class.bit()), lines }
+    }
+
+    /// The fields that httparse found in a head of `bytes` bytes, with spare capacity. Joins folded values.
+    pub(crate) fn of_parsed(parsed: &[httparse::Header<'_>], bytes: usize) -> Self {
+        let mut fields = Self::with_capacity(parsed.len() + SPARE.0, bytes + SPARE.1);
+        parsed.iter().for_each(|field| fields.push(field.name, field.value));
         fields
-    }
-
-    fn copy_lines(&mut self, head: &[u8], parsed: &[httparse::Header<'_>]) -> Option<()> {
-        let place = |part: &[u8]| part.as_ptr().addr().wrapping_sub(head.as_ptr().addr());
-        let begin = parsed.first().map_or(0, |field| place(field.name.as_bytes()));
-        let mut next = begin;
-        for field in parsed {
-            let (start, value) = (place(field.name.as_bytes()), place(field.value));
-            let end = value.checked_add(field.value.len())?;
-            let is_plain = start == next
-                && value == start + field.name.len() + BETWEEN.len()
-                && head.get(value - BETWEEN.len()..value)? == BETWEEN
-                && head.get(end..end + END.len())? == END;
-            if !is_plain {
-                return None;
-            }
-            self.add_line(field.name.as_bytes(), start - begin, end - begin);
-            next = end + END.len();
-        }
-        let text = &head[begin..next];
-        // Folded values take the slow path, which joins their lines.
-        (memchr::memchr_iter(b'\n', text).count() == parsed.len()).then(|| self.text.extend_from_slice(text))
     }
 
     /// A copy of the fields whose names `keep` accepts, with spare capacity.
@@ -110,51 +65,56 @@ impl Fields {
     }
 
     /// Appends a field. CR, LF and NUL in the value become spaces, which prevents header injection.
+    #[inline(always)]
     pub fn push(&mut self, name: &str, value: impl AsRef<[u8]>) {
         let value = value.as_ref();
-        if memchr::memchr3(b'\r', b'\n', 0, value).is_none() {
-            return self.put(name.as_bytes(), value);
+        self.add_line(name.as_bytes(), value.len(), |text| put_on_one_line(value, text));
+    }
+
+    /// Appends a field with the first value of the field `from`, if there is one.
+    #[inline(always)]
+    pub fn push_copy(&mut self, name: &str, from: &str) {
+        if let Some(value) = self.lines_of(from).next().map(|line| line.value as usize..line.end as usize) {
+            self.add_line(name.as_bytes(), value.len(), |text| text.extend_from_within(value));
         }
-        let line = |byte: &u8| if matches!(byte, b'\r' | b'\n' | 0) { b' ' } else { *byte };
-        self.put(name.as_bytes(), &value.iter().map(line).collect::<Vec<u8>>());
     }
 
     /// Validates and appends a field; `None` if the name or the value is invalid.
     pub fn take(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
-        let token = |byte: &u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(byte);
         let text = |byte: &u8| matches!(byte, b'\t' | b' '..=b'~' | 0x80..);
-        let good = !name.is_empty() && name.iter().all(token) && value.iter().all(text);
+        let good = !name.is_empty() && plain::token(name) == name.len() && value.iter().all(text);
         good.then(|| self.put(name, value))
     }
 
     /// Appends a field without validation. The value must not contain a line end.
     pub(crate) fn put(&mut self, name: &[u8], value: &[u8]) {
-        let start = self.text.len();
-        self.text.reserve(name.len() + value.len() + BETWEEN.len() + END.len());
-        self.text.extend_from_slice(name);
-        self.text.extend_from_slice(BETWEEN);
-        self.text.extend_from_slice(value);
-        self.add_line(name, start, self.text.len());
-        self.text.extend_from_slice(END);
+        self.add_line(name, value.len(), |text| text.extend_from_slice(value));
     }
 
-    fn add_line(&mut self, name: &[u8], start: usize, end: usize) {
-        let place = |at: usize| u32::try_from(at).expect("a head is limited to far less than 4 GiB");
-        let name_bit = name_bit(name);
-        self.name_bits |= name_bit;
-        self.lines.push(Line { name_bit, start: place(start), name: place(name.len()), end: place(end) });
+    /// Appends a field whose value of `length` bytes `value` writes.
+    #[inline(always)]
+    fn add_line(&mut self, name: &[u8], length: usize, value: impl FnOnce(&mut Vec<u8>)) {
+        let line = Line::new(name, self.text.len(), length);
+        self.text.reserve(name.len() + length + BETWEEN.len() + END.len());
+        self.text.extend_from_slice(name);
+        self.text.extend_from_slice(BETWEEN);
+        value(&mut self.text);
+        self.text.extend_from_slice(END);
+        self.classes |= line.class.bit();
+        self.lines.push(line);
     }
 
     /// Adds a field, replacing all fields with that name.
+    #[inline(always)]
     pub fn set(&mut self, name: &str, value: impl AsRef<[u8]>) {
         self.remove(name);
         self.push(name, value);
     }
 
     /// The first value of a field.
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, name: &str) -> Option<&[u8]> {
-        self.with_name_bit(name_bit(name.as_bytes())).find(|(own, _)| is(own, name)).map(|(_, value)| value)
+        self.lines_of(name).next().map(|line| line.value(&self.text))
     }
 
     /// The first value of a field, if it is UTF-8.
@@ -163,18 +123,16 @@ impl Fields {
     }
 
     /// All values of a field, line by line.
-    #[inline]
+    #[inline(always)]
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
-        self.with_name_bit(name_bit(name.as_bytes()))
-            .filter(move |(own, _)| is(own, name))
-            .map(|(_, value)| value)
+        Values(self.lines_of(name))
     }
 
-    /// The fields whose names have this [`name_bit`].
-    #[inline]
-    fn with_name_bit(&self, name_bit: u64) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let lines: &[Line] = if self.name_bits & name_bit == 0 { &[] } else { &self.lines };
-        lines.iter().filter(move |line| line.name_bit == name_bit).map(|line| line.of(&self.text))
+    #[inline(always)]
+    fn lines_of<'a, 'n>(&'a self, name: &'n str) -> Lines<'a, 'n> {
+        let class = Class::of(name.as_bytes());
+        let rest: &[Line] = if self.classes & class.bit() == 0 { &[] } else { &self.lines };
+        Lines { rest: rest.iter(), text: &self.text, class, name }
     }
 
     /// The items of a comma-separated list field.
@@ -184,29 +142,37 @@ impl Fields {
     }
 
     /// Whether there is such a field.
+    #[inline(always)]
     pub fn has(&self, name: &str) -> bool {
-        self.get(name).is_some()
+        self.lines_of(name).next().is_some()
     }
 
     /// Removes all fields with this name.
+    #[inline(always)]
     pub fn remove(&mut self, name: &str) {
-        if self.name_bits & name_bit(name.as_bytes()) != 0 {
-            self.retain(|own, _| !is(own, name));
+        let class = Class::of(name.as_bytes());
+        if self.classes & class.bit() != 0 {
+            self.lines.retain(|line| !line.is(class, name, &self.text));
+        }
+    }
+
+    /// Removes all fields with one of these names.
+    #[inline]
+    pub fn remove_all<const N: usize>(&mut self, names: &Names<N>) {
+        if self.classes & names.classes != 0 {
+            self.lines.retain(|line| !names.has_of(line.class, || line.name(&self.text)));
         }
     }
 
     /// Keeps only the fields for whose name and value `keep` returns true.
     pub fn retain(&mut self, mut keep: impl FnMut(&[u8], &[u8]) -> bool) {
         let text = &self.text;
-        self.lines.retain(|line| {
-            let (name, value) = line.of(text);
-            keep(name, value)
-        });
+        self.lines.retain(|line| keep(line.name(text), line.value(text)));
     }
 
     /// The fields, as names and values.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.lines.iter().map(|line| line.of(&self.text))
+        self.lines.iter().map(|line| (line.name(&self.text), line.value(&self.text)))
     }
 
     /// How many fields there are.
@@ -234,13 +200,13 @@ impl Fields {
     }
 
     /// Appends an item to a list field, and merges its lines into one.
+    #[inline(always)]
     pub fn append(&mut self, name: &str, member: &[u8]) {
-        let mut lines = self.all(name);
-        let Some(first) = lines.next() else {
-            drop(lines);
-            return self.push(name, member);
-        };
-        let joined = std::iter::once(first).chain(lines).chain([member]).collect::<Vec<_>>().join(&b", "[..]);
+        if self.has(name) { self.merge(name, member) } else { self.push(name, member) }
+    }
+
+    fn merge(&mut self, name: &str, member: &[u8]) {
+        let joined = self.all(name).chain([member]).collect::<Vec<_>>().join(&b", "[..]);
         self.set(name, joined);
     }
 
@@ -257,16 +223,72 @@ impl Fields {
     }
 }
 
-impl Line {
-    fn of(self, text: &[u8]) -> (&[u8], &[u8]) {
-        let value = self.start as usize + self.name as usize;
-        (&text[self.start as usize..value], &text[value + BETWEEN.len()..self.end as usize])
+/// Appends a value, with spaces for CR, LF and NUL.
+#[inline]
+fn put_on_one_line(value: &[u8], text: &mut Vec<u8>) {
+    if plain::printable(value, b' ') == value.len() {
+        text.extend_from_slice(value);
+    } else {
+        text.extend(value.iter().map(|byte| if matches!(byte, b'\r' | b'\n' | 0) { b' ' } else { *byte }));
     }
 }
 
-/// Whether a field has this name, ignoring case.
-pub fn is(own: &[u8], name: &str) -> bool {
-    own.eq_ignore_ascii_case(name.as_bytes())
+impl Line {
+    /// The line that begins at `start`, with a value of `length` bytes.
+    #[inline(always)]
+    pub(crate) fn new(name: &[u8], start: usize, length: usize) -> Self {
+        let value = start + name.len() + BETWEEN.len();
+        let end = u32::try_from(value + length).expect("a head is limited to far less than 4 GiB");
+        Self { class: Class::of(name), start: start as u32, value: value as u32, end }
+    }
+
+    #[inline]
+    fn name<'a>(&self, text: &'a [u8]) -> &'a [u8] {
+        &text[self.start as usize..self.value as usize - BETWEEN.len()]
+    }
+
+    #[inline]
+    fn value<'a>(&self, text: &'a [u8]) -> &'a [u8] {
+        &text[self.value as usize..self.end as usize]
+    }
+
+    /// Whether it has this name, which is of this class.
+    #[inline(always)]
+    fn is(&self, class: Class, name: &str, text: &[u8]) -> bool {
+        self.class == class && (class.is_exact() || is(self.name(text), name))
+    }
+}
+
+/// The lines with one name. The adapters of `std` are not inlined reliably, and then cost more than the search.
+struct Lines<'a, 'n> {
+    rest: std::slice::Iter<'a, Line>,
+    text: &'a [u8],
+    class: Class,
+    name: &'n str,
+}
+
+impl<'a> Lines<'a, '_> {
+    #[inline(always)]
+    fn next(&mut self) -> Option<&'a Line> {
+        loop {
+            let line = self.rest.next()?;
+            if line.is(self.class, self.name, self.text) {
+                return Some(line);
+            }
+        }
+    }
+}
+
+/// Their values.
+struct Values<'a>(Lines<'a, 'a>);
+
+impl<'a> Iterator for Values<'a> {
+    type Item = &'a [u8];
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        Some(self.0.next()?.value(self.0.text))
+    }
 }
 
 impl From<&HeaderMap> for Fields {
@@ -326,10 +348,8 @@ mod tests {
             ("GET / HTTP/1.1\nA: 1\nB: 2\n\n", "A: 1\r\nB: 2\r\n"),
             ("GET / HTTP/1.1\r\n\r\n", ""),
         ] {
-            let mut buffer = [httparse::EMPTY_HEADER; 8];
-            let mut request = httparse::Request::new(&mut buffer);
-            assert!(request.parse(head.as_bytes()).unwrap().is_complete());
-            let mut fields = Fields::of_head(head.as_bytes(), request.headers);
+            let limits = crate::HeadLimits { bytes: 1024, fields: 8 };
+            let mut fields = crate::RequestHead::parse(head.as_bytes(), limits).unwrap().unwrap().0.fields;
             assert_eq!(encoded(&fields), expected, "{head:?}");
             fields.remove("b");
             assert_eq!(encoded(&fields), expected.replace("B: 2\r\n", ""), "{head:?}");

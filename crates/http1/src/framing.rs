@@ -3,8 +3,9 @@
 
 use http::{Method, StatusCode};
 
-use crate::fields::Fields;
+use crate::fields::{Fields, is};
 use crate::head::{AnswerHead, RequestHead, Version};
+use crate::names::Class;
 
 /// The name of the `Content-Length` header.
 pub const LENGTH: &str = "content-length";
@@ -91,6 +92,7 @@ pub fn has_no_body(status: StatusCode, method: &Method) -> bool {
         || status == StatusCode::NOT_MODIFIED
 }
 
+#[inline]
 fn is_chunked(fields: &Fields) -> Result<bool, Unclear> {
     let mut codings = fields.all(CODING);
     match (codings.next(), codings.next()) {
@@ -101,28 +103,69 @@ fn is_chunked(fields: &Fields) -> Result<bool, Unclear> {
 }
 
 /// The declared length. `repeated` allows the same number to appear more than once.
+#[inline]
 fn length(fields: &Fields, repeated: bool) -> Result<Option<u64>, Unclear> {
     let mut found = None;
-    let members = fields.all(LENGTH).flat_map(|line| line.split(|byte| *byte == b','));
-    for member in members {
-        let digits = member.trim_ascii();
-        let digits = std::str::from_utf8(digits).ok().filter(|text| text.bytes().all(|b| b.is_ascii_digit()));
-        let number = digits.and_then(|text| text.parse().ok()).ok_or(Unclear::Length)?;
-        if found.is_some_and(|known| !repeated || known != number) {
-            return Err(Unclear::Length);
+    for line in fields.all(LENGTH) {
+        for member in line.split(|byte| *byte == b',') {
+            let number = number(member.trim_ascii()).ok_or(Unclear::Length)?;
+            if found.is_some_and(|known| !repeated || known != number) {
+                return Err(Unclear::Length);
+            }
+            found = Some(number);
         }
-        found = Some(number);
     }
     Ok(found)
 }
 
+/// The value of decimal digits; `None` if there are none, there is anything else, or it is too large.
+#[inline]
+pub fn number(digits: &[u8]) -> Option<u64> {
+    let next =
+        |number: u64, byte: &u8| number.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?.into());
+    digits.iter().try_fold(0, next).filter(|_| !digits.is_empty())
+}
+
+/// What the `Connection` fields of a message list.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Options {
+    /// `close`.
+    pub close: bool,
+    /// `keep-alive`.
+    pub keep_alive: bool,
+    /// Anything but `keep-alive`.
+    pub others: bool,
+}
+
+impl Options {
+    /// The options in these fields.
+    #[inline]
+    pub fn of(fields: &Fields) -> Self {
+        let mut options = Self::default();
+        for line in fields.all("connection") {
+            // Nearly every line is this word, which is also the name of a field.
+            if Class::of(line) == const { Class::of(b"keep-alive") } {
+                options.keep_alive = true;
+            } else {
+                options.add(line);
+            }
+        }
+        options
+    }
+
+    fn add(&mut self, line: &[u8]) {
+        for option in line.split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
+            self.close |= is(option, "close");
+            self.keep_alive |= is(option, "keep-alive");
+            self.others |= !is(option, "keep-alive");
+        }
+    }
+}
+
 /// Whether the sender of a message wants to keep the connection alive.
 pub fn keeps_connection(version: Version, fields: &Fields) -> bool {
-    let says = |word: &str| fields.list("connection").any(|option| option.eq_ignore_ascii_case(word));
-    match version {
-        Version::Http10 => says("keep-alive") && !says("close"),
-        Version::Http11 | Version::Http2 => !says("close"),
-    }
+    let options = Options::of(fields);
+    !options.close && (options.keep_alive || version != Version::Http10)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use http::{Method, StatusCode};
 
 use crate::fields::Fields;
-use crate::odd_fields;
+use crate::{odd_fields, plain};
 
 /// Hard limit on the fields of a head, regardless of the configured limits.
 pub const MOST_FIELDS: usize = 256;
@@ -103,6 +103,14 @@ impl RequestHead {
     /// # Errors
     /// If the head is malformed or exceeds the limits.
     pub fn parse(input: &[u8], limits: HeadLimits) -> Parsed<Self> {
+        match plain::request(input, limits) {
+            Some((head, used)) => whole(head, used, limits),
+            None => Self::parse_unusual(input, limits),
+        }
+    }
+
+    #[cold]
+    fn parse_unusual(input: &[u8], limits: HeadLimits) -> Parsed<Self> {
         let mut buffer: HeaderBuffer<'_> = [MaybeUninit::uninit(); MOST_FIELDS];
         let mut request = httparse::Request::new(&mut []);
         let buffer = &mut buffer[..limits.fields.min(MOST_FIELDS)];
@@ -115,16 +123,17 @@ impl RequestHead {
             method: Method::from_bytes(request.method.unwrap_or_default().as_bytes()).map_err(malformed)?,
             target: request.path.unwrap_or_default().into(),
             version: version(request.version),
-            fields: Fields::of_head(&input[..used], request.headers),
+            fields: Fields::of_parsed(request.headers, used),
         };
         whole(head, used, limits)
     }
 
     /// Appends the start line and the fields, but not the final empty line, so that more fields can follow.
     pub fn encode(method: &Method, target: &str, fields: &Fields, out: &mut Vec<u8>) {
-        for part in [method.as_str(), " ", target, " HTTP/1.1\r\n"] {
-            out.extend_from_slice(part.as_bytes());
-        }
+        out.extend_from_slice(method.as_str().as_bytes());
+        out.push(b' ');
+        out.extend_from_slice(target.as_bytes());
+        out.extend_from_slice(b" HTTP/1.1\r\n");
         fields.encode(out);
     }
 }
@@ -141,6 +150,14 @@ impl AnswerHead {
     /// # Errors
     /// If the head is malformed or exceeds the limits.
     pub fn parse(input: &[u8], limits: HeadLimits) -> Parsed<Self> {
+        match plain::answer(input, limits) {
+            Some((head, used)) => whole(head, used, limits),
+            None => Self::parse_unusual(input, limits),
+        }
+    }
+
+    #[cold]
+    fn parse_unusual(input: &[u8], limits: HeadLimits) -> Parsed<Self> {
         use httparse::Error::{HeaderName, HeaderValue};
         match Self::parse_as_it_is(input, limits) {
             Err(error @ BadHead::Malformed(HeaderName | HeaderValue)) => {
@@ -169,7 +186,7 @@ impl AnswerHead {
             status,
             reason: own.map(Into::into),
             version: version(answer.version),
-            fields: Fields::of_head(&input[..used], answer.headers),
+            fields: Fields::of_parsed(answer.headers, used),
         };
         whole(head, used, limits)
     }
@@ -184,9 +201,13 @@ impl AnswerHead {
 
     /// Appends the start line and the fields, but not the final empty line, so that more fields can follow.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let reason = self.reason.as_deref().or(self.status.canonical_reason()).unwrap_or_default();
-        for part in ["HTTP/1.1 ", self.status.as_str(), " ", reason, "\r\n"] {
-            out.extend_from_slice(part.as_bytes());
+        if self.status == StatusCode::OK && self.reason.is_none() {
+            out.extend_from_slice(b"HTTP/1.1 200 OK\r\n");
+        } else {
+            let reason = self.reason.as_deref().or(self.status.canonical_reason()).unwrap_or_default();
+            for part in ["HTTP/1.1 ", self.status.as_str(), " ", reason, "\r\n"] {
+                out.extend_from_slice(part.as_bytes());
+            }
         }
         self.fields.encode(out);
     }
@@ -205,6 +226,34 @@ fn lenient() -> httparse::ParserConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Every head that differs from this one in one byte, lacks one, or ends early.
+    fn near(head: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+        (0..head.len()).flat_map(move |at| {
+            let (before, after) = (&head[..at], &head[at + 1..]);
+            let changed = (0..=255).map(move |byte| [before, &[byte], after].concat());
+            changed.chain([[before, after].concat(), before.to_vec()])
+        })
+    }
+
+    #[test]
+    fn the_single_pass_reads_what_httparse_reads() {
+        let fields = "Host: h\r\nA: \r\nContent-Length: 12\r\nx-b: a long value, of words\r\nC: 1\r\n\r\n";
+        let request = format!("GET /a/long/target?b HTTP/1.1\r\n{fields}").into_bytes();
+        let answer = format!("HTTP/1.0 404 Not Found\r\n{fields}body").into_bytes();
+        let wide = HeadLimits { bytes: 1024, fields: 5 };
+        assert!(plain::request(&request, wide).is_some() && plain::answer(&answer, wide).is_some());
+        for limits in [wide, HeadLimits { fields: 4, ..wide }, HeadLimits { bytes: 90, ..wide }] {
+            for head in near(&request) {
+                let expected = RequestHead::parse_unusual(&head, limits);
+                assert_eq!(RequestHead::parse(&head, limits), expected, "{}", head.escape_ascii());
+            }
+            for head in near(&answer) {
+                let expected = AnswerHead::parse_unusual(&head, limits);
+                assert_eq!(AnswerHead::parse(&head, limits), expected, "{}", head.escape_ascii());
+            }
+        }
+    }
 
     #[test]
     fn an_odd_byte_costs_at_most_its_field_unless_that_frames_the_body() {

@@ -1,6 +1,6 @@
 //! Read and write buffering between a connection and the codec.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io::{Error, ErrorKind, IoSlice, Result};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -17,11 +17,13 @@ const WRITE_AHEAD: usize = 64 * 1024;
 /// Data of at least this size is sent without copying.
 const LARGE: usize = 16 * 1024;
 /// Bytes reserved for encoding a head.
-const HEAD: usize = 1024;
+const HEAD: usize = 2048;
 
 thread_local! {
     /// Scratch buffer for all reads, so that an idle connection needs no buffer of its own.
     static READ: RefCell<Box<[u8]>> = RefCell::new(vec![0; SCRATCH].into());
+    /// An empty output buffer. Most messages are sent as soon as they are encoded, so one serves all connections.
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 /// Reads available bytes and appends them to `input`. 0 means that the peer has closed.
@@ -30,7 +32,13 @@ pub(crate) fn poll_read<S: AsyncRead + Unpin>(
     context: &mut Context<'_>,
     input: &mut BytesMut,
 ) -> Poll<Result<usize>> {
-    poll_scratch(stream, context, |read| input.extend_from_slice(read))
+    poll_scratch(stream, context, |read| {
+        if input.capacity() == 0 {
+            *input = BytesMut::from(read);
+        } else {
+            input.extend_from_slice(read);
+        }
+    })
 }
 
 /// Reads and discards available bytes. 0 means that the peer has closed.
@@ -74,6 +82,9 @@ impl Out {
 
     /// The buffer to encode a head into, with capacity for a typical head and a small body.
     pub(crate) fn head(&mut self) -> &mut Vec<u8> {
+        if self.joined.capacity() == 0 {
+            self.joined = SPARE.take();
+        }
         self.joined.reserve(HEAD);
         &mut self.joined
     }
@@ -137,10 +148,13 @@ impl Out {
         self.tail = &self.tail[taken - large..];
     }
 
-    /// Frees the buffer if there is nothing to send.
+    /// Gives up the buffer if there is nothing to send.
     pub(crate) fn release(&mut self) {
         if self.joined.is_empty() {
-            self.joined = Vec::new();
+            let buffer = std::mem::take(&mut self.joined);
+            if (HEAD..=WRITE_AHEAD).contains(&buffer.capacity()) {
+                SPARE.set(buffer);
+            }
         }
     }
 }

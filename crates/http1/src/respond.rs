@@ -64,7 +64,7 @@ where
     let chunked = length.is_none() && request.version >= Version::Http11;
     let keep = request.keep
         && (length.is_some() || chunked)
-        && !head.fields.list("connection").any(|option| option.eq_ignore_ascii_case("close"))
+        && !framing::Options::of(&head.fields).close
         && !watch.is_ending()
         && shared.borrow_mut().has_read_all(Rc::strong_count(shared) == 1);
     // Responses to HEAD, and 304 responses, keep the length of the omitted body.
