@@ -33,28 +33,28 @@ pub fn candidates<'a>(
 ) -> Choices<'a> {
     let entries = table.entries();
     let in_order = |place: usize| &entries[if mode.by_priority { table.by_priority()[place] } else { place }];
-    let mut caught_up: SmallVec<[&NodeEntry; 8]> = SmallVec::new();
-    let mut behind: Vec<(Duration, &NodeEntry)> = Vec::new();
-    for entry in (0..entries.len()).map(in_order).filter(|entry| entry.serves_reads() && fits(entry)) {
-        match entry.live.lag() {
-            lag if lag > max_lag => behind.push((lag, entry)),
-            _ => caught_up.push(entry),
+    let (mut chosen, mut behind) = (Choices::new(), Vec::new());
+    for entry in (0..entries.len()).map(in_order) {
+        if entry.serves_reads() && fits(entry) {
+            match entry.live.lag() {
+                lag if lag > max_lag => behind.push(Choice { entry, lag: Some(lag) }),
+                _ => chosen.push(Choice { entry, lag: None }),
+            }
         }
     }
-    if caught_up.is_empty() {
-        behind.sort_by_key(|(lag, _)| *lag);
-        return behind.into_iter().map(|(lag, entry)| Choice { entry, lag: Some(lag) }).collect();
+    if chosen.is_empty() {
+        behind.sort_by_key(|choice| choice.lag);
+        chosen.extend(behind);
+    } else if mode.round_robin {
+        rotate(&mut chosen, mode, ring);
     }
-    if mode.round_robin {
-        rotate(&mut caught_up, mode, ring);
-    }
-    caught_up.into_iter().map(|entry| Choice { entry, lag: None }).collect()
+    chosen
 }
 
-fn rotate(caught_up: &mut [&NodeEntry], mode: QueryMode, ring: &RoundRobin) {
+fn rotate(caught_up: &mut [Choice<'_>], mode: QueryMode, ring: &RoundRobin) {
     let equals = if mode.by_priority {
-        let best = caught_up[0].node.priority;
-        caught_up.iter().take_while(|entry| entry.node.priority == best).count()
+        let best = caught_up[0].entry.node.priority;
+        caught_up.iter().take_while(|choice| choice.entry.node.priority == best).count()
     } else {
         caught_up.len()
     };

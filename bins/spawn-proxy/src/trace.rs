@@ -32,29 +32,41 @@ pub fn normalize(fields: &mut Fields, new: NewTrace, random: impl FnOnce() -> (u
     drop(given);
     fields.remove(TRACEPARENT);
     fields.remove(TRACESTATE);
-    let flags = match new {
-        NewTrace::Sampled => 1,
-        NewTrace::Unsampled => 0,
+    let sampled = match new {
+        NewTrace::Sampled => true,
+        NewTrace::Unsampled => false,
         NewTrace::None => return,
     };
     let (trace, parent) = random();
     // Zero would be invalid.
-    fields.push(TRACEPARENT, written(trace.max(1), parent.max(1), flags));
+    fields.push(TRACEPARENT, written(trace.max(1), parent.max(1), sampled));
 }
 
 /// The text of a `traceparent`. Many reads need a new one, so this neither formats nor allocates.
-fn written(trace: u128, parent: u64, flags: u8) -> [u8; 55] {
+fn written(trace: u128, parent: u64, sampled: bool) -> [u8; 55] {
     let mut text = *b"00-00000000000000000000000000000000-0000000000000000-00";
-    let mut put = |at: usize, bytes: &[u8]| {
-        for (pair, byte) in text[at..].chunks_exact_mut(2).zip(bytes) {
-            pair.copy_from_slice(
-                &[byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]),
-            );
+    text[3..19].copy_from_slice(&hex((trace >> 64) as u64));
+    text[19..35].copy_from_slice(&hex(trace as u64));
+    text[36..52].copy_from_slice(&hex(parent));
+    text[54] += u8::from(sampled);
+    text
+}
+
+/// A number in lower-case hex.
+#[inline]
+fn hex(number: u64) -> [u8; 16] {
+    const PAIRS: [[u8; 2]; 256] = {
+        let (digits, mut pairs, mut byte) = (b"0123456789abcdef", [[0; 2]; 256], 0);
+        while byte < 256 {
+            pairs[byte] = [digits[byte >> 4], digits[byte & 15]];
+            byte += 1;
         }
+        pairs
     };
-    put(3, &trace.to_be_bytes());
-    put(36, &parent.to_be_bytes());
-    put(53, &[flags]);
+    let mut text = [0; 16];
+    for (pair, byte) in text.as_chunks_mut().0.iter_mut().zip(number.to_be_bytes()) {
+        *pair = PAIRS[usize::from(byte)];
+    }
     text
 }
 

@@ -122,9 +122,13 @@ where
         self.head_bytes > 0 || !self.input.is_empty()
     }
 
+    fn is_sent(&self) -> bool {
+        self.out.is_empty() && self.sending.is_none()
+    }
+
     /// Sends as much as possible. A write error is stored, and reported only if no response arrives.
     fn send(&mut self, context: &mut Context<'_>) -> Result<(), ClientError> {
-        while self.unsent.is_none() && !(self.out.is_empty() && self.sending.is_none()) {
+        while self.unsent.is_none() && !self.is_sent() {
             if let Some((body, chunked)) = &mut self.sending
                 && self.out.has_capacity()
             {
@@ -178,7 +182,9 @@ where
     /// # Errors
     /// If sending or receiving fails, or the head is invalid.
     pub fn poll_head(&mut self, context: &mut Context<'_>) -> Poll<Result<AnswerHead, ClientError>> {
-        self.send(context)?;
+        if !self.is_sent() {
+            self.send(context)?;
+        }
         loop {
             if !self.input.is_empty() {
                 let limits = HeadLimits { bytes: LIMITS.bytes.saturating_sub(self.head_bytes), ..LIMITS };
@@ -278,7 +284,7 @@ where
     /// Whether the connection is reusable: the last request was sent completely, its response was received
     /// completely, and no bytes followed.
     pub fn is_whole(&self) -> bool {
-        let sent = self.sending.is_none() && self.out.is_empty() && self.unsent.is_none();
+        let sent = self.is_sent() && self.unsent.is_none();
         sent && self.is_done() && self.keep && !self.closed && self.input.is_empty()
     }
 
@@ -298,6 +304,11 @@ where
     pub fn release_buffers(&mut self) {
         self.out.release();
         self.input = BytesMut::new();
+    }
+
+    /// The stream.
+    pub fn stream(&self) -> &S {
+        &self.stream
     }
 
     /// Returns the stream, and the bytes received after the response.

@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::body::{BadBody, Reading};
 use crate::head::{AnswerHead, BadHead, HeadLimits, RequestHead};
-use crate::io::{Out, poll_read};
+use crate::io::{Out, append, poll_read, poll_scratch};
 use crate::server::{Interim, Link, Watch};
 
 /// The connection of one client.
@@ -45,6 +45,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         limits: HeadLimits,
         watch: &impl Watch,
     ) -> Poll<Result<Option<RequestHead>, BadHead>> {
+        // A head usually arrives in one piece, and is then parsed where it was read.
+        if self.input.is_empty() && !self.closed {
+            let read = poll_scratch(&mut self.stream, context, |read| {
+                if read.is_empty() {
+                    return Some(Ok(None));
+                }
+                watch.begins();
+                let parsed = RequestHead::parse(read, limits).transpose();
+                let used = if let Some(Ok((_, used))) = parsed { used } else { 0 };
+                if used < read.len() {
+                    append(&read[used..], &mut self.input);
+                }
+                Some(parsed?.map(|(head, _)| Some(head)))
+            });
+            match read {
+                Poll::Ready(Ok(Some(outcome))) => return Poll::Ready(outcome),
+                Poll::Ready(Ok(None)) => *known = self.input.len(),
+                Poll::Ready(Err(_)) => return Poll::Ready(Ok(None)),
+                Poll::Pending => {
+                    self.release();
+                    return Poll::Pending;
+                }
+            }
+        }
         loop {
             // Only a line end can complete a head, so parse again only after one.
             let new = &self.input[*known..];

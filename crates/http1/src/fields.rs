@@ -18,7 +18,7 @@ const END: &[u8] = b"\r\n";
 pub struct Fields {
     text: Vec<u8>,
     lines: Vec<Line>,
-    /// The set of the lines' classes, and perhaps of removed ones. Most names that a proxy looks up are
+    /// The set of the lines' classes. Most names that a proxy looks up are
     /// absent, and this detects that without a scan.
     classes: u64,
 }
@@ -152,7 +152,7 @@ impl Fields {
     pub fn remove(&mut self, name: &str) {
         let class = Class::of(name.as_bytes());
         if self.classes & class.bit() != 0 {
-            self.lines.retain(|line| !line.is(class, name, &self.text));
+            self.remove_lines(|line, text| line.is(class, name, text));
         }
     }
 
@@ -160,14 +160,27 @@ impl Fields {
     #[inline]
     pub fn remove_all<const N: usize>(&mut self, names: &Names<N>) {
         if self.classes & names.classes != 0 {
-            self.lines.retain(|line| !names.has_of(line.class, || line.name(&self.text)));
+            self.remove_lines(|line, text| names.has_of(line.class, || line.name(text)));
         }
     }
 
     /// Keeps only the fields for whose name and value `keep` returns true.
     pub fn retain(&mut self, mut keep: impl FnMut(&[u8], &[u8]) -> bool) {
-        let text = &self.text;
-        self.lines.retain(|line| keep(line.name(text), line.value(text)));
+        self.remove_lines(|line, text| !keep(line.name(text), line.value(text)));
+    }
+
+    #[inline(always)]
+    fn remove_lines(&mut self, mut goes: impl FnMut(&Line, &[u8]) -> bool) {
+        let (lines, mut kept, mut classes) = (&mut self.lines[..], 0, 0);
+        for at in 0..lines.len() {
+            let line = lines[at];
+            if !goes(&line, &self.text) {
+                lines[kept] = line;
+                (kept, classes) = (kept + 1, classes | line.class.bit());
+            }
+        }
+        self.lines.truncate(kept);
+        self.classes = classes;
     }
 
     /// The fields, as names and values.
@@ -226,7 +239,7 @@ impl Fields {
 /// Appends a value, with spaces for CR, LF and NUL.
 #[inline]
 fn put_on_one_line(value: &[u8], text: &mut Vec<u8>) {
-    if plain::printable(value, b' ') == value.len() {
+    if plain::is_printable(value) {
         text.extend_from_slice(value);
     } else {
         text.extend(value.iter().map(|byte| if matches!(byte, b'\r' | b'\n' | 0) { b' ' } else { *byte }));
@@ -361,5 +374,10 @@ mod tests {
         let mut fields = Fields::default();
         fields.push("a", "1\r\nb: 2\0");
         assert_eq!(encoded(&fields), "a: 1  b: 2 \r\n");
+        for (length, at) in (1..26).flat_map(|length| (0..length).map(move |at| (length, at))) {
+            let with = |byte| [&b"x".repeat(at)[..], &[byte], &b"x".repeat(length - at - 1)].concat();
+            fields.set("a", with(b'\n'));
+            assert_eq!(fields.get("a").unwrap(), with(b' '));
+        }
     }
 }

@@ -5,7 +5,7 @@ use http::{Method, StatusCode};
 
 use crate::fields::{Fields, is};
 use crate::head::{AnswerHead, RequestHead, Version};
-use crate::names::Class;
+use crate::names::is_keep_alive;
 
 /// The name of the `Content-Length` header.
 pub const LENGTH: &str = "content-length";
@@ -92,7 +92,7 @@ pub fn has_no_body(status: StatusCode, method: &Method) -> bool {
         || status == StatusCode::NOT_MODIFIED
 }
 
-#[inline]
+#[inline(always)]
 fn is_chunked(fields: &Fields) -> Result<bool, Unclear> {
     let mut codings = fields.all(CODING);
     match (codings.next(), codings.next()) {
@@ -103,8 +103,18 @@ fn is_chunked(fields: &Fields) -> Result<bool, Unclear> {
 }
 
 /// The declared length. `repeated` allows the same number to appear more than once.
-#[inline]
+#[inline(always)]
 fn length(fields: &Fields, repeated: bool) -> Result<Option<u64>, Unclear> {
+    let mut lines = fields.all(LENGTH);
+    match (lines.next().map(number), lines.next()) {
+        (None, _) => Ok(None),
+        (Some(Some(number)), None) => Ok(Some(number)),
+        _ => unusual_length(fields, repeated),
+    }
+}
+
+#[cold]
+fn unusual_length(fields: &Fields, repeated: bool) -> Result<Option<u64>, Unclear> {
     let mut found = None;
     for line in fields.all(LENGTH) {
         for member in line.split(|byte| *byte == b',') {
@@ -139,12 +149,11 @@ pub struct Options {
 
 impl Options {
     /// The options in these fields.
-    #[inline]
+    #[inline(always)]
     pub fn of(fields: &Fields) -> Self {
         let mut options = Self::default();
         for line in fields.all("connection") {
-            // Nearly every line is this word, which is also the name of a field.
-            if Class::of(line) == const { Class::of(b"keep-alive") } {
+            if is_keep_alive(line) {
                 options.keep_alive = true;
             } else {
                 options.add(line);
@@ -153,6 +162,7 @@ impl Options {
         options
     }
 
+    #[cold]
     fn add(&mut self, line: &[u8]) {
         for option in line.split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
             self.close |= is(option, "close");

@@ -33,12 +33,19 @@ pub(crate) fn poll_read<S: AsyncRead + Unpin>(
     input: &mut BytesMut,
 ) -> Poll<Result<usize>> {
     poll_scratch(stream, context, |read| {
-        if input.capacity() == 0 {
-            *input = BytesMut::from(read);
-        } else {
-            input.extend_from_slice(read);
-        }
+        append(read, input);
+        read.len()
     })
+}
+
+/// Appends to an input buffer, which is most often new.
+#[inline]
+pub(crate) fn append(read: &[u8], input: &mut BytesMut) {
+    if input.capacity() == 0 {
+        *input = BytesMut::from(read);
+    } else {
+        input.extend_from_slice(read);
+    }
 }
 
 /// Reads and discards available bytes. 0 means that the peer has closed.
@@ -46,19 +53,20 @@ pub(crate) fn poll_discard<S: AsyncRead + Unpin>(
     stream: &mut S,
     context: &mut Context<'_>,
 ) -> Poll<Result<usize>> {
-    poll_scratch(stream, context, |_| {})
+    poll_scratch(stream, context, <[u8]>::len)
 }
 
-fn poll_scratch<S: AsyncRead + Unpin>(
+/// Reads available bytes and lends them to `take`. No bytes mean that the peer has closed.
+#[inline]
+pub(crate) fn poll_scratch<S: AsyncRead + Unpin, T>(
     stream: &mut S,
     context: &mut Context<'_>,
-    take: impl FnOnce(&[u8]),
-) -> Poll<Result<usize>> {
+    take: impl FnOnce(&[u8]) -> T,
+) -> Poll<Result<T>> {
     READ.with_borrow_mut(|scratch| {
         let mut space = ReadBuf::new(scratch);
         ready!(Pin::new(stream).poll_read(context, &mut space))?;
-        take(space.filled());
-        Poll::Ready(Ok(space.filled().len()))
+        Poll::Ready(Ok(take(space.filled())))
     })
 }
 

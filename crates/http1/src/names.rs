@@ -77,10 +77,22 @@ const fn words(name: &[u8]) -> [u64; 3] {
     }
 }
 
-/// Whether eight bytes equal those of a known name, ignoring case. Of its bytes, only letters have the bit 0x40.
+/// Whether `name` has the [`words`] of a known name of its length, ignoring case.
 #[inline(always)]
-const fn matches(word: u64, known: u64) -> bool {
-    word | (known & 0x4040_4040_4040_4040) >> 1 == known
+const fn matches(name: &[u8], known: &[u64; 3]) -> bool {
+    // In a known name only letters have the bit 0x40, and their case is the bit below.
+    const LETTER: u64 = 0x4040_4040_4040_4040;
+    let own = words(name);
+    own[0] | (known[0] & LETTER) >> 1 == known[0]
+        && own[1] | (known[1] & LETTER) >> 1 == known[1]
+        && own[2] | (known[2] & LETTER) >> 1 == known[2]
+}
+
+/// Whether this is `keep-alive`, in any case: what nearly every `Connection` says.
+#[inline(always)]
+pub(crate) const fn is_keep_alive(value: &[u8]) -> bool {
+    const WORD: &[u8] = b"keep-alive";
+    value.len() == WORD.len() && matches(value, &words(WORD))
 }
 
 impl Class {
@@ -89,11 +101,8 @@ impl Class {
     pub(crate) const fn of(name: &[u8]) -> Self {
         let hash = hash(name);
         let slot = &SLOTS[hash];
-        if slot.length == name.len() {
-            let (own, known) = (words(name), &slot.words);
-            if matches(own[0], known[0]) && matches(own[1], known[1]) && matches(own[2], known[2]) {
-                return Self(slot.class);
-            }
+        if slot.length == name.len() && matches(name, &slot.words) {
+            return Self(slot.class);
         }
         Self(SHARED + hash as u8 % SHARED)
     }
@@ -132,10 +141,14 @@ impl<const N: usize> Names<N> {
         self.has_of(Class::of(name), || name)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn has_of<'a>(&self, class: Class, name: impl Fn() -> &'a [u8]) -> bool {
-        self.classes & class.bit() != 0
-            && (class.is_exact() || self.names.iter().any(|known| is(name(), known)))
+        self.classes & class.bit() != 0 && (class.is_exact() || self.lists(name()))
+    }
+
+    #[cold]
+    fn lists(&self, name: &[u8]) -> bool {
+        self.names.iter().any(|known| is(name, known))
     }
 }
 

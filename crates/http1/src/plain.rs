@@ -36,20 +36,36 @@ pub(crate) fn token(input: &[u8]) -> usize {
     fours.len() * 4 + rest.iter().position(is_other).unwrap_or(rest.len())
 }
 
-/// How many bytes at the start of `input` are from `least` to `~`. Looks at eight at a time.
-#[inline]
-pub(crate) fn printable(input: &[u8], least: u8) -> usize {
+/// Zero if all eight bytes are from `least` to `~`. Otherwise the lowest bit that is set is in the first that is not.
+#[inline(always)]
+fn marks(word: [u8; 8], least: u8) -> u64 {
     const EACH: u64 = u64::from_le_bytes([1; 8]);
-    let (words, rest) = input.as_chunks::<8>();
-    for (number, word) in words.iter().enumerate() {
-        let word = u64::from_le_bytes(*word);
-        // Only a byte out of range carries into the next one, so the first mark is right.
-        let marks = (word.wrapping_sub(EACH * u64::from(least)) | word.wrapping_add(EACH)) & (EACH * 0x80);
-        if marks != 0 {
-            return number * 8 + marks.trailing_zeros() as usize / 8;
+    let word = u64::from_le_bytes(word);
+    // Only a byte out of range carries into the next one.
+    (word.wrapping_sub(EACH * u64::from(least)) | word.wrapping_add(EACH)) & (EACH * 0x80)
+}
+
+/// How many bytes at the start of `input` are from `least` to `~`.
+#[inline]
+fn printable(input: &[u8], least: u8) -> usize {
+    let mut rest = input;
+    while let Some((word, after)) = rest.split_first_chunk() {
+        match marks(*word, least) {
+            0 => rest = after,
+            marks => return input.len() - rest.len() + marks.trailing_zeros() as usize / 8,
         }
     }
-    words.len() * 8 + rest.iter().position(|byte| !(least..=b'~').contains(byte)).unwrap_or(rest.len())
+    input.len() - rest.len() + rest.iter().take_while(|byte| (least..=b'~').contains(byte)).count()
+}
+
+/// Whether all bytes are printable ASCII.
+#[inline]
+pub(crate) fn is_printable(value: &[u8]) -> bool {
+    let is_fine = |word: &[u8; 8]| marks(*word, b' ') == 0;
+    match value.last_chunk() {
+        Some(last) => is_fine(last) && value.as_chunks().0.iter().all(is_fine),
+        None => value.iter().all(|byte| (b' '..=b'~').contains(byte)),
+    }
 }
 
 /// The head of a request, and its length.

@@ -4,14 +4,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use common::queue::Sequence;
 use daemon::http::{Intake, Reserved};
 use http::{Method, StatusCode};
 use http_body::Body;
 use http_body_util::BodyExt;
 use http1::server::{Early, Request, Upgrade};
-use http1::{AnswerHead, Fields, Incoming, framing};
+use http1::{AnswerHead, Fields, Incoming, RequestHead, framing};
 use tracing::Span;
 use translate::Direction;
 
@@ -56,18 +56,21 @@ pub(super) async fn serve(
 ) -> Result<Answer, Refusal> {
     let config = worker.config();
     let Request { head, body, early } = request;
-    let mut reserved = worker.shared.buffer.reserve();
-    let body = ReadBody::of(body, &config, &mut reserved).await?;
-    let mut outgoing =
-        OutgoingRead { method: head.method, target: head.target, fields: head.fields, body, early };
+    let mut outgoing = OutgoingRead::new(head, early);
+    // Counts a held body against `max-buffer` until the read is over.
+    let _reserved = if body.is_end_stream() {
+        None
+    } else {
+        Some(Box::pin(outgoing.take_body(body, &worker.shared, &config)).await?)
+    };
     if let Some(protocols) = &upgrade {
-        tunnel::ask(&mut outgoing.fields, protocols);
+        tunnel::ask(&mut outgoing.request.fields, protocols);
     }
-    let relay = outgoing.relay();
-    let logs_in = headers::logs_in_connection(&outgoing.fields);
+    let logs_in = headers::logs_in_connection(&outgoing.request.fields);
     let pool = if logs_in { client.login_pool() } else { &worker.pool };
     let is_plain = upgrade.is_none() && !logs_in && outgoing.can_go_again();
-    let mut compared = is_plain && Sample::is_due(&config.verify, &outgoing.method, path(&outgoing.target));
+    let mut compared =
+        is_plain && Sample::is_due(&config.verify, &outgoing.request.method, path(&outgoing.request.target));
     let (mut choice, mut last) = (ReadChoice::new(&worker.shared, &config, min_sequence), None);
     let (mut attempt, mut lacking) = (0u32, None::<Arc<NodeState>>);
     loop {
@@ -77,7 +80,7 @@ pub(super) async fn serve(
             Box::pin(choice.wait(&mut last)).await?;
             continue;
         };
-        let request_to = |second: &NodeState| outgoing.request_to(second, config.host_of_node, true);
+        let request_to = |second: &NodeState| outgoing.request_to(second, config.host_of_node);
         let sample = std::mem::take(&mut compared)
             .then(|| Sample::begin(worker, &config, &choices, request_to))
             .flatten();
@@ -85,14 +88,21 @@ pub(super) async fn serve(
         span.record("node", live.id.as_str());
         span.record("attempt", attempt);
         let noted = is_plain.then(|| outgoing.to_note(&worker.shared, &config)).flatten();
-        let mut request = outgoing.request_to(live, config.host_of_node, table.entries().len() > 1);
+        outgoing.has_others = table.entries().len() > 1;
+        let NodeRequest { method, target, fields, .. } = &outgoing.request;
         let translation = live
             .dictionary
             .is_in_use()
-            .then(|| Translation::new(live, &config.translate, &request.method, &request.target));
-        translation.iter().for_each(|translation| translation.request(&mut request));
-        let answer = match &relay {
-            None => pool.exchange(live, request, config.timeout).await,
+            .then(|| Box::new(Translation::new(live, &config.translate, method, target)));
+        // Most reads go to every node as they are, and need no copy for the next one.
+        let mut changed = (translation.is_some() || config.host_of_node || !fields.has("host")).then(|| {
+            let mut request = Box::new(outgoing.request_to(live, config.host_of_node));
+            translation.iter().for_each(|translation| translation.request(&mut request));
+            request
+        });
+        let request = changed.as_deref_mut().unwrap_or(&mut outgoing.request);
+        let answer = match &outgoing.relay {
+            None => pool.send(live, request, config.timeout, None).await,
             Some(relay) => Box::pin(pass_on(pool, live, request, relay, config.timeout)).await?,
         };
         let answer = match answer {
@@ -114,10 +124,10 @@ pub(super) async fn serve(
             live.failed(RequestKind::Get)
         }
         if let Some(first) = lacking.take() {
-            choice.second_opinion(&first, &outgoing.target, answer.head.status);
+            choice.second_opinion(&first, &outgoing.request.target, answer.head.status);
         } else if is_plain
             && outgoing.can_go_again()
-            && choice.doubts(live, &outgoing.target, answer.head.status)
+            && choice.doubts(live, &outgoing.request.target, answer.head.status)
         {
             lacking = Some(live.clone());
             continue;
@@ -133,7 +143,11 @@ pub(super) async fn serve(
             && head.status.is_success()
             && began.elapsed() < QUICK
         {
-            judge.recent.add(outgoing.target.clone(), &fields, live.applied_before().saturating_sub(1));
+            judge.recent.add(
+                outgoing.request.target.clone(),
+                &fields,
+                live.applied_before().saturating_sub(1),
+            );
         }
         let body = body.read_by_client(live);
         let body = match (translation, sample.filter(|sample| sample.includes(&live.id, &head))) {
@@ -227,84 +241,68 @@ fn switched(head: AnswerHead, live: &NodeState, join: Upgrade) -> Answer {
 
 /// A read as it is sent to nodes, once or several times.
 struct OutgoingRead {
-    method: Method,
-    target: Arc<str>,
-    fields: Fields,
-    body: ReadBody,
-    early: Early,
+    request: NodeRequest,
+    /// The state of the body, if that is large or has trailers. It is then streamed, and can be sent only once.
+    relay: Option<Rc<RelayState>>,
+    /// Whether there may be another node to send it to.
+    has_others: bool,
 }
 
 impl OutgoingRead {
-    /// The request for one node. `more` says that another node may need it later.
-    fn request_to(&mut self, live: &NodeState, host_of_node: bool, more: bool) -> NodeRequest {
-        let more = more && self.can_go_again();
-        let again = self.can_go_again();
-        let body = self.body.take(more);
-        let mut fields = if more { self.fields.clone() } else { std::mem::take(&mut self.fields) };
-        if host_of_node || !fields.has("host") {
-            fields.set("host", &live.header);
-        }
-        let (method, target, early) = (self.method.clone(), self.target.clone(), self.early.clone());
-        NodeRequest { method, target, fields, body, again, early }
+    /// A read without a body.
+    fn new(RequestHead { method, target, fields, .. }: RequestHead, early: Early) -> Self {
+        let request = NodeRequest { method, target, fields, body: OutBody::empty(), again: true, early };
+        Self { request, relay: None, has_others: true }
     }
 
-    /// The state of a streamed body.
-    fn relay(&self) -> Option<Rc<RelayState>> {
-        match &self.body {
-            ReadBody::Stream(_, relay) => Some(relay.clone()),
-            ReadBody::Held(_) | ReadBody::Gone => None,
-        }
-    }
-
-    /// The headers and the time, if a node that returns may be asked for this target.
-    fn to_note(&self, shared: &Shared, config: &ReloadableConfig) -> Option<(Fields, Instant)> {
-        let is_wanted = shared.judge.as_ref()?.recent.wants_one() && self.method == Method::GET;
-        (is_wanted && config.verify.covers(path(&self.target))).then(|| (self.fields.clone(), Instant::now()))
-    }
-
-    fn can_go_again(&self) -> bool {
-        matches!(self.body, ReadBody::Held(_))
-    }
-}
-
-/// The body of a read.
-enum ReadBody {
-    /// Complete, or empty: can be sent again.
-    Held(Option<Bytes>),
-    /// Large, or with trailers: streamed, so it can be sent only once.
-    Stream(Box<RelayedBody>, Rc<RelayState>),
-    Gone,
-}
-
-impl ReadBody {
-    async fn of(body: Incoming, config: &ReloadableConfig, reserved: &mut Reserved) -> Result<Self, Refusal> {
-        if body.is_end_stream() {
-            return Ok(Self::Held(None));
-        }
+    /// Receives a small body completely, or the beginning of one to stream. Returns the memory that this takes.
+    async fn take_body(
+        &mut self,
+        body: Incoming,
+        shared: &Shared,
+        config: &ReloadableConfig,
+    ) -> Result<Reserved, Refusal> {
         let mut intake = Intake::new(body, config.body_limits())?;
-        let mut held = BytesMut::new();
+        let (mut held, mut reserved) = (BytesMut::new(), shared.buffer.reserve());
         while intake.declared().is_none_or(|length| length <= REPLAYABLE) && held.len() as u64 <= REPLAYABLE {
             let part = match intake.next().await? {
                 Some(part) => part,
                 None if intake.has_trailers() => break,
-                None => return Ok(Self::Held(Some(held.freeze()))),
+                None => {
+                    self.request.body = OutBody::Whole(Some(held.freeze()));
+                    return Ok(reserved);
+                }
             };
             reserved.grow(part.len() as u64, config.max_buffer)?;
             held.extend_from_slice(&part);
         }
         let (body, relay) = RelayedBody::new(held.freeze(), intake);
-        Ok(Self::Stream(Box::new(body), relay))
+        (self.request.body, self.request.again) = (OutBody::Limited(Box::new(body)), false);
+        self.relay = Some(relay);
+        Ok(reserved)
     }
 
-    fn take(&mut self, again: bool) -> OutBody {
-        if let (Self::Held(bytes), true) = (&*self, again) {
-            return OutBody::Whole(bytes.clone());
+    /// A copy for one node. It takes a streamed body with it.
+    fn request_to(&mut self, live: &NodeState, host_of_node: bool) -> NodeRequest {
+        let NodeRequest { method, target, fields, body, again, early } = &mut self.request;
+        let body = body.copy().unwrap_or_else(|| std::mem::replace(body, OutBody::empty()));
+        let mut fields = fields.clone();
+        if host_of_node || !fields.has("host") {
+            fields.set("host", &live.header);
         }
-        match std::mem::replace(self, Self::Gone) {
-            Self::Held(bytes) => OutBody::Whole(bytes),
-            Self::Stream(body, _) => OutBody::Limited(body),
-            Self::Gone => OutBody::empty(),
-        }
+        let (method, target, early) = (method.clone(), target.clone(), early.clone());
+        NodeRequest { method, target, fields, body, again: *again, early }
+    }
+
+    /// The headers and the time, if a node that returns may be asked for this target.
+    fn to_note(&self, shared: &Shared, config: &ReloadableConfig) -> Option<(Fields, Instant)> {
+        let NodeRequest { method, target, fields, .. } = &self.request;
+        let is_wanted = shared.judge.as_ref()?.recent.wants_one() && method == Method::GET;
+        (is_wanted && config.verify.covers(path(target))).then(|| (fields.clone(), Instant::now()))
+    }
+
+    fn can_go_again(&self) -> bool {
+        self.request.again && self.has_others
     }
 }
 
@@ -313,12 +311,12 @@ impl ReadBody {
 async fn pass_on(
     pool: &Pool,
     live: &NodeState,
-    request: NodeRequest,
+    request: &mut NodeRequest,
     relay: &RelayState,
     timeout: Duration,
 ) -> Result<Result<NodeAnswer, ExchangeError>, Refusal> {
     let answer = tokio::select! {
-        answer = pool.exchange(live, request, Duration::MAX) => answer,
+        answer = pool.send(live, request, Duration::MAX, None) => answer,
         () = relay.stalled(timeout) => {
             Err(ExchangeError::TimedOut { node: live.id.clone(), after: timeout, connecting: false })
         }

@@ -1,12 +1,12 @@
 //! Classifies each request, prepares its headers, and handles it as a read or a write.
 
 use std::future::Future;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use daemon::http::Peer;
-use futures_util::future::Either;
 use http::{Method, StatusCode};
 use http1::BadRequest;
 use http1::fields::is;
@@ -46,8 +46,27 @@ impl Service {
 impl http1::Service for Service {
     type Body = ClientBody;
 
+    /// A write is stored even if its client has disconnected.
+    #[inline(always)] // So that the future is built in its place: it is too large to copy.
     fn answer(&self, request: Request) -> impl Future<Output = Answer> {
-        answer(self.worker.clone(), &self.nodes, self.client.clone(), request)
+        let Self { worker, nodes, client } = self;
+        let (work, span) = classify(worker, nodes, client, request);
+        async move {
+            // Pinned first, because `instrument` would copy the whole future.
+            let answering = pin!(async {
+                let answered = match work {
+                    Work::Read(request, class) => read(worker, client, request, class, &span).await,
+                    Work::Write(taking) => match taking.await {
+                        // Boxed, so that a read does not pay for its size.
+                        Ok(stored) => Ok(Box::pin(stored.answer(&worker.shared, &span)).await),
+                        Err(refusal) => Err(refusal),
+                    },
+                    Work::Refuse(refusal) => Err(refusal),
+                };
+                respond(worker, answered)
+            });
+            answering.instrument(span.clone()).await
+        }
     }
 
     fn refuse(&self, why: BadRequest) -> Option<Answer> {
@@ -60,40 +79,33 @@ impl http1::Service for Service {
     }
 }
 
-/// Answers one request. A write is stored even if its client has disconnected.
-fn answer(
-    worker: Rc<Worker>,
+/// Checks a request, and decides what to do with it.
+fn classify(
+    worker: &Worker,
     nodes: &Arc<Nodes>,
-    client: Rc<Client>,
+    client: &Rc<Client>,
     mut request: Request,
-) -> impl Future<Output = Answer> + use<> {
+) -> (Work<impl Future<Output = Result<StoredWrite, Refusal>> + use<>>, Span) {
     let config = worker.shared.config.load();
     let head = &mut request.head;
     let class = normalize(head).map(|()| config.rules.classify(&head.method, &head.target));
     trace::normalize(&mut head.fields, config.traceparent, || rand::rng().random());
     let span = trace::request_span(head);
-    let own = span.clone();
-    let answering = match class {
-        Ok(Some(Class::Write)) => {
-            let taking =
-                RunToCompletion::new(store_write(nodes.clone(), client, request).instrument(span.clone()));
-            Either::Left(async move {
-                let answered = match taking.await {
-                    Ok(stored) => Ok(stored.answer(&worker.shared, &own).await),
-                    Err(refusal) => Err(refusal),
-                };
-                respond(&worker, answered)
-            })
-        }
-        other => Either::Right(async move {
-            let answered = match other {
-                Ok(class) => read(&worker, &client, request, class, &own).await,
-                Err(refusal) => Err(refusal),
-            };
-            respond(&worker, answered)
-        }),
+    let work = match class {
+        Ok(Some(Class::Write)) => Work::Write(RunToCompletion::new(
+            store_write(nodes.clone(), client.clone(), request).instrument(span.clone()),
+        )),
+        Ok(class) => Work::Read(request, class),
+        Err(refusal) => Work::Refuse(refusal),
     };
-    answering.instrument(span)
+    (work, span)
+}
+
+/// What is left to do for a request once it is classified.
+enum Work<W> {
+    Read(Request, Option<Class>),
+    Write(W),
+    Refuse(Refusal),
 }
 
 fn respond(worker: &Worker, answered: Result<Answer, Refusal>) -> Answer {

@@ -28,10 +28,12 @@ pub(super) fn normalize(head: &mut RequestHead) -> Result<(), Refusal> {
     if host.is_none() && head.version != Version::Http10 {
         return Err(bad("HTTP/1.1 requires a Host header"));
     }
-    let own = head.target.clone();
     drop(hosts);
-    // Nearly all targets begin with a slash: skip the search for those.
-    let url = if own.starts_with('/') { None } else { own.split_once("://") };
+    if head.target.starts_with('/') {
+        return Ok(());
+    }
+    let own = head.target.clone();
+    let url = own.split_once("://");
     if let Some((scheme, rest)) = url.filter(|(scheme, _)| !scheme.contains(['/', '?'])) {
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
         let host = rest[..end].rsplit('@').next().unwrap_or_default();
@@ -48,7 +50,7 @@ pub(super) fn normalize(head: &mut RequestHead) -> Result<(), Refusal> {
         };
     } else if &*own == "*" && head.method != Method::OPTIONS {
         return Err(bad("The target * is only allowed with OPTIONS"));
-    } else if !own.starts_with('/') && &*own != "*" {
+    } else if &*own != "*" {
         return Err(bad("The target must begin with a slash or be an absolute URL"));
     }
     Ok(())

@@ -71,25 +71,34 @@ static NOTHING: Names<0> = Names::new([]);
 /// Removes hop-by-hop fields and those in `also`. `TE: trailers` stays if the sender names `TE` in
 /// `Connection`.
 fn remove_hop_by_hop<const N: usize>(fields: &mut Fields, also: &Names<N>) {
-    // `Connection` must not make the proxy remove fields that the request needs.
-    let named: Vec<String> =
-        fields.list("connection").filter(|name| !name.eq_ignore_ascii_case("host")).map(Into::into).collect();
-    let trailers = named.iter().any(|name| name.eq_ignore_ascii_case("te"))
-        && fields.list("te").any(|coding| coding.eq_ignore_ascii_case("trailers"));
-    fields.retain(|name, _| {
-        !OF_ONE_HOP.has(name) && !also.has(name) && !named.iter().any(|named| is(name, named))
-    });
+    let trailers = framing::Options::of(fields).others && remove_named(fields);
+    fields.remove_all(&OF_ONE_HOP);
+    fields.remove_all(also);
     if trailers {
         fields.push("te", "trailers");
         fields.push("connection", "te");
     }
 }
 
+/// Removes the fields that `Connection` names. Returns whether `TE: trailers` was among them.
+#[cold]
+fn remove_named(fields: &mut Fields) -> bool {
+    // `Connection` must not make the proxy remove fields that the request needs.
+    let named: Vec<String> =
+        fields.list("connection").filter(|name| !name.eq_ignore_ascii_case("host")).map(Into::into).collect();
+    let trailers = named.iter().any(|name| name.eq_ignore_ascii_case("te"))
+        && fields.list("te").any(|coding| coding.eq_ignore_ascii_case("trailers"));
+    fields.retain(|name, _| !named.iter().any(|named| is(name, named)));
+    trailers
+}
+
 /// The protocols that a request asks to switch to, as `Upgrade` lists them. Protocols that carry further HTTP
 /// requests are left out, because writes among those requests would go to one node only.
 pub fn requested_upgrade(fields: &Fields, version: Version) -> Option<String> {
-    let has_upgrade = version == Version::Http11
-        && fields.list("connection").any(|token| token.eq_ignore_ascii_case("upgrade"));
+    if version != Version::Http11 || !fields.has("upgrade") {
+        return None;
+    }
+    let has_upgrade = fields.list("connection").any(|token| token.eq_ignore_ascii_case("upgrade"));
     let carries_requests = |protocol: &str| {
         let name = protocol.split('/').next().unwrap_or_default().trim_end();
         ["h2c", "h2", "http", "tls"].iter().any(|known| name.eq_ignore_ascii_case(known))
@@ -99,31 +108,39 @@ pub fn requested_upgrade(fields: &Fields, version: Version) -> Option<String> {
 }
 
 /// Whether a request logs in with a scheme that authenticates the connection, and not just this request.
+#[inline(always)]
 pub fn logs_in_connection(fields: &Fields) -> bool {
-    fields.all("authorization").any(|value| {
-        let begins = |scheme: &str| value.get(..scheme.len()).is_some_and(|start| is(start, scheme));
-        ["negotiate", "nego2", "ntlm", "kerberos"].into_iter().any(begins)
-    })
+    fields.all("authorization").any(is_of_connection)
 }
+
+fn is_of_connection(credentials: &[u8]) -> bool {
+    let begins = |scheme: &str| credentials.get(..scheme.len()).is_some_and(|start| is(start, scheme));
+    ["negotiate", "nego2", "ntlm", "kerberos"].into_iter().any(begins)
+}
+
+/// The bytes of a host's name (RFC 3986, 3.2.2), except the comma, which would make it a list.
+const IN_NAME: [bool; 256] = {
+    let (mut table, mut byte) = ([false; 256], 0u8);
+    while byte < 128 {
+        table[byte as usize] = byte.is_ascii_alphanumeric()
+            || matches!(byte, b'-' | b'.' | b'_' | b'~' | b'!' | b'$'..=b'+' | b';' | b'=');
+        byte += 1;
+    }
+    table
+};
 
 /// Whether this is a valid `Host`, which every parser reads as the same host.
 pub fn is_host(host: &[u8]) -> bool {
-    let in_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+;=".contains(byte);
     let (fine, rest) = if let Some(inner) = host.strip_prefix(b"[") {
         let Some(end) = inner.iter().position(|byte| *byte == b']') else { return false };
         let address = std::str::from_utf8(&inner[..end]).ok();
         (address.is_some_and(|text| text.parse::<std::net::Ipv6Addr>().is_ok()), &inner[end + 1..])
     } else {
-        let end = host.iter().position(|byte| *byte == b':').unwrap_or(host.len());
-        (host[..end].iter().all(in_name), &host[end..])
+        let end = host.iter().position(|byte| !IN_NAME[usize::from(*byte)]).unwrap_or(host.len());
+        (true, &host[end..])
     };
-    let port =
-        |port: &[u8]| port.iter().all(u8::is_ascii_digit) && (port.is_empty() || number(port).is_some());
+    let port = |port: &[u8]| port.is_empty() || framing::number(port).is_some_and(|port| port <= 65535);
     fine && (rest.is_empty() || rest.strip_prefix(b":").is_some_and(port))
-}
-
-fn number(digits: &[u8]) -> Option<u16> {
-    std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
 /// Where a request came from.
@@ -149,16 +166,16 @@ impl Origin {
 /// Prepares the header fields of a client's request for a node, except `Host`. Removes hop-by-hop fields and
 /// `Expect`, adds `X-Forwarded-*` and `Via`, and removes forged `Spawn-*` fields.
 pub fn prepare_request(fields: &mut Fields, origin: &Origin, version: Version) {
-    remove_login(fields, version == Version::Http2);
+    if fields.has("cookie") {
+        remove_login(fields, version == Version::Http2);
+    }
     remove_hop_by_hop(fields, &OF_THE_PROXY);
     fields.append(X_FORWARDED_FOR, origin.client.as_bytes());
     if !fields.has(X_FORWARDED_PROTO) {
         fields.push(X_FORWARDED_PROTO, &origin.scheme);
     }
-    if !fields.has(X_FORWARDED_HOST)
-        && let Some(host) = fields.get("host").map(<[u8]>::to_vec)
-    {
-        fields.push(X_FORWARDED_HOST, host);
+    if !fields.has(X_FORWARDED_HOST) {
+        fields.push_copy(X_FORWARDED_HOST, "host");
     }
     let via: &[u8] = match version {
         Version::Http10 => b"1.0 spawn-proxy",

@@ -1,5 +1,6 @@
 //! Sends requests to nodes: their observed state, header fields, bodies and connections.
 
+mod alarm;
 pub mod body;
 pub mod body_relay;
 pub mod dictionary;

@@ -7,12 +7,12 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use common::node::NodeId;
@@ -24,8 +24,11 @@ use http1::joined::Joined;
 use http1::server::Early;
 use http1::{AnswerHead, Fields};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::coop::unconstrained;
+use tokio::time::{Instant, timeout_at};
 use update_log::ReadCounter;
 
+use super::alarm::Alarm;
 use super::body::OutBody;
 use super::headers;
 use super::state::NodeState;
@@ -126,6 +129,7 @@ struct Upstream {
     /// The node may serve further requests on it as the user of this one.
     logged_in: bool,
     idle_since: Instant,
+    alarm: Alarm,
 }
 
 impl Upstream {
@@ -138,19 +142,33 @@ impl Upstream {
             reused: false,
             logged_in: false,
             idle_since: Instant::now(),
+            alarm: Alarm::default(),
         })
     }
 
-    /// Sends a request and waits for the head of the answer.
-    async fn send(&mut self, request: &NodeRequest, body: OutBody) -> Result<AnswerHead, ClientError> {
-        self.client.begin(&request.method, &request.target, &request.fields, body);
+    /// Polls for the final head of the answer, and passes on interim ones; `None` at the deadline.
+    fn poll_head(
+        &mut self,
+        context: &mut Context<'_>,
+        early: &Early,
+        deadline: Option<Instant>,
+    ) -> Poll<Option<Result<AnswerHead, ClientError>>> {
         loop {
-            let mut head = poll_fn(|context| self.client.poll_head(context)).await?;
-            if !head.status.is_informational() || head.status == StatusCode::SWITCHING_PROTOCOLS {
-                return Ok(head);
+            match self.client.poll_head(context) {
+                Poll::Ready(Ok(mut head))
+                    if head.status.is_informational() && head.status != StatusCode::SWITCHING_PROTOCOLS =>
+                {
+                    headers::prepare_answer(&mut head.fields);
+                    early.send(&head);
+                }
+                Poll::Ready(head) => return Poll::Ready(Some(head)),
+                Poll::Pending => {
+                    let Some(deadline) = deadline else { return Poll::Pending };
+                    // A node that keeps sending uses up the task's budget, which would hide the timer.
+                    let alarm = unconstrained(poll_fn(|context| self.alarm.poll(context, deadline)));
+                    return pin!(alarm).poll(context).map(|()| None);
+                }
             }
-            headers::prepare_answer(&mut head.fields);
-            request.early.send(&head);
         }
     }
 
@@ -171,10 +189,44 @@ pub struct Pool(Rc<PoolState>);
 
 #[derive(Default)]
 struct PoolState {
-    #[expect(clippy::vec_box, reason = "a connection comes and goes with each request, and is large")]
-    idle: RefCell<foldhash::HashMap<NodeId, Vec<Box<Upstream>>>>,
+    idle: RefCell<foldhash::HashMap<NodeId, Rc<Idle>>>,
     /// Whether all its requests come from one client connection.
     of_one_client: bool,
+}
+
+/// The idle connections to one node.
+struct Idle {
+    node: NodeId,
+    #[expect(clippy::vec_box, reason = "a connection comes and goes with each request, and is large")]
+    waiting: RefCell<Vec<Box<Upstream>>>,
+}
+
+impl Idle {
+    /// A connection that still works.
+    fn take(&self, live: &NodeState, now: Instant, idle_for: Duration) -> Option<Box<Upstream>> {
+        let mut waiting = self.waiting.borrow_mut();
+        let (tls, addresses) = (live.tls(), live.addresses.load());
+        while let Some(mut upstream) = waiting.pop() {
+            if upstream.is_current(tls.as_ref(), addresses.as_ref())
+                && now < upstream.idle_since + idle_for
+                && (stream::is_silent(upstream.client.stream()) || upstream.client.is_free())
+            {
+                upstream.reused = true;
+                return Some(upstream);
+            }
+        }
+        None
+    }
+
+    fn give_back(&self, mut upstream: Box<Upstream>) {
+        let mut waiting = self.waiting.borrow_mut();
+        // If the node has closed it, that is detected at its next use.
+        if upstream.client.is_whole() && !upstream.logged_in && waiting.len() < MAX_IDLE {
+            upstream.client.release_buffers();
+            upstream.idle_since = Instant::now();
+            waiting.push(upstream);
+        }
+    }
 }
 
 impl Pool {
@@ -186,7 +238,7 @@ impl Pool {
 
     /// Ends the idle connections in order: a node logs an error if one is reset, or lacks the closing alert of TLS.
     pub async fn close(self) {
-        for upstream in self.0.idle.take().into_values().flatten() {
+        for upstream in self.0.idle.take().into_values().flat_map(|idle| idle.waiting.take()) {
             let (mut stream, _) = upstream.client.into_parts();
             if stream.shutdown().await.is_ok() {
                 // Resolves when the node has closed its side, too.
@@ -195,62 +247,38 @@ impl Pool {
         }
     }
 
-    /// An idle connection to the node that still works.
-    fn take(&self, live: &NodeState, idle_for: Duration) -> Option<Box<Upstream>> {
-        let mut idle = self.0.idle.borrow_mut();
-        let waiting = idle.get_mut(&live.id)?;
-        let (tls, addresses) = (live.tls(), live.addresses.load());
-        while let Some(mut upstream) = waiting.pop() {
-            let current = upstream.is_current(tls.as_ref(), addresses.as_ref());
-            if current && upstream.idle_since.elapsed() < idle_for && upstream.client.is_free() {
-                upstream.reused = true;
-                return Some(upstream);
-            }
+    fn idle(&self, node: &NodeId) -> Rc<Idle> {
+        let mut all = self.0.idle.borrow_mut();
+        if let Some(idle) = all.get(node) {
+            return idle.clone();
         }
-        None
+        let idle = Rc::new(Idle { node: node.clone(), waiting: RefCell::default() });
+        all.insert(node.clone(), idle.clone());
+        idle
     }
 
     /// Opens a connection. If there is no free file descriptor, closes idle ones.
-    async fn connect<T>(
-        &self,
-        live: &NodeState,
-        connect: impl AsyncFn() -> io::Result<T>,
-    ) -> Result<T, ExchangeError> {
+    async fn connect(&self, live: &NodeState) -> Result<Box<Upstream>, ExchangeError> {
         loop {
-            match connect().await {
+            match Upstream::connect(live).await {
+                Ok(upstream) => return Ok(Box::new(upstream)),
                 Err(source) if is_out_of_files(&source) => {
-                    self.0.idle.borrow_mut().clear();
+                    self.0.idle.borrow().values().for_each(|idle| idle.waiting.borrow_mut().clear());
                     tokio::time::sleep(DESCRIPTOR_RETRY_INTERVAL).await;
                 }
-                connected => {
-                    return connected
-                        .map_err(|source| ExchangeError::Connect { node: live.id.clone(), source });
-                }
+                Err(source) => return Err(ExchangeError::Connect { node: live.id.clone(), source }),
             }
-        }
-    }
-
-    fn give_back(&self, node: &NodeId, mut upstream: Box<Upstream>) {
-        // If the node has closed it, that is detected at its next use.
-        if !upstream.client.is_whole() || upstream.logged_in {
-            return;
-        }
-        upstream.client.release_buffers();
-        upstream.idle_since = Instant::now();
-        let mut idle = self.0.idle.borrow_mut();
-        match idle.get_mut(node) {
-            Some(waiting) if waiting.len() < MAX_IDLE => waiting.push(upstream),
-            Some(_) => {}
-            None => drop(idle.insert(node.clone(), vec![upstream])),
         }
     }
 
     /// Closes connections that are broken, or have been idle for too long.
     pub fn sweep(&self) {
-        self.0.idle.borrow_mut().retain(|_, waiting| {
+        self.0.idle.borrow_mut().retain(|_, idle| {
+            let mut waiting = idle.waiting.borrow_mut();
             waiting
                 .retain_mut(|upstream| upstream.idle_since.elapsed() < IDLE_FOR && upstream.client.is_free());
-            !waiting.is_empty()
+            // A connection that is in use will return to this list.
+            !waiting.is_empty() || Rc::strong_count(idle) > 1
         });
     }
 
@@ -262,18 +290,10 @@ impl Pool {
     pub async fn exchange(
         &self,
         live: &NodeState,
-        request: NodeRequest,
+        mut request: NodeRequest,
         timeout: Duration,
     ) -> Result<NodeAnswer, ExchangeError> {
-        let connecting = Cell::new(true);
-        let attempt = self.attempt(live, request, &connecting);
-        tokio::time::timeout(timeout, attempt).await.unwrap_or_else(|_| {
-            Err(ExchangeError::TimedOut {
-                node: live.id.clone(),
-                after: timeout,
-                connecting: connecting.get(),
-            })
-        })
+        self.send(live, &mut request, timeout, None).await
     }
 
     /// As [`exchange`](Self::exchange), without a timeout. `connecting` says at any time whether nothing has
@@ -287,21 +307,48 @@ impl Pool {
         mut request: NodeRequest,
         connecting: &Cell<bool>,
     ) -> Result<NodeAnswer, ExchangeError> {
+        self.send(live, &mut request, Duration::MAX, Some(connecting)).await
+    }
+
+    /// As [`exchange`](Self::exchange), but the caller keeps the request. If it may go `again` and its body is
+    /// complete, it is unchanged afterwards. For `connecting`, see [`attempt`](Self::attempt).
+    ///
+    /// # Errors
+    /// [`ExchangeError`].
+    pub async fn send(
+        &self,
+        live: &NodeState,
+        request: &mut NodeRequest,
+        timeout: Duration,
+        connecting: Option<&Cell<bool>>,
+    ) -> Result<NodeAnswer, ExchangeError> {
+        let now = Instant::now();
+        let deadline = now.checked_add(timeout);
+        let timed_out =
+            |connecting| ExchangeError::TimedOut { node: live.id.clone(), after: timeout, connecting };
         let upgrade = request.fields.has("upgrade");
         let logs_in = headers::logs_in_connection(&request.fields);
+        let idle = self.idle(&live.id);
         let idle_for = if request.again { IDLE_FOR } else { IDLE_FOR_WRITES };
         // Neither an upgraded connection nor one with a login returns to a shared pool, so open a new one.
         let mut taken =
-            if upgrade || logs_in && !self.0.of_one_client { None } else { self.take(live, idle_for) };
-        let mut body = std::mem::replace(&mut request.body, OutBody::empty());
+            if upgrade || logs_in && !self.0.of_one_client { None } else { idle.take(live, now, idle_for) };
         loop {
-            let mut upstream = match taken.take() {
-                Some(upstream) => upstream,
-                None => self.connect(live, async || Upstream::connect(live).await.map(Box::new)).await?,
+            let mut upstream = match (taken.take(), deadline) {
+                (Some(upstream), _) => upstream,
+                // Boxed, because connecting is rare and its future is large.
+                (None, None) => Box::pin(self.connect(live)).await?,
+                (None, Some(deadline)) => Box::pin(timeout_at(deadline, self.connect(live)))
+                    .await
+                    .map_err(|_| timed_out(true))??,
             };
-            connecting.set(false);
-            let spare = if upstream.reused && request.again { body.copy() } else { None };
-            match upstream.send(&request, body).await {
+            connecting.inspect(|connecting| connecting.set(false));
+            let copy = if request.again { request.body.copy() } else { None };
+            let can_resend = upstream.reused && copy.is_some();
+            let body = copy.unwrap_or_else(|| std::mem::replace(&mut request.body, OutBody::empty()));
+            upstream.client.begin(&request.method, &request.target, &request.fields, body);
+            let head = poll_fn(|context| upstream.poll_head(context, &request.early, deadline)).await;
+            match head.ok_or_else(|| timed_out(false))? {
                 Ok(head) if head.status == StatusCode::SWITCHING_PROTOCOLS && !upgrade => {
                     let (node, reason) =
                         (live.id.clone(), "it switched protocols without being asked".into());
@@ -310,26 +357,22 @@ impl Pool {
                 Ok(head) => {
                     let goes_on = self.0.of_one_client && head.status == StatusCode::UNAUTHORIZED;
                     upstream.logged_in = logs_in && !goes_on;
-                    let body = NodeBody::new(upstream, self.clone(), live.id.clone());
+                    let body = NodeBody::new(upstream, idle);
                     return Ok(NodeAnswer { head, body });
                 }
                 Err(ClientError::Request(error)) => return Err(ExchangeError::Body(error.to_string())),
-                Err(error) => match spare {
-                    // The node had closed the connection before, so it did not get the request.
-                    Some(spare) if !upstream.client.has_response_data() => {
-                        body = spare;
-                        connecting.set(true);
-                    }
-                    _ => {
-                        let (node, status) = (live.id.clone(), upstream.client.status());
-                        return Err(ExchangeError::Broken {
-                            node,
-                            reason: error.to_string(),
-                            status,
-                            is_malformed: is_malformed(&error),
-                        });
-                    }
-                },
+                // The node had closed the connection before, so it did not get the request.
+                Err(_) if can_resend && !upstream.client.has_response_data() => {
+                    connecting.inspect(|connecting| connecting.set(true));
+                }
+                Err(error) => {
+                    return Err(ExchangeError::Broken {
+                        node: live.id.clone(),
+                        reason: error.to_string(),
+                        status: upstream.client.status(),
+                        is_malformed: is_malformed(&error),
+                    });
+                }
             }
         }
     }
@@ -339,15 +382,14 @@ impl Pool {
 pub struct NodeBody {
     /// `None` once the connection has been returned.
     upstream: Option<Box<Upstream>>,
-    pool: Pool,
-    node: NodeId,
+    home: Rc<Idle>,
     /// Counts each part, if a client gets this answer.
     reads: Option<ReadCounter>,
 }
 
 impl NodeBody {
-    fn new(upstream: Box<Upstream>, pool: Pool, node: NodeId) -> Self {
-        let mut body = Self { upstream: Some(upstream), pool, node, reads: None };
+    fn new(upstream: Box<Upstream>, home: Rc<Idle>) -> Self {
+        let mut body = Self { upstream: Some(upstream), home, reads: None };
         body.release();
         body
     }
@@ -369,7 +411,7 @@ impl NodeBody {
     /// Returns the connection to the pool if the answer is complete.
     fn release(&mut self) {
         if let Some(upstream) = self.upstream.take_if(|upstream| upstream.client.is_done()) {
-            self.pool.give_back(&self.node, upstream);
+            self.home.give_back(upstream);
         }
     }
 }
@@ -391,7 +433,7 @@ impl Body for NodeBody {
         }
         match &frame {
             Poll::Ready(Some(Err(error))) => {
-                tracing::warn!(node = %self.node, %error, "the rest of an answer cannot be read");
+                tracing::warn!(node = %self.home.node, %error, "the rest of an answer cannot be read");
                 self.upstream = None;
             }
             Poll::Ready(_) => self.release(),

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use common::node::NodeId;
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -17,6 +18,12 @@ use crate::tls::upstream::NodeTls;
 
 /// A connection to a node, as HTTP sees it.
 pub type NodeStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+
+/// Whether it is certain, without a read, that the node has neither sent anything nor closed the connection, as
+/// far as the event loop knows. TLS may have buffered something, so there it never is.
+pub fn is_silent(stream: &NodeStream) -> bool {
+    matches!(stream, Either::Left(plain) if plain.try_io(Interest::READABLE, || Ok(())).is_err())
+}
 
 /// An established connection.
 pub struct Connected {
