@@ -107,7 +107,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Whether the request body has been read to its end. If `unread` says that the service has dropped it,
     /// the buffered part is discarded first.
     pub(crate) fn has_read_all(&mut self, unread: bool) -> bool {
-        while unread && matches!(self.reading.next(&mut self.input), Ok(Some(_))) {}
+        while unread && !self.reading.is_done() && matches!(self.reading.next(&mut self.input), Ok(Some(_))) {
+        }
         self.reading.is_done()
     }
 

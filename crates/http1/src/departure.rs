@@ -17,20 +17,17 @@ const HALF_CLOSE_WINDOW: Duration = Duration::from_secs(1);
 const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Watches the client during the pauses of one response.
-pub(crate) struct Departure {
-    /// Readers of event streams do not half-close, and a pause of theirs may last for hours.
-    is_event_stream: bool,
+pub(crate) struct Departure<'a> {
+    head: &'a AnswerHead,
     first_pause: Option<Instant>,
     /// Whether the client's side was open during this pause. Otherwise we do not know when it was closed.
     was_open: bool,
     timeout: Option<Pin<Box<Sleep>>>,
 }
 
-impl Departure {
-    pub(crate) fn new(head: &AnswerHead) -> Self {
-        let kind = head.fields.get("content-type");
-        let is_event_stream = kind.is_some_and(|kind| kind.starts_with(b"text/event-stream"));
-        Self { is_event_stream, first_pause: None, was_open: false, timeout: None }
+impl<'a> Departure<'a> {
+    pub(crate) fn new(head: &'a AnswerHead) -> Self {
+        Self { head, first_pause: None, was_open: false, timeout: None }
     }
 
     /// Called when the response has more to send.
@@ -45,7 +42,10 @@ impl Departure {
         if !closed {
             return Poll::Pending;
         }
-        if self.is_event_stream || was_open && first_pause.elapsed() > HALF_CLOSE_WINDOW {
+        // Readers of event streams do not half-close, and a pause of theirs may last for hours.
+        let kind = self.head.fields.get("content-type");
+        let is_event_stream = kind.is_some_and(|kind| kind.starts_with(b"text/event-stream"));
+        if is_event_stream || was_open && first_pause.elapsed() > HALF_CLOSE_WINDOW {
             return Poll::Ready(());
         }
         self.timeout.get_or_insert_with(|| Box::pin(sleep(HALF_CLOSED_TIMEOUT))).as_mut().poll(context)

@@ -248,7 +248,7 @@ mod tests {
                 let expected = RequestHead::parse_unusual(&head, limits);
                 assert_eq!(RequestHead::parse(&head, limits), expected, "{}", head.escape_ascii());
             }
-            for head in near(&answer) {
+            for head in near(&answer).chain(near(b"HTTP/1.1 200 OK\r\n\r\n")) {
                 let expected = AnswerHead::parse_unusual(&head, limits);
                 assert_eq!(AnswerHead::parse(&head, limits), expected, "{}", head.escape_ascii());
             }

@@ -55,10 +55,12 @@ const SLOTS: [Slot; 64] = {
     slots
 };
 
+/// The factors give each known name its own value, and keep what browsers and servers usually send out of the classes
+/// of the other names that spawn-proxy looks for.
 #[inline(always)]
 const fn hash(name: &[u8]) -> usize {
     let (Some(first), Some(last)) = (name.first(), name.last()) else { return 0 };
-    (name.len() + (*first | 0x20) as usize * 25 + (*last | 0x20) as usize) % 64
+    (name.len() + (*first | 0x20) as usize * 53 + (*last | 0x20) as usize) % 64
 }
 
 /// All bytes of a name of up to 24 bytes, some of them twice.

@@ -84,11 +84,18 @@ pub(crate) fn request(input: &[u8], limits: HeadLimits) -> Option<(RequestHead, 
 #[inline]
 pub(crate) fn answer(input: &[u8], limits: HeadLimits) -> Option<(AnswerHead, usize)> {
     let (version, rest) = version(input)?;
-    let ([b' ', code @ .., b' '], rest) = rest.split_first_chunk::<5>()? else { return None };
-    let status = StatusCode::from_bytes(code).ok()?;
-    let rest = rest.strip_prefix(status.canonical_reason()?.as_bytes())?;
+    let (status, rest) = match rest.strip_prefix(b" 200 OK") {
+        Some(rest) => (StatusCode::OK, rest),
+        None => status(rest)?,
+    };
     let (fields, rest) = fields(rest.strip_prefix(b"\r\n")?, limits)?;
     Some((AnswerHead { status, reason: None, version, fields }, input.len() - rest.len()))
+}
+
+fn status(input: &[u8]) -> Option<(StatusCode, &[u8])> {
+    let ([b' ', code @ .., b' '], rest) = input.split_first_chunk::<5>()? else { return None };
+    let status = StatusCode::from_bytes(code).ok()?;
+    Some((status, rest.strip_prefix(status.canonical_reason()?.as_bytes())?))
 }
 
 #[inline]

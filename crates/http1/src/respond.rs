@@ -116,16 +116,16 @@ fn frame(out: &mut Vec<u8>, head: &AnswerHead, request: &RequestInfo, body: Fram
 }
 
 /// The state of a response body that is being sent.
-struct Sending {
+struct Sending<'a> {
     chunked: bool,
     /// The bytes that remain of the declared length, if there is one.
     left: Option<u64>,
-    departure: Departure,
+    departure: Departure<'a>,
     /// The body's error, returned once the buffered data has been sent.
     broken: Option<io::Error>,
 }
 
-impl Sending {
+impl Sending<'_> {
     fn poll<S, B>(
         &mut self,
         context: &mut Context<'_>,
