@@ -1,0 +1,73 @@
+"""Hosts as network namespaces. The soak's own namespace is their router, so its clients reach every host during a partition."""
+
+import os
+import subprocess
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+
+def ip(commands: Iterable[str], inside: Iterable[str] = ()) -> None:
+    subprocess.run([*inside, "ip", "-batch", "-"], input="\n".join(commands) + "\n", text=True, check=True)
+
+
+class Host:
+    """A network namespace with one address, and the programs that run in it."""
+
+    def __init__(self, name: str, number: int, logs: Path) -> None:
+        self.name, self.address, self.logs = name, f"10.0.{number}.2", logs
+        self.commands: dict[str, list[str]] = {}
+        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        # This process keeps the namespace while the host's programs are dead.
+        self.keeper = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
+        namespace = f"/proc/{self.keeper.pid}/ns/net"
+        while os.readlink(namespace) == os.readlink("/proc/self/ns/net"):
+            time.sleep(0.005)
+        self.inside = ["nsenter", f"--net={namespace}"]
+        router = f"10.0.{number}.1"
+        ip([f"link add name {name} type veth peer name eth0 netns {self.keeper.pid}"])
+        ip([f"address add {router}/24 dev {name}", f"link set {name} up"])
+        own = ["link set lo up", f"address add {self.address}/24 dev eth0", "link set eth0 up"]
+        ip([*own, f"route add default via {router}"], self.inside)
+
+    def run(self, program: str, *command: str) -> None:
+        self.commands[program] = [*self.inside, *command]
+        self.revive()
+
+    def kill(self, *programs: str) -> None:
+        for program in programs or list(self.running):
+            process = self.running.pop(program)
+            process.kill()
+            process.wait()
+
+    def revive(self) -> None:
+        """Starts the programs that were killed."""
+        for program in self.commands.keys() - self.running.keys():
+            with (self.logs / f"{self.name}-{program}.log").open("a") as log:
+                self.running[program] = subprocess.Popen(self.commands[program], stdout=log, stderr=log)
+
+    def crashed(self) -> list[str]:
+        """The programs that ended without being killed."""
+        ended = {program: process.poll() for program, process in self.running.items()}
+        return [f"{program} on {self.name} exited with {code}" for program, code in ended.items() if code is not None]
+
+
+class Router:
+    """Forwards between the hosts. A partition drops packets silently, as a broken cable does."""
+
+    def __init__(self) -> None:
+        if [line for line in Path("/proc/net/route").read_text().splitlines()[1:] if line]:
+            raise SystemExit("this needs an empty network namespace: run scripts/soak --proxies")
+        Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
+        ip(["link set lo up"])
+        self.rules: list[str] = []
+
+    def cut(self, side: Iterable[Host], others: Iterable[Host]) -> None:
+        pairs = [(one.address, other.address) for other in others for one in side if one is not other]
+        rules = [f"from {a} to {b} blackhole" for pair in pairs for a, b in (pair, pair[::-1])]
+        ip(f"rule add {rule}" for rule in rules)
+        self.rules += rules
+
+    def mend(self) -> None:
+        ip(f"rule del {rule}" for rule in self.rules)
+        self.rules = []
