@@ -244,7 +244,8 @@ fn decode(payload: &[u8], sequence: u64) -> Decoded<(DeadLetter, DecodedWrite)> 
     Ok((letter, whole))
 }
 
-fn stored_write(disk: &dyn Disk, slot: Slot, whole: DecodedWrite) -> Write {
+/// The write of a dead letter, with a spooled body in the dead letter's own file.
+pub(super) fn stored_write(disk: &dyn Disk, slot: Slot, whole: DecodedWrite) -> Write {
     let key = whole.key();
     let body = match whole.head.spooled {
         None => WriteBody::Memory(whole.body),

@@ -30,6 +30,11 @@ pub(crate) struct Divergences {
 }
 
 impl Divergences {
+    /// A list with these divergences.
+    pub(super) fn of(list: Vec<Divergence>) -> Self {
+        Self { found: list.into_iter().map(|one| (one.sequence.0, one)).collect(), ..Self::default() }
+    }
+
     /// All divergences, by sequence.
     pub(crate) fn list(&self) -> Vec<Divergence> {
         self.found.values().cloned().collect()

@@ -7,6 +7,7 @@ mod dead_letters;
 mod divergences;
 pub(crate) mod files;
 mod frame;
+pub(crate) mod import;
 mod inbox;
 pub(crate) mod journal;
 mod judging;

@@ -12,14 +12,19 @@ use crate::{LogError, WriteBody};
 
 const PER_FRAME: usize = 4096;
 
+/// The record that takes the place of a lost write, without its sequence.
+pub(super) fn stand_in(received_ms: u64) -> Vec<u8> {
+    let (method, headers, body) = (&Method::POST, &Fields::default(), &WriteBody::Memory(Bytes::new()));
+    let parts = Parts { id: "lost", key: None, received_ms, method, target: "(lost)", headers, body };
+    encode::encode_append(&parts).unwrap_or_default()
+}
+
 impl Writer {
     /// Fills the log up to `next` with rejected writes, which no node ever gets. Returns their number. Only before the
     /// first append.
     pub(super) fn skip_to(&mut self, next: u64) -> Result<u64, LogError> {
         let (first, received_ms) = (self.shared.core().state.next(), self.clock.now_ms());
-        let (method, headers, body) = (&Method::POST, &Fields::default(), &WriteBody::Memory(Bytes::new()));
-        let stand_in = Parts { id: "lost", key: None, received_ms, method, target: "(lost)", headers, body };
-        let mut encoded = encode::encode_append(&stand_in).unwrap_or_default();
+        let mut encoded = stand_in(received_ms);
         for from in (first..next).step_by(PER_FRAME) {
             let (mut frame, mut places) = (frame::begin(), Vec::new());
             for sequence in (from..next).take(PER_FRAME) {

@@ -1,9 +1,212 @@
-//! Converts a log of format 1.
+//! Converts a log of format 1, in which Lua scripts kept the state, into the files of format 2.
+//!
+//! `step.lua` makes every change, and only for the holder of the lock. The old keys stay untouched until `meta` has a
+//! `term`: before that a new attempt copies again, and after that it only deletes. `docs/design/shared-log.md` gives
+//! the reasons.
+
+mod copy;
+mod decode;
+mod nodes;
+
+use std::collections::HashSet;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
+use redis::{Cmd, FromRedisValue, InfoDict, Pipeline, RedisError, ToRedisArgs};
 
 use super::options::{RedisOptions, StoreError};
+use super::{commits, scripts};
+use crate::file::journal::random;
 
-pub(super) async fn convert(_: &mut MultiplexedConnection, options: &RedisOptions) -> Result<(), StoreError> {
-    Err(options.unavailable("it has format 1"))
+const STEP: &str = concat!(include_str!("../lua/prelude.lua"), include_str!("step.lua"));
+/// An old proxy reports several times a second. This much silence also outlasts its leases of nodes.
+const SILENCE: Duration = Duration::from_secs(10);
+/// Keys per request.
+const PIECE: usize = 256;
+/// The keys of format 1, up to the first colon.
+const OLD_KEYS: [&str; 26] = [
+    "updates", "e", "c", "slot", "names", "ended", "x", "k", "keys", "scopes", "w", "p", "b", "bodies",
+    "dead", "d", "t", "q", "f", "a", "diverged", "s", "sessions", "epochs", "gather", "shared",
+];
+
+/// Does what can be done now to make the format 2.
+pub(super) async fn convert(
+    connection: &mut MultiplexedConnection,
+    options: &RedisOptions,
+) -> Result<(), StoreError> {
+    let attempt = Attempt { connection: connection.clone(), options, id: random() };
+    let shortage = attempt.lacking_memory().await?;
+    let silence = SILENCE.max(options.takeover).as_millis() as u64;
+    let (outcome, number) = attempt.try_step("lock", (silence, shortage.is_none())).await?;
+    let now_ms = match outcome.as_str() {
+        "done" => return Ok(()),
+        "ok" => Some(number),
+        "switched" => None,
+        "alive" => {
+            return Err(options.unavailable(format!(
+                "it has format 1, and a proxy of an older version may still use it: stop all of those. The log is \
+                 converted when they have been silent for {} s",
+                silence / 1000
+            )));
+        }
+        "memory" => return Err(attempt.no_memory(&shortage.unwrap_or_default())),
+        _ => return Err(attempt.overtaken()),
+    };
+    // Old proxies must be locked out at the next master too.
+    commits::wait_for_replicas(options, connection).await?;
+    tokio::select! {
+        done = attempt.run(now_ms) => done,
+        error = attempt.keep_lock() => Err(error),
+    }
+}
+
+/// One try at the conversion.
+struct Attempt<'a> {
+    connection: MultiplexedConnection,
+    options: &'a RedisOptions,
+    id: u64,
+}
+
+impl Attempt<'_> {
+    /// `now_ms` is Redis's time; `None` if the copy is complete already.
+    async fn run(&self, now_ms: Option<u64>) -> Result<(), StoreError> {
+        let log = self.options.address();
+        if let Some(now_ms) = now_ms {
+            tracing::info!(%log, "converting the log from format 1; older versions cannot use it any more");
+            let (files, token) = copy::copy(self, now_ms).await?;
+            // A fencing token was at least the time of its lease, and those of removed nodes are not in the log.
+            self.step("switch", (files, token.max(now_ms))).await?;
+        }
+        self.delete_old_keys().await?;
+        self.step("finish", None::<u8>).await?;
+        tracing::info!(%log, "converted the log to format 2");
+        Ok(())
+    }
+
+    fn lock_time(&self) -> Duration {
+        self.options.takeover.max(self.options.timeout)
+    }
+
+    async fn keep_lock(&self) -> StoreError {
+        loop {
+            tokio::time::sleep(self.lock_time() / 4).await;
+            if let Err(error) = self.step("renew", None::<u8>).await {
+                return error;
+            }
+        }
+    }
+
+    async fn try_step(&self, step: &str, arguments: impl ToRedisArgs) -> Result<(String, u64), StoreError> {
+        // The same in each attempt of one store, which therefore need not wait for its own lock.
+        static PROCESS: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        let mut call = scripts::call(self.options, STEP);
+        call.arg(step).arg(PROCESS.hash_one(&self.options.dir)).arg(self.id);
+        self.ask(call.arg(self.lock_time().as_millis() as u64).arg(arguments)).await
+    }
+
+    /// A step that needs the lock.
+    async fn step(&self, step: &str, arguments: impl ToRedisArgs) -> Result<(), StoreError> {
+        let (outcome, _) = self.try_step(step, arguments).await?;
+        if outcome == "ok" { Ok(()) } else { Err(self.overtaken()) }
+    }
+
+    /// A command on a key of the log.
+    fn command(&self, name: &str, key: &str) -> Cmd {
+        let mut command = redis::cmd(name);
+        command.arg(self.options.key(key));
+        command
+    }
+
+    async fn ask<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreError> {
+        command.query_async(&mut self.connection.clone()).await.map_err(|error| self.failed(&error))
+    }
+
+    async fn ask_all<T: FromRedisValue>(
+        &self,
+        commands: impl IntoIterator<Item = Cmd>,
+    ) -> Result<Vec<T>, StoreError> {
+        let mut pipeline = Pipeline::new();
+        for command in commands {
+            pipeline.add_command(command);
+        }
+        if pipeline.is_empty() {
+            return Ok(Vec::new());
+        }
+        pipeline.query_async(&mut self.connection.clone()).await.map_err(|error| self.failed(&error))
+    }
+
+    /// How much memory is missing for the copy, by an estimate. Asked before the lock, so that old proxies can still
+    /// deliver their backlog.
+    async fn lacking_memory(&self) -> Result<Option<String>, StoreError> {
+        let info: InfoDict = self.ask(redis::cmd("INFO").arg("memory")).await?;
+        let [used, most] = ["used_memory", "maxmemory"].map(|name| info.get::<u64>(name).unwrap_or_default());
+        if most == 0 {
+            return Ok(None);
+        }
+        let mut usage = redis::cmd("MEMORY");
+        usage.arg("USAGE").arg(self.options.key("updates")).arg("SAMPLES").arg(100);
+        let counts = [("XLEN", "updates"), ("HLEN", "names"), ("ZCARD", "keys"), ("HLEN", "dead")];
+        let counts = counts.map(|(name, key)| self.command(name, key));
+        let sizes: Vec<Option<u64>> = self.ask_all([usage].into_iter().chain(counts)).await?;
+        let [records, writes, nodes, keys, dead] =
+            std::array::from_fn(|at| sizes.get(at).copied().flatten().unwrap_or_default());
+        // The allocator rounds each file up by as much as a quarter.
+        let needed = (records + writes * nodes * 48 + keys * 256 + dead * 1024) / 4 * 5 + (256 << 10);
+        Ok((used + needed > most)
+            .then(|| format!("about {} MiB more", (used + needed - most).div_ceil(1 << 20))))
+    }
+
+    /// Deletes the keys of format 1, and files of earlier attempts, except those that the new log has.
+    async fn delete_old_keys(&self) -> Result<(), StoreError> {
+        let kept: HashSet<Vec<u8>> = self.ask(&self.command("HVALS", "files")).await?;
+        let prefix = self.options.key("");
+        let escaped = prefix.chars().flat_map(|c| ['\\', c]);
+        let pattern: String = escaped.chain(['*']).collect();
+        let is_old = |key: &&[u8]| {
+            let kind = key.split(|byte| *byte == b':').next().unwrap_or_default();
+            (key.starts_with(b"file:0-") || OLD_KEYS.iter().any(|old| old.as_bytes() == kind))
+                && !kept.contains(*key)
+        };
+        let mut cursor = 0;
+        loop {
+            let mut scan = redis::cmd("SCAN");
+            scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(4 * PIECE);
+            let (next, keys): (u64, Vec<Vec<u8>>) = self.ask(&scan).await?;
+            let old: Vec<&[u8]> =
+                keys.iter().filter_map(|key| key.strip_prefix(prefix.as_bytes())).filter(is_old).collect();
+            if !old.is_empty() {
+                self.step("delete", old).await?;
+            }
+            if next == 0 {
+                return Ok(());
+            }
+            cursor = next;
+        }
+    }
+
+    fn failed(&self, error: &RedisError) -> StoreError {
+        match redis_link::server_message(error).contains("'maxmemory'") {
+            true => self.no_memory("more"),
+            false => self.options.failed("converting it from format 1", error),
+        }
+    }
+
+    fn no_memory(&self, amount: &str) -> StoreError {
+        self.options.unavailable(format!(
+            "converting it from format 1 needs {amount} memory in Redis: raise maxmemory until that is done"
+        ))
+    }
+
+    fn overtaken(&self) -> StoreError {
+        self.options.unavailable("another proxy is converting it from format 1: wait for that")
+    }
+
+    fn damaged(&self, what: impl std::fmt::Display) -> StoreError {
+        self.options.unavailable(format!(
+            "cannot convert it from format 1: {what}. Its writes are unchanged. Restore Redis from a backup, or \
+             start with an empty log under another stream name"
+        ))
+    }
 }
