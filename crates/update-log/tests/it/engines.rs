@@ -1,4 +1,4 @@
-//! Conformance tests that run on every engine.
+//! Conformance tests that run on both stores.
 
 mod clones;
 mod refusals;
@@ -41,7 +41,7 @@ use crate::support::{
     LIMIT, NewWrite, Place, answer, append, begin, delivered, keyed, new_write, node, open_at, sequences,
 };
 
-macro_rules! on_each_engine {
+macro_rules! on_each_store {
     ($($name:ident)*) => {
         mod files {
             $(#[tokio::test]
@@ -53,13 +53,13 @@ macro_rules! on_each_engine {
             $(#[tokio::test]
             async fn $name() {
                 let server = super::Store::Redis.share().await;
-                super::$name(super::Place::Redis(server, super::TempDir::new())).await;
+                super::$name(super::Place::Redis(None.into(), server, super::TempDir::new())).await;
             })*
         }
     };
 }
 
-on_each_engine! {
+on_each_store! {
     writes_come_back_whole_and_in_order
     nodes_finish_out_of_order_and_queues_say_so
     a_key_makes_one_write
@@ -116,7 +116,6 @@ async fn writes_come_back_whole_and_in_order(place: Place) {
     assert!(matches!(log.append(new_write("/0", b"")).await, Err(AppendError::NoNodes)));
     log.subscribe(&node(1)).await.unwrap();
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     assert_eq!(log.nodes(), [node(1)]);
     for number in 1..=3u8 {
         let (sequence, tracker) = append(&*log, new_write(&format!("/{number}"), &[number; 5])).await;
@@ -140,7 +139,6 @@ async fn nodes_finish_out_of_order_and_queues_say_so(place: Place) {
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
-        log.claim(&node(port)).await.unwrap();
     }
     let (_, tracker) = append(&*log, new_write("/1", b"1")).await;
     append(&*log, new_write("/2", b"2")).await;
@@ -177,7 +175,6 @@ async fn nodes_finish_out_of_order_and_queues_say_so(place: Place) {
 async fn failed_attempts_and_dead_letters_are_kept(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     let (_, tracker) = append(&*log, new_write("/1", b"poison")).await;
     append(&*log, new_write("/2", b"fine")).await;
     for attempt in 1..=2 {
@@ -229,7 +226,6 @@ async fn queues_end_move_and_are_discarded(place: Place) {
     log.rename(&node(1), &node(3)).await.unwrap();
     assert!(log.rename(&node(1), &node(4)).await.is_err());
     assert_eq!(log.nodes(), [node(3)]);
-    log.claim(&node(3)).await.unwrap();
     let pending = open_at(&*log, &node(3)).await;
     assert_eq!(sequences(&pending), [1, 2]);
     assert_eq!(pending[0].progress.attempts, 1, "one may have been under way to the old name");
@@ -253,7 +249,6 @@ async fn queues_end_move_and_are_discarded(place: Place) {
 async fn what_does_not_fit_is_refused(place: Place) {
     let log = place.open(|limits| limits.max_pending_bytes = 3000);
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     append(&*log, new_write("/1", &[1; 2000])).await;
     match log.append(new_write("/2", &[2; 2000])).await {
         Err(AppendError::Full { pending_bytes, limit: 3000 }) => {
@@ -286,7 +281,6 @@ async fn large_bodies_come_back(place: Place) {
     log.close().await.unwrap();
     drop(log);
     let log = place.open(|_| {});
-    log.claim(&node(1)).await.unwrap();
     let pending = open_at(&*log, &node(1)).await;
     let WriteBody::Spooled(spooled) = &pending[0].write.body else { panic!("it is large") };
     assert_eq!(spooled.len, body.len() as u64);
@@ -304,7 +298,6 @@ async fn large_bodies_come_back(place: Place) {
 async fn a_refused_piece_of_a_body_is_written_again(place: Place) {
     let log = place.open(|limits| limits.max_pending_bytes = 200_000);
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     append(&*log, new_write("/1", &[1; 100_000])).await;
     eventually("the log to count it", LIMIT, async || (log.usage().pending_bytes >= 100_000).then_some(()))
         .await;
@@ -332,7 +325,6 @@ async fn states_are_listed(place: Place) {
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
-        log.claim(&node(port)).await.unwrap();
     }
     for number in 1..=5 {
         append(&*log, new_write(&format!("/{number}"), b"x")).await;
@@ -359,7 +351,6 @@ async fn states_are_listed(place: Place) {
 async fn all_of_it_is_there_after_a_restart(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     append(&*log, keyed("/1", b"1", 1)).await;
     append(&*log, new_write("/2", b"2")).await;
     append(&*log, new_write("/3", b"3")).await;
@@ -373,7 +364,6 @@ async fn all_of_it_is_there_after_a_restart(place: Place) {
     log.close().await.unwrap();
     drop(log);
     let log = place.open(|_| {});
-    log.claim(&node(1)).await.unwrap();
     let pending = open_at(&*log, &node(1)).await;
     assert_eq!(sequences(&pending), [2]);
     assert_eq!(
@@ -395,7 +385,6 @@ async fn all_of_it_is_there_after_a_restart(place: Place) {
 async fn unneeded_writes_are_removed(place: Place) {
     let log = place.open(|limits| (limits.retain, limits.retain_bytes) = (Duration::from_millis(1), 0));
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     for number in 0..1500u32 {
         append(&*log, new_write(&format!("/{number}"), &[0; 64])).await;
     }

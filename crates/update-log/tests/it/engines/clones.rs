@@ -27,7 +27,6 @@ pub(crate) async fn a_clone_goes_on_where_the_copied_data_ends(place: Place) {
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
-        log.claim(&node(port)).await.unwrap();
     }
     for number in 1..=3 {
         append(&*log, new_write(&format!("/{number}"), b"x")).await;
@@ -63,13 +62,11 @@ pub(crate) async fn a_clone_goes_on_where_the_copied_data_ends(place: Place) {
     log.close().await.unwrap();
     drop(log);
     let log = place.open(|_| {});
-    log.claim(&node(1)).await.unwrap();
     assert_eq!(ready(&*log).await.sequence, Sequence(3));
     assert!(open_at(&*log, &node(1)).await.is_empty() && letters(&*log, 3).await.is_empty());
     assert!(log.finish_clone(&node(3)).await.unwrap());
     assert!(log.finish_clone(&node(3)).await.is_err() && log.clones().is_empty());
     assert_eq!(log.nodes().len(), 3);
-    log.claim(&node(3)).await.unwrap();
     for port in [1, 3] {
         eventually("it to get what came meanwhile", LIMIT, async || {
             (sequences(&open_at(&*log, &node(port)).await) == [4]).then_some(())
@@ -92,7 +89,6 @@ pub(crate) async fn a_clone_goes_on_where_the_copied_data_ends(place: Place) {
 pub(crate) async fn a_clone_that_is_given_up_or_too_late_leaves_the_copied_node_as_it_was(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     log.begin_clone(&node(1), &node(2)).await.unwrap();
     append(&*log, new_write("/1", b"x")).await;
     assert!(open_at(&*log, &node(1)).await.is_empty());

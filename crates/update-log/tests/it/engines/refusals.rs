@@ -16,7 +16,6 @@ use crate::support::{
 pub(crate) async fn a_key_makes_one_write(place: Place) {
     let log = place.open(|limits| limits.max_keys = 2);
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     let racing: Vec<_> = (0..16)
         .map(|_| {
             let log = log.clone();
@@ -75,7 +74,6 @@ pub(crate) async fn a_key_makes_one_write(place: Place) {
 pub(crate) async fn a_key_is_forgotten_after_its_time(place: Place) {
     let log = place.open(|limits| (limits.max_keys, limits.remember) = (1, Duration::from_millis(500)));
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     let begun = Instant::now();
     let (sequence, _) = append(&*log, keyed("/k", b"same", 1)).await;
     answers(&*log, 1, sequence, 1, 200).await;
@@ -135,7 +133,6 @@ pub(crate) async fn a_key_makes_another_write_when_no_node_carried_the_first_out
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
-        log.claim(&node(port)).await.unwrap();
     }
     // Every node refuses: waiting requests get the answer, and a later one makes a new write.
     let first = repeat(&*log, 1).await.unwrap();
@@ -190,7 +187,6 @@ pub(crate) async fn a_key_makes_another_write_when_a_synced_one_is_refused_again
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
-        log.claim(&node(port)).await.unwrap();
     }
     let first = repeat(&*log, 1).await.unwrap();
     answers(&*log, 1, first, 1, 401).await;
@@ -204,7 +200,6 @@ pub(crate) async fn a_key_makes_another_write_when_a_synced_one_is_refused_again
 pub(crate) async fn a_refused_write_is_not_sent_both_by_a_sync_and_by_its_key(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     let first = repeat(&*log, 1).await.unwrap();
     answers(&*log, 1, first, 1, 401).await;
     finished(&*log, first).await;
@@ -220,7 +215,6 @@ pub(crate) async fn a_refused_write_is_not_sent_both_by_a_sync_and_by_its_key(pl
 pub(crate) async fn sync_skips_a_refused_write_that_was_resubmitted(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     let first = repeat(&*log, 1).await.unwrap();
     answers(&*log, 1, first, 1, 401).await;
     let second = repeat_finished(&*log, 1, first).await.unwrap();
@@ -231,7 +225,6 @@ pub(crate) async fn sync_skips_a_refused_write_that_was_resubmitted(place: Place
     log.close().await.unwrap();
     drop(log);
     let log = place.open(|_| {});
-    log.claim(&node(1)).await.unwrap();
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [second.0]);
 }
 
@@ -239,7 +232,6 @@ pub(crate) async fn what_every_node_refuses_is_rejected_once(place: Place) {
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
-        log.claim(&node(port)).await.unwrap();
     }
     let (_, tracker) = append(&*log, new_write("/1", b"bad")).await;
     append(&*log, new_write("/2", b"good")).await;
@@ -274,7 +266,6 @@ pub(crate) async fn what_every_node_refuses_is_rejected_once(place: Place) {
 pub(crate) async fn what_a_node_took_is_not_rejected_after_a_sync(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     let (sequence, _) = append(&*log, new_write("/1", b"x")).await;
     fails(&*log, 1, sequence, 1, 503).await;
     answers(&*log, 1, sequence, 2, 200).await;
@@ -290,9 +281,7 @@ pub(crate) async fn a_rejection_covers_nodes_that_it_was_never_sent_to(place: Pl
     for port in [1, 2, 3] {
         log.subscribe(&node(port)).await.unwrap();
         // Nobody delivers to the last one.
-        if port < 3 {
-            log.claim(&node(port)).await.unwrap();
-        }
+        if port < 3 {}
     }
     let reject = async |sequence| log.reject(sequence, answer(503, b"no")).await;
     let (first, _) = append(&*log, new_write("/1", b"x")).await;
@@ -314,7 +303,6 @@ pub(crate) async fn a_rejection_covers_nodes_that_it_was_never_sent_to(place: Pl
     // A rejected write is never delivered to any node later.
     log.subscribe(&node(4)).await.unwrap();
     for port in [1, 4] {
-        log.claim(&node(port)).await.unwrap();
         assert_eq!(log.rewind(&node(port), None).await.unwrap(), 1);
         assert_eq!(sequences(&open_at(&*log, &node(port)).await), [second.0]);
         answers(&*log, port, second, 9, 200).await;

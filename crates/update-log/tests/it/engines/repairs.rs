@@ -36,7 +36,6 @@ pub(crate) async fn a_dead_letter_is_tried_again_in_its_old_place(place: Place) 
     // Nothing is retained, so the dead letter must be stored separately.
     let log = place.open(|limits| (limits.retain, limits.retain_bytes) = (Duration::from_millis(1), 0));
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     for number in 1..=3 {
         append(&*log, new_write(&format!("/{number}"), b"x")).await;
     }
@@ -73,7 +72,6 @@ pub(crate) async fn a_dead_letter_is_tried_again_in_its_old_place(place: Place) 
     log.close().await.unwrap();
     drop(log);
     let log = place.open(|_| {});
-    log.claim(&node(1)).await.unwrap();
     let open = open_at(&*log, &node(1)).await;
     assert_eq!((sequences(&open), open[0].progress.attempts), (vec![1, 3], 14));
     deliver(&*log, 1, 1).await;
@@ -96,7 +94,6 @@ pub(crate) async fn a_dead_letter_is_tried_again_in_its_old_place(place: Place) 
 pub(crate) async fn an_overtaken_dead_letter_is_tried_again_only_with_reorder(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     for _ in 0..3 {
         append(&*log, new_write("/a", b"x")).await;
     }
@@ -118,15 +115,12 @@ pub(crate) async fn an_overtaken_dead_letter_is_tried_again_only_with_reorder(pl
 pub(crate) async fn a_rename_leaves_earlier_dead_letters_behind(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     append(&*log, new_write("/1", b"x")).await;
     give_up(&*log, 1, 1, 1).await;
     log.unsubscribe(&node(1), false).await.unwrap();
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     assert_eq!(log.retry_dead_letter(&node(1), Sequence(1), false).await.unwrap(), RetryResult::Back);
     log.rename(&node(1), &node(2)).await.unwrap();
-    log.claim(&node(2)).await.unwrap();
     assert!(open_at(&*log, &node(2)).await.is_empty());
     let letters = log.dead_letters(Some(&node(1))).await.unwrap();
     assert_eq!(letters.len(), 1, "it is neither sent nor hidden");
@@ -139,7 +133,6 @@ pub(crate) async fn a_renamed_node_gets_no_dead_letters_of_the_one_that_it_repla
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
-        log.claim(&node(port)).await.unwrap();
     }
     for _ in 0..2 {
         append(&*log, new_write("/a", b"x")).await;
@@ -157,17 +150,14 @@ pub(crate) async fn a_renamed_node_gets_no_dead_letters_of_the_one_that_it_repla
 pub(crate) async fn a_renamed_node_has_overtaken_old_dead_letters_of_its_new_name(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(2)).await.unwrap();
-    log.claim(&node(2)).await.unwrap();
     append(&*log, new_write("/a", b"old")).await;
     give_up(&*log, 2, 1, 1).await;
     log.unsubscribe(&node(2), false).await.unwrap();
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     append(&*log, new_write("/a", b"new")).await;
     deliver(&*log, 1, 2).await;
     queue_of(&*log, 1, 0).await;
     log.rename(&node(1), &node(2)).await.unwrap();
-    log.claim(&node(2)).await.unwrap();
     let refused = log.retry_dead_letter(&node(2), Sequence(1), false).await.unwrap();
     assert_eq!(refused, RetryResult::Overtaken(Sequence(2)));
     assert_eq!(log.retry_dead_letter(&node(2), Sequence(1), true).await.unwrap(), RetryResult::Back);
@@ -176,7 +166,6 @@ pub(crate) async fn a_renamed_node_has_overtaken_old_dead_letters_of_its_new_nam
 pub(crate) async fn a_dead_letter_is_durable_before_the_next_attempt(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     for round in 0..6 {
         let (dead, by) = (Sequence(round * 2 + 1), Sequence(round * 2 + 2));
         append(&*log, new_write("/a", b"x")).await;
@@ -206,7 +195,6 @@ pub(crate) async fn a_filled_node_keeps_no_dead_letters_of_its_own(place: Place)
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
-        log.claim(&node(port)).await.unwrap();
     }
     for _ in 0..2 {
         append(&*log, new_write("/a", b"x")).await;
@@ -226,14 +214,12 @@ pub(crate) async fn a_filled_node_keeps_no_dead_letters_of_its_own(place: Place)
 pub(crate) async fn a_sync_covers_dead_letters_of_an_earlier_subscription(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     for sequence in [1, 2] {
         append(&*log, new_write("/a", b"x")).await;
         give_up(&*log, 1, sequence, 1).await;
     }
     log.unsubscribe(&node(1), false).await.unwrap();
     log.subscribe(&node(1)).await.unwrap();
-    log.claim(&node(1)).await.unwrap();
     assert_eq!(log.rewind(&node(1), Some(Sequence(2))).await.unwrap(), 1);
     assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2]);
     let letters = log.dead_letters(None).await.unwrap();
@@ -244,7 +230,6 @@ pub(crate) async fn sync_resends_the_writes_in_the_log(place: Place) {
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
-        log.claim(&node(port)).await.unwrap();
     }
     for number in 1..=6 {
         append(&*log, new_write(&format!("/{number}"), b"x")).await;
@@ -266,7 +251,6 @@ pub(crate) async fn sync_resends_the_writes_in_the_log(place: Place) {
     .await;
     // A node that subscribed later gets earlier writes too.
     log.subscribe(&node(3)).await.unwrap();
-    log.claim(&node(3)).await.unwrap();
     append(&*log, new_write("/7", b"x")).await;
     assert_eq!(log.rewind(&node(3), None).await.unwrap(), 7);
     assert_eq!(sequences(&open_at(&*log, &node(3)).await), [1, 2, 3, 4, 5, 6, 7]);
@@ -287,11 +271,9 @@ pub(crate) async fn sync_resends_the_writes_in_the_log(place: Place) {
     drop(log);
     // Trimmed writes cannot be resent.
     let log = place.open(|limits| (limits.retain, limits.retain_bytes) = (Duration::from_millis(1), 0));
-    log.claim(&node(1)).await.unwrap();
     for number in 8..=60 {
         let (sequence, _) = append(&*log, new_write(&format!("/{number}"), &[0; 200])).await;
         for port in [1, 2, 3] {
-            log.claim(&node(port)).await.unwrap();
             deliver(&*log, port, sequence.0).await;
         }
     }
@@ -309,7 +291,6 @@ pub(crate) async fn a_parked_node_gets_nothing_until_a_sync_or_a_discard(place: 
     let log = place.open(|_| {});
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
-        log.claim(&node(port)).await.unwrap();
     }
     for number in 1..=2 {
         append(&*log, new_write(&format!("/{number}"), b"x")).await;
@@ -345,7 +326,6 @@ pub(crate) async fn a_parked_node_gets_nothing_until_a_sync_or_a_discard(place: 
     log.close().await.unwrap();
     drop(log);
     let log = place.open(|_| {});
-    log.claim(&node(1)).await.unwrap();
     assert!(log.is_parked(&node(1)));
     append(&*log, new_write("/7", b"x")).await;
     assert!(open_at(&*log, &node(1)).await.is_empty());
@@ -361,7 +341,6 @@ pub(crate) async fn what_nodes_answered_differently_is_listed(place: Place) {
     let log = place.open(|_| {});
     for port in [1, 2, 3] {
         log.subscribe(&node(port)).await.unwrap();
-        log.claim(&node(port)).await.unwrap();
     }
     for number in 1..=2 {
         append(&*log, new_write(&format!("/{number}"), b"x")).await;

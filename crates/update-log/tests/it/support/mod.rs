@@ -1,8 +1,7 @@
-//! Both engines, writes, and nodes for the tests.
+//! Both stores, writes, and nodes for the tests.
 
-pub(crate) mod proxy;
+pub(crate) mod redis;
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -14,42 +13,11 @@ use http1::Fields;
 use testkit::{Share, TempDir};
 pub(crate) use update_log::NewWrite;
 use update_log::{
-    Appended, ClientKey, DeliveryOutcome, FileLog, FileLogOptions, Lease, PendingWrite, RedisLog,
-    RedisLogOptions, ResponseBody, Tracker, UpdateLog, Write, WriteBody, WriteResponse,
+    Appended, ClientKey, DeliveryOutcome, FileLog, FileLogOptions, PendingWrite, RedisOptions, ResponseBody,
+    Term, Tracker, UpdateLog, Write, WriteBody, WriteResponse,
 };
 
-use proxy::Database;
-
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
-
-/// Leases that a test hands out.
-#[derive(Default)]
-pub(crate) struct Tokens(Mutex<HashMap<NodeId, u64>>);
-
-impl Tokens {
-    pub(crate) fn set(&self, node: &NodeId, token: Option<u64>) {
-        let mut tokens = self.0.lock().unwrap();
-        match token {
-            Some(token) => drop(tokens.insert(node.clone(), token)),
-            None => drop(tokens.remove(node)),
-        }
-    }
-}
-
-impl Lease for Tokens {
-    fn token(&self, node: &NodeId) -> Option<u64> {
-        self.0.lock().unwrap().get(node).copied()
-    }
-}
-
-/// Holds every lease.
-pub(crate) struct All;
-
-impl Lease for All {
-    fn token(&self, _: &NodeId) -> Option<u64> {
-        Some(1)
-    }
-}
 
 pub(crate) fn node(port: u16) -> NodeId {
     NodeId::new("h", port).unwrap()
@@ -120,42 +88,47 @@ pub(crate) async fn begin(log: &dyn UpdateLog, node: &NodeId, write: &Arc<Write>
 /// Storage for a log that can be reopened.
 pub(crate) enum Place {
     Files(TempDir),
-    Redis(Share, TempDir),
+    /// With the term in which the log was last opened.
+    Redis(Mutex<Option<Term>>, Share, TempDir),
 }
 
 impl Place {
     pub(crate) fn open(&self, change: impl FnOnce(&mut Limits)) -> Arc<dyn UpdateLog> {
         let mut limits = Limits::default();
         change(&mut limits);
+        let options = |dir: &TempDir| FileLogOptions {
+            max_pending_bytes: limits.max_pending_bytes,
+            max_keys: limits.max_keys,
+            retain: limits.retain,
+            retain_bytes: limits.retain_bytes,
+            remember: limits.remember,
+            segment_bytes: 4096,
+            ..FileLogOptions::new(dir.join("log"))
+        };
         match self {
-            Self::Files(dir) => {
-                let options = FileLogOptions {
-                    max_pending_bytes: limits.max_pending_bytes,
-                    max_keys: limits.max_keys,
-                    retain: limits.retain,
-                    retain_bytes: limits.retain_bytes,
-                    remember: limits.remember,
-                    segment_bytes: 4096,
-                    ..FileLogOptions::new(dir.join("log"))
-                };
-                FileLog::open(options).unwrap()
-            }
-            Self::Redis(server, dir) => {
-                let options = RedisLogOptions {
-                    max_pending_bytes: limits.max_pending_bytes,
-                    max_keys: limits.max_keys,
-                    retain: limits.retain,
-                    retain_bytes: limits.retain_bytes,
-                    remember: limits.remember,
-                    ..RedisLogOptions::new(&server.log_url(server.addr()), dir.join("spool")).unwrap()
-                };
-                RedisLog::open(options, Arc::new(All)).unwrap()
+            Self::Files(dir) => FileLog::open(options(dir)).unwrap(),
+            Self::Redis(term, server, dir) => {
+                let url = format!("redis://{}/{}", server.addr(), server.prefix());
+                let (mut term, store) = (term.lock().unwrap(), redis::options(&url, dir));
+                *term = Some(next_term(term.take(), store));
+                term.as_ref().unwrap().open_log(options(dir), Sequence::FIRST).unwrap().0
             }
         }
     }
 }
 
-/// Limits that both engines have.
+/// Ends a term and begins the next. On another thread, because the caller's runs a runtime already.
+fn next_term(last: Option<Term>, options: RedisOptions) -> Term {
+    let change = async move {
+        if let Some(last) = last {
+            last.release(0).await;
+        }
+        redis::lead(&options).await
+    };
+    std::thread::spawn(|| threads::local_runtime().unwrap().block_on(change)).join().unwrap()
+}
+
+/// The limits of a log.
 pub(crate) struct Limits {
     pub(crate) max_pending_bytes: u64,
     pub(crate) max_keys: u64,
