@@ -81,10 +81,8 @@ groups:
         annotations:
           summary: "{{ $labels.node }} is healthy, but still in doubt or on probation: see sync in /queues"
       - alert: SpawnProxyDivergence
-        # Times in answers are no conflicts. With a log in Redis, which exports queue_held, every difference counts.
-        expr: >-
-          increase(spawn_proxy_conflicts_total[10m]) > 0
-          or (increase(spawn_proxy_divergences_total[10m]) > 0 and on (instance) spawn_proxy_queue_held)
+        # Times in answers are no conflicts.
+        expr: increase(spawn_proxy_conflicts_total[10m]) > 0
         labels: {severity: ticket}
         annotations:
           summary: "nodes answered the same write differently: /divergences"
@@ -103,6 +101,18 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "writes are refused: the log or the disk is full"
+      - alert: SpawnProxyNoLeader
+        # Only proxies with a log in Redis export this. Those of one log have the same nodes.
+        expr: max by (job, node) (spawn_proxy_queue_held) == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "no proxy leads, so {{ $labels.node }} gets no writes: /readyz says why"
+      - alert: SpawnProxyWritesLost
+        expr: increase(spawn_proxy_log_lost_total[1h]) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "Redis has lost acknowledged writes: the leader's log lines say which"
 
   - name: keyrouter
     rules:

@@ -3,7 +3,8 @@ openapi: 3.0.3
 info:
   title: 'spawn-proxy: the API'
   description: Nodes, queues and writes. JSON is wrapped in the envelope `{duration, took, data}`; a trailing slash is ignored;
-    `?pretty=true` indents.
+    `?pretty=true` indents. Among several proxies, the leader executes the requests about nodes and writes. Without one they get
+    503, except that the lists of nodes and queues are the last known ones, with the header `Spawn-Stale`.
   version: 0.2.0
   license:
     name: MIT
@@ -1385,7 +1386,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: The node is inactive, or the log is in Redis
+          description: The node is inactive
           content:
             application/json:
               schema:
@@ -2553,7 +2554,7 @@ components:
           format: int64
         reason:
           type: string
-          enum: [status, ids, body, dead-letter, repeated, unproven, broke-off, rejected, data, state, table-full]
+          enum: [status, ids, body, dead-letter, repeated, unproven, broke-off, rejected, data, state, table-full, lost]
         answers:
           type: object
           additionalProperties:

@@ -49,6 +49,19 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: "b:7118"}
             exp_annotations: {summary: "nodes answered the same write differently: /divergences"}
+  - name: the proxies of one log have a leader, and those of another have none
+    interval: 1m
+    input_series:
+      - {series: 'spawn_proxy_queue_held{instance="a:7118", node="n1:80"}', values: 0+0x9}
+      - {series: 'spawn_proxy_queue_held{instance="b:7118", node="n1:80"}', values: 1+0x9}
+      - {series: 'spawn_proxy_queue_held{instance="c:7118", node="n2:80"}', values: 0+0x9}
+      - {series: 'spawn_proxy_queue_held{instance="d:7118", node="n2:80"}', values: 0+0x9}
+    alert_rule_test:
+      - alertname: SpawnProxyNoLeader
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: page, node: "n2:80"}
+            exp_annotations: {summary: "no proxy leads, so n2:80 gets no writes: /readyz says why"}
   - name: the nodes of one proxy are dead and in maintenance or deleted, and another one has a good node
     interval: 1m
     input_series:
