@@ -6,40 +6,32 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use arc_swap::ArcSwap;
-use common::ring::RoundRobin;
 use daemon::drain::Drain;
-use daemon::http::{Buffer, Guard, Limits, Server, bind, bind_per_core};
+use daemon::http::{Limits, Listener, Server, bind, bind_per_core};
 use daemon::lifecycle::Lifecycle;
 use daemon::log::log_listening;
 use daemon::settings::{Address, key};
+use daemon::state_dir::StateDir;
 use daemon::{Failure, Start};
 use http_body_util::{Either, Full};
 use hyper::service::service_fn;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use update_log::{FileLog, RedisOptions};
 
-use crate::api::{self, Api};
+use crate::api::{self, Api, Backend, Executor};
 use crate::auth::{Auth, passwd};
-use crate::config::{Config, ReloadableConfig};
-use crate::floor::Floor;
-use crate::judge::Judge;
-use crate::metrics::Metrics;
-use crate::nodes::clone_command::run_clones;
-use crate::nodes::heal::heal;
-use crate::nodes::{ChangeError, Nodes};
+use crate::config::{Config, LogLocation, ReloadableConfig};
+use crate::nodes::Nodes;
+use crate::nodes::store::ListStore;
+use crate::peers::Peers;
 use crate::proxy::service::Service;
 use crate::settings::profiles;
-use crate::shared::comparisons::Comparisons;
-use crate::shared::{Hints, LogHealth, Shared};
-use crate::storage;
+use crate::shared::Shared;
+use crate::sharing::Sharing;
 use crate::tls::ActiveTls;
-use crate::upstream::table::NodeEntry;
-use crate::watchers::{finish_drains, follow_peers, keep_ready, review_nodes, watch_pressure};
 use crate::worker::{Spawner, Workers};
-use crate::{panel, probation};
+use crate::{panel, storage, watchers};
 
-/// Deliveries in flight get this long at shutdown, even if clients have used up `--drain-timeout`.
-const DELIVERY_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for API requests in flight, after deliveries have stopped.
 const API_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -62,54 +54,129 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     let _inside = control.enter();
     let config = start.config.clone();
     let state = storage::open_data_dir(&config)?;
-    let storage::OpenedLog { log, files: file_log, shared_log } = storage::open_log(&config)?;
-    let proxies = bind_per_core(&address(&config.proxy_address)?, config.workers)?;
-    let api_listener = bind(&address(&config.api_address)?)?;
-    let api_addr = api_listener.addr();
-    let lifecycle = Lifecycle::new(&start)?;
+    match &config.log_location {
+        LogLocation::Files(dir) => {
+            let log = storage::open_log(dir, config.log)?;
+            control.block_on(run_alone(Listeners::bind(&start, files)?, state, log))
+        }
+        LogLocation::Redis(options) => {
+            control.block_on(run_sharing(Listeners::bind(&start, files)?, state, options))
+        }
+    }
+}
 
-    let tls = ActiveTls::new(&config.tls);
-    let (spawner, jobs) = Workers::prepare(config.workers);
-    let stored = storage::stored_nodes(&state)?;
-    let (floor, metrics) = (Arc::new(Floor::default()), Metrics::default());
-    let shared = Arc::new(Shared {
-        config: ArcSwap::from_pointee(config.reloadable.clone()),
-        table: ArcSwap::default(),
-        ring: RoundRobin::default(),
-        log,
-        shared_log,
-        log_health: LogHealth::default(),
-        buffer: Buffer::default(),
-        answer_spool: Buffer::default(),
-        data_dir: config.data_dir.clone(),
-        judge: file_log.map(|log| Judge::new(log, floor.clone(), metrics.clone())),
-        floor,
-        hints: Hints::default(),
-        comparisons: Comparisons::default(),
-        metrics,
-        api_url: api_url(&config, api_addr),
-        end: Arc::new(Notify::new()),
-    });
-    let upstream_tls = config.upstream_tls.clone();
-    let nodes = Arc::new(Nodes::new(shared.clone(), state.clone(), stored, spawner.clone(), upstream_tls));
-    let auth = Arc::new(Auth::new(config.auth.clone()));
-    let guard = Arc::new(ArcSwap::from_pointee(config.api_guard()));
-    lifecycle.metrics.register(|registry| {
-        let registry = registry.sub_registry_with_prefix("spawn_proxy");
-        shared.metrics.register(registry);
-        auth.register(registry);
-        registry.register_collector(Box::new(api::collector(shared.clone())));
-    });
+/// Runs a proxy that has its log to itself.
+async fn run_alone(listeners: Listeners, state: Arc<StateDir>, log: Arc<FileLog>) -> anyhow::Result<()> {
+    let config = listeners.config.clone();
+    let shared = Arc::new(Shared::new(&config, listeners.api_url(), None).with_log(log, None));
+    let ((spawner, jobs), stored) = (Workers::prepare(config.workers), storage::stored_nodes(&state)?);
+    let nodes =
+        Nodes::new(shared.clone(), ListStore::Dir(state), stored, spawner.clone(), config.upstream_tls);
+    let nodes = Arc::new(nodes);
     let workers = Workers::start(&spawner, jobs, &shared)?;
-    control.block_on(async {
-        nodes.load(&config.nodes).await.context("cannot load the nodes")?;
-        place_nodes(&shared).await;
-        let explicit = start.loaded.values().is_set(key!("max-connections"));
-        let limits = limits(config.limits.clone(), files, explicit);
-        listen_for_clients(&nodes, &spawner, proxies, limits, &tls, &lifecycle);
-        let operators = Drain::new();
-        let api = Api::new(nodes.clone(), spawner.clone(), guard.clone(), auth.clone());
-        listen_for_operators(api, api_listener, &tls, &lifecycle, &operators);
+    nodes.load(&config.nodes).await.context("cannot load the nodes")?;
+    nodes.placed().await;
+    watchers::start(&nodes, &spawner, config.log.max_pending_bytes);
+    tokio::spawn(watchers::keep_ready(shared.clone(), listeners.lifecycle.readiness.clone()));
+    let own = nodes.clone();
+    let reload = async move |config: &Config| {
+        own.load(&config.nodes).await.map_err(|error| error.to_string())?;
+        own.set_upstream_tls(config.upstream_tls.clone()).await;
+        Ok(())
+    };
+    let backend = Backend::Own(Executor { nodes: nodes.clone(), spawner: spawner.clone() });
+    let (began, operators) = listeners.serve(&shared, &spawner, backend, reload).await;
+    if nodes.stop_in_time(began).await {
+        nodes.close_log().await;
+    }
+    stop_api(&operators).await;
+    workers.join();
+    Ok(())
+}
+
+/// Runs one of the proxies that share a log in Redis.
+async fn run_sharing(
+    listeners: Listeners,
+    state: Arc<StateDir>,
+    options: &RedisOptions,
+) -> anyhow::Result<()> {
+    let (config, peers) = (&listeners.config, Arc::new(Peers::new(options.takeover)));
+    let shared = Arc::new(Shared::new(config, listeners.api_url(), Some(peers.clone())));
+    let (spawner, jobs) = Workers::prepare(config.workers);
+    let workers = Workers::start(&spawner, jobs, &shared)?;
+    let sharing =
+        Sharing::start(config, options.clone(), state, (shared.clone(), peers.clone()), spawner.clone());
+    let sharing = Arc::new(sharing.await?);
+    sharing.keep_ready(&listeners.lifecycle.readiness);
+    let own = sharing.clone();
+    let reload =
+        async move |config: &Config| own.reload(config.nodes.clone(), config.upstream_tls.clone()).await;
+    let (began, operators) =
+        listeners.serve(&shared, &spawner, Backend::Leader(shared.clone(), peers), reload).await;
+    sharing.stop(began).await;
+    stop_api(&operators).await;
+    workers.join();
+    Ok(())
+}
+
+/// The sockets, bound and not yet served.
+struct Listeners {
+    config: Config,
+    clients: Vec<Listener>,
+    client_limits: Limits,
+    api: Listener,
+    lifecycle: Lifecycle,
+}
+
+impl Listeners {
+    fn bind(start: &Start<Config>, files: Option<usize>) -> anyhow::Result<Self> {
+        let config = start.config.clone();
+        Ok(Self {
+            clients: bind_per_core(&address(&config.proxy_address)?, config.workers)?,
+            api: bind(&address(&config.api_address)?)?,
+            lifecycle: Lifecycle::new(start)?,
+            client_limits: limits(
+                config.limits.clone(),
+                files,
+                start.loaded.values().is_set(key!("max-connections")),
+            ),
+            config,
+        })
+    }
+
+    /// The base of `Location` in 202 answers.
+    fn api_url(&self) -> String {
+        let scheme = if self.config.tls.api.is_some() { "https" } else { "http" };
+        format!("{scheme}://{}", reachable(&self.config.api_address, self.api.addr()))
+    }
+
+    /// Serves until the clients are drained. Returns when the shutdown began, and the drain of the API, which goes on.
+    async fn serve<L: Send + Sync + 'static>(
+        self,
+        shared: &Arc<Shared<L>>,
+        spawner: &Spawner<L>,
+        backend: Backend,
+        reload_nodes: impl AsyncFn(&Config) -> Result<(), String> + Send + Sync + 'static,
+    ) -> (Instant, Drain) {
+        let Self { config, clients, client_limits, api, lifecycle } = self;
+        let (tls, auth) = (ActiveTls::new(&config.tls), Arc::new(Auth::new(config.auth.clone())));
+        let (guard, operators, api_addr) =
+            (Arc::new(ArcSwap::from_pointee(config.api_guard())), Drain::new(), api.addr());
+        lifecycle.metrics.register(|registry| {
+            let registry = registry.sub_registry_with_prefix("spawn_proxy");
+            shared.metrics.register(registry);
+            auth.register(registry);
+            registry.register_collector(Box::new(api::collector(shared.clone())));
+        });
+        let nodes = if let Backend::Own(executor) = &backend { Some(&executor.nodes) } else { None };
+        listen_for_clients(nodes, spawner, clients, client_limits, &tls, &lifecycle);
+        listen_for_operators(
+            Api::new(backend, guard.clone(), auth.clone()),
+            api,
+            &tls,
+            &lifecycle,
+            &operators,
+        );
         log_listening("api", api_addr);
         if auth.is_on() && config.tls.api.is_none() && !api_addr.ip().to_canonical().is_loopback() {
             tracing::warn!(%api_addr, "the API receives passwords and tokens unencrypted: set --tls-cert and --tls-key");
@@ -120,49 +187,30 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
                 "the Location of a 202 may be unreachable for clients: set updates.status-url to the API's public URL"
             );
         }
-        start_watchers(&nodes, &spawner, &config, &lifecycle);
-        let (live, drain) = (nodes.clone(), lifecycle.drain.clone());
+        let (current, drain) = (shared.config.clone(), lifecycle.drain.clone());
+        // The nodes go first, because the log or the disk may refuse them, in which case nothing changes.
+        let reload = move |config: Config, _: &_| {
+            tls.can_switch_to(&config.tls)?;
+            tokio::task::block_in_place(|| Handle::current().block_on(reload_nodes(&config)))
+                .map_err(|error| format!("cannot load the nodes: {error}"))?;
+            guard.store(Arc::new(config.api_guard()));
+            tls.switch_to(config.tls);
+            current.store(Arc::new(ReloadableConfig { mode: current.load().mode, ..config.reloadable }));
+            auth.reload(config.auth);
+            Ok(())
+        };
         let stop_began = async move {
             drain.draining().await;
             Instant::now()
         };
-        let (began, ()) = tokio::join!(stop_began, lifecycle.run(move |config: Config, _| apply(&live, &auth, &guard, &tls, config)));
-        finish(&nodes, began).await;
-        stop_api(&operators).await;
-        anyhow::Ok(())
-    })?;
-    workers.join();
-    Ok(())
+        (tokio::join!(stop_began, lifecycle.run(reload)).0, operators)
+    }
 }
 
-fn start_watchers(nodes: &Arc<Nodes>, spawner: &Spawner, config: &Config, lifecycle: &Lifecycle) {
-    tokio::spawn(watch_pressure(nodes.clone(), config.log.max_pending_bytes));
-    tokio::spawn(finish_drains(nodes.clone()));
-    tokio::spawn(run_clones(nodes.clone()));
-    tokio::spawn(keep_ready(nodes.shared.clone(), lifecycle.readiness.clone()));
-    tokio::spawn(follow_peers(nodes.clone()));
-    tokio::spawn(review_nodes(nodes.shared.clone()));
-    tokio::spawn(heal(nodes.clone()));
-    spawner.run_on(0, |worker| drop(tokio::task::spawn_local(probation::watch(worker))));
-}
-
-/// Waits until the proxy knows each node's position in the log, so that no read goes to a node that is
-/// behind.
-async fn place_nodes(shared: &Shared) {
-    let placed = async {
-        let is_placed = |entry: &NodeEntry| !entry.node.active || entry.live.has_position();
-        while !shared.table.load().entries().iter().all(is_placed) {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    // If the log cannot be read, clients are served anyway, and the deliverers retry.
-    let _ = tokio::time::timeout(Duration::from_secs(5), placed).await;
-}
-
-fn listen_for_clients(
-    nodes: &Arc<Nodes>,
-    spawner: &Spawner,
-    listeners: Vec<daemon::http::Listener>,
+fn listen_for_clients<L: 'static>(
+    nodes: Option<&Arc<Nodes>>,
+    spawner: &Spawner<L>,
+    listeners: Vec<Listener>,
     limits: Limits,
     tls: &ActiveTls,
     lifecycle: &Lifecycle,
@@ -172,7 +220,7 @@ fn listen_for_clients(
     }
     for (number, listener) in listeners.into_iter().enumerate() {
         let (limits, tls, drain) = (limits.clone(), tls.proxy.clone(), lifecycle.drain.clone());
-        let nodes = nodes.clone();
+        let nodes = nodes.cloned();
         spawner.run_on(number, move |worker| {
             let make = move |peer: &daemon::http::Peer| Service::new(worker.clone(), nodes.clone(), peer);
             tokio::task::spawn_local(async move {
@@ -185,13 +233,7 @@ fn listen_for_clients(
     }
 }
 
-fn listen_for_operators(
-    api: Api,
-    listener: daemon::http::Listener,
-    tls: &ActiveTls,
-    lifecycle: &Lifecycle,
-    drain: &Drain,
-) {
+fn listen_for_operators(api: Api, listener: Listener, tls: &ActiveTls, lifecycle: &Lifecycle, drain: &Drain) {
     let (api, local) = (Arc::new(api), listener.addr());
     let admin = lifecycle.admin.clone();
     let make = move |peer: &daemon::http::Peer| {
@@ -232,50 +274,6 @@ fn limits(configured: Limits, files: Option<usize>, explicit: bool) -> Limits {
     configured.at_most(possible)
 }
 
-/// Applies a reloaded configuration. The nodes go first, because the log or the disk may refuse them, in
-/// which case nothing changes. Returns when the new nodes are in use.
-fn apply(
-    nodes: &Nodes,
-    auth: &Auth,
-    guard: &ArcSwap<Guard>,
-    listening: &ActiveTls,
-    config: Config,
-) -> Result<(), String> {
-    let rules = config.api_guard();
-    let Config { nodes: configured, reloadable, tls, upstream_tls, auth: logins, .. } = config;
-    listening.can_switch_to(&tls)?;
-    let load = async {
-        nodes.load(&configured).await?;
-        nodes.set_upstream_tls(upstream_tls).await;
-        Ok::<_, ChangeError<std::convert::Infallible>>(())
-    };
-    tokio::task::block_in_place(|| Handle::current().block_on(load))
-        .map_err(|error| format!("cannot load the nodes: {error}"))?;
-    listening.switch_to(tls);
-    nodes
-        .shared
-        .config
-        .store(Arc::new(ReloadableConfig { mode: nodes.shared.config.load().mode, ..reloadable }));
-    guard.store(Arc::new(rules));
-    auth.reload(logins);
-    Ok(())
-}
-
-/// Stops the deliveries, then closes the log. If a delivery does not end in time, its write may have been
-/// sent. The log is then left unclosed, so that the next start finds that write in doubt.
-async fn finish(nodes: &Nodes, began: Instant) {
-    let left = nodes.shared.config.load().drain_timeout.saturating_sub(began.elapsed());
-    if tokio::time::timeout(left.max(DELIVERY_DRAIN_TIMEOUT), nodes.stop()).await.is_err() {
-        tracing::warn!(
-            "deliveries were still in flight: they will be repeated; a longer --drain-timeout avoids that"
-        );
-        return;
-    }
-    if let Err(error) = nodes.shared.log.close().await {
-        tracing::error!(%error, "the update log was not closed cleanly; nothing is lost");
-    }
-}
-
 /// Shuts the API down. It outlives the proxy listener, so that operators can watch the shutdown.
 async fn stop_api(operators: &Drain) {
     operators.begin();
@@ -285,12 +283,6 @@ async fn stop_api(operators: &Drain) {
 
 fn address(text: &str) -> anyhow::Result<Address> {
     text.parse().map_err(|error| Failure::configuration(format!("{text}: {error}")).into())
-}
-
-/// The base of `Location` in 202 answers.
-fn api_url(config: &Config, bound: SocketAddr) -> String {
-    let scheme = if config.tls.api.is_some() { "https" } else { "http" };
-    format!("{scheme}://{}", reachable(&config.api_address, bound))
 }
 
 /// The address of the API as seen from this host: the configured name, with the actual port.

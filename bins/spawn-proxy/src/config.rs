@@ -10,7 +10,7 @@ use common::node::Node;
 use daemon::http::{BodyLimits, Guard, Limits, Token};
 use http::{HeaderName, HeaderValue, Uri};
 use regex::bytes::Regex;
-use update_log::RedisLogOptions;
+use update_log::RedisOptions;
 
 use crate::auth::AuthConfig;
 use crate::ordering::OrderingRules;
@@ -62,12 +62,7 @@ pub enum LogLocation {
     /// In files in this directory.
     Files(PathBuf),
     /// In Redis, which several proxies can share.
-    Redis {
-        /// The address of Redis, and how the log uses it.
-        options: Box<RedisLogOptions>,
-        /// Maximum time until another proxy takes over the deliveries of a dead one.
-        takeover: Duration,
-    },
+    Redis(Box<RedisOptions>),
 }
 
 /// Limits of the update log.

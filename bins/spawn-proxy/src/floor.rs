@@ -43,10 +43,21 @@ struct Lacking {
 #[derive(Debug, Clone, Copy)]
 pub struct Level {
     sequence: u64,
+    /// The write that a node may have shown by then.
+    shown: u64,
     answers: u64,
 }
 
 impl Level {
+    /// Once the write that may have been shown has an answer, the read must see it at any node. Returns whether it has.
+    pub fn settle(&mut self, floor: &Floor) -> bool {
+        let is_answered = floor.sequence() >= self.shown;
+        if is_answered {
+            self.sequence = self.sequence.max(self.shown);
+        }
+        is_answered
+    }
+
     /// Whether a node has every write that had been answered.
     pub fn is_reached_by(self, node: &NodeState) -> bool {
         node.applied_before() > self.sequence && node.role.has_answers.load(SeqCst) >= self.answers
@@ -60,7 +71,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Floor {
     /// What a read that begins now must see.
     pub fn level(&self) -> Level {
-        Level { sequence: self.sequence(), answers: self.answers.load(SeqCst) }
+        let shown = self.shown.load(SeqCst);
+        Level { shown, sequence: self.sequence(), answers: self.answers() }
     }
 
     /// Every write up to this one has been answered.
@@ -138,6 +150,37 @@ impl Floor {
         true
     }
 
+    /// The same for a floor that [follows](Self::follow) another, where only the leader names the showing node.
+    pub fn is_let_show(&self, node: &Arc<NodeState>) -> bool {
+        node.role.sent.load(SeqCst) <= self.sequence()
+            || self.showing().is_some_and(|own| Arc::ptr_eq(&own, node))
+    }
+
+    /// The number of the last answer out of order.
+    pub fn answers(&self) -> u64 {
+        self.answers.load(SeqCst)
+    }
+
+    /// The last write that a node was allowed to show, and that node.
+    pub fn shown_by(&self) -> Option<(u64, Arc<NodeState>)> {
+        let showing = lock(&self.showing);
+        Some((self.shown.load(SeqCst), showing.clone()?))
+    }
+
+    /// Takes the values of the leader's floor.
+    pub fn follow(&self, sequence: u64, answers: u64, shown_by: Option<(u64, Arc<NodeState>)>) {
+        self.sequence.store(sequence, SeqCst);
+        self.answers.store(answers, SeqCst);
+        let (mut showing, (shown, node)) = (lock(&self.showing), shown_by.unzip());
+        *showing = node;
+        self.shown.store(shown.unwrap_or(0), SeqCst);
+    }
+
+    /// Whether a read waits.
+    pub fn has_waiters(&self) -> bool {
+        self.waiting.load(SeqCst) > 0
+    }
+
     /// Keeps track only of these nodes. If the showing one no longer serves, reads wait for what it has shown.
     pub fn review(
         &self,
@@ -153,7 +196,7 @@ impl Floor {
 
     /// Makes waiting reads look again. Cheap while there are none.
     pub fn wake(&self) {
-        if self.waiting.load(SeqCst) > 0 {
+        if self.has_waiters() {
             self.progress.notify_waiters();
         }
     }
@@ -161,7 +204,7 @@ impl Floor {
     /// Waits until `is_over`, which is asked whenever a node has more writes or another role. False at the
     /// deadline.
     pub async fn wait(&self, deadline: Instant, is_over: impl Fn() -> bool) -> bool {
-        /// Also notices what wakes nobody, such as a node that another proxy delivers to.
+        /// Also notices what wakes nobody, such as a change of health.
         const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
         struct Waiting<'a>(&'a AtomicUsize);
         impl Drop for Waiting<'_> {

@@ -1,8 +1,10 @@
 //! A replicating HTTP proxy: reads go to one healthy node, writes reach every node in one order, and a node
 //! that was unavailable catches up.
 //!
-//! From the top down: [`app`] starts everything; [`api`], [`proxy`] and [`watchers`] use [`nodes`], which
-//! runs [`delivery`]; all of them use [`shared`], [`judge`], [`upstream`] and [`config`]. No module imports one above
+//! From the top down: [`app`] starts everything, and with a log in Redis `sharing` does;
+//! [`api`], [`proxy`] and [`watchers`] use [`nodes`], which
+//! runs [`delivery`]; all of them use [`shared`], [`peers`], [`judge`],
+//! [`upstream`] and [`config`]. No module imports one above
 //! it.
 
 pub mod api;
@@ -17,6 +19,7 @@ pub mod nodes;
 pub mod ordering;
 pub mod panel;
 mod parse;
+pub mod peers;
 mod probation;
 pub mod proxy;
 pub mod refusal;
@@ -25,7 +28,7 @@ pub mod rules;
 mod scratch;
 pub mod settings;
 pub mod shared;
-pub mod shared_log;
+mod sharing;
 mod storage;
 pub mod tls;
 pub mod trace;

@@ -12,7 +12,7 @@ use common::Backoff;
 use common::node::{Node, NodeId, Priority};
 use daemon::http::{Limits, Token, origin_problem};
 use daemon::settings::{Address, Config as DaemonConfig, Problems, Row, Values, key};
-use update_log::{Durability, RedisLogOptions};
+use update_log::{Durability, RedisOptions};
 
 use crate::auth::AuthConfig;
 use crate::config::{
@@ -29,8 +29,8 @@ impl DaemonConfig for Config {
         let nodes = nodes(values, problems);
         let reloadable = reloadable(values, problems);
         let log_location = log_location(values, problems);
-        if let Some((log, reloadable)) = log_location.as_ref().zip(reloadable.as_ref()) {
-            check_combination(values, log, reloadable, problems);
+        if let Some(reloadable) = &reloadable {
+            check_combination(values, reloadable, problems);
         }
         let api_token = token(values, problems);
         let auth = AuthConfig::from_values(values, problems);
@@ -168,24 +168,10 @@ fn translate(values: &Values, problems: &mut Problems) -> Option<TranslateConfig
 }
 
 /// Reports settings that would do nothing with the others.
-fn check_combination(values: &Values, log: &LogLocation, config: &ReloadableConfig, problems: &mut Problems) {
+fn check_combination(values: &Values, config: &ReloadableConfig, problems: &mut Problems) {
     let CloneConfig { heals, command, .. } = &config.clone;
     if *heals && command.is_none() {
         problems.report(values, key!("heal"), "needs a clone-command, which copies a node's data");
-    }
-    let needing_a_judge = [
-        (key!("mode"), config.mode == Mode::Primary),
-        (key!("heal"), *heals),
-        (key!("health-check.state-url"), config.health.state_target.is_some()),
-    ];
-    for (key, _) in
-        needing_a_judge.into_iter().filter(|(_, is_on)| *is_on && matches!(log, LogLocation::Redis { .. }))
-    {
-        problems.report(
-            values,
-            key,
-            format!("{key} works only with a log in files: run one proxy, without a log in Redis"),
-        );
     }
 }
 
@@ -233,10 +219,9 @@ fn log_location(values: &Values, problems: &mut Problems) -> Option<LogLocation>
         problems.report(values, key!("log"), what);
         return None;
     }
-    match RedisLogOptions::new(&url, data_dir?.join("spool")) {
+    match RedisOptions::new(&url, data_dir?.join("spool")) {
         Ok(options) => {
-            let options = Box::new(RedisLogOptions { durability, ..options });
-            Some(LogLocation::Redis { options, takeover: takeover? })
+            Some(LogLocation::Redis(Box::new(RedisOptions { durability, takeover: takeover?, ..options })))
         }
         Err(error) => {
             problems.report(values, key!("log"), error.to_string());
@@ -248,7 +233,7 @@ fn log_location(values: &Values, problems: &mut Problems) -> Option<LogLocation>
 /// The default of `max-pending-bytes`. It is lower in Redis, which keeps the log in memory.
 fn most_pending(location: Option<&LogLocation>) -> u64 {
     match location {
-        Some(LogLocation::Redis { .. }) => 1 << 30,
+        Some(LogLocation::Redis(_)) => 1 << 30,
         _ => 8 << 30,
     }
 }

@@ -1,4 +1,4 @@
-//! Background watchers: the conditions behind `/readyz`, log usage, roles, drains, and changes by other proxies.
+//! Background watchers: the conditions behind `/readyz`, log usage, roles and drains.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,8 +7,12 @@ use daemon::readiness::{ConditionHandle, Readiness};
 use update_log::AppendError;
 
 use crate::nodes::Nodes;
+use crate::nodes::clone_command::run_clones;
+use crate::nodes::heal::heal;
+use crate::probation;
 use crate::shared::Shared;
 use crate::upstream::table::NodeEntry;
+use crate::worker::Spawner;
 
 const READINESS_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_USAGE_INTERVAL: Duration = Duration::from_millis(100);
@@ -18,8 +22,16 @@ const SLOW_PRIMARY: Duration = Duration::from_secs(1);
 const SLOW_FOLLOWER: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const DRAIN_INTERVAL: Duration = Duration::from_millis(200);
-/// A change that stays incomplete for this long counts as interrupted.
-const INTERRUPTED_CHANGE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Starts all that looks after a log and its nodes.
+pub fn start(nodes: &Arc<Nodes>, spawner: &Spawner, max_pending_bytes: u64) {
+    tokio::spawn(watch_pressure(nodes.clone(), max_pending_bytes));
+    tokio::spawn(finish_drains(nodes.clone()));
+    tokio::spawn(run_clones(nodes.clone()));
+    tokio::spawn(review_nodes(nodes.shared.clone()));
+    tokio::spawn(heal(nodes.clone()));
+    spawner.run_on(0, |worker| drop(tokio::task::spawn_local(probation::watch(worker))));
+}
 
 /// Keeps the conditions of `/readyz` current. Without a writable log the proxy is not ready, because another
 /// instance may serve clients better. Without a usable node it stays ready, because another instance has the
@@ -34,38 +46,8 @@ pub async fn keep_ready(shared: Arc<Shared>, readiness: Readiness) {
     }
 }
 
-/// Applies changes of nodes that other proxies make, and finishes those that were interrupted.
-pub async fn follow_peers(nodes: Arc<Nodes>) {
-    let Some(shared_log) = &nodes.shared.shared_log else { return };
-    let mut changes = shared_log.log.shared();
-    // A change may have arrived since the nodes were loaded.
-    changes.mark_changed();
-    let mut differed = None;
-    let mut look = tokio::time::interval(INTERRUPTED_CHANGE_INTERVAL);
-    loop {
-        tokio::select! {
-            changed = changes.changed() => {
-                if changed.is_err() {
-                    return;
-                }
-                changes.mark_unchanged();
-                nodes.follow_peers().await;
-            }
-            _ = look.tick(), if shared_log.log.outage().borrow().is_none() => {
-                differed = match nodes.finish_interrupted_change(differed).await {
-                    Ok(version) => version,
-                    Err(error) => {
-                        tracing::error!(%error, "cannot finish an interrupted change of nodes, retrying");
-                        None
-                    }
-                };
-            }
-        }
-    }
-}
-
 /// Lets the judge decide what no event triggers, and watches over the primary.
-pub async fn review_nodes(shared: Arc<Shared>) {
+async fn review_nodes(shared: Arc<Shared>) {
     let Some(judge) = &shared.judge else { return };
     let mut warned_at: Option<Instant> = None;
     loop {
@@ -94,7 +76,7 @@ pub async fn review_nodes(shared: Arc<Shared>) {
 }
 
 /// Measures how full the log is.
-pub async fn watch_pressure(nodes: Arc<Nodes>, limit: u64) {
+async fn watch_pressure(nodes: Arc<Nodes>, limit: u64) {
     loop {
         nodes.pressure.note(nodes.shared.log.usage().pending_bytes, limit);
         tokio::time::sleep(LOG_USAGE_INTERVAL).await;
@@ -102,7 +84,7 @@ pub async fn watch_pressure(nodes: Arc<Nodes>, limit: u64) {
 }
 
 /// Sets drained nodes to maintenance, or removes them.
-pub async fn finish_drains(nodes: Arc<Nodes>) {
+async fn finish_drains(nodes: Arc<Nodes>) {
     loop {
         nodes.finish_drains().await;
         tokio::time::sleep(DRAIN_INTERVAL).await;
@@ -112,18 +94,6 @@ pub async fn finish_drains(nodes: Arc<Nodes>) {
 /// Watches whether the log can be written. After a failure it probes the disk itself: a proxy that is not
 /// ready gets no writes, so nothing else would show that the disk works again.
 async fn watch_log(shared: &Shared, condition: &ConditionHandle) {
-    if let Some(shared_log) = &shared.shared_log {
-        let lost = match shared.log.usage().lost {
-            0 => String::new(),
-            lost => format!("; Redis has lost {lost} update(s) that it had acknowledged"),
-        };
-        // The connection to Redis is checked all the time, even if there are no writes.
-        match &*shared_log.log.outage().borrow() {
-            Some(what) => condition.set(false, format!("writes cannot be stored: {what}{lost}")),
-            None => condition.set(true, format!("Redis accepts writes{lost}")),
-        }
-        return;
-    }
     if shared.log_health.is_good() {
         condition.set(true, "the last write was stored");
         return;
@@ -137,7 +107,8 @@ async fn watch_log(shared: &Shared, condition: &ConditionHandle) {
     }
 }
 
-fn watch_nodes(shared: &Shared, condition: &ConditionHandle) {
+/// Says how many nodes are usable.
+pub fn watch_nodes<L>(shared: &Shared<L>, condition: &ConditionHandle) {
     let table = shared.table.load();
     let unusable: Vec<&str> = table
         .entries()

@@ -8,22 +8,22 @@ use arc_swap::ArcSwap;
 use tokio::sync::mpsc;
 
 use crate::config::ReloadableConfig;
-use crate::shared::Shared;
+use crate::shared::{Log, Shared};
 use crate::upstream::pool::Pool;
 use crate::upstream::table::NodeTable;
 
 /// The state of one worker thread.
-pub struct Worker {
+pub struct Worker<L = Log> {
     /// The state that all threads share.
-    pub shared: Arc<Shared>,
+    pub shared: Arc<Shared<L>>,
     /// Connections to nodes.
     pub pool: Pool,
     config: Latest<ReloadableConfig>,
     table: Latest<NodeTable>,
 }
 
-impl Worker {
-    fn new(shared: Arc<Shared>) -> Self {
+impl<L> Worker<L> {
+    fn new(shared: Arc<Shared<L>>) -> Self {
         let (config, table) = (Latest::new(&shared.config), Latest::new(&shared.table));
         Self { shared, pool: Pool::default(), config, table }
     }
@@ -62,21 +62,26 @@ impl<T> Latest<T> {
     }
 }
 
-type Job = Box<dyn FnOnce(Rc<Worker>) + Send>;
+type Job<L> = Box<dyn FnOnce(Rc<Worker<L>>) + Send>;
 
 /// The worker threads.
-pub struct Workers {
-    jobs: Vec<mpsc::UnboundedSender<Job>>,
+pub struct Workers<L> {
+    jobs: Vec<mpsc::UnboundedSender<Job<L>>>,
     threads: Vec<std::thread::JoinHandle<()>>,
 }
 
 /// Starts tasks on the threads; cheap to clone.
-#[derive(Clone)]
-pub struct Spawner(Vec<mpsc::UnboundedSender<Job>>);
+pub struct Spawner<L = Log>(Vec<mpsc::UnboundedSender<Job<L>>>);
 
-impl Spawner {
+impl<L> Clone for Spawner<L> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<L> Spawner<L> {
     /// Runs `job` on thread `number` (modulo their count); it may `spawn_local` there.
-    pub fn run_on(&self, number: usize, job: impl FnOnce(Rc<Worker>) + Send + 'static) {
+    pub fn run_on(&self, number: usize, job: impl FnOnce(Rc<Worker<L>>) + Send + 'static) {
         if let Some(sender) = self.0.get(number % self.0.len().max(1))
             && sender.send(Box::new(job)).is_err()
         {
@@ -90,9 +95,9 @@ impl Spawner {
     }
 }
 
-impl Workers {
+impl<L: Send + Sync + 'static> Workers<L> {
     /// Prepares the channels to `count` threads. Jobs wait there until the threads have started.
-    pub fn prepare(count: usize) -> (Spawner, Vec<mpsc::UnboundedReceiver<Job>>) {
+    pub fn prepare(count: usize) -> (Spawner<L>, Vec<mpsc::UnboundedReceiver<Job<L>>>) {
         let (senders, receivers) = (0..count).map(|_| mpsc::unbounded_channel()).unzip();
         (Spawner(senders), receivers)
     }
@@ -102,9 +107,9 @@ impl Workers {
     /// # Errors
     /// If the system refuses a thread or an event queue.
     pub fn start(
-        spawner: &Spawner,
-        receivers: Vec<mpsc::UnboundedReceiver<Job>>,
-        shared: &Arc<Shared>,
+        spawner: &Spawner<L>,
+        receivers: Vec<mpsc::UnboundedReceiver<Job<L>>>,
+        shared: &Arc<Shared<L>>,
     ) -> std::io::Result<Self> {
         let mut threads = Vec::new();
         for (number, jobs) in receivers.into_iter().enumerate() {
@@ -128,7 +133,7 @@ impl Workers {
     }
 }
 
-async fn serve(shared: Arc<Shared>, mut jobs: mpsc::UnboundedReceiver<Job>) {
+async fn serve<L>(shared: Arc<Shared<L>>, mut jobs: mpsc::UnboundedReceiver<Job<L>>) {
     let worker = Rc::new(Worker::new(shared));
     let end = worker.shared.end.clone();
     let ended = end.notified();

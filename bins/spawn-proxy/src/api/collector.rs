@@ -20,35 +20,37 @@ use crate::upstream::state::RequestCounts;
 use crate::upstream::table::NodeEntry;
 
 /// The collector for nodes, queues, the log and the body buffer.
-pub fn collector(shared: Arc<Shared>) -> impl Collector {
+pub fn collector<L: Send + Sync + 'static>(shared: Arc<Shared<L>>) -> impl Collector {
     Observer(shared)
 }
 
-struct Observer(Arc<Shared>);
+struct Observer<L>(Arc<Shared<L>>);
 
-impl fmt::Debug for Observer {
+impl<L> fmt::Debug for Observer<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Observer").finish_non_exhaustive()
     }
 }
 
-impl Collector for Observer {
+impl<L: Send + Sync + 'static> Collector for Observer<L> {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let shared = &self.0;
         let table = shared.table.load();
-        let row =
-            |entry: &NodeEntry| NodeRow { entry: entry.clone(), queue: shared.log.queue(&entry.node.id) };
+        let row = |entry: &NodeEntry| NodeRow { entry: entry.clone(), queue: shared.queue(&entry.node.id) };
         let rows: Vec<NodeRow> = table.entries().iter().map(row).collect();
         let now_ms = unix_ms(SystemTime::now());
         nodes(&mut encoder, &rows)?;
         queues(&mut encoder, &rows, now_ms)?;
-        if let Some(shared_log) = &shared.shared_log {
-            let held = |row: &NodeRow| {
-                row.queue.as_ref().map(|_| f64::from(u8::from(shared_log.delivers(&row.entry.node.id))))
-            };
+        if let Some(peers) = &shared.peers {
+            let held =
+                |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(peers.leads.load(Relaxed))));
             per_node(&mut encoder, ("queue_held", "Whether this proxy delivers to the node"), &rows, held)?;
         }
-        log(&mut encoder, &shared.log.usage())?;
+        log(
+            &mut encoder,
+            &shared.usage(),
+            shared.peers.as_ref().map_or(0, |peers| peers.lost.load(Relaxed)),
+        )?;
         let max_ids = shared.config.load().translate.limits.ids as u64;
         single(&mut encoder, "translations_max_ids", "The limit of ids in each node's table", max_ids)?;
         single(&mut encoder, "buffer_bytes", "Memory used by request bodies", shared.buffer.used())
@@ -161,7 +163,7 @@ fn queues(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow], now_ms: u64) ->
     per_node(encoder, ("queue_waiting", "Whether the queue waits for the node to be healthy"), rows, waiting)
 }
 
-fn log(encoder: &mut DescriptorEncoder<'_>, usage: &LogUsage) -> fmt::Result {
+fn log(encoder: &mut DescriptorEncoder<'_>, usage: &LogUsage, lost: u64) -> fmt::Result {
     single(
         encoder,
         "log_pending_bytes",
@@ -185,7 +187,7 @@ fn log(encoder: &mut DescriptorEncoder<'_>, usage: &LogUsage) -> fmt::Result {
             "Writes refused: log full, disk failed, too many keys, or no active node",
             usage.refused,
         ),
-        ("log_lost", "Writes that Redis acknowledged and lost, as far as is known", usage.lost),
+        ("log_lost", "Writes that Redis acknowledged and lost, as far as is known", lost),
     ];
     for (name, help, count) in counters {
         ConstCounter::new(count).encode(encoder.encode_descriptor(

@@ -16,7 +16,7 @@ use daemon::http::{EventBody, Guard};
 use http::StatusCode;
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use update_log::{DeadLetter, Divergence, WriteFilter, WriteStatus};
 
 use super::access::Caller;
@@ -28,9 +28,11 @@ use super::secrets::{Viewer, mask_record};
 use super::timestamps::{time, unix_ms};
 use super::verify::ReadDivergenceView;
 use super::writes_json::{DeadLetterView, DivergenceView, WriteView};
-use super::{Api, RequestContext};
+use super::{Api, Backend, RequestContext};
 use crate::auth::Auth;
 use crate::nodes::Nodes;
+use crate::peers::Peers;
+use crate::peers::message::{Call, Message};
 use crate::shared::Shared;
 use crate::shared::comparisons::ReadDivergence;
 use crate::upstream::state::{NodeState, RequestCounts};
@@ -56,7 +58,14 @@ pub(super) fn begin(api: &Api, context: &RequestContext<'_>) -> Result<Reply, Fa
     let permit = permit.map_err(|_| Fault::too_many_streams(MAX_STREAMS))?;
     let (sender, events) = mpsc::channel(WAITING);
     let masked = !context.viewer.sees_secrets(&api.auth, context.guard);
-    let stream = follow(api.nodes.clone(), masked, sender, permit);
+    let backend = api.backend.clone();
+    let stream = async move {
+        let _permit = permit;
+        match backend {
+            Backend::Own(executor) => follow(executor.nodes, masked, sender).await,
+            Backend::Leader(_, peers) => relay(&peers, masked, sender).await,
+        }
+    };
     let (caller, trusted) = (context.caller.clone(), (!masked).then(|| context.viewer.clone()));
     tokio::spawn(while_allowed(api.auth.clone(), api.guard.clone(), caller, trusted, stream));
     Ok(Reply::new(StatusCode::OK, Content::Events(EventBody(events))))
@@ -83,7 +92,21 @@ async fn while_allowed(
     }
 }
 
-async fn follow(nodes: Arc<Nodes>, masked: bool, sender: mpsc::Sender<Bytes>, _permit: OwnedSemaphorePermit) {
+/// Passes the leader's events on, until the client leaves or the leader changes.
+async fn relay(peers: &Peers, masked: bool, client: mpsc::Sender<Bytes>) {
+    let call = Message::new(Call::Api { method: "GET".to_owned(), target: "/events".to_owned(), masked }, "");
+    let relay = async {
+        let pipe = peers.call(&call, peers.patience(POLL_INTERVAL)).await.ok()?;
+        while client.send(pipe.receive().await?).await.is_ok() {}
+        Some(())
+    };
+    tokio::select! {
+        _ = relay => {}
+        () = client.closed() => {}
+    }
+}
+
+pub(super) async fn follow(nodes: Arc<Nodes>, masked: bool, sender: mpsc::Sender<Bytes>) {
     let mut state = StreamState { masked, ..StreamState::default() };
     let mut last_sent = Instant::now();
     loop {

@@ -125,7 +125,7 @@ impl Fault {
         Self::new(StatusCode::CONFLICT, "The node is not active", format!("Activate {id} first"))
     }
 
-    /// 409 if the node is inactive, 503 if another proxy took over its deliveries in the meantime.
+    /// 409 if the node is inactive, 503 if its deliverer was replaced in the meantime.
     pub(super) fn not_idle(error: IdleError, id: &NodeId) -> Self {
         let moved = "The deliveries to the node have moved";
         match error {
@@ -188,15 +188,7 @@ impl Fault {
                 "The update log is closed",
                 "The proxy is shutting down",
             ),
-            LogError::Unavailable { .. } | LogError::Unanswered { .. } | LogError::Stale(_) => Self::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "The update log cannot be written now",
-                error.to_string(),
-            ),
-            LogError::Disk { .. }
-            | LogError::Damaged { .. }
-            | LogError::DamagedWrite { .. }
-            | LogError::Answer { .. } => {
+            LogError::Disk { .. } | LogError::Damaged { .. } => {
                 Self::new(StatusCode::INTERNAL_SERVER_ERROR, "The update log failed", error.to_string())
             }
         }
@@ -271,11 +263,6 @@ impl From<ChangeError<Fault>> for Fault {
             ChangeError::WouldDiscard(nodes) => Self::Waiting(nodes),
             ChangeError::Log(error) => Self::log(&error),
             ChangeError::Clone(error) => Self::not_cloned(&error),
-            ChangeError::Raced => Self::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "The change was not made",
-                "Other proxies keep changing the node list: try again",
-            ),
             ChangeError::Store(error) => {
                 let message = "The change could not be kept, so it was not made";
                 let info = format!("Writing the nodes to the data directory failed: {error}");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use common::node::{Node, NodeId};
 use common::queue::Sequence;
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderValue, StatusCode, Uri, header};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 use update_log::{RewindError, WriteFilter};
@@ -20,10 +20,14 @@ use super::plan::{self, Plan};
 use super::query::Query;
 use super::queues::{in_order, queues};
 use super::writes_json::{DivergenceView, WriteView};
-use super::{Api, RequestContext, clones, dead_letters, events, help, info, logins, patch, roles, verify};
+use super::{
+    Api, Backend, RequestContext, clones, dead_letters, events, forward, help, info, logins, patch, roles,
+    verify,
+};
 use crate::nodes::Nodes;
 use crate::shared::Shared;
 use crate::upstream::table::NodeEntry;
+use crate::worker::Spawner;
 
 /// How long a change to maintenance waits for the node. Callers, such as reception-agent, give up after 5 s.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(4);
@@ -38,8 +42,6 @@ pub(super) async fn handle(
     body: &[u8],
     context: &RequestContext<'_>,
 ) -> Result<Reply, Fault> {
-    let Api { shared, nodes, .. } = api;
-    let discard = Query::of(&context.head.uri).on("discard");
     let ok = |content| Reply::new(StatusCode::OK, content);
     Ok(match call {
         Call::Options(route) => {
@@ -49,11 +51,65 @@ pub(super) async fn handle(
         }
         Call::Info => ok(Content::Bare(info::info(&api.auth, context))),
         Call::List(section) => ok(Content::Text(help::text(section))),
-        Call::MetricsTable => ok(Content::Text(counters::table(&counted(shared)))),
-        Call::MetricsJson => ok(Content::Bare(counters::json(&counted(shared)))),
+
         Call::LogIn => logins::log_in(api, context.head, body, context.peer).await?,
         Call::Session(session_ref) => logins::session(api, &session_ref, context.caller)?,
         Call::LogOut(session_ref) => logins::log_out(api, &session_ref, context.caller, context.peer)?,
+        Call::Events => events::begin(api, context)?,
+        call => match &api.backend {
+            Backend::Own(executor) => match own_list(&executor.nodes.shared, &call) {
+                Some(reply) => reply,
+                None => execute(executor, call, &context.head.uri, body).await?,
+            },
+            Backend::Leader(shared, peers) => match own_list(shared, &call) {
+                Some(reply) => reply,
+                None => forward::ask_leader(shared, peers, &call, context.head, body).await?,
+            },
+        },
+    })
+}
+
+/// The lists that each proxy keeps for itself.
+fn own_list<L>(shared: &Shared<L>, call: &Call) -> Option<Reply> {
+    match call {
+        Call::MetricsTable => {
+            Some(Reply::new(StatusCode::OK, Content::Text(counters::table(&counted(shared)))))
+        }
+        Call::MetricsJson => {
+            Some(Reply::new(StatusCode::OK, Content::Bare(counters::json(&counted(shared)))))
+        }
+        Call::ReadDivergences => Some(verify::found(shared)),
+        _ => None,
+    }
+}
+
+/// Has the log and the nodes.
+#[derive(Clone)]
+pub struct Executor {
+    /// The nodes.
+    pub nodes: Arc<Nodes>,
+    /// Runs `POST /verify` on a worker thread.
+    pub spawner: Spawner,
+}
+
+/// Executes a call about the nodes or the log.
+///
+/// # Errors
+/// As [`handle`].
+pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[u8]) -> Result<Reply, Fault> {
+    let (nodes, shared) = (&executor.nodes, &executor.nodes.shared);
+    let discard = Query::of(uri).on("discard");
+    Ok(match call {
+        Call::Options(_)
+        | Call::Info
+        | Call::List(_)
+        | Call::MetricsTable
+        | Call::MetricsJson
+        | Call::LogIn
+        | Call::Session(_)
+        | Call::LogOut(_)
+        | Call::Events
+        | Call::ReadDivergences => return Err(Fault::UnknownPath(uri.path().to_owned())),
         Call::Nodes(selector) => list_nodes(nodes, &selector)?,
         Call::PutNode(id) => {
             let patch = patch::one(body)?;
@@ -66,12 +122,7 @@ pub(super) async fn handle(
         Call::DeleteNodes(selector) => {
             change(nodes, move |nodes| plan::delete(nodes, &selector, discard)).await?
         }
-        Call::Queues => {
-            if let Some(shared_log) = &shared.shared_log {
-                shared_log.log.refresh().await;
-            }
-            Reply::list(queues(shared))
-        }
+        Call::Queues => Reply::list(queues(shared)),
         Call::DiscardQueue(id) => discard_queue(nodes, id).await?,
         Call::Writes(filter) => writes(shared, filter).await?,
         Call::Write(sequence) => write(shared, sequence).await?,
@@ -85,9 +136,7 @@ pub(super) async fn handle(
             let found = shared.log.divergences().await.map_err(|error| Fault::log(&error))?;
             Reply::list(found.into_iter().map(DivergenceView::from).collect())
         }
-        Call::ReadDivergences => verify::found(shared),
-        Call::Verify => verify::ask_all(api, body).await?,
-        Call::Events => events::begin(api, context)?,
+        Call::Verify => verify::ask_all(shared, &executor.spawner, body).await?,
         Call::Sync(node, from) => sync(nodes, node, from).await?,
         Call::Drain(node) => drain(nodes, node).await?,
         Call::Vouch(node) => roles::assign(nodes, &node, |court| court.vouch(&node)).await?,
@@ -133,9 +182,7 @@ async fn change(
 /// Waits for the nodes that the call has put in maintenance to be quiet. Returns those that are not.
 async fn still_busy(nodes: &Nodes, plan: &Plan) -> Vec<String> {
     let (deadline, mut busy) = (Instant::now() + QUIET_TIMEOUT, Vec::new());
-    for node in
-        plan.echo.iter().filter(|node| node.active && node.maintenance && nodes.shared.judge.is_some())
-    {
+    for node in plan.echo.iter().filter(|node| node.active && node.maintenance) {
         if timeout_at(deadline.max(Instant::now() + QUIET_TIMEOUT / 100), nodes.quiet(&node.id))
             .await
             .is_err()
@@ -165,10 +212,10 @@ fn changed(plan: &Plan, discarded: u64, busy: Vec<String>) -> Reply {
     Reply::new(plan.status, Content::Wrapped(data))
 }
 
-fn counted(shared: &Shared) -> Vec<(NodeId, Counters)> {
+fn counted<L>(shared: &Shared<L>) -> Vec<(NodeId, Counters)> {
     let table = shared.table.load();
     let count = |entry: &NodeEntry| {
-        let queue = shared.log.queue(&entry.node.id);
+        let queue = shared.queue(&entry.node.id);
         (entry.node.id.clone(), Counters::new(&entry.live, queue.as_ref()))
     };
     in_order(shared, &table).into_iter().map(count).collect()

@@ -14,6 +14,8 @@ mod dead_letters;
 mod envelope;
 mod events;
 mod fault;
+mod forward;
+mod forwarded;
 mod guard;
 mod handle;
 mod help;
@@ -43,9 +45,9 @@ use hyper::body::Incoming;
 use tokio::sync::Semaphore;
 
 use crate::auth::Auth;
-use crate::nodes::Nodes;
+use crate::peers::Peers;
 use crate::shared::Shared;
-use crate::worker::Spawner;
+
 use access::Caller;
 use call::Call;
 use envelope::{Reply, Style};
@@ -56,6 +58,8 @@ use secrets::Viewer;
 pub use collector::collector;
 pub use envelope::ApiBody;
 pub(crate) use envelope::{gzip, takes_gzip};
+pub use forwarded::serve as serve_forwarded;
+pub use handle::Executor;
 
 /// Limits for request bodies.
 const BODY: BodyLimits = BodyLimits { max_bytes: 1024 * 1024, timeout: Duration::from_secs(10) };
@@ -64,12 +68,18 @@ const LOGIN: BodyLimits = BodyLimits { max_bytes: 16 * 1024, ..BODY };
 /// Total memory for request bodies, in bytes.
 const MAX_BUFFER: u64 = 64 * 1024 * 1024;
 
+/// What executes the calls about nodes and the log.
+#[derive(Clone)]
+pub enum Backend {
+    /// This proxy, which has the log to itself.
+    Own(Executor),
+    /// The leader of the proxies that share the log.
+    Leader(Arc<Shared<()>>, Arc<Peers>),
+}
+
 /// State shared by the API handlers.
 pub struct Api {
-    shared: Arc<Shared>,
-    nodes: Arc<Nodes>,
-    /// Runs `POST /verify` on a worker thread.
-    spawner: Spawner,
+    backend: Backend,
     /// Who may change nodes; a reload replaces these rules.
     guard: Arc<ArcSwap<Guard>>,
     auth: Arc<Auth>,
@@ -80,10 +90,9 @@ pub struct Api {
 
 impl Api {
     /// The API of this proxy.
-    pub fn new(nodes: Arc<Nodes>, spawner: Spawner, guard: Arc<ArcSwap<Guard>>, auth: Arc<Auth>) -> Self {
-        let (shared, buffer) = (nodes.shared.clone(), Buffer::default());
+    pub fn new(backend: Backend, guard: Arc<ArcSwap<Guard>>, auth: Arc<Auth>) -> Self {
         let streams = Arc::new(Semaphore::new(events::MAX_STREAMS));
-        Self { shared, nodes, spawner, guard, auth, buffer, streams }
+        Self { backend, guard, auth, buffer: Buffer::default(), streams }
     }
 }
 

@@ -57,7 +57,7 @@ struct FindingView {
 
 impl SyncView {
     /// `None` for a node that is in sync, or of which its queue says all that is known.
-    pub(super) fn of(shared: &Shared, entry: &NodeEntry) -> Option<Self> {
+    pub(super) fn of<L>(shared: &Shared<L>, entry: &NodeEntry) -> Option<Self> {
         let id = &entry.node.id;
         let NodeReport { state, finding, doubt } = shared.in_court(|court| court.report(id))??;
         if let Some((finding, since_ms)) = finding {
@@ -113,11 +113,14 @@ impl NodeView {
     pub(super) fn new(nodes: &Nodes, entry: &NodeEntry) -> Self {
         let role = &entry.live.role;
         let sync = role.is_out_of_sync().then(|| SyncView::of(&nodes.shared, entry)).flatten();
+        Self { clone: CloneView::of(nodes, entry), sync, ..Self::of_entry(entry) }
+    }
+
+    /// The same without what only the log and the judge know.
+    pub(super) fn of_entry(entry: &NodeEntry) -> Self {
         Self {
             draining: entry.draining,
-            clone: CloneView::of(nodes, entry),
-            primary: entry.node.active && role.is_primary(),
-            sync,
+            primary: entry.node.active && entry.live.role.is_primary(),
             ..Self::from(&entry.node)
         }
     }

@@ -4,6 +4,8 @@ use std::time::SystemTime;
 
 use common::queue::QueueState;
 
+use update_log::roles::{Clones, Queues};
+
 use super::nodes_json::{QueueView, SyncView};
 use super::timestamps::unix_ms;
 use crate::shared::Shared;
@@ -11,7 +13,7 @@ use crate::upstream::table::{NodeEntry, NodeTable};
 
 /// The nodes in the order in which they are listed: as configured, or by priority if reads are routed by
 /// priority.
-pub(super) fn in_order<'a>(shared: &Shared, table: &'a NodeTable) -> Vec<&'a NodeEntry> {
+pub(super) fn in_order<'a, L>(shared: &Shared<L>, table: &'a NodeTable) -> Vec<&'a NodeEntry> {
     if shared.config.load().query_mode.by_priority {
         table.by_priority().iter().map(|&place| &table.entries()[place]).collect()
     } else {
@@ -20,16 +22,23 @@ pub(super) fn in_order<'a>(shared: &Shared, table: &'a NodeTable) -> Vec<&'a Nod
 }
 
 /// The queue of each active node.
-pub(super) fn queues(shared: &Shared) -> Vec<QueueView> {
+pub(super) fn queues<L>(shared: &Shared<L>) -> Vec<QueueView> {
     let (table, now_ms) = (shared.table.load(), unix_ms(SystemTime::now()));
-    let clones = shared.log.clones();
+    let clones = shared.judge.as_ref().map(|judge| judge.log.clones()).unwrap_or_default();
     let view = |entry: &NodeEntry| {
-        let queue = shared.log.queue(&entry.node.id)?;
+        let queue = shared.queue(&entry.node.id)?;
         let cloned =
             clones.iter().any(|one| one.to == entry.node.id || one.from.as_ref() == Some(&entry.node.id));
         let state = match cloned {
             true => QueueState::Cloning,
-            false => state(entry, queue.pending, shared.log.is_parked(&entry.node.id)),
+            false => state(
+                entry,
+                queue.pending,
+                shared
+                    .judge
+                    .as_ref()
+                    .map_or(entry.live.is_parked(), |judge| judge.log.is_parked(&entry.node.id)),
+            ),
         };
         let mut view = QueueView::new(&entry.node.id, &queue, state, &entry.live, now_ms);
         view.sync = SyncView::of(shared, entry);

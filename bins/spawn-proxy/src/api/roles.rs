@@ -19,12 +19,7 @@ pub(super) async fn assign(
     let (shared, conflict) =
         (&nodes.shared, |message, info: &str| Fault::new(StatusCode::CONFLICT, message, info));
     let entry = shared.table.load().get(id).cloned().ok_or_else(Fault::no_record)?;
-    let Some((assigned, judge)) = shared.in_court(role).zip(shared.judge.as_ref()) else {
-        return Err(conflict(
-            "Nodes have no roles with a log in Redis",
-            "No node is taken out of sync, and none is primary",
-        ));
-    };
+    let assigned = shared.in_court(role).unwrap_or(Err(RoleError::Inactive));
     assigned.map_err(|error| match error {
         RoleError::Inactive => Fault::inactive(id),
         RoleError::NoPrimary => {
@@ -35,7 +30,9 @@ pub(super) async fn assign(
             "It must be healthy and in sync, and neither drained, copied nor in maintenance: see /queues",
         ),
     })?;
-    judge.sync().await;
+    if let Some(judge) = &shared.judge {
+        judge.sync().await;
+    }
     Ok(Reply::list(vec![NodeView::new(nodes, &entry)]))
 }
 

@@ -1,11 +1,12 @@
 //! `GET /divergences/reads` lists reads that nodes answered differently; `POST /verify` sends one read to all
 //! nodes.
 
+use std::sync::Arc;
+
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::Api;
 use super::envelope::{Content, Reply, listed};
 use super::fault::Fault;
 use super::patch::{json, kind};
@@ -13,6 +14,7 @@ use super::timestamps::{time, unix_ms};
 use crate::shared::Shared;
 use crate::shared::comparisons::{ReadDivergence, Summary};
 use crate::verify::on_demand::{self, ComparisonRow};
+use crate::worker::Spawner;
 
 /// Headers that a caller cannot set, because they concern the connection to the node or the body.
 const NOT_SENT: [HeaderName; 6] = [
@@ -25,7 +27,7 @@ const NOT_SENT: [HeaderName; 6] = [
 ];
 
 /// Lists the reads that nodes answered differently.
-pub(super) fn found(shared: &Shared) -> Reply {
+pub(super) fn found<L>(shared: &Shared<L>) -> Reply {
     Reply::list(shared.comparisons.found().iter().map(|one| ReadDivergenceView::from(&**one)).collect())
 }
 
@@ -33,9 +35,9 @@ pub(super) fn found(shared: &Shared) -> Reply {
 ///
 /// # Errors
 /// 400 if the body does not name a path; 503 if too many comparisons are running.
-pub(super) async fn ask_all(api: &Api, body: &[u8]) -> Result<Reply, Fault> {
+pub(super) async fn ask_all(shared: &Arc<Shared>, spawner: &Spawner, body: &[u8]) -> Result<Reply, Fault> {
     let (target, headers) = question(body)?;
-    let table = on_demand::ask_all(&api.shared, &api.spawner, target, headers).await.ok_or_else(|| {
+    let table = on_demand::ask_all(shared, spawner, target, headers).await.ok_or_else(|| {
         let info = "Try again in a moment";
         Fault::new(StatusCode::SERVICE_UNAVAILABLE, "Too many reads are being compared", info)
     })?;

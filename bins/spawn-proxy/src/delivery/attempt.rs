@@ -28,9 +28,6 @@ use crate::worker::Worker;
 /// Pause before recording a result again, if the log failed.
 pub(super) const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Pause after finding that another process delivers to the node.
-const CLAIM_LOST_DELAY: Duration = Duration::from_millis(100);
-
 /// The inputs of one delivery attempt.
 pub(super) struct Attempt {
     /// The worker thread that runs it.
@@ -43,8 +40,7 @@ pub(super) struct Attempt {
     pub number: u32,
     /// Earlier failures that count against the write.
     pub failures: u32,
-    /// The fencing token of the lease on the node, if several proxies share the log.
-    pub lease_token: Option<u64>,
+
     /// Dead letters that this write overtakes if the node accepts it.
     pub overtakes: SequenceList,
     /// Earlier writes that become dead letters if the node accepts this one.
@@ -110,13 +106,7 @@ impl Attempt {
     async fn make(mut self) -> AttemptResult {
         let (sequence, log) = (self.write.sequence, &self.worker.shared.log);
         if !log.begin_attempt(&self.live.id, sequence).await {
-            if log.is_claimed(&self.live.id) {
-                return self.result(AttemptOutcome::Finished, 0, String::new());
-            }
-            // Another proxy delivers to this node now. This deliverer is about to be stopped, and the write stays
-            // pending.
-            tokio::time::sleep(CLAIM_LOST_DELAY).await;
-            return self.result(AttemptOutcome::Unsent, 0, String::new());
+            return self.result(AttemptOutcome::Finished, 0, String::new());
         }
         let leads = self.live.role.is_primary() && self.turn() == Turn::Leads;
         let sent_before = self.announce().await;
@@ -181,14 +171,17 @@ impl Attempt {
     async fn announce(&self) -> u64 {
         let Some(judge) = &self.shared().judge else { return 0 };
         judge.log.announce_attempt(&self.live.id, self.write.sequence);
+        // Before the record is written, so that other proxies learn of it with the same commit.
+        let is_one_order = self.config.writes.ordering_rules.is_one_order();
+        let sent_before =
+            self.live.role.sent.fetch_max(if is_one_order { self.write.sequence.0 } else { 0 }, SeqCst);
         // A full disk must not stop deliveries: they are what lets the log free space.
         if let Err(error) = judge.log.write_records().await {
             self.shared().hints.once("unrecorded deliveries", || {
                 tracing::error!(%error, "deliveries go on unrecorded: a crash now would repeat them without notice");
             });
         }
-        let is_one_order = self.config.writes.ordering_rules.is_one_order();
-        self.live.role.sent.fetch_max(if is_one_order { self.write.sequence.0 } else { 0 }, SeqCst)
+        sent_before
     }
 
     /// The node has not applied this attempt, so its reads cannot show it.
@@ -204,7 +197,7 @@ impl Attempt {
         let is_refusal = !is_final(status) || leads && self.is_failed_condition(status);
         let mut large_refusal = None;
         let offer = |answer| {
-            let tracker = self.write.tracker.as_ref().filter(|tracker| tracker.is_awaited(tracker.own));
+            let tracker = self.write.tracker.as_ref().filter(|tracker| tracker.is_awaited(true));
             let Some(tracker) = tracker.filter(|_| !is_primary_mode || leads && self.turn() != Turn::Follows)
             else {
                 return false;
@@ -288,5 +281,5 @@ impl Attempt {
 
 /// Whether recording again is of no use.
 pub(super) fn is_lasting(error: &LogError) -> bool {
-    matches!(error, LogError::Closed | LogError::Node(_) | LogError::Stale(_))
+    matches!(error, LogError::Closed | LogError::Node(_))
 }

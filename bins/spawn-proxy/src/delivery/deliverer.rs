@@ -78,8 +78,6 @@ pub struct Deliverer {
     live: Arc<NodeState>,
     mode: watch::Receiver<DeliveryMode>,
     jobs: mpsc::Receiver<IdleJob>,
-    /// The fencing token of the lease on the node, if several proxies share the log.
-    lease_token: Option<u64>,
     /// The next job. It waits until no attempt is in flight.
     job: Option<IdleJob>,
     /// Dead letters that a later write may overtake.
@@ -110,20 +108,17 @@ fn bounds(worker: &Worker) -> (DeliveryPolicy, Arc<OrderingRules>) {
 }
 
 impl Deliverer {
-    /// A deliverer for a node that has a queue in the log. `lease_token` is set if several proxies share the
-    /// log.
+    /// A deliverer for a node that has a queue in the log.
     pub fn new(
         worker: Rc<Worker>,
         live: Arc<NodeState>,
         mode: watch::Receiver<DeliveryMode>,
         jobs: mpsc::Receiver<IdleJob>,
-        lease_token: Option<u64>,
     ) -> Self {
         let (policy, ordering_rules) = bounds(&worker);
         Self {
             mode,
             jobs,
-            lease_token,
             job: None,
             dead_letters: DeadLetterIndex::default(),
             retried: BTreeSet::new(),
@@ -407,7 +402,7 @@ impl Deliverer {
             None => self.oldest(),
             // A node that is being removed does not count as behind; one that another proxy takes over may be
             // behind.
-            Some(since) => ((mode != DeliveryMode::Stop || self.lease_token.is_some())
+            Some(since) => ((mode != DeliveryMode::Stop || self.worker.shared.term.is_some())
                 && *self.tail.borrow() > self.read_from)
                 .then_some(since),
         };

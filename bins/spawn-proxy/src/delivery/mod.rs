@@ -8,11 +8,11 @@ pub mod dead_letters;
 pub mod deliverer;
 mod gate;
 mod learning;
-pub mod leased_deliverer;
+
 mod receive;
 mod refused;
 mod relay;
-mod remote_progress;
+
 pub mod retry;
 pub mod schedule;
 mod send;

@@ -50,9 +50,8 @@ impl Attempt {
         passes && self.config.writes.unanimous_answer && !would_lose_it && self.turn() == Turn::Leads
     }
 
-    /// Whether the client is still waiting for an answer, and has not received a 202. For another proxy's
-    /// client this is unknown, so it is assumed to wait for half of `--timeout`; the other half allows for
-    /// delays between proxies.
+    /// Whether the client is still waiting for an answer, and has not received a 202. One that has
+    /// not begun to wait is expected to for half of `--timeout`.
     fn client_still_waits(&self) -> bool {
         let is_new = self.write.appended.is_some_and(|appended| appended.elapsed() < self.config.timeout / 2);
         self.config.writes.ack != Ack::Queued

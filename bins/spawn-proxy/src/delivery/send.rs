@@ -31,7 +31,8 @@ impl Attempt {
         let request = self.request(translation.as_ref(), leads).await?;
         if let Some(tracker) = &self.write.tracker {
             tracker.sent(&self.live.reads);
-            if self.live.is_watched() {
+            // A leader does not see the reads that may show the write.
+            if self.live.is_watched() || self.shared().term.is_some() {
                 tracker.mark_answered();
             }
         }
@@ -87,11 +88,10 @@ impl Attempt {
             ExchangeError::Body(format!("write {} cannot be sent: {error}", write.sequence))
         })?;
         let speaks = leads || self.config.mode == Mode::Broadcast && self.live.role.is_trusted();
-        let early =
-            write.tracker.clone().filter(|tracker| tracker.own && speaks).map_or(Early::NONE, |tracker| {
-                let live = self.live.clone();
-                Early::to(move |head| tracker.report_interim(&live.id, head))
-            });
+        let early = write.tracker.clone().filter(|_| speaks).map_or(Early::NONE, |tracker| {
+            let live = self.live.clone();
+            Early::to(move |head| tracker.report_interim(&live.id, head))
+        });
         let (method, target, fields) =
             (write.method.clone(), write.target.clone(), write.headers.copy(|_| true));
         // Not sent again on another connection: each attempt has its own number.
@@ -104,8 +104,8 @@ impl Attempt {
         fields.push(IDEMPOTENCY_KEY, &*write.id);
         fields.push(SPAWN_SEQUENCE, write.sequence.0.to_string());
         fields.push(SPAWN_ATTEMPT, self.number.to_string());
-        if let Some(token) = self.lease_token {
-            fields.push(SPAWN_TERM, token.to_string());
+        if let Some(term) = &self.shared().term {
+            fields.push(SPAWN_TERM, term.number().to_string());
         }
         if self.config.host_of_node || !fields.has("host") {
             fields.set("host", &self.live.header);

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use common::node::NodeId;
 use common::queue::Sequence;
 use tokio::sync::watch;
@@ -72,6 +73,11 @@ impl Judge {
             }
         }
         Court { judge: self, config, members }
+    }
+
+    /// All notes of a node.
+    pub fn notes(&self, node: &NodeId) -> Vec<(Bytes, Bytes)> {
+        self.log.notes(node)
     }
 
     /// Makes the verdicts so far survive a power cut. If the disk fails, the next call tries again.

@@ -1,7 +1,7 @@
 //! Targets that clients have recently read or stored. A node that was away is asked for them. They stay in
 //! memory, because they come with the clients' credentials.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http1::Fields;
@@ -29,6 +29,8 @@ pub struct Target {
 pub struct RecentTargets {
     targets: Mutex<Vec<Target>>,
     taken: AtomicU32,
+    /// The number of additions since [`take_new`](Self::take_new).
+    new: AtomicUsize,
 }
 
 impl RecentTargets {
@@ -56,6 +58,12 @@ impl RecentTargets {
             targets.swap_remove(rand::rng().random_range(0..MAX_TARGETS));
         }
         targets.push(Target { target, fields, seen_at });
+        self.new.fetch_add(1, Relaxed);
+    }
+
+    /// About the targets that were added since the last call.
+    pub fn take_new(&self) -> Vec<Target> {
+        self.lock().iter().rev().take(self.new.swap(0, Relaxed)).cloned().collect()
     }
 
     /// Forgets the targets at and below a path that was deleted.

@@ -70,6 +70,8 @@ pub enum Reason {
     State,
     /// Its table of ids is full.
     TableFull,
+    /// Redis has lost a write that it lacks, or the record of how it differs.
+    Lost,
 }
 
 impl Reason {
@@ -77,7 +79,13 @@ impl Reason {
     pub(super) fn is_own_fault(self) -> bool {
         matches!(
             self,
-            Self::DeadLetter | Self::Repeated | Self::Unproven | Self::BrokeOff | Self::Rejected | Self::Data
+            Self::DeadLetter
+                | Self::Repeated
+                | Self::Unproven
+                | Self::BrokeOff
+                | Self::Rejected
+                | Self::Data
+                | Self::Lost
         )
     }
 }
@@ -112,6 +120,10 @@ impl Finding {
             Reason::State => {
                 format!("Its health-check.state-url differs from that of {other}, with the same writes")
             }
+            Reason::Lost if self.sequence.is_none() => {
+                "It was out of sync when Redis lost the end of the log".to_owned()
+            }
+            Reason::Lost => format!("It lacks write {write}, which another node has and Redis has lost"),
             Reason::TableFull => format!("Its table of ids was full at write {write}"),
         }
     }

@@ -12,7 +12,6 @@ use tokio::task::JoinSet;
 use update_log::OngoingClone;
 
 use super::Nodes;
-use crate::shared::Shared;
 
 /// Interval for checking the clones.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -31,7 +30,7 @@ pub async fn run_clones(nodes: Arc<Nodes>) {
     loop {
         nodes.forget_notes();
         let clones = shared.log.clones();
-        commands.retain(|to, _| clones.iter().any(|clone| clone.to == *to && is_ours(shared, clone)));
+        commands.retain(|to, _| clones.iter().any(|clone| clone.to == *to));
         for clone in clones {
             if let Some(why) = advance(&nodes, &clone, &mut commands) {
                 commands.remove(&clone.to);
@@ -51,12 +50,6 @@ pub async fn run_clones(nodes: Arc<Nodes>) {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-}
-
-/// Whether this proxy runs the command, which it does if it delivers to the source node.
-fn is_ours(shared: &Shared, clone: &OngoingClone) -> bool {
-    let from = clone.from.as_ref();
-    shared.shared_log.as_ref().is_none_or(|shared_log| from.is_some_and(|from| shared_log.delivers(from)))
 }
 
 /// Starts the command as soon as the data can be copied. Returns the result once the clone should end.
@@ -80,7 +73,7 @@ fn advance(
         let ended = command.try_join_next()?;
         return Some(ended.unwrap_or_else(|error| Err(error.to_string())));
     }
-    let line = config.clone.command.clone().filter(|_| clone.ready && is_ours(shared, clone))?;
+    let line = config.clone.command.clone().filter(|_| clone.ready)?;
     let spec = Spec::new("sh").args(["-c", &line]).grace(KILL_DELAY.min(left / 2));
     let spec = spec.env("SPAWN_CLONE_FROM", from.as_str()).env("SPAWN_CLONE_TO", clone.to.as_str());
     let spec = spec.env("SPAWN_CLONE_SEQUENCE", clone.sequence.to_string());

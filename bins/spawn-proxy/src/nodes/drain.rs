@@ -5,7 +5,7 @@ use std::convert::Infallible;
 
 use common::node::{Node, NodeId};
 
-use super::{ChangeError, Editor, MAX_CONFLICT_RETRIES, NodeChange, Nodes};
+use super::{ChangeError, Editor, NodeChange, Nodes};
 
 /// A node that is being drained.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,30 +69,21 @@ impl Nodes {
     /// If the drain cannot be stored.
     pub async fn drain<E>(&self, id: &NodeId) -> Result<Option<bool>, ChangeError<E>> {
         let mut editor = self.editor.lock().await;
-        for _ in 0..MAX_CONFLICT_RETRIES {
-            self.apply_peer_changes(&mut editor).await;
-            let Some(node) = self.shared.table.load().get(id).map(|entry| entry.node.clone()) else {
-                return Ok(None);
-            };
-            if !node.active {
-                return Ok(Some(false));
-            }
-            let mut stored = editor.stored.clone();
-            if node.maintenance || stored.draining.iter().any(|one| one.id == *id) {
-                return Ok(Some(true));
-            }
-            stored.draining.push(DrainingNode { id: id.clone(), last: self.last(), leaves: false });
-            match editor.publish(self.shared.shared_log.as_deref(), stored).await {
-                Err(ChangeError::Raced) => self.wait_for_peer_change(editor.version).await,
-                done => {
-                    done?;
-                    let nodes = self.shared.table.load().nodes();
-                    self.install(&mut editor, nodes, &[]);
-                    return Ok(Some(true));
-                }
-            }
+        let Some(node) = self.shared.table.load().get(id).map(|entry| entry.node.clone()) else {
+            return Ok(None);
+        };
+        if !node.active {
+            return Ok(Some(false));
         }
-        Err(ChangeError::Raced)
+        let mut stored = editor.stored.clone();
+        if node.maintenance || stored.draining.iter().any(|one| one.id == *id) {
+            return Ok(Some(true));
+        }
+        stored.draining.push(DrainingNode { id: id.clone(), last: self.last(), leaves: false });
+        editor.publish(stored).await.map_err(ChangeError::Store)?;
+        let nodes = self.shared.table.load().nodes();
+        self.install(&mut editor, nodes, &[]);
+        Ok(Some(true))
     }
 
     /// The sequence of the newest write.
@@ -122,10 +113,10 @@ impl Nodes {
         if editor.stored.draining.is_empty() {
             return;
         }
-        self.apply_peer_changes(&mut editor).await;
+
         for draining in editor.stored.draining.clone() {
             let id = &draining.id;
-            // Use the cursor, not the pending count, which is slightly stale if another proxy delivers.
+
             let has_all = self.shared.log.queue(id).is_none_or(|queue| queue.cursor.low().0 > draining.last)
                 || self.shared.log.is_parked(id);
             let Some(ended) = ended(&draining, has_all, self.is_healthy(id)) else { continue };
@@ -139,9 +130,8 @@ impl Nodes {
             // Writes after the last one are only for the remaining nodes.
             let discard = ended == DrainOutcome::Removed && some_remain(&nodes, &editor.stored.draining);
             let change = NodeChange { nodes, discard, ..NodeChange::default() };
-            let (configured, subscribed) =
-                (editor.stored.configured.clone(), self.subscribed(&editor, false));
-            let done = self.apply::<Infallible>(&mut editor, change, configured, subscribed).await;
+            let configured = editor.stored.configured.clone();
+            let done = self.apply::<Infallible>(&mut editor, change, configured).await;
             match (done, ended) {
                 (Ok(_), DrainOutcome::Removed) => {
                     tracing::info!(node = %id, "the node is drained and removed, because it left the configuration");
@@ -150,9 +140,8 @@ impl Nodes {
                     tracing::info!(node = %id, "the node is drained and in maintenance")
                 }
                 (Ok(_), DrainOutcome::Stranded) => log_left(id, false),
-                // Another proxy won the race, or there are new writes that no other node would get: the next
-                // call tries again.
-                (Err(ChangeError::Raced | ChangeError::WouldDiscard(_)), _) => {}
+                // There are new writes that no other node would get: the next call tries again.
+                (Err(ChangeError::WouldDiscard(_)), _) => {}
                 (Err(error), _) => {
                     tracing::error!(node = %id, %error, "cannot record that the node is drained, retrying");
                 }

@@ -22,7 +22,7 @@ const MAX_MATCHED_BODY: usize = 1024 * 1024;
 const RESOLVE_EVERY: Duration = Duration::from_secs(30);
 
 /// Checks a node until it is stopped.
-pub async fn watch(worker: Rc<Worker>, live: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
+pub async fn watch<L>(worker: Rc<Worker<L>>, live: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
     let resolving = resolve(&live);
     let checking = async {
         loop {

@@ -17,7 +17,7 @@ const JOB_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 impl Nodes {
     /// Runs `work` while no delivery to a node is in flight; its queue is read again afterwards. Waits for
-    /// the deliveries in flight, at most `updates.timeout`. Retries if deliveries move to another proxy
+    /// the deliveries in flight, at most `updates.timeout`. Retries if its deliverer is replaced
     /// meanwhile.
     ///
     /// # Errors

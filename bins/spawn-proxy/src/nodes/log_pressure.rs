@@ -112,15 +112,11 @@ impl Nodes {
         // One request at a time: the next one may find space already.
         let deadline = Instant::now() + config.timeout;
         let Ok(mut behind) = timeout_at(deadline, self.pressure.behind.lock()).await else { return false };
-        if let Some(shared_log) = &shared.shared_log {
-            // Reads the current state: other proxies free space, too.
-            shared_log.log.refresh().await;
-        }
         let has_space = || shared.log.usage().pending_bytes.saturating_add(bytes) <= limit;
         if has_space() {
             return true;
         }
-        let backlogs = backlogs(shared, config.max_lag).await;
+        let backlogs = backlogs(shared, config.max_lag);
         let Some(blocking) = find_blocking_node(&backlogs) else { return false };
         let observed = Behind { id: blocking.id.clone(), at: Instant::now(), lag: blocking.lag };
         let catches_up = if let Some(to) = &blocking.copied_to {
@@ -159,12 +155,7 @@ impl Nodes {
     }
 }
 
-async fn backlogs(shared: &Shared, max_lag: Duration) -> Vec<NodeBacklog> {
-    // Reads the current backlogs from Redis: the known ones may be from before the log filled up.
-    let waiting = match &shared.shared_log {
-        Some(shared_log) => shared_log.log.waiting().await.ok(),
-        None => None,
-    };
+fn backlogs(shared: &Shared, max_lag: Duration) -> Vec<NodeBacklog> {
     let (table, clones) = (shared.table.load(), shared.log.clones());
     let active = table.entries().iter().filter(|entry| entry.node.active && !entry.live.is_parked());
     let backlog = |entry: &NodeEntry| {
@@ -175,8 +166,7 @@ async fn backlogs(shared: &Shared, max_lag: Duration) -> Vec<NodeBacklog> {
         let served = !entry.node.maintenance && live.is_healthy() && !live.is_waiting() && !is_out_of_sync;
         let lag = live.lag();
         let flows = served && copied_to.is_none() && lag <= max_lag;
-        let known = shared.log.queue(&entry.node.id)?.bytes;
-        let bytes = waiting.as_ref().map_or(known, |now| now.get(&entry.node.id).copied().unwrap_or(0));
+        let bytes = shared.log.queue(&entry.node.id)?.bytes;
         Some(NodeBacklog { id: entry.node.id.clone(), bytes, lag, served, flows, is_out_of_sync, copied_to })
     };
     active.filter_map(backlog).collect()

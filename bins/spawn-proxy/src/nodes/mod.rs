@@ -11,16 +11,16 @@ pub mod health_check;
 mod idle;
 pub mod log_pressure;
 pub mod plan;
-mod shared_list;
+
 pub mod store;
 mod task_set;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use common::node::{Node, NodeId};
-use daemon::state_dir::StateDir;
+
 use tokio::sync::Mutex;
 use update_log::{LogError, UnsubscribeError};
 
@@ -28,7 +28,7 @@ use clone::{CloneError, CloneNotes};
 use drain::DrainingNode;
 use log_pressure::LogPressure;
 use plan::Step;
-use store::StoredNodes;
+use store::{ListStore, StoredNodes};
 use task_set::TaskSet;
 
 use crate::shared::Shared;
@@ -37,8 +37,10 @@ use crate::upstream::state::NodeState;
 use crate::upstream::table::{NodeEntry, NodeTable};
 use crate::worker::Spawner;
 
-/// Retries after losing a race with another proxy.
-const MAX_CONFLICT_RETRIES: usize = 100;
+/// Deliveries in flight get this long at shutdown, even if clients have used up `--drain-timeout`.
+const DELIVERY_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for the nodes' positions in the log.
+const PLACING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The nodes and the tasks that serve them.
 pub struct Nodes {
@@ -56,11 +58,9 @@ pub struct Nodes {
 struct Editor {
     tasks: TaskSet,
     stored: StoredNodes,
-    /// Whether this proxy has never had a list of nodes.
-    is_new: bool,
-    state: Arc<StateDir>,
-    /// The version of the shared list that this proxy uses; 0 if none.
-    version: u64,
+    /// Whether a list of nodes has ever been stored.
+    has_list: bool,
+    store: ListStore,
 }
 
 impl Editor {
@@ -69,13 +69,14 @@ impl Editor {
         self.stored.draining.iter().any(|draining| draining.leaves && draining.id == *id)
     }
 
-    /// Writes the nodes to the data directory.
-    async fn save(&mut self, stored: StoredNodes) -> std::io::Result<()> {
-        let (state, content) = (self.state.clone(), stored.to_json());
-        tokio::task::spawn_blocking(move || state.write_atomic(store::FILE, &content))
-            .await
-            .map_err(std::io::Error::other)??;
-        self.stored = stored;
+    /// Stores the nodes durably.
+    async fn publish(&mut self, stored: StoredNodes) -> std::io::Result<()> {
+        if let Err(error) = self.store.write(&stored).await {
+            // The new list may have been written before the error.
+            let _ = self.store.write(&self.stored).await;
+            return Err(error);
+        }
+        (self.stored, self.has_list) = (stored, true);
         Ok(())
     }
 }
@@ -112,9 +113,7 @@ pub enum ChangeError<E> {
     /// The log refused a step of the change.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// Every retry lost the race with another proxy's change.
-    #[error("other proxies keep changing the node list")]
-    Raced,
+
     /// The change could not be stored, so it was not made.
     #[error("cannot write the nodes to the data directory: {0}")]
     Store(std::io::Error),
@@ -126,7 +125,7 @@ pub enum IdleError {
     /// Nothing is sent to this node.
     #[error("the node is not active")]
     Inactive,
-    /// The deliveries to the node ended or moved to another proxy while the job ran, or repeatedly before it
+    /// The deliveries to the node ended while the job ran, or repeatedly before it
     /// began.
     #[error("the deliveries to the node have moved")]
     Interrupted,
@@ -143,13 +142,13 @@ impl Nodes {
     /// Starts without nodes: [`load`](Self::load) adds them.
     pub fn new(
         shared: Arc<Shared>,
-        state: Arc<StateDir>,
+        store: ListStore,
         stored: Option<StoredNodes>,
         spawner: Spawner,
         upstream_tls: Arc<UpstreamTls>,
     ) -> Self {
-        let (is_new, stored) = (stored.is_none(), stored.unwrap_or_default());
-        let editor = Editor { tasks: TaskSet::new(spawner), stored, is_new, state, version: 0 };
+        let (has_list, stored) = (stored.is_some(), stored.unwrap_or_default());
+        let editor = Editor { tasks: TaskSet::new(spawner), stored, has_list, store };
         Self {
             shared,
             pressure: LogPressure::default(),
@@ -169,46 +168,43 @@ impl Nodes {
     }
 
     /// Merges the configured nodes into the current ones, at start and at each reload. Changes through the
-    /// API win over the configuration, and so does the shared list if several proxies share the log. A node
-    /// that left the configuration while it has pending writes is [drained](drain).
+    /// API win over the configuration. A node that left the configuration while it has pending writes is
+    /// [drained](drain).
     ///
     /// # Errors
     /// If the log or the disk refuses; the nodes stay as they were.
     pub async fn load(&self, configured: &[Node]) -> Result<(), ChangeError<std::convert::Infallible>> {
+        self.merge(&mut *self.editor.lock().await, configured).await
+    }
+
+    /// The same for one of several proxies, each with a configuration of its own. `before` is what that proxy stored
+    /// when it last did this. Returns the new list.
+    ///
+    /// # Errors
+    /// As [`load`](Self::load).
+    pub async fn adopt(
+        &self,
+        before: Option<StoredNodes>,
+        configured: &[Node],
+    ) -> Result<StoredNodes, ChangeError<std::convert::Infallible>> {
         let mut editor = self.editor.lock().await;
-        let first = editor.version == 0;
-        let is_new = std::mem::take(&mut editor.is_new);
-        if first {
-            // If the log was recreated, it may never reach the last write of a drain.
-            let last = self.last();
-            editor.stored.draining.iter_mut().for_each(|draining| draining.last = draining.last.min(last));
+        if editor.has_list {
+            // A proxy that joins must not override the shared list with its own configuration.
+            editor.stored.configured = before.map_or_else(|| configured.to_vec(), |before| before.configured);
+        } else {
+            editor.stored = before.unwrap_or_default();
         }
-        for _ in 0..MAX_CONFLICT_RETRIES {
-            if self.apply_peer_changes(&mut editor).await && is_new {
-                // A proxy that joins must not override the shared list with its own configuration.
-                editor.stored.configured = configured.to_vec();
-            }
-            match self.merge(&mut editor, configured, first).await {
-                Err(ChangeError::Raced) => self.wait_for_peer_change(editor.version).await,
-                done => {
-                    if first && done.is_ok() {
-                        editor.stored.removed().for_each(|node| {
-                            tracing::warn!(%node, "node is configured, but was removed or renamed through the API: PUT it to use it again");
-                        });
-                    }
-                    return done;
-                }
-            }
-        }
-        Err(ChangeError::Raced)
+        self.merge(&mut editor, configured).await.map(|()| editor.stored.clone())
     }
 
     async fn merge(
         &self,
         editor: &mut Editor,
         configured: &[Node],
-        first: bool,
     ) -> Result<(), ChangeError<std::convert::Infallible>> {
+        // If the log was recreated, it may never reach the last write of a drain.
+        let last = self.last();
+        editor.stored.draining.iter_mut().for_each(|draining| draining.last = draining.last.min(last));
         // Removed nodes with pending writes. Clients keep writing, so each try may find another one.
         let mut waited_for: Vec<NodeId> = Vec::new();
         loop {
@@ -230,8 +226,8 @@ impl Nodes {
                 change.nodes.push(node);
                 change.leaving.extend(leaving);
             }
-            let subscribed = self.subscribed(editor, first);
-            match self.apply(editor, change, configured.to_vec(), subscribed).await {
+
+            match self.apply(editor, change, configured.to_vec()).await {
                 Err(ChangeError::WouldDiscard(waiting))
                     if waiting.iter().any(|(id, _)| !waited_for.contains(id)) =>
                 {
@@ -239,6 +235,9 @@ impl Nodes {
                 }
                 Ok(_) => {
                     waited_for.iter().for_each(|id| drain::log_left(id, editor.leaves(id)));
+                    editor.stored.removed().for_each(|node| {
+                        tracing::warn!(%node, "node is configured, but was removed or renamed through the API: PUT it to use it again");
+                    });
                     return Ok(());
                 }
                 Err(error) => return Err(error),
@@ -253,20 +252,12 @@ impl Nodes {
     /// [`ChangeError`]; nothing was changed, except for nodes whose queues had already been removed.
     pub async fn change<E>(
         &self,
-        mut plan: impl FnMut(&[Node]) -> Result<NodeChange, E>,
+        plan: impl FnOnce(&[Node]) -> Result<NodeChange, E>,
     ) -> Result<ChangeSummary, ChangeError<E>> {
         let mut editor = self.editor.lock().await;
-        for _ in 0..MAX_CONFLICT_RETRIES {
-            self.apply_peer_changes(&mut editor).await;
-            let change = plan(&self.shared.table.load().nodes()).map_err(ChangeError::Refused)?;
-            let configured = editor.stored.configured.clone();
-            let subscribed = self.subscribed(&editor, false);
-            match self.apply(&mut editor, change, configured, subscribed).await {
-                Err(ChangeError::Raced) => self.wait_for_peer_change(editor.version).await,
-                done => return done,
-            }
-        }
-        Err(ChangeError::Raced)
+        let change = plan(&self.shared.table.load().nodes()).map_err(ChangeError::Refused)?;
+        let configured = editor.stored.configured.clone();
+        self.apply(&mut editor, change, configured).await
     }
 
     /// Applies a change. The file is written before the log changes, so that a full disk prevents the whole
@@ -276,9 +267,8 @@ impl Nodes {
         editor: &mut Editor,
         change: NodeChange,
         configured: Vec<Node>,
-        subscribed: Vec<NodeId>,
     ) -> Result<ChangeSummary, ChangeError<E>> {
-        let steps = plan::steps(&subscribed, &change);
+        let steps = plan::steps(&self.shared.log.nodes(), &change);
         self.check_filled(&steps, &change)?;
         let waiting: Vec<(NodeId, u64)> = plan::leaving(&steps)
             .filter_map(|id| Some((id.clone(), self.shared.log.queue(id)?.pending)))
@@ -291,12 +281,10 @@ impl Nodes {
         let nodes = change.nodes.clone();
         let draining = drain::after(&editor.stored.draining, &change);
         let stored = StoredNodes { configured, nodes, renamed: plan::renames(&steps), draining };
-        editor.publish(self.shared.shared_log.as_deref(), stored).await?;
+        editor.publish(stored).await.map_err(ChangeError::Store)?;
         let mut changed = ChangeSummary::default();
         for (done, step) in steps.iter().enumerate() {
-            if let Step::Rename(_, new) = step
-                && self.shared.shared_log.is_none()
-            {
+            if let Step::Rename(_, new) = step {
                 // The log would mistake a late answer from the replaced node for one from the renamed node.
                 editor.tasks.abandon(new).await;
             }
@@ -352,9 +340,7 @@ impl Nodes {
         let ended: Vec<&NodeId> = plan::leaving(done).collect();
         let nodes = plan::after_failure(&before.nodes, requested, &ended);
         let stored = StoredNodes { nodes: nodes.clone(), ..before };
-        let kept: Result<(), ChangeError<std::convert::Infallible>> =
-            editor.publish(self.shared.shared_log.as_deref(), stored).await;
-        if let Err(error) = kept {
+        if let Err(error) = editor.publish(stored).await {
             tracing::error!(%error, "cannot restore the node list after a failed change");
         }
         self.install(editor, nodes, &[]);
@@ -426,8 +412,34 @@ impl Nodes {
         Ok(discarded)
     }
 
-    /// Stops all deliveries. Attempts in flight are finished; other writes stay in the log.
-    pub async fn stop(&self) {
-        self.editor.lock().await.tasks.stop().await;
+    /// Waits until each node's position in the log is known, so that no read goes to a node that is behind.
+    pub async fn placed(&self) {
+        let is_placed = |entry: &NodeEntry| !entry.node.active || entry.live.has_position();
+        let begun = Instant::now();
+        // If the log cannot be read, clients are served anyway, and the deliverers retry.
+        while !self.shared.table.load().entries().iter().all(is_placed) && begun.elapsed() < PLACING_TIMEOUT {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    }
+
+    /// Stops all deliveries, for a shutdown that began at `began`. False if an attempt does not end in time. The log
+    /// must then stay unclosed, so that the next start finds that write in doubt.
+    pub async fn stop_in_time(&self, began: Instant) -> bool {
+        let left = self.shared.config.load().drain_timeout.saturating_sub(began.elapsed());
+        let stop = async { self.editor.lock().await.tasks.stop().await };
+        let is_in_time = tokio::time::timeout(left.max(DELIVERY_DRAIN_TIMEOUT), stop).await.is_ok();
+        if !is_in_time {
+            tracing::warn!(
+                "deliveries were still in flight: they will be repeated; a longer --drain-timeout avoids that"
+            );
+        }
+        is_in_time
+    }
+
+    /// Closes the log, once the deliveries have stopped.
+    pub async fn close_log(&self) {
+        if let Err(error) = self.shared.log.close().await {
+            tracing::error!(%error, "the update log was not closed cleanly; nothing is lost");
+        }
     }
 }

@@ -2,14 +2,37 @@
 //! configuration into them.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use common::node::{Node, NodeId, Priority};
+use daemon::state_dir::StateDir;
 use serde::{Deserialize, Serialize};
+use update_log::Term;
 
 use super::drain::DrainingNode;
 
 /// The name of the file in the data directory.
 pub const FILE: &str = "nodes.json";
+
+/// Where the list of nodes is stored.
+#[derive(Debug, Clone)]
+pub enum ListStore {
+    /// In the data directory.
+    Dir(Arc<StateDir>),
+    /// With the log in Redis.
+    Term(Arc<Term>),
+}
+
+impl ListStore {
+    pub(super) async fn write(&self, stored: &StoredNodes) -> std::io::Result<()> {
+        let (store, stored) = (self.clone(), stored.clone());
+        threads::blocking(move || match store {
+            Self::Dir(state) => state.write_atomic(FILE, &stored.to_json()),
+            Self::Term(term) => term.store_nodes(&stored.shared()),
+        })
+        .await
+    }
+}
 
 /// A node in the file.
 #[derive(Serialize, Deserialize)]

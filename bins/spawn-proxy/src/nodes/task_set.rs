@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::health_check;
 use crate::delivery::deliverer::{Deliverer, DeliveryMode, IdleJob};
-use crate::delivery::leased_deliverer::LeasedDeliverer;
+
 use crate::upstream::state::NodeState;
 use crate::upstream::table::{NodeEntry, NodeTable};
 use crate::worker::Spawner;
@@ -79,12 +79,7 @@ impl TaskSet {
                 if let Some(predecessor) = predecessor {
                     predecessor.closed().await;
                 }
-                match worker.shared.shared_log.clone() {
-                    None => Deliverer::new(worker, live, modes, jobs_in, None).run().await,
-                    Some(shared_log) => {
-                        LeasedDeliverer::new(shared_log, worker, live).run(modes, jobs_in).await
-                    }
-                }
+                Deliverer::new(worker, live, modes, jobs_in).run().await;
             });
         });
         let live = entry.live.clone();
@@ -114,7 +109,7 @@ impl TaskSet {
         }
     }
 
-    /// Stops the deliveries to a node without waiting for answers. Only for a log in files.
+    /// Stops the deliveries to a node without waiting for answers.
     pub(super) async fn abandon(&mut self, id: &NodeId) {
         let current = self.tasks.remove(id).map(|tasks| {
             tasks.end();

@@ -10,6 +10,7 @@ use http1::BoxError;
 use http1::chunks::Piece;
 use tokio::sync::mpsc;
 
+use crate::peers::pipe_body::PipeBody;
 use crate::upstream::pool::NodeBody;
 use crate::upstream::trailers::WithTrailers;
 use crate::upstream::translation::TranslatedBody;
@@ -32,6 +33,8 @@ pub enum ClientBody {
         /// The length, if the node declared one.
         length: Option<u64>,
     },
+    /// The answer to a write, streamed by the leader.
+    Forwarded(Box<PipeBody>),
     /// A stored answer to a write that had trailers.
     WithTrailers(Box<WithTrailers<Self>>),
 }
@@ -57,6 +60,7 @@ impl Body for ClientBody {
                 }
                 None => Some(Err("the delivery was abandoned".into())),
             }),
+            Self::Forwarded(body) => Pin::new(body).poll_frame(cx),
             Self::WithTrailers(body) => Pin::new(body).poll_frame(cx),
         }
     }
@@ -66,7 +70,7 @@ impl Body for ClientBody {
             Self::Whole(bytes) => bytes.is_none(),
             Self::Node(body) => body.is_end_stream(),
             Self::Summarized(body) => body.is_end_stream(),
-            Self::Translated(_) | Self::Relayed { .. } | Self::WithTrailers(_) => false,
+            Self::Translated(_) | Self::Forwarded(_) | Self::Relayed { .. } | Self::WithTrailers(_) => false,
         }
     }
 
@@ -77,6 +81,7 @@ impl Body for ClientBody {
             Self::Summarized(body) => body.size_hint(),
             Self::Relayed { length, .. } => length.map_or_else(SizeHint::default, SizeHint::with_exact),
             Self::Translated(body) => body.size_hint(),
+            Self::Forwarded(body) => body.size_hint(),
             Self::WithTrailers(body) => body.size_hint(),
         }
     }

@@ -5,6 +5,8 @@ use common::queue::Sequence;
 use http::StatusCode;
 use http1::Fields;
 
+use update_log::roles::Queues;
+
 use crate::refusal::Refusal;
 use crate::shared::Shared;
 use crate::upstream::headers::SPAWN_MIN_SEQUENCE;
@@ -31,13 +33,13 @@ pub(super) fn requested(fields: &Fields) -> Result<Option<Sequence>, Refusal> {
 }
 
 /// Whether a node has applied a write, according to its deliverer or to the log.
-pub(super) fn has_applied(shared: &Shared, entry: &NodeEntry, min_sequence: Sequence) -> bool {
+pub(super) fn has_applied<L>(shared: &Shared<L>, entry: &NodeEntry, min_sequence: Sequence) -> bool {
     if entry.live.is_missing(min_sequence.0) {
         return false;
     }
-    // The deliverer's position is newer than the log's; with a shared log only the log knows it.
-    shared.shared_log.is_none() && entry.live.applied_before() > min_sequence.0
-        || shared.log.has_applied(&entry.node.id, min_sequence)
+    // The deliverer's position is newer than the log's, and the log knows of writes that are finished out of order.
+    entry.live.applied_before() > min_sequence.0
+        || shared.judge.as_ref().is_some_and(|judge| judge.log.has_applied(&entry.node.id, min_sequence))
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ mod ack;
 pub mod body;
 mod client;
 mod client_key;
+mod forward;
+pub mod forwarded;
 pub mod min_sequence;
 mod read_choice;
 pub mod reads;

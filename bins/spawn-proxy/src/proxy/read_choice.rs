@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::min_sequence;
 use crate::config::{Mode, ReloadableConfig};
 use crate::floor::Level;
+use crate::peers::Peers;
 use crate::refusal::Refusal;
 use crate::route::{self, Choices};
 use crate::shared::Shared;
@@ -22,40 +23,82 @@ use crate::upstream::table::{NodeEntry, NodeTable};
 const BRIEFLY: Duration = Duration::from_millis(20);
 
 /// The demands of one read.
-pub(super) struct ReadChoice<'a> {
-    shared: &'a Shared,
+pub(super) struct ReadChoice<'a, L> {
+    shared: &'a Shared<L>,
     config: &'a ReloadableConfig,
-    /// `None` with eventual consistency.
+    /// `None` with eventual consistency, and if the read is stale.
     level: Option<Level>,
+    /// The leader's term, within which the numbers of the level count.
+    term: u64,
+    /// Whether the read may miss answered writes, because the leader's view is not to be had.
+    pub(super) is_stale: bool,
     min_sequence: Option<Sequence>,
     failed: Vec<NodeId>,
     /// Set when the read first has to wait.
     deadline: Option<Instant>,
 }
 
-impl<'a> ReadChoice<'a> {
+impl<'a, L> ReadChoice<'a, L> {
     pub(super) fn new(
-        shared: &'a Shared,
+        shared: &'a Shared<L>,
         config: &'a ReloadableConfig,
         min_sequence: Option<Sequence>,
     ) -> Self {
-        let level = (config.strong_reads && shared.judge.is_some()).then(|| shared.floor.level());
-        Self { shared, config, level, min_sequence, failed: Vec::new(), deadline: None }
+        let level = config.strong_reads.then(|| shared.floor.level());
+        Self {
+            shared,
+            config,
+            level,
+            term: 0,
+            is_stale: false,
+            min_sequence,
+            failed: Vec::new(),
+            deadline: None,
+        }
+    }
+
+    /// With several proxies: learns what clients have been shown at any of them. Call it before the read.
+    pub(super) async fn begin_with(&mut self, peers: &Peers) {
+        self.catch_up(peers, self.config.strong_reads).await;
+        self.term = peers.view.load().term;
+        self.level = self.level.map(|_| self.shared.floor.level());
+    }
+
+    /// With several proxies: learns which writes the node may have shown. Call it after the read.
+    pub(super) async fn end_with(&mut self, peers: &Peers) {
+        self.catch_up(peers, self.level.is_some() && self.config.writes.ordering_rules.is_one_order()).await;
+    }
+
+    async fn catch_up(&mut self, peers: &Peers, waits: bool) {
+        self.is_stale |= !if waits { peers.catch_up().await } else { peers.is_current() };
+        self.level.take_if(|_| self.is_stale);
     }
 
     /// The nodes that may serve it now, best first. Each call that finds any turns the round robin.
-    pub(super) fn nodes<'t>(&self, table: &'t NodeTable) -> Choices<'t> {
+    pub(super) fn nodes<'t>(&mut self, table: &'t NodeTable) -> Choices<'t> {
+        if let Some(term) =
+            self.shared.peers.as_ref().map(|peers| peers.view.load().term).filter(|term| *term != self.term)
+        {
+            (self.term, self.level) = (term, self.level.map(|_| self.shared.floor.level()));
+        }
         let max_lag = if self.level.is_some() { Duration::MAX } else { self.config.max_lag };
         route::candidates(table, self.config.query_mode, &self.shared.ring, max_lag, self.fits(table))
     }
 
     fn fits(&self, table: &NodeTable) -> impl Fn(&NodeEntry) -> bool {
-        let only = self.level.and_then(|_| self.shared.floor.showing()).or_else(|| self.primary(table));
+        let (floor, mut level) = (&self.shared.floor, self.level);
+        let showing = level.as_mut().and_then(|level| {
+            // A later write that the node is showing is no reason to fail with that node.
+            let showing = floor.showing();
+            let is_settled = level.settle(floor);
+            showing.filter(|live| !is_settled || live.is_healthy() && !self.failed.contains(&live.id))
+        });
+        let only = showing.or_else(|| self.primary(table));
         move |entry| {
             entry.live.role.is_trusted()
                 && !self.failed.contains(&entry.node.id)
                 && only.as_ref().is_none_or(|only| Arc::ptr_eq(only, &entry.live))
-                && self.level.is_none_or(|level| level.is_reached_by(&entry.live))
+                && level.is_none_or(|level| level.is_reached_by(&entry.live))
                 && self.min_sequence.is_none_or(|least| min_sequence::has_applied(self.shared, entry, least))
         }
     }
@@ -77,7 +120,7 @@ impl<'a> ReadChoice<'a> {
     /// Whether another node should be asked, because this one lacks a target that was there. It may have returned
     /// empty between two health checks.
     pub(super) fn doubts(&mut self, live: &NodeState, target: &str, status: StatusCode) -> bool {
-        let was_there = || self.shared.judge.as_ref().is_some_and(|judge| judge.recent.has(target));
+        let was_there = || self.shared.recent().is_some_and(|recent| recent.has(target));
         if !(matches!(status.as_u16(), 401 | 403 | 404 | 410)
             && self.config.takes_out
             && self.failed.is_empty()
@@ -97,7 +140,11 @@ impl<'a> ReadChoice<'a> {
     pub(super) fn second_opinion(&mut self, first: &NodeState, target: &str, status: StatusCode) {
         match (&self.shared.judge, status) {
             (Some(judge), _) if status.is_success() => judge.court(self.config).suspect(first, true),
-            (Some(judge), StatusCode::NOT_FOUND | StatusCode::GONE) => judge.recent.remove(target),
+            // The next report tells the leader.
+            (None, _) if status.is_success() => first.role.went_away(),
+            (_, StatusCode::NOT_FOUND | StatusCode::GONE) => {
+                self.shared.recent().into_iter().for_each(|recent| recent.remove(target))
+            }
             _ => {}
         }
     }
@@ -112,11 +159,12 @@ impl<'a> ReadChoice<'a> {
     /// `last`, or else 503: at once if there is no node to wait for, and otherwise after `--timeout`.
     pub(super) async fn wait(&mut self, last: &mut Option<Refusal>) -> Result<(), Refusal> {
         let deadline = self.deadline();
+        self.shared.peers.iter().for_each(|peers| peers.want_look());
         let any = |test: &dyn Fn(&NodeTable, &NodeEntry) -> bool| {
             let table = self.shared.table.load();
             table.entries().iter().any(|entry| entry.serves_reads() && test(&table, entry))
         };
-        let is_ready = || any(&|table, entry| self.fits(table)(entry));
+        let is_ready = || self.has_lost_leader() || any(&|table, entry| self.fits(table)(entry));
         let has_hope = || {
             self.min_sequence.is_some() && self.failed.is_empty()
                 || any(&|_, entry| !entry.live.role.is_out_of_sync() && !self.failed.contains(&entry.node.id))
@@ -125,9 +173,17 @@ impl<'a> ReadChoice<'a> {
             && has_hope()
             && Instant::now() < deadline
         {
+            if self.has_lost_leader() {
+                (self.is_stale, self.level) = (true, None);
+            }
             return Ok(());
         }
         Err(last.take().unwrap_or_else(|| self.unavailable(has_hope())))
+    }
+
+    /// Whether the level is that of a leader whose view no longer moves.
+    fn has_lost_leader(&self) -> bool {
+        self.level.is_some() && self.shared.peers.as_ref().is_some_and(|peers| !peers.is_current())
     }
 
     fn unavailable(&self, has_waited: bool) -> Refusal {
@@ -149,7 +205,10 @@ impl<'a> ReadChoice<'a> {
 
     /// Whether the client may get at once what this node has just answered.
     pub(super) fn may_show(&self, live: &Arc<NodeState>) -> bool {
-        live.role.is_trusted() && (self.level.is_none() || self.shared.floor.may_show(live))
+        let floor = &self.shared.floor;
+        let may_show =
+            || if self.shared.peers.is_some() { floor.is_let_show(live) } else { floor.may_show(live) };
+        live.role.is_trusted() && (self.level.is_none() || may_show())
     }
 
     /// Holds an answer that may show more than later reads would see. False if the read should be repeated.
@@ -157,11 +216,17 @@ impl<'a> ReadChoice<'a> {
     /// # Errors
     /// 503 after `--timeout`.
     pub(super) async fn hold(&mut self, live: &Arc<NodeState>, can_repeat: bool) -> Result<bool, Refusal> {
+        self.shared.peers.iter().for_each(|peers| peers.want_look());
         let (deadline, sent) = (self.deadline(), live.role.sent.load(SeqCst));
         let until = if can_repeat { deadline.min(Instant::now() + BRIEFLY) } else { deadline };
         let is_free =
             || live.role.is_trusted() && self.shared.floor.sequence() >= sent || self.may_show(live);
-        match self.shared.floor.wait(until, is_free).await {
+        self.shared.floor.wait(until, || is_free() || self.has_lost_leader()).await;
+        match is_free() {
+            false if self.has_lost_leader() => {
+                (self.is_stale, self.level) = (true, None);
+                Ok(self.may_show(live))
+            }
             false if Instant::now() >= deadline => Err(self.unavailable(true)),
             is_free => Ok(is_free),
         }

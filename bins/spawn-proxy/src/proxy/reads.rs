@@ -28,7 +28,7 @@ use crate::rules::path;
 use crate::shared::Shared;
 use crate::upstream::body::OutBody;
 use crate::upstream::body_relay::{RelayState, RelayedBody};
-use crate::upstream::headers::{self, SPAWN_LAG, SPAWN_NODE};
+use crate::upstream::headers::{self, SPAWN_LAG, SPAWN_NODE, SPAWN_STALE};
 use crate::upstream::pool::{ExchangeError, NodeAnswer, NodeBody, NodeRequest, Pool};
 use crate::upstream::state::{NodeState, RequestKind};
 use crate::upstream::table::NodeEntry;
@@ -46,8 +46,8 @@ const QUICK: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// If no node answered; the status says why.
-pub(super) async fn serve(
-    worker: &Rc<Worker>,
+pub(super) async fn serve<L: 'static>(
+    worker: &Rc<Worker<L>>,
     client: &Client,
     request: Request,
     upgrade: Option<String>,
@@ -72,6 +72,9 @@ pub(super) async fn serve(
     let mut compared =
         is_plain && Sample::is_due(&config.verify, &outgoing.request.method, path(&outgoing.request.target));
     let (mut choice, mut last) = (ReadChoice::new(&worker.shared, &config, min_sequence), None);
+    if let Some(peers) = &worker.shared.peers {
+        Box::pin(choice.begin_with(peers)).await;
+    }
     let (mut attempt, mut lacking) = (0u32, None::<Arc<NodeState>>);
     loop {
         let table = worker.table();
@@ -132,6 +135,9 @@ pub(super) async fn serve(
             lacking = Some(live.clone());
             continue;
         }
+        if let Some(peers) = &worker.shared.peers {
+            Box::pin(choice.end_with(peers)).await;
+        }
         if !choice.may_show(live) && !Box::pin(choice.hold(live, outgoing.can_go_again())).await? {
             continue;
         }
@@ -139,15 +145,11 @@ pub(super) async fn serve(
             Ok((head, join)) => return Ok(switched(head, live, join)),
             Err(answer) => answer,
         };
-        if let Some((judge, (fields, began))) = worker.shared.judge.as_ref().zip(noted)
+        if let Some((recent, (fields, began))) = worker.shared.recent().zip(noted)
             && head.status.is_success()
             && began.elapsed() < QUICK
         {
-            judge.recent.add(
-                outgoing.request.target.clone(),
-                &fields,
-                live.applied_before().saturating_sub(1),
-            );
+            recent.add(outgoing.request.target.clone(), &fields, live.applied_before().saturating_sub(1));
         }
         let body = body.read_by_client(live);
         let body = match (translation, sample.filter(|sample| sample.includes(&live.id, &head))) {
@@ -157,7 +159,11 @@ pub(super) async fn serve(
             (None, Some(sample)) => ClientBody::Summarized(Box::new(sample.watch(&head, body))),
             (None, None) => ClientBody::Node(body),
         };
-        return Ok(Answer { head: to_client(head, live, *lag), body, upgrade: None });
+        let mut head = to_client(head, live, *lag);
+        if choice.is_stale {
+            head.fields.set(SPAWN_STALE, "true");
+        }
+        return Ok(Answer { head, body, upgrade: None });
     }
 }
 
@@ -256,10 +262,10 @@ impl OutgoingRead {
     }
 
     /// Receives a small body completely, or the beginning of one to stream. Returns the memory that this takes.
-    async fn take_body(
+    async fn take_body<L>(
         &mut self,
         body: Incoming,
-        shared: &Shared,
+        shared: &Shared<L>,
         config: &ReloadableConfig,
     ) -> Result<Reserved, Refusal> {
         let mut intake = Intake::new(body, config.body_limits())?;
@@ -295,9 +301,9 @@ impl OutgoingRead {
     }
 
     /// The headers and the time, if a node that returns may be asked for this target.
-    fn to_note(&self, shared: &Shared, config: &ReloadableConfig) -> Option<(Fields, Instant)> {
+    fn to_note<L>(&self, shared: &Shared<L>, config: &ReloadableConfig) -> Option<(Fields, Instant)> {
         let NodeRequest { method, target, fields, .. } = &self.request;
-        let is_wanted = shared.judge.as_ref()?.recent.wants_one() && method == Method::GET;
+        let is_wanted = shared.recent()?.wants_one() && method == Method::GET;
         (is_wanted && config.verify.covers(path(target))).then(|| (fields.clone(), Instant::now()))
     }
 

@@ -21,36 +21,38 @@ use super::reply::{self, Answer};
 use super::run_to_completion::RunToCompletion;
 use super::target::normalize;
 use super::write_answer::StoredWrite;
-use super::{min_sequence, reads, writes};
+use super::{forward, min_sequence, reads, writes};
 use crate::nodes::Nodes;
 use crate::refusal::Refusal;
 use crate::rules::Class;
+use crate::shared::Shared;
 use crate::trace;
 use crate::upstream::headers;
 use crate::worker::Worker;
 
 /// Serves one client.
-pub struct Service {
-    worker: Rc<Worker>,
-    nodes: Arc<Nodes>,
+pub struct Service<L> {
+    worker: Rc<Worker<L>>,
+    /// `None` if the log is with a leader.
+    nodes: Option<Arc<Nodes>>,
     client: Rc<Client>,
 }
 
-impl Service {
+impl<L> Service<L> {
     /// The service for a client connection.
-    pub fn new(worker: Rc<Worker>, nodes: Arc<Nodes>, peer: &Peer) -> Self {
+    pub fn new(worker: Rc<Worker<L>>, nodes: Option<Arc<Nodes>>, peer: &Peer) -> Self {
         Self { worker, nodes, client: Rc::new(Client::new(peer)) }
     }
 }
 
-impl http1::Service for Service {
+impl<L: 'static> http1::Service for Service<L> {
     type Body = ClientBody;
 
     /// A write is stored even if its client has disconnected.
     #[inline(always)] // So that the future is built in its place: it is too large to copy.
     fn answer(&self, request: Request) -> impl Future<Output = Answer> {
         let Self { worker, nodes, client } = self;
-        let (work, span) = classify(worker, nodes, client, request);
+        let (work, span) = classify(worker, nodes.as_ref(), client, request);
         async move {
             // Pinned first, because `instrument` would copy the whole future.
             let answering = pin!(async {
@@ -58,7 +60,10 @@ impl http1::Service for Service {
                     Work::Read(request, class) => read(worker, client, request, class, &span).await,
                     Work::Write(taking) => match taking.await {
                         // Boxed, so that a read does not pay for its size.
-                        Ok(stored) => Ok(Box::pin(stored.answer(&worker.shared, &span)).await),
+                        Ok(Taken::Stored(stored, nodes)) => {
+                            Ok(Box::pin(stored.answer(&nodes.shared, &span)).await)
+                        }
+                        Ok(Taken::Answered(answer)) => Ok(*answer),
                         Err(refusal) => Err(refusal),
                     },
                     Work::Refuse(refusal) => Err(refusal),
@@ -80,12 +85,12 @@ impl http1::Service for Service {
 }
 
 /// Checks a request, and decides what to do with it.
-fn classify(
-    worker: &Worker,
-    nodes: &Arc<Nodes>,
+fn classify<L: 'static>(
+    worker: &Worker<L>,
+    nodes: Option<&Arc<Nodes>>,
     client: &Rc<Client>,
     mut request: Request,
-) -> (Work<impl Future<Output = Result<StoredWrite, Refusal>> + use<>>, Span) {
+) -> (Work<impl Future<Output = Result<Taken, Refusal>> + use<L>>, Span) {
     let config = worker.shared.config.load();
     let head = &mut request.head;
     let class = normalize(head).map(|()| config.rules.classify(&head.method, &head.target));
@@ -93,7 +98,8 @@ fn classify(
     let span = trace::request_span(head);
     let work = match class {
         Ok(Some(Class::Write)) => Work::Write(RunToCompletion::new(
-            store_write(nodes.clone(), client.clone(), request).instrument(span.clone()),
+            take_write(worker.shared.clone(), nodes.cloned(), client.clone(), request)
+                .instrument(span.clone()),
         )),
         Ok(class) => Work::Read(request, class),
         Err(refusal) => Work::Refuse(refusal),
@@ -108,7 +114,7 @@ enum Work<W> {
     Refuse(Refusal),
 }
 
-fn respond(worker: &Worker, answered: Result<Answer, Refusal>) -> Answer {
+fn respond<L>(worker: &Worker<L>, answered: Result<Answer, Refusal>) -> Answer {
     if let Ok(answer) = &answered {
         tracing::debug!(status = answer.head.status.as_u16(), "answered");
     }
@@ -124,18 +130,33 @@ fn respond(worker: &Worker, answered: Result<Answer, Refusal>) -> Answer {
     })
 }
 
-async fn store_write(
-    nodes: Arc<Nodes>,
-    client: Rc<Client>,
-    mut request: Request,
-) -> Result<StoredWrite, Refusal> {
-    let version = request.head.version;
-    headers::prepare_request(&mut request.head.fields, &client.origin, version);
-    writes::store(&nodes, request, &client.certificate).await
+/// A write whose client may leave now.
+enum Taken {
+    Stored(StoredWrite, Arc<Nodes>),
+    /// By the leader.
+    Answered(Box<Answer>),
 }
 
-async fn read(
-    worker: &Rc<Worker>,
+async fn take_write<L>(
+    shared: Arc<Shared<L>>,
+    nodes: Option<Arc<Nodes>>,
+    client: Rc<Client>,
+    mut request: Request,
+) -> Result<Taken, Refusal> {
+    let version = request.head.version;
+    headers::prepare_request(&mut request.head.fields, &client.origin, version);
+    match nodes {
+        Some(nodes) => {
+            Ok(Taken::Stored(writes::store(&nodes, request, &client.certificate, None).await?, nodes))
+        }
+        None => Ok(Taken::Answered(Box::new(
+            Box::pin(forward::write(&shared, request, &client.certificate)).await?,
+        ))),
+    }
+}
+
+async fn read<L: 'static>(
+    worker: &Rc<Worker<L>>,
     client: &Client,
     mut request: Request,
     class: Option<Class>,

@@ -13,7 +13,7 @@ use http1::{AnswerHead, Version, framing};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
-use update_log::roles::Judging;
+
 use update_log::{Report, ResponseBody, Tracker, WriteResponse};
 
 use super::ack::{self, AckDecision, RequiredAcks, Voice};
@@ -62,6 +62,12 @@ impl StoredWrite {
         span.record("sequence", self.sequence.0);
         let mut given = match (&self.answer, &self.tracker) {
             (None, Some(AwaitedTracker(tracker))) => self.await_nodes(shared, tracker).await,
+            // The leader that had the answer is gone.
+            (None, None) if !self.takes_202 => self.refused(
+                shared,
+                StatusCode::GATEWAY_TIMEOUT,
+                "The update is stored, but its outcome is not known",
+            ),
             (answer, _) => {
                 answer.as_deref().and_then(to_client).unwrap_or_else(|| self.accepted(shared, &[]))
             }
@@ -99,9 +105,10 @@ impl StoredWrite {
                 );
             }
         };
-        if let Some(judge) = shared.judge.as_ref().filter(|_| config.mode == Mode::Primary) {
+        if config.mode == Mode::Primary && shared.term.is_none() {
             // Without the primary's answer, the other nodes could not learn the ids that the client is about to get.
-            let _ = judge.log.write_records().await;
+            // A leader commits before any answer.
+            shared.commit().await;
         }
         metrics.answered.inc();
         match to_client(&answer) {
@@ -244,7 +251,7 @@ type Parts = mpsc::Receiver<io::Result<Piece>>;
 
 /// What the answer of each node is worth at this moment.
 fn voices(shared: &Shared) -> impl Fn(&NodeId) -> Voice {
-    |node| match shared.table.load().get(node).filter(|_| shared.judge.is_some()) {
+    |node| match shared.table.load().get(node) {
         Some(entry) if entry.live.role.is_out_of_sync() => Voice::None,
         Some(entry) if !entry.live.role.is_trusted() => Voice::Unproven,
         Some(entry) if !entry.serves_reads() => Voice::Absent,

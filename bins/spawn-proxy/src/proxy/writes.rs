@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use common::node::NodeId;
+use common::queue::Sequence;
 use daemon::http::{Intake, Parts, Reserved};
 use http::{HeaderMap, StatusCode};
 use http1::fields::is;
@@ -31,19 +32,57 @@ const MAX_BUFFERED_BODY: u64 = 64 * 1024;
 const MAX_PARKED: usize = 8;
 /// Maximum length of an `Idempotency-Key`.
 const MAX_KEY: usize = 256;
+/// A write without a client's key that another proxy has given an id.
+#[derive(Debug)]
+pub struct Forwarded {
+    pub(super) id: Arc<str>,
+    /// If it may have been stored already: no earlier than here.
+    pub(super) since: Option<Sequence>,
+}
+
 /// Stores a write. Its headers must already be prepared for the nodes. `certificate` is the client's, or empty.
 ///
 /// # Errors
 /// If the write was not stored, so that no node gets it, or if that is not known.
-pub async fn store(nodes: &Nodes, request: Request, certificate: &[u8]) -> Result<StoredWrite, Refusal> {
+pub async fn store(
+    nodes: &Nodes,
+    request: Request,
+    certificate: &[u8],
+    forwarded: Option<Forwarded>,
+) -> Result<StoredWrite, Refusal> {
     let shared = &nodes.shared;
     let config = shared.config.load_full();
     let Request { head, body, early } = request;
-    let (id, own_key) = identify(&head.fields)?;
+    let (id, own_key) =
+        forwarded.as_ref().map_or_else(|| identify(&head.fields), |own| Ok((own.id.clone(), false)))?;
     let takes_202 = config.mode == Mode::Broadcast
         || config.writes.ack == Ack::Queued
         || own_key
         || head.fields.list("prefer").any(|preference| preference.eq_ignore_ascii_case("respond-async"));
+    if let Some((judge, since)) = shared.judge.as_ref().zip(forwarded.and_then(|own| own.since))
+        && let Some(Appended::Known { sequence, answer, tracker }) =
+            judge.log.find(&id, since).await.map_err(|error| {
+                Refusal::new(
+                    StatusCode::GATEWAY_TIMEOUT,
+                    "It is not known whether the update was taken",
+                    error.to_string(),
+                )
+            })?
+    {
+        let excluded_nodes = excluded_nodes(shared, config.writes.ack);
+        let required = tracker.as_ref().and_then(|tracker| required(&config, tracker, &excluded_nodes));
+        let tracker = tracker.map(AwaitedTracker);
+        return Ok(StoredWrite {
+            config,
+            sequence,
+            answer,
+            tracker,
+            required,
+            repeated: false,
+            takes_202,
+            early,
+        });
+    }
     let may_lead = |entry: &NodeEntry| {
         let NodeEntry { node, live, .. } = entry;
         node.active
@@ -69,26 +108,25 @@ pub async fn store(nodes: &Nodes, request: Request, certificate: &[u8]) -> Resul
         body: received.body,
     };
     let excluded_nodes = excluded_nodes(shared, config.writes.ack);
-    let (keyed, size) = (write.key.is_some(), size(&write));
+    let size = size(&write);
     let appended = append(nodes, write).await;
     shared.log_health.note(!matches!(appended, Err(AppendError::Log(_))));
-    let (sequence, answer, tracker, repeated) =
-        match appended.map_err(|error| not_appended(error, keyed, size))? {
-            Appended::New { sequence, tracker } => (sequence, None, Some(tracker), false),
-            Appended::Known { sequence, answer, tracker } => {
-                shared.metrics.replayed.inc();
-                (sequence, answer, tracker, true)
-            }
-            // The sender may be a stranger, so the refusal says neither which write it was nor what differs.
-            Appended::KeyReused { .. } => {
-                return Err(Refusal::new(
-                    StatusCode::UNPROCESSABLE_ENTITY,
-                    "This Idempotency-Key was used with another body",
-                    "The first request had another body or other credentials. Repeat it unchanged to get its \
+    let (sequence, answer, tracker, repeated) = match appended.map_err(|error| not_appended(error, size))? {
+        Appended::New { sequence, tracker } => (sequence, None, Some(tracker), false),
+        Appended::Known { sequence, answer, tracker } => {
+            shared.metrics.replayed.inc();
+            (sequence, answer, tracker, true)
+        }
+        // The sender may be a stranger, so the refusal says neither which write it was nor what differs.
+        Appended::KeyReused { .. } => {
+            return Err(Refusal::new(
+                StatusCode::UNPROCESSABLE_ENTITY,
+                "This Idempotency-Key was used with another body",
+                "The first request had another body or other credentials. Repeat it unchanged to get its \
                      answer; a new key makes a new write",
-                ));
-            }
-        };
+            ));
+        }
+    };
     let required = tracker.as_ref().and_then(|tracker| required(&config, tracker, &excluded_nodes));
     Ok(StoredWrite {
         config,
@@ -124,7 +162,7 @@ fn required(config: &ReloadableConfig, tracker: &Tracker, excluded_nodes: &[Node
 }
 
 /// The key of a write, and whether the client chose it.
-fn identify(fields: &Fields) -> Result<(Arc<str>, bool), Refusal> {
+pub(super) fn identify(fields: &Fields) -> Result<(Arc<str>, bool), Refusal> {
     let mut values = fields.all(IDEMPOTENCY_KEY);
     let Some(value) = values.next() else {
         return Ok((format!("{:032x}", rand::rng().random::<u128>()).into(), false));
@@ -199,9 +237,7 @@ async fn receive(
         }
     }
     let body = match spool {
-        Some(spool) => {
-            WriteBody::Spooled(spool.finish().await.map_err(|error| not_appended(error, true, length))?)
-        }
+        Some(spool) => WriteBody::Spooled(spool.finish().await.map_err(|error| not_appended(error, length))?),
         None => WriteBody::Memory(Bytes::copy_from_slice(&held.join())),
     };
     let trailers = intake.take_trailers().as_ref().map(prepare_trailers);
@@ -246,7 +282,7 @@ async fn begin(nodes: &Nodes, length: u64) -> Result<Box<dyn Spool>, Refusal> {
     {
         begun = nodes.shared.log.spool().await;
     }
-    begun.map_err(|error| not_appended(error, true, length))
+    begun.map_err(|error| not_appended(error, length))
 }
 
 async fn spool_part(nodes: &Nodes, spool: &mut dyn Spool, chunk: Bytes, length: u64) -> Result<(), Refusal> {
@@ -256,11 +292,11 @@ async fn spool_part(nodes: &Nodes, spool: &mut dyn Spool, chunk: Bytes, length: 
     {
         written = spool.write(chunk).await;
     }
-    written.map_err(|error| not_appended(error, true, length))
+    written.map_err(|error| not_appended(error, length))
 }
 
-/// The error for a write of about `size` bytes that was not stored, or may not have been.
-fn not_appended(error: AppendError, keyed: bool, size: u64) -> Refusal {
+/// The error for a write of about `size` bytes that was not stored.
+fn not_appended(error: AppendError, size: u64) -> Refusal {
     let refusal = Refusal::unavailable("The update was not taken, and no node got it", error.to_string());
     match error {
         AppendError::Full { limit, .. } if size > limit => Refusal::new(
@@ -272,15 +308,6 @@ fn not_appended(error: AppendError, keyed: bool, size: u64) -> Refusal {
         AppendError::Full { .. } | AppendError::TooManyKeys { .. } => {
             Refusal { retry_after: Some(5), ..refusal }
         }
-        AppendError::InDoubt { .. } => Refusal::new(
-            StatusCode::GATEWAY_TIMEOUT,
-            "It is not known whether the update was taken",
-            if keyed {
-                format!("Send it again with the same Idempotency-Key: it is applied only once. {error}")
-            } else {
-                format!("It had no Idempotency-Key: a retry may apply it twice. {error}")
-            },
-        ),
         AppendError::NoNodes | AppendError::Log(_) => refusal,
     }
 }
@@ -289,6 +316,3 @@ fn unix_ms(time: SystemTime) -> u64 {
     time.duration_since(SystemTime::UNIX_EPOCH)
         .map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
-
-#[cfg(test)]
-mod tests;

@@ -8,31 +8,46 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
+use common::node::NodeId;
+use common::queue::Sequence;
 use common::ring::RoundRobin;
 use daemon::http::Buffer;
 use tokio::sync::Notify;
-use update_log::UpdateLog;
+use update_log::roles::{Deliveries, Inspection, Judging, Queues};
+use update_log::{FileLog, LogUsage, NodeQueue, Term, UpdateLog};
 
-use crate::config::ReloadableConfig;
+use crate::config::{Config, ReloadableConfig};
 use crate::floor::Floor;
+use crate::judge::recent::RecentTargets;
 use crate::judge::{Court, Judge};
 use crate::metrics::Metrics;
-use crate::shared_log::SharedLog;
+use crate::peers::Peers;
+use crate::peers::view::View;
 use crate::upstream::table::NodeTable;
 use comparisons::Comparisons;
 
+/// The update log, in files or in Redis.
+pub type Log = Arc<dyn UpdateLog>;
+
 /// The state that all threads share.
-pub struct Shared {
+///
+/// With a log in Redis there are two. The one that serves clients has no log (`L` is `()`) but `peers`. The leader's
+/// has the log and the judge, for one `term`.
+pub struct Shared<L = Log> {
     /// The configuration that a reload replaces.
-    pub config: ArcSwap<ReloadableConfig>,
+    pub config: Arc<ArcSwap<ReloadableConfig>>,
     /// The nodes.
     pub table: ArcSwap<NodeTable>,
     /// Round-robin position of reads.
     pub ring: RoundRobin,
-    /// The update log, in files or in Redis.
-    pub log: Arc<dyn UpdateLog>,
-    /// Set when several proxies share the log.
-    pub shared_log: Option<Arc<SharedLog>>,
+    /// The update log.
+    pub log: L,
+    /// Set wherever the log is.
+    pub judge: Option<Judge>,
+    /// Set if the log is in Redis, and here.
+    pub term: Option<Arc<Term>>,
+    /// Set if the log is with a leader.
+    pub peers: Option<Arc<Peers>>,
     /// Whether the log can be written.
     pub log_health: LogHealth,
     /// The memory budget for request bodies.
@@ -43,12 +58,10 @@ pub struct Shared {
     pub data_dir: PathBuf,
     /// What clients have been shown.
     pub floor: Arc<Floor>,
-    /// `None` with a log in Redis.
-    pub judge: Option<Judge>,
     /// Advice for operators.
     pub hints: Hints,
     /// Reads that are compared between nodes.
-    pub comparisons: Comparisons,
+    pub comparisons: Arc<Comparisons>,
     /// Counters.
     pub metrics: Metrics,
     /// The URL of the API, without a trailing slash.
@@ -57,7 +70,56 @@ pub struct Shared {
     pub end: Arc<Notify>,
 }
 
-impl Shared {
+impl Shared<()> {
+    /// Without nodes, and without a log.
+    pub fn new(config: &Config, api_url: String, peers: Option<Arc<Peers>>) -> Self {
+        Self {
+            config: Arc::new(ArcSwap::from_pointee(config.reloadable.clone())),
+            table: ArcSwap::default(),
+            ring: RoundRobin::default(),
+            log: (),
+            judge: None,
+            term: None,
+            peers,
+            log_health: LogHealth::default(),
+            buffer: Buffer::default(),
+            answer_spool: Buffer::default(),
+            data_dir: config.data_dir.clone(),
+            floor: Arc::default(),
+            hints: Hints::default(),
+            comparisons: Arc::default(),
+            metrics: Metrics::default(),
+            api_url,
+            end: Arc::default(),
+        }
+    }
+
+    /// The state for running a log, with the same configuration and counters, and with nodes of its own.
+    pub fn with_log(&self, log: Arc<FileLog>, term: Option<Arc<Term>>) -> Shared {
+        let floor = Arc::new(Floor::default());
+        Shared {
+            config: self.config.clone(),
+            table: ArcSwap::default(),
+            ring: RoundRobin::default(),
+            log: log.clone(),
+            judge: Some(Judge::new(log, floor.clone(), self.metrics.clone())),
+            term,
+            peers: None,
+            log_health: LogHealth::default(),
+            buffer: Buffer::default(),
+            answer_spool: Buffer::default(),
+            data_dir: self.data_dir.clone(),
+            floor,
+            hints: Hints::default(),
+            comparisons: self.comparisons.clone(),
+            metrics: self.metrics.clone(),
+            api_url: self.api_url.clone(),
+            end: Arc::default(),
+        }
+    }
+}
+
+impl<L> Shared<L> {
     /// Tells the judge of an event, or asks it something; `None` without a judge.
     pub fn in_court<T>(&self, event: impl FnOnce(&mut Court<'_>) -> T) -> Option<T> {
         Some(event(&mut self.judge.as_ref()?.court(&self.config.load())))
@@ -66,6 +128,46 @@ impl Shared {
     /// Gives the nodes the roles that follow from a change of their health, without waiting for the next review.
     pub fn health_changed(&self) {
         self.in_court(|_| ());
+    }
+
+    /// Waits until all records so far outlive this process, and other proxies can see them.
+    pub async fn commit(&self) {
+        if let Some(judge) = &self.judge {
+            // The log reports a disk that fails.
+            let _ = judge.log.write_records().await;
+        }
+    }
+
+    /// Asks the log if it is here, and otherwise the leader's last view.
+    fn ask<T: Default>(&self, log: impl FnOnce(&FileLog) -> T, view: impl FnOnce(&View) -> T) -> T {
+        match (&self.judge, &self.peers) {
+            (Some(judge), _) => log(&judge.log),
+            (None, peers) => peers.as_ref().map(|peers| view(&peers.view.load())).unwrap_or_default(),
+        }
+    }
+
+    /// The sequence of the next write.
+    pub fn tail(&self) -> Sequence {
+        Sequence(self.ask(|log| log.tail().borrow().0, |view| view.tail))
+    }
+
+    /// The queue of a node, if it has one.
+    pub fn queue(&self, node: &NodeId) -> Option<NodeQueue> {
+        self.ask(|log| log.queue(node), |view| view.node(node)?.queue())
+    }
+
+    /// The log's sizes and counters.
+    pub fn usage(&self) -> LogUsage {
+        let leads = self.peers.as_ref().is_some_and(|peers| peers.leads.load(Relaxed));
+        self.ask(FileLog::usage, |view| view.usage(leads))
+    }
+
+    /// The targets that clients have recently read.
+    pub fn recent(&self) -> Option<&RecentTargets> {
+        self.judge
+            .as_ref()
+            .map(|judge| &judge.recent)
+            .or_else(|| self.peers.as_ref().map(|peers| &peers.recent))
     }
 }
 

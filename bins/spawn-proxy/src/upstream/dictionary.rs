@@ -1,14 +1,35 @@
 //! A node's table of public values and its own, shared between threads and stored as notes in the log.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use translate::{Limits, Pair, Table, TableFull};
 
 /// The key of a pair's note is this, followed by the public value.
 const NOTE: &[u8] = b"=";
+
+/// Maximum number of additions that are kept for copies of the table.
+const MAX_ADDED: usize = 4096;
+
+/// A state of a table: a random number for each time that it was loaded, and the additions since. Zero if it is empty.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version(u32, u64);
+
+impl Version {
+    /// Whether the table has no pairs.
+    pub fn is_empty(self) -> bool {
+        self == Self::default()
+    }
+
+    /// Whether a table of this version has all pairs of the other.
+    pub fn includes(self, other: Self) -> bool {
+        self.0 == other.0 && self.1 >= other.1
+    }
+}
 
 /// The table of one node.
 #[derive(Default)]
@@ -16,6 +37,8 @@ pub struct Dictionary {
     table: RwLock<Table>,
     /// Spares the requests to a node with an empty table the lock.
     in_use: AtomicBool,
+    /// Its version, and the notes of the last additions.
+    added: Mutex<(Version, VecDeque<(Bytes, Bytes)>)>,
 }
 
 impl fmt::Debug for Dictionary {
@@ -33,6 +56,42 @@ impl Dictionary {
         );
         self.in_use.store(!table.is_empty(), SeqCst);
         *self.table.write().unwrap_or_else(PoisonError::into_inner) = table;
+        *self.added() =
+            (Version(if self.is_in_use() { rand::random::<u32>().max(1) } else { 0 }, 0), VecDeque::new());
+    }
+
+    fn added(&self) -> MutexGuard<'_, (Version, VecDeque<(Bytes, Bytes)>)> {
+        self.added.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The version now.
+    pub fn version(&self) -> Version {
+        self.added().0
+    }
+
+    /// The version now, and the notes that were added after `known`; `None` if they are not all kept.
+    pub fn added_since(&self, known: Version) -> (Version, Option<Vec<(Bytes, Bytes)>>) {
+        let (version, notes) = &*self.added();
+        let count = version.includes(known).then(|| usize::try_from(version.1 - known.1).ok()).flatten();
+        (
+            *version,
+            count
+                .and_then(|count| notes.len().checked_sub(count))
+                .map(|at| notes.range(at..).cloned().collect()),
+        )
+    }
+
+    /// Adds the pairs in notes of the table that this one copies.
+    pub fn add_notes(&self, notes: impl Iterator<Item = (Bytes, Bytes)>, limits: Limits) {
+        // The original has decided how many ids there may be.
+        let limits = Limits { ids: usize::MAX, ..limits };
+        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        for pair in
+            notes.filter_map(|(key, value)| Pair::decode(key.slice_ref(key.strip_prefix(NOTE)?), &value))
+        {
+            let _ = table.insert(pair, limits);
+            self.in_use.store(true, SeqCst);
+        }
     }
 
     /// Whether anything may need translating.
@@ -62,7 +121,14 @@ impl Dictionary {
         let forgotten = self.table.write().unwrap_or_else(PoisonError::into_inner).insert(pair, limits)?;
         self.in_use.store(true, SeqCst);
         forgotten.iter().for_each(|pair| note(key_of(pair), None));
-        note(key, Some(value));
+        note(key.clone(), Some(value.clone()));
+        let (version, notes) = &mut *self.added();
+        *version =
+            Version(if version.is_empty() { rand::random::<u32>().max(1) } else { version.0 }, version.1 + 1);
+        if notes.len() == MAX_ADDED {
+            notes.pop_front();
+        }
+        notes.push_back((key, value));
         Ok(forgotten.len())
     }
 }

@@ -22,6 +22,8 @@ pub const SPAWN_NODE: &str = "spawn-node";
 pub const SPAWN_MIN_SEQUENCE: &str = "spawn-min-sequence";
 /// In the answer to a read: how many milliseconds the node was behind.
 pub const SPAWN_LAG: &str = "spawn-lag";
+/// In the answer to a read: it may lack writes that were answered, because this proxy has no leader.
+pub const SPAWN_STALE: &str = "spawn-stale";
 /// In the log only: [a trailer](super::trailers).
 pub const SPAWN_TRAILER: &str = "spawn-trailer";
 /// In the log only: the reason phrase of an answer, unless it is the usual one.
@@ -44,7 +46,7 @@ static OF_ONE_HOP: Names<9> = Names::new([
     "upgrade",
 ]);
 /// Header fields that a client cannot send to a node, because the proxy sets or consumes them.
-static OF_THE_PROXY: Names<9> = Names::new([
+static OF_THE_PROXY: Names<10> = Names::new([
     "expect",
     framing::LENGTH,
     SPAWN_SEQUENCE,
@@ -52,6 +54,7 @@ static OF_THE_PROXY: Names<9> = Names::new([
     SPAWN_TERM,
     SPAWN_NODE,
     SPAWN_LAG,
+    SPAWN_STALE,
     SPAWN_MIN_SEQUENCE,
     SPAWN_TRAILER,
 ]);

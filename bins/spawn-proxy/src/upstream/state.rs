@@ -363,6 +363,16 @@ impl NodeState {
         self.missing_count.store(missing.len() as u64, Relaxed);
     }
 
+    /// The newest dead letters of the node, `most` at most.
+    pub fn newest_missing(&self, most: usize) -> Vec<u64> {
+        self.missing.lock().unwrap_or_else(PoisonError::into_inner).iter().rev().take(most).copied().collect()
+    }
+
+    /// The counters of answered writes and DELETEs, then of failed ones.
+    pub fn write_counts(&self) -> [&AtomicU64; 4] {
+        [&self.success.set, &self.success.delete, &self.failure.set, &self.failure.delete]
+    }
+
     /// Whether the node has any dead letter.
     pub fn has_dead_letters(&self) -> bool {
         self.missing_count.load(Relaxed) > 0

@@ -21,20 +21,16 @@ pub(crate) struct QuietPoint {
 
 impl QuietPoint {
     /// `None` while a write is pending for one of the nodes.
-    pub(crate) fn of<'a>(shared: &Shared, nodes: impl IntoIterator<Item = &'a NodeState>) -> Option<Self> {
+    pub(crate) fn of<'a, L>(
+        shared: &Shared<L>,
+        nodes: impl IntoIterator<Item = &'a NodeState>,
+    ) -> Option<Self> {
         // The tail is read first, so that a write after this line makes the moments differ.
-        let tail = *shared.log.tail().borrow();
+        let tail = shared.tail();
         let changes = nodes.into_iter().map(|live| {
-            let queue = shared.log.queue(&live.id)?;
+            let queue = shared.queue(&live.id)?;
             (queue.pending == 0 && !live.is_parked()).then(|| live.generation())
         });
         Some(Self { tail, changes: changes.collect::<Option<_>>()? })
-    }
-}
-
-/// Fetches from Redis what other proxies have written and delivered.
-async fn refresh_log(shared: &Shared) {
-    if let Some(shared_log) = &shared.shared_log {
-        shared_log.log.refresh().await;
     }
 }

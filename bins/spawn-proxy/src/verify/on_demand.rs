@@ -12,9 +12,9 @@ use rand::RngExt;
 use tokio::sync::oneshot;
 use translate::Direction;
 
+use super::QuietPoint;
 use super::answer::summarize;
 use super::sample::LONGEST;
-use super::{QuietPoint, refresh_log};
 use crate::shared::Shared;
 use crate::shared::comparisons::Summary;
 use crate::upstream::pool::NodeRequest;
@@ -103,7 +103,6 @@ async fn ask(worker: &Rc<Worker>, target: &Uri, headers: &HeaderMap) -> Vec<Comp
     let rest = || nodes.iter().map(|live| QuietPoint::of(shared, [&***live])).collect::<Vec<_>>();
     let before = rest();
     let answers = join_all(nodes.iter().map(|live| ask_one(worker, live, target, headers))).await;
-    refresh_log(shared).await;
     let moments = before.into_iter().zip(rest());
     let rows = nodes.iter().zip(answers).zip(moments);
     rows.map(|((live, answer), (before, after))| {

@@ -1,6 +1,5 @@
 //! Mirrors a sample of client reads to a second node, and compares the two answers. No client waits for that.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +11,8 @@ use http1::server::Early;
 use rand::RngExt;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use super::QuietPoint;
 use super::answer::{SummarizedBody, summarize};
-use super::{QuietPoint, refresh_log};
 use crate::config::{ReloadableConfig, VerifyConfig};
 use crate::route::Choice;
 use crate::shared::Shared;
@@ -44,8 +43,8 @@ impl Sample {
 
     /// Sends `request` to a node other than the first choice. `None` if there is no other, if a write is
     /// pending for one of the two, if one has other ids, or if too many comparisons are running.
-    pub fn begin(
-        worker: &Rc<Worker>,
+    pub fn begin<L: 'static>(
+        worker: &Rc<Worker<L>>,
         config: &ReloadableConfig,
         choices: &[Choice<'_>],
         request: impl FnOnce(&NodeState) -> NodeRequest,
@@ -95,8 +94,8 @@ impl Sample {
 }
 
 /// A comparison of the answers of two nodes.
-struct Comparison {
-    worker: Rc<Worker>,
+struct Comparison<L> {
+    worker: Rc<Worker<L>>,
     request: NodeRequest,
     nodes: [Arc<NodeState>; 2],
     before: QuietPoint,
@@ -105,7 +104,7 @@ struct Comparison {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Comparison {
+impl<L> Comparison<L> {
     async fn run(self, first: oneshot::Receiver<Summary>) {
         let Self { worker, request, nodes, before, names, timeout, _permit } = self;
         let shared = &worker.shared;
@@ -134,16 +133,16 @@ impl Comparison {
 
 /// Whether the nodes had applied the same writes before and after they answered, so that a difference means
 /// something.
-async fn are_alike(shared: &Shared, nodes: &[Arc<NodeState>; 2], before: &QuietPoint) -> bool {
-    refresh_log(shared).await;
+async fn are_alike<L>(shared: &Shared<L>, nodes: &[Arc<NodeState>; 2], before: &QuietPoint) -> bool {
+    if let Some(peers) = &shared.peers
+        && !peers.catch_up().await
+    {
+        return false;
+    }
     if QuietPoint::of(shared, nodes.iter().map(|live| &**live)).as_ref() != Some(before) {
         return false;
     }
     // A node that never got a dead-lettered write differs for a known reason.
-    let Ok(letters) = shared.log.dead_letters(None).await else { return false };
-    let lacks = |live: &NodeState| {
-        let own = letters.iter().filter(|letter| letter.node == live.id);
-        own.map(|letter| letter.sequence).collect::<BTreeSet<_>>()
-    };
+    let lacks = |live: &NodeState| live.newest_missing(usize::MAX);
     lacks(&nodes[0]) == lacks(&nodes[1])
 }

@@ -58,7 +58,6 @@ impl Deliverer {
         let mut overtakes = self.dead_letters.overtaken_by(key, sequence);
         overtakes.extend(refused.iter().map(|(write, _)| write.sequence));
         let attempt = Attempt {
-            lease_token: self.lease_token,
             overtakes,
             refused,
             ordering: key.ordering,

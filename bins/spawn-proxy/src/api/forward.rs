@@ -1,0 +1,80 @@
+//! Passes an authorized request of the API to the leader.
+
+use bytes::Bytes;
+use http::{StatusCode, header, request};
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::call::Call;
+use super::envelope::{Content, Reply};
+use super::fault::Fault;
+use super::nodes_json::NodeView;
+use super::queues::{in_order, queues};
+use crate::peers::message::{self, Message};
+use crate::peers::{Leader, Peers, RETRY_DELAY};
+use crate::refusal::Refusal;
+use crate::shared::Shared;
+use crate::upstream::headers::SPAWN_STALE;
+
+/// Has the leader execute a call. Without one, the lists of nodes and queues come from the last view.
+///
+/// # Errors
+/// 503 if no leader answers.
+pub(super) async fn ask_leader(
+    shared: &Shared<()>,
+    peers: &Peers,
+    call: &Call,
+    head: &request::Parts,
+    body: &[u8],
+) -> Result<Reply, Fault> {
+    let what =
+        message::Call::Api { method: head.method.to_string(), target: head.uri.to_string(), masked: false };
+    let (message, begun) = (Message::new(what, body.to_vec()), Instant::now());
+    let patience = peers.patience(shared.config.load().timeout);
+    let unavailable = |message, info| Fault::Refused(Refusal::unavailable(message, info));
+    loop {
+        let is_missing = matches!(*peers.leader.borrow(), Leader::Missing { .. });
+        if let Some(reply) = is_missing.then(|| last_known(shared, call)).flatten() {
+            return Ok(reply.with(header::HeaderName::from_static(SPAWN_STALE), "true"));
+        }
+        let pipe = peers
+            .call(&message, patience)
+            .await
+            .map_err(|why| unavailable("The update log cannot be written now", why))?;
+        if let Some(reply) = pipe.whole_answer().await.and_then(decode) {
+            if call.changes() {
+                // So that this proxy's next request sees the change.
+                peers.catch_up().await;
+            }
+            return Ok(reply);
+        }
+        if call.changes() || begun.elapsed() > patience {
+            let info = "The request may or may not have taken effect: check, and repeat it if needed";
+            return Err(unavailable("The leader did not answer", info.to_owned()));
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+fn last_known(shared: &Shared<()>, call: &Call) -> Option<Reply> {
+    let table = shared.table.load();
+    match call {
+        _ if table.entries().is_empty() => None,
+        Call::Queues => Some(Reply::list(queues(shared))),
+        Call::Nodes(selector) => {
+            let chosen = in_order(shared, &table).into_iter().filter(|entry| selector.takes(&entry.node.id));
+            Some(Reply::list(chosen.map(NodeView::of_entry).collect()))
+        }
+        _ => None,
+    }
+}
+
+fn decode((status, kind, data): (u16, Option<String>, Bytes)) -> Option<Reply> {
+    let json = || serde_json::from_slice::<Value>(&data).ok();
+    let content = match kind?.as_str() {
+        "wrapped" => Content::Wrapped(json()?),
+        "bare" => Content::Bare(json()?),
+        _ => Content::Text(String::from_utf8(data.to_vec()).ok()?),
+    };
+    Some(Reply::new(StatusCode::from_u16(status).ok()?, content))
+}

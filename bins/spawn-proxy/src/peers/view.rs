@@ -1,0 +1,137 @@
+//! The view: what the leader stores with each commit, so that any proxy can serve reads. Pure.
+
+use common::node::{Node, NodeId, Priority};
+use common::queue::{Cursor, Sequence};
+use serde::{Deserialize, Serialize};
+use update_log::{LogUsage, NodeQueue};
+
+use crate::upstream::dictionary::Version;
+
+/// The leader's state at one commit.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct View {
+    /// The leader's term.
+    pub term: u64,
+    /// Where it takes calls.
+    pub leader: u64,
+    /// The sequence of the next write.
+    pub tail: u64,
+    /// Every write up to this one has been answered.
+    pub floor: u64,
+    /// The number of the last answer out of order.
+    pub answers: u64,
+    /// The write that a node may be showing, and that node's place in `nodes`.
+    pub showing: Option<(u64, usize)>,
+    /// The sequences that were skipped at the beginning of the term.
+    pub lost: u64,
+    /// The figures of [`LogUsage`], in its order.
+    pub usage: [u64; 9],
+    /// All nodes, in configured order.
+    pub nodes: Vec<NodeView>,
+}
+
+/// Whether clients may get a node's answers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Standing {
+    /// They may.
+    Trusted,
+    /// Not for now.
+    #[default]
+    Unproven,
+    /// It differs.
+    OutOfSync,
+}
+
+/// One node. The fields are those of its [`Node`] and its [state](crate::upstream::state::NodeState).
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeView {
+    pub(crate) id: String,
+    pub(crate) priority: i64,
+    pub(crate) active: bool,
+    pub(crate) maintenance: bool,
+    pub(crate) tls: bool,
+    pub(crate) draining: bool,
+    pub(crate) parked: bool,
+    pub(crate) standing: Standing,
+    pub(crate) primary: bool,
+    pub(crate) position: Position,
+    pub(crate) sent: u64,
+    /// `None` while it is not known.
+    pub(crate) lag_ms: Option<u64>,
+    pub(crate) pairs: Version,
+    pub(crate) dead_letters: Vec<u64>,
+    pub(crate) generation: u64,
+    pub(crate) waiting: bool,
+    pub(crate) limited_by_order: bool,
+    /// Pending writes, the DELETEs among them, their bytes, and when the oldest was received.
+    pub(crate) queue: Option<(u64, u64, u64, Option<u64>)>,
+    /// Answered writes and DELETEs, then failed ones.
+    pub(crate) writes: [u64; 4],
+}
+
+/// How far a node has got.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Position {
+    /// The first write that it has not applied.
+    pub applied_before: u64,
+    /// The number of the answer up to which it has all writes that were answered out of order.
+    pub has_answers: u64,
+}
+
+impl View {
+    /// The view of one node.
+    pub fn node(&self, id: &NodeId) -> Option<&NodeView> {
+        self.nodes.iter().find(|node| node.id == id.as_str())
+    }
+
+    /// Stores the sizes and counters of the log.
+    pub fn set_usage(&mut self, usage: LogUsage) {
+        let LogUsage {
+            pending_bytes,
+            disk_bytes,
+            segments,
+            keys,
+            dead_letters,
+            commits,
+            appends,
+            refused,
+            divergences,
+        } = usage;
+        self.usage =
+            [pending_bytes, disk_bytes, segments, keys, dead_letters, commits, appends, refused, divergences];
+    }
+
+    /// The sizes of the log. Only the leader has its counters, so that a sum over all proxies is right.
+    pub fn usage(&self, leads: bool) -> LogUsage {
+        let [pending_bytes, disk_bytes, segments, keys, dead_letters, counters @ ..] = self.usage;
+        let [commits, appends, refused, divergences] = if leads { counters } else { [0; 4] };
+        LogUsage {
+            pending_bytes,
+            disk_bytes,
+            segments,
+            keys,
+            dead_letters,
+            commits,
+            appends,
+            refused,
+            divergences,
+        }
+    }
+}
+
+impl NodeView {
+    /// Its configuration; `None` if its id is invalid.
+    pub fn node(&self) -> Option<Node> {
+        let Self { active, maintenance, tls, .. } = *self;
+        Some(Node { id: self.id.parse().ok()?, priority: Priority(self.priority), active, maintenance, tls })
+    }
+
+    /// Its queue, without the writes that it has finished out of order.
+    pub fn queue(&self) -> Option<NodeQueue> {
+        let (pending, deletes, bytes, oldest_ms) = self.queue?;
+        let cursor = Cursor::new(Sequence(self.position.applied_before.max(1)));
+        Some(NodeQueue { cursor, pending, deletes, bytes, oldest_ms })
+    }
+}

@@ -1,0 +1,203 @@
+//! Makes the table of nodes and the floor that reads use follow the leader's view. Health is this proxy's own.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use common::node::NodeId;
+use tokio::sync::{Notify, watch};
+
+use crate::nodes::health_check;
+use crate::peers::Peers;
+use crate::peers::view::{NodeView, Position, Standing, View};
+use crate::shared::Shared;
+use crate::tls::upstream::UpstreamTls;
+use crate::upstream::dictionary::Version;
+use crate::upstream::role::Trust;
+use crate::upstream::state::NodeState;
+use crate::upstream::table::{NodeEntry, NodeTable};
+use crate::worker::Spawner;
+
+pub(super) struct Follower {
+    pub(super) shared: Arc<Shared<()>>,
+    pub(super) peers: Arc<Peers>,
+    /// Notified while a node's table of values is behind the view.
+    pub(super) lacks_pairs: Notify,
+    spawner: Spawner<()>,
+    epoch: Instant,
+    state: Mutex<State>,
+}
+
+pub(super) struct State {
+    encoded: Bytes,
+    upstream_tls: watch::Receiver<Arc<UpstreamTls>>,
+    pub(super) active: HashMap<NodeId, ActiveNode>,
+}
+
+/// What this proxy keeps for an active node.
+pub(super) struct ActiveNode {
+    pub(super) live: Arc<NodeState>,
+    /// Its absences that the leader knows of.
+    pub(super) reported_absences: u64,
+    /// The version of its table of values here, and the term and position for which that is enough.
+    pub(super) pairs: (Version, u64, Position),
+    generation: u64,
+    stop_checks: watch::Sender<bool>,
+}
+
+impl Drop for ActiveNode {
+    fn drop(&mut self) {
+        self.stop_checks.send_replace(true);
+    }
+}
+
+impl Follower {
+    pub(super) fn new(
+        shared: Arc<Shared<()>>,
+        peers: Arc<Peers>,
+        spawner: Spawner<()>,
+        upstream_tls: watch::Receiver<Arc<UpstreamTls>>,
+    ) -> Self {
+        let state = Mutex::new(State { encoded: Bytes::new(), upstream_tls, active: HashMap::new() });
+        // Early enough for the lag of a node that was away long before this proxy started.
+        let mut earlier =
+            (0..32).rev().filter_map(|power| Instant::now().checked_sub(Duration::from_secs(1 << power)));
+        Self {
+            shared,
+            peers,
+            lacks_pairs: Notify::new(),
+            spawner,
+            epoch: earlier.next().unwrap_or_else(Instant::now),
+            state,
+        }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the view as it is stored.
+    pub(super) fn follow(&self, encoded: &Bytes) {
+        let mut state = self.lock();
+        if state.encoded == encoded && !state.upstream_tls.has_changed().unwrap_or(false) {
+            return;
+        }
+        state.encoded = encoded.clone();
+        let Ok(view) = serde_json::from_slice::<View>(encoded) else { return };
+        let (term, lost) = (view.term, view.lost);
+        if self.peers.view.swap(Arc::new(view)).term != term {
+            self.peers.lost.fetch_add(lost, SeqCst);
+        }
+        self.apply(&mut state);
+    }
+
+    /// Applies the last view, also after a change of [`ActiveNode`].
+    pub(super) fn apply(&self, state: &mut State) {
+        let view = self.peers.view.load();
+        let new_table = self.new_table(state, &view);
+        for (id, own) in &mut state.active {
+            view.node(id).into_iter().for_each(|node| self.apply_to(own, node, view.term));
+        }
+        let showing = view.showing.and_then(|(shown, at)| {
+            let own = state
+                .active
+                .values()
+                .find(|own| view.nodes.get(at).is_some_and(|node| node.id == own.live.id.as_str()));
+            Some((shown, own?.live.clone()))
+        });
+        self.shared.floor.follow(view.floor, view.answers, showing);
+        // Last, so that no request sees a node without its role.
+        new_table.into_iter().for_each(|table| self.shared.table.store(Arc::new(table)));
+        self.shared.floor.wake();
+    }
+
+    /// `None` if the list of nodes is the same.
+    fn new_table(&self, state: &mut State, view: &View) -> Option<NodeTable> {
+        let (before, tls) = (self.shared.table.load(), state.upstream_tls.borrow_and_update());
+        let nodes = || view.nodes.iter().filter_map(|node| Some((node.node()?, node.draining)));
+        if !tls.has_changed()
+            && nodes().eq(before.entries().iter().map(|entry| (entry.node.clone(), entry.draining)))
+        {
+            return None;
+        }
+        state.active.retain(|id, _| view.node(id).is_some_and(|node| node.active));
+        let mut entries = Vec::new();
+        for (node, draining) in nodes() {
+            let known = state.active.get(&node.id).map(|own| own.live.clone());
+            let live = known.unwrap_or_else(|| Arc::new(NodeState::new(node.id.clone(), self.epoch)));
+            live.set_tls(tls.of(&node));
+            if node.active {
+                state
+                    .active
+                    .entry(node.id.clone())
+                    .or_insert_with(|| self.begin_checks(&live, entries.len()));
+            }
+            entries.push(NodeEntry { node, live, draining });
+        }
+        Some(NodeTable::new(entries))
+    }
+
+    fn begin_checks(&self, live: &Arc<NodeState>, thread: usize) -> ActiveNode {
+        let ((stop_checks, stopped), own) = (watch::channel(false), live.clone());
+        self.spawner.run_on(thread, move |worker| {
+            drop(tokio::task::spawn_local(health_check::watch(worker, own, stopped)))
+        });
+        ActiveNode {
+            live: live.clone(),
+            reported_absences: 0,
+            pairs: Default::default(),
+            generation: 0,
+            stop_checks,
+        }
+    }
+
+    fn apply_to(&self, own: &mut ActiveNode, node: &NodeView, term: u64) {
+        let (live, (version, covered_term, covered)) = (&own.live, own.pairs);
+        // The node has ids that this proxy cannot translate yet, so here it has not got that far.
+        let position = match version.includes(node.pairs) {
+            true => {
+                own.pairs = (version, term, node.position);
+                node.position
+            }
+            false => {
+                self.lacks_pairs.notify_one();
+                if covered_term == term { covered } else { Position::default() }
+            }
+        };
+        let trust = match node.standing {
+            Standing::OutOfSync => Trust::Never,
+            Standing::Unproven => Trust::NotYet,
+            Standing::Trusted
+                if version.is_empty() && !node.pairs.is_empty() && position.applied_before == 0 =>
+            {
+                Trust::NotYet
+            }
+            Standing::Trusted if self.shared.config.load().takes_out => {
+                Trust::UntilAway(own.reported_absences)
+            }
+            Standing::Trusted => Trust::Always,
+        };
+        live.role.set(trust, node.primary);
+        live.role.sent.store(node.sent, SeqCst);
+        live.role.has_answers.store(position.has_answers, SeqCst);
+        live.set_missing(node.dead_letters.iter().copied());
+        if let Some(lag) = node.lag_ms.map(Duration::from_millis) {
+            let oldest = (!lag.is_zero()).then(|| Instant::now().checked_sub(lag).unwrap_or(self.epoch));
+            live.set_position(oldest, position.applied_before);
+        }
+        live.set_parked(node.parked);
+        live.set_waiting(node.waiting);
+        live.set_limited_by_order(node.limited_by_order);
+        if std::mem::replace(&mut own.generation, node.generation) != node.generation {
+            live.refresh();
+        }
+        if self.peers.leads.load(SeqCst) {
+            live.write_counts()
+                .into_iter()
+                .zip(node.writes)
+                .for_each(|(count, now)| count.store(now, SeqCst));
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! Leads for one term after another. Each term has its own threads, so that ending them ends all that it was doing.
+
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use bytes::Bytes;
+use common::queue::Sequence;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
+use update_log::{RedisOptions, Sight, Term};
+
+use super::reports::{self, Rivals};
+use super::{configured, tables, views};
+use crate::api::{self, Executor};
+use crate::config::LogConfig;
+use crate::judge::LostNode;
+use crate::nodes::Nodes;
+use crate::nodes::store::{ListStore, StoredNodes};
+use crate::peers::Peers;
+use crate::peers::message::{Call, Message};
+use crate::peers::pipes::Pipe;
+use crate::peers::view::{Standing, View};
+use crate::proxy::forwarded::{self, Storing};
+use crate::shared::Shared;
+use crate::storage;
+use crate::tls::upstream::UpstreamTls;
+use crate::watchers;
+use crate::worker::Workers;
+
+/// Time for the last answers to leave, once the deliveries have stopped.
+const LAST_ANSWERS: Duration = Duration::from_millis(100);
+/// Time for a term's remaining tasks to end.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What this proxy needs to lead.
+pub(super) struct Candidate {
+    pub(super) options: Arc<RedisOptions>,
+    pub(super) log: LogConfig,
+    pub(super) workers: usize,
+    pub(super) front: Arc<Shared<()>>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) upstream_tls: watch::Receiver<Arc<UpstreamTls>>,
+    pub(super) stopping: watch::Receiver<Option<Instant>>,
+}
+
+impl Candidate {
+    /// Tries to begin a term at each chance, until the proxy stops.
+    pub(super) async fn run(self, mut chances: mpsc::Receiver<Sight>) {
+        let (mut stopping, this) = (self.stopping.clone(), Arc::new(self));
+        loop {
+            let begin = async { Some(Term::begin(this.options.clone(), &chances.recv().await?).await) };
+            let begun = tokio::select! {
+                biased;
+                _ = stopping.wait_for(Option::is_some) => return,
+                begun = begin => begun,
+            };
+            let led = match begun {
+                None => return,
+                Some(Ok(None)) => continue,
+                Some(Ok(Some(term))) => {
+                    let this = this.clone();
+                    threads::blocking(move || this.lead(&Arc::new(term))).await
+                }
+                Some(Err(error)) => Err(error.into()),
+            };
+            if let Err(error) = led {
+                tracing::error!(error = format!("{error:#}"), "cannot lead the update log");
+                // Another proxy may have more luck.
+                let _ = tokio::time::timeout(this.options.lease(), stopping.wait_for(Option::is_some)).await;
+            }
+        }
+    }
+
+    fn lead(&self, term: &Arc<Term>) -> anyhow::Result<()> {
+        let runtime = threads::runtime(1)?;
+        let led = runtime.block_on(self.serve(term));
+        term.end();
+        self.peers.pipes.accept(None);
+        self.peers.leads.store(false, SeqCst);
+        runtime.shutdown_timeout(CLEANUP_TIMEOUT);
+        led
+    }
+
+    async fn serve(&self, term: &Arc<Term>) -> anyhow::Result<()> {
+        let (spawner, jobs) = Workers::prepare(self.workers);
+        let (nodes, lost) = tokio::select! {
+            opened = self.open(term, spawner.clone()) => opened?,
+            why = term.ended() => anyhow::bail!(why),
+        };
+        let workers = Workers::start(&spawner, jobs, &nodes.shared)?;
+        watchers::start(&nodes, &spawner, self.log.max_pending_bytes);
+        let (heir, mut hand_over) = mpsc::channel(1);
+        let office = Arc::new(Office {
+            executor: Executor { nodes: nodes.clone(), spawner },
+            term: term.number(),
+            takeover: self.options.takeover,
+            control: Handle::current(),
+            calls: AtomicUsize::new(0),
+            storing: Storing::default(),
+            rivals: Mutex::default(),
+            heir,
+        });
+        let work = async {
+            nodes.placed().await;
+            self.take_office(term, office, lost);
+            let (heir, began) = self.wait_for_end(&nodes, &mut hand_over).await;
+            self.peers.pipes.accept(None);
+            let is_quiet = nodes.stop_in_time(began).await;
+            tokio::time::sleep(LAST_ANSWERS).await;
+            (heir, is_quiet)
+        };
+        let ended = tokio::select! {
+            ended = work => Ok(ended),
+            why = term.ended() => Err(why),
+        };
+        // Before the log closes: a call that it refused would be an error, while one that is dropped is repeated.
+        workers.join();
+        match ended {
+            Ok((heir, is_quiet)) => {
+                if is_quiet {
+                    nodes.close_log().await;
+                }
+                term.release(heir).await;
+            }
+            Err(reason) => tracing::warn!(term = term.number(), reason, "this proxy no longer leads"),
+        }
+        Ok(())
+    }
+
+    /// Opens the log and seats its nodes. Returns the number of lost writes too.
+    async fn open(
+        &self,
+        term: &Arc<Term>,
+        spawner: crate::worker::Spawner,
+    ) -> anyhow::Result<(Arc<Nodes>, u64)> {
+        let lost_view = term.lost_view().map(|view| serde_json::from_slice::<View>(view).unwrap_or_default());
+        let (options, own) = (storage::log_options(&self.options.dir, self.log), term.clone());
+        let next = Sequence(lost_view.as_ref().map_or(0, |view| view.tail));
+        let (log, lost) = threads::blocking(move || own.open_log(options, next)).await?;
+        let shared = Arc::new(self.front.with_log(log, Some(term.clone())));
+        let stored =
+            term.nodes()?.map(|list| StoredNodes::from_json(&list)).transpose().map_err(anyhow::Error::msg);
+        let stored = stored.context("the shared list of nodes cannot be parsed")?;
+        let (has_list, upstream_tls) = (stored.is_some(), self.upstream_tls.borrow().clone());
+        let nodes = Arc::new(Nodes::new(
+            shared.clone(),
+            ListStore::Term(term.clone()),
+            stored,
+            spawner,
+            upstream_tls,
+        ));
+        if has_list {
+            nodes.load(&[]).await.context("cannot load the nodes")?;
+        }
+        if let Some(view) = lost_view {
+            let first = shared.tail().0 - lost;
+            tracing::error!(
+                lost,
+                first,
+                "Redis has lost acknowledged changes of the log: the lost writes are skipped, and the nodes are checked"
+            );
+            let known = view.nodes.iter().filter(|node| node.active).filter_map(|node| {
+                let (applied_before, is_out_of_sync) =
+                    (node.position.applied_before, node.standing == Standing::OutOfSync);
+                Some(LostNode { id: node.id.parse().ok()?, applied_before, is_out_of_sync })
+            });
+            shared.in_court(|court| court.after_loss(first, &known.collect::<Vec<_>>()));
+            shared.commit().await;
+            term.settle_loss();
+        }
+        Ok((nodes, lost))
+    }
+
+    fn take_office(&self, term: &Term, office: Arc<Office>, lost: u64) {
+        let (shared, pipes, number) =
+            (office.executor.nodes.shared.clone(), self.peers.pipes.clone(), term.number());
+        self.peers.leads.store(true, SeqCst);
+        self.peers.pipes.accept(Some(Arc::new(move |pipe, call| office.clone().take(pipe, call))));
+        term.show(move || {
+            serde_json::to_vec(&View { term: number, leader: pipes.address(), lost, ..views::of(&shared) })
+                .ok()
+        });
+        tracing::info!(term = number, "this proxy leads");
+    }
+
+    /// Follows reloads until the term is to end. Returns the heir, and when the end began.
+    async fn wait_for_end(&self, nodes: &Nodes, hand_over: &mut mpsc::Receiver<u64>) -> (u64, Instant) {
+        let (mut stopping, mut upstream_tls) = (self.stopping.clone(), self.upstream_tls.clone());
+        loop {
+            if let Some(began) = *stopping.borrow_and_update() {
+                return (0, began);
+            }
+            tokio::select! {
+                Ok(()) = stopping.changed() => {}
+                Ok(()) = upstream_tls.changed() => {
+                    let latest = upstream_tls.borrow_and_update().clone();
+                    nodes.set_upstream_tls(latest).await;
+                }
+                heir = hand_over.recv() => {
+                    tracing::warn!("another proxy reaches more nodes: handing over to it");
+                    // Attempts at nodes that cannot be reached are not worth the whole --drain-timeout.
+                    let long_ago = Instant::now().checked_sub(self.front.config.load().drain_timeout);
+                    return (heir.unwrap_or(0), long_ago.unwrap_or_else(Instant::now));
+                }
+            }
+        }
+    }
+}
+
+/// Takes the calls of one term.
+struct Office {
+    executor: Executor,
+    term: u64,
+    takeover: Duration,
+    control: Handle,
+    calls: AtomicUsize,
+    storing: Storing,
+    rivals: Mutex<Rivals>,
+    heir: mpsc::Sender<u64>,
+}
+
+impl Office {
+    fn take(self: Arc<Self>, pipe: Pipe, call: Bytes) {
+        let Some(Message { what, fields, data }) = Message::decode(call) else { return };
+        let Call::Write(write) = what else {
+            return drop(self.control.clone().spawn(self.serve(pipe, what, data)));
+        };
+        let own = self.clone();
+        self.executor.spawner.run_on(self.calls.fetch_add(1, SeqCst), move |_| {
+            tokio::task::spawn_local(async move {
+                forwarded::serve(&own.executor.nodes, &own.storing, pipe, write, fields, data).await
+            });
+        });
+    }
+
+    async fn serve(self: Arc<Self>, pipe: Pipe, call: Call, data: Bytes) -> Option<()> {
+        let nodes = &self.executor.nodes;
+        match call {
+            Call::Write(_) => None,
+            Call::Api { method, target, masked } => {
+                api::serve_forwarded(&self.executor, pipe, &method, &target, masked, &data).await
+            }
+            Call::Configure { before, now } => configured::serve(nodes, pipe, before, &now).await,
+            Call::Pairs { node, known } => tables::serve(&nodes.shared, self.term, pipe, &node, known).await,
+            Call::Report(report) => {
+                reports::take(&nodes.shared, &report, data);
+                let is_better = report.reach > reports::reach(&nodes.shared);
+                let should_lead = (self.rivals.lock().unwrap_or_else(PoisonError::into_inner)).should_lead(
+                    pipe.peer(),
+                    is_better,
+                    Instant::now(),
+                    self.takeover,
+                );
+                if should_lead {
+                    let _ = self.heir.try_send(pipe.peer());
+                }
+                nodes.shared.commit().await;
+                pipe.answer(200, None, Bytes::new()).await
+            }
+        }
+    }
+}

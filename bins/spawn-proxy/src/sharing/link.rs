@@ -1,0 +1,135 @@
+//! Keeps the connection to Redis: carries the pipes' messages, and looks at the log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+use update_log::{Contender, RedisConnection, RedisOptions, Sight, StoreError};
+
+use super::follower::Follower;
+use crate::peers::{Leader, Peers};
+
+/// Interval between looks that no read asks for. They also keep Redis from closing the connection as idle.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// The same while reads wait for a node, or requests for a leader.
+const EAGER_INTERVAL: Duration = Duration::from_millis(2);
+const LEADERLESS_INTERVAL: Duration = Duration::from_millis(20);
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
+
+pub(super) async fn connect(
+    options: &Arc<RedisOptions>,
+    peers: &Peers,
+) -> Result<RedisConnection, StoreError> {
+    let pipes = peers.pipes.clone();
+    RedisConnection::open(options.clone(), move |message| pipes.receive(message)).await
+}
+
+/// Never returns. `chances` gets the sights with which a term may begin, and `refusal` what rules out a start.
+pub(super) async fn run(
+    options: Arc<RedisOptions>,
+    first: RedisConnection,
+    follower: Arc<Follower>,
+    chances: mpsc::Sender<Sight>,
+    refusal: mpsc::Sender<StoreError>,
+) {
+    let (peers, mut connected) = (&follower.peers, Ok(first));
+    let mut link =
+        Link { options: &options, follower: &follower, contender: Contender::new(options.lease()), chances };
+    loop {
+        let error = match connected {
+            Ok(connection) => {
+                peers.pipes.reset(connection.address());
+                tokio::select! {
+                    error = link.look(&connection) => error,
+                    error = carry(peers, &connection) => error,
+                }
+            }
+            Err(error) => error,
+        };
+        set_leader(peers, Err(error.to_string()));
+        peers.pipes.reset(0);
+        peers.end_look(None);
+        if !matches!(error, StoreError::Unavailable { .. }) {
+            let _ = refusal.try_send(error);
+        }
+        sleep(RECONNECT_DELAY).await;
+        connected = connect(&options, peers).await;
+    }
+}
+
+async fn carry(peers: &Peers, connection: &RedisConnection) -> StoreError {
+    loop {
+        let mut messages = peers.pipes.output().await;
+        let own = messages.extract_if(.., |(to, _)| *to == connection.address());
+        own.for_each(|(_, message)| peers.pipes.receive(message.into()));
+        if !messages.is_empty()
+            && let Err(error) = connection.send(&messages).await
+        {
+            return error;
+        }
+    }
+}
+
+struct Link<'a> {
+    options: &'a RedisOptions,
+    follower: &'a Follower,
+    contender: Contender,
+    chances: mpsc::Sender<Sight>,
+}
+
+impl Link<'_> {
+    async fn look(&mut self, connection: &RedisConnection) -> StoreError {
+        let peers = &self.follower.peers;
+        loop {
+            peers.begin_look();
+            let asked = Instant::now();
+            let sight = match connection.look(self.contender.sight()).await {
+                Ok(sight) => sight,
+                Err(error) => return error,
+            };
+            self.follower.follow(&sight.view);
+            self.contender.see(sight.clone(), asked.into(), Instant::now().into());
+            let (view, current_until) =
+                (peers.view.load(), self.contender.current_until().map(Instant::from));
+            peers.end_look(current_until);
+
+            let is_in_office = view.term == sight.term && !sight.lease.is_zero() && sight.is_continuous;
+            let may_lead = self.contender.may_lead(connection.address());
+            let has_leader = is_in_office && peers.is_current() && view.leader != 0;
+            set_leader(
+                peers,
+                if has_leader { Ok(view.leader) } else { Err("no proxy leads at present".to_owned()) },
+            );
+            // A leader that is only slow may still answer.
+            peers.pipes.keep_calls_to(if is_in_office && !may_lead { view.leader } else { 0 });
+            if may_lead {
+                let _ = self.chances.try_send(sight);
+            }
+            drop(view);
+            let interval = match self.follower.shared.floor.has_waiters() {
+                true => EAGER_INTERVAL,
+                false if has_leader => LOOK_INTERVAL.min(self.options.lease() / 8),
+                false => LEADERLESS_INTERVAL,
+            };
+            let _ = timeout(interval, peers.look_wanted()).await;
+        }
+    }
+}
+
+fn set_leader(peers: &Peers, found: Result<u64, String>) {
+    peers.leader.send_if_modified(|leader| {
+        let new = match (found, &*leader) {
+            (Ok(address), _) => Leader::At(address),
+            (Err(why), Leader::Missing { since, .. }) => Leader::Missing { since: *since, why },
+            (Err(why), Leader::At(_)) => {
+                tracing::warn!(reason = why, "writes wait for a leader, and reads may be stale");
+                Leader::Missing { since: Instant::now(), why }
+            }
+        };
+        if let (Leader::Missing { .. }, Leader::At(_)) = (&*leader, &new) {
+            tracing::info!("the update log has a leader");
+        }
+        std::mem::replace(leader, new.clone()) != new
+    });
+}

@@ -1,0 +1,149 @@
+//! Several proxies on one log in Redis.
+//!
+//! Each proxy keeps a `link` to Redis, and lets its `follower` serve reads from the leader's view. When the lease is
+//! free it begins to `lead`: beside itself it runs a whole proxy without listeners, which takes calls and shows its
+//! `views`. The calls for `configured` nodes, `reports` and `tables` each have both their ends in one module.
+//! `docs/design/shared-log.md` gives the reasons.
+
+mod configured;
+mod follower;
+mod lead;
+mod link;
+mod reports;
+mod tables;
+mod views;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::{Duration, Instant};
+
+use common::node::Node;
+use daemon::Failure;
+use daemon::readiness::Readiness;
+use daemon::state_dir::StateDir;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use update_log::{RedisOptions, StoreError};
+
+use crate::config::Config;
+use crate::peers::{Leader, Peers};
+use crate::shared::Shared;
+use crate::storage;
+use crate::tls::upstream::UpstreamTls;
+use crate::watchers::watch_nodes;
+use crate::worker::Spawner;
+use configured::Configured;
+use follower::Follower;
+use lead::Candidate;
+
+/// How long startup waits for Redis, which may be starting too.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+const START_RETRY_DELAY: Duration = Duration::from_millis(500);
+const READINESS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// This proxy's part in a shared log.
+pub(crate) struct Sharing {
+    shared: Arc<Shared<()>>,
+    peers: Arc<Peers>,
+    configured: Arc<Configured>,
+    upstream_tls: watch::Sender<Arc<UpstreamTls>>,
+    /// When the shutdown began.
+    stopping: watch::Sender<Option<Instant>>,
+    terms: JoinHandle<()>,
+}
+
+impl Sharing {
+    /// Connects, and waits a while for a leader to take this proxy's nodes, so that the first clients are served.
+    ///
+    /// # Errors
+    /// If Redis cannot be reached or used.
+    pub(crate) async fn start(
+        config: &Config,
+        options: RedisOptions,
+        state: Arc<StateDir>,
+        (shared, peers): (Arc<Shared<()>>, Arc<Peers>),
+        spawner: Spawner<()>,
+    ) -> anyhow::Result<Self> {
+        let (options, begun) = (Arc::new(options), Instant::now());
+        let failure = |error: StoreError| Failure::code(error.exit_code(), error.to_string());
+        let stored = storage::stored_nodes(&state)?;
+        let connection = loop {
+            match link::connect(&options, &peers).await {
+                Err(error @ StoreError::Unavailable { .. }) if begun.elapsed() < START_TIMEOUT => {
+                    tracing::warn!(%error, "cannot open the update log, retrying");
+                    tokio::time::sleep(START_RETRY_DELAY).await;
+                }
+                connected => break connected.map_err(failure)?,
+            }
+        };
+        let (upstream_tls, stopping) =
+            (watch::Sender::new(config.upstream_tls.clone()), watch::Sender::new(None));
+        let follower =
+            Arc::new(Follower::new(shared.clone(), peers.clone(), spawner, upstream_tls.subscribe()));
+        let configured = Arc::new(Configured::new(peers.clone(), state, stored, config.nodes.clone()));
+        let ((chances, next_chance), (refusal, mut refused)) = (mpsc::channel(1), mpsc::channel(1));
+        let candidate = Candidate {
+            options: options.clone(),
+            log: config.log,
+            workers: config.workers,
+            front: shared.clone(),
+            peers: peers.clone(),
+            upstream_tls: upstream_tls.subscribe(),
+            stopping: stopping.subscribe(),
+        };
+        let terms = tokio::spawn(candidate.run(next_chance));
+        tokio::spawn(link::run(options.clone(), connection, follower.clone(), chances, refusal));
+        tokio::spawn(reports::send(follower.clone()));
+        tokio::spawn(tables::fetch(follower));
+        tokio::spawn(configured.clone().keep_applied(shared.clone()));
+        tokio::select! {
+            Some(error) = refused.recv() => return Err(failure(error).into()),
+            _ = tokio::time::timeout(options.takeover * 2, configured.applied()) => {}
+        }
+        Ok(Self { shared, peers, configured, upstream_tls, stopping, terms })
+    }
+
+    /// Keeps the conditions of `/readyz` current. Without a leader, another proxy may serve clients better.
+    pub(crate) fn keep_ready(&self, readiness: &Readiness) {
+        let (log, nodes) = (readiness.condition("update-log", true), readiness.condition("nodes", false));
+        let (shared, peers) = (self.shared.clone(), self.peers.clone());
+        let review = move || {
+            let lost = match peers.lost.load(SeqCst) {
+                0 => String::new(),
+                lost => format!("; Redis has lost {lost} update(s) that it had acknowledged"),
+            };
+            match &*peers.leader.borrow() {
+                Leader::At(_) => log.set(true, format!("Redis accepts writes{lost}")),
+                Leader::Missing { why, .. } => {
+                    log.set(false, format!("writes cannot be stored: {why}{lost}"))
+                }
+            }
+            watch_nodes(&shared, &nodes);
+        };
+        tokio::spawn(async move {
+            loop {
+                review();
+                tokio::time::sleep(READINESS_INTERVAL).await;
+            }
+        });
+    }
+
+    /// Applies reloaded nodes.
+    ///
+    /// # Errors
+    /// If no leader has confirmed them.
+    pub(crate) async fn reload(&self, nodes: Vec<Node>, upstream_tls: Arc<UpstreamTls>) -> Result<(), String> {
+        self.configured.apply(Some(nodes), self.peers.patience(self.shared.config.load().timeout)).await?;
+        self.upstream_tls.send_replace(upstream_tls);
+        self.peers.catch_up().await;
+        Ok(())
+    }
+
+    /// Ends this proxy's term, if it has one, for a shutdown that began at `began`.
+    pub(crate) async fn stop(&self, began: Instant) {
+        self.stopping.send_replace(Some(began));
+        while !self.terms.is_finished() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+}

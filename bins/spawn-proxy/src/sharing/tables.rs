@@ -1,0 +1,92 @@
+//! Copies each node's table of translated values from the leader: once whole, and then its additions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::node::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::follower::Follower;
+use super::views;
+use crate::peers::RETRY_DELAY;
+use crate::peers::message::{Call, Message, pack, unpack};
+use crate::peers::pipes::Pipe;
+use crate::peers::view::Position;
+use crate::shared::Shared;
+use crate::upstream::dictionary::Version;
+use crate::upstream::state::NodeState;
+
+/// What the pairs in an answer amount to.
+#[derive(Serialize, Deserialize)]
+struct Coverage {
+    is_whole: bool,
+    version: Version,
+    term: u64,
+    /// They are enough for the node at this position.
+    position: Position,
+}
+
+/// Never returns.
+pub(super) async fn fetch(follower: Arc<Follower>) {
+    loop {
+        follower.lacks_pairs.notified().await;
+        let view = follower.peers.view.load_full();
+        let behind: Vec<_> = (follower.lock().active.iter())
+            .filter(|(id, own)| view.node(id).is_some_and(|node| !own.pairs.0.includes(node.pairs)))
+            .map(|(_, own)| (own.live.clone(), own.pairs.0))
+            .collect();
+        let fetches = behind.into_iter().map(|(live, known)| fetch_one(&follower, live, known));
+        if futures_util::future::join_all(fetches).await.contains(&None) {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        follower.apply(&mut follower.lock());
+    }
+}
+
+async fn fetch_one(follower: &Follower, live: Arc<NodeState>, known: Version) -> Option<()> {
+    let call = Message::new(Call::Pairs { node: live.id.to_string(), known }, "");
+    let (_, coverage, data) = follower.peers.call(&call, Duration::ZERO).await.ok()?.whole_answer().await?;
+    let Coverage { is_whole, version, term, position } = serde_json::from_str(&coverage?).ok()?;
+    // Copied, so that no pair keeps the whole message in memory.
+    let mut items = unpack(data).map(|item| Bytes::copy_from_slice(&item));
+    let notes = std::iter::from_fn(move || items.next().zip(items.next()));
+    if is_whole {
+        let live = live.clone();
+        threads::blocking(move || live.dictionary.load(&notes.collect::<Vec<_>>())).await;
+    } else {
+        live.dictionary.add_notes(notes, follower.shared.config.load().translate.limits);
+    }
+    let mut state = follower.lock();
+    state.active.get_mut(&live.id).filter(|own| Arc::ptr_eq(&own.live, &live))?.pairs =
+        (version, term, position);
+    Some(())
+}
+
+/// At the leader: sends the pairs that a proxy with the version `known` lacks.
+pub(super) async fn serve(
+    shared: &Arc<Shared>,
+    term: u64,
+    pipe: Pipe,
+    node: &str,
+    known: Version,
+) -> Option<()> {
+    let id: NodeId = node.parse().ok()?;
+    let live = shared.table.load().get(&id)?.live.clone();
+    let position = views::position(&live);
+    let (version, added) = live.dictionary.added_since(known);
+    let coverage = Coverage { is_whole: added.is_none(), version, term, position };
+    let packed =
+        |notes: Vec<(Bytes, Bytes)>| pack(notes.iter().flat_map(|(key, value)| [&key[..], &value[..]]));
+    let own = shared.clone();
+    let data = match added {
+        Some(added) => packed(added),
+        None => {
+            threads::blocking(move || {
+                packed(own.judge.as_ref().map(|judge| judge.notes(&id)).unwrap_or_default())
+            })
+            .await
+        }
+    };
+    pipe.answer(200, serde_json::to_string(&coverage).ok(), data.into()).await
+}

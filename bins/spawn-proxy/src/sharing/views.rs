@@ -1,0 +1,77 @@
+//! At the leader: makes the view for each commit.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use crate::peers::view::{NodeView, Position, Standing, View};
+use crate::shared::Shared;
+use crate::upstream::state::NodeState;
+use crate::upstream::table::NodeEntry;
+
+/// Lag is rounded down to this, since every change of the view costs a commit.
+const LAG_STEP_MS: u64 = 250;
+/// A node that has more is out of sync anyway, as a rule.
+const MAX_DEAD_LETTERS: usize = 256;
+
+/// The view now. Deliveries go on meanwhile, so the order matters: each figure may only be newer than those that
+/// are measured against it.
+pub(super) fn of(shared: &Shared) -> View {
+    let (table, floor) = (shared.table.load(), &shared.floor);
+    // The leader sees no reads, so it has to name the node that may show a write in flight before any does.
+    let serving =
+        table.by_priority().iter().map(|at| &table.entries()[*at]).filter(|entry| entry.serves_clients());
+    let mut candidates = floor.showing().into_iter().chain(serving.map(|entry| entry.live.clone()));
+    candidates
+        .find(|live| live.role.sent.load(SeqCst) > floor.sequence())
+        .inspect(|live| _ = floor.may_show(live));
+    let place = |live: &NodeState| table.entries().iter().position(|entry| std::ptr::eq(&*entry.live, live));
+    let mut view = View {
+        showing: floor.shown_by().and_then(|(shown, live)| Some((shown, place(&live)?))),
+        answers: floor.answers(),
+        nodes: table.entries().iter().map(|entry| node(shared, entry)).collect(),
+        floor: floor.sequence(),
+        tail: shared.tail().0,
+        ..View::default()
+    };
+    view.set_usage(shared.log.usage());
+    view
+}
+
+pub(super) fn position(live: &NodeState) -> Position {
+    Position { applied_before: live.applied_before(), has_answers: live.role.has_answers.load(SeqCst) }
+}
+
+fn node(shared: &Shared, NodeEntry { node, live, draining }: &NodeEntry) -> NodeView {
+    let rounded = |lag: Duration| match u64::try_from(lag.as_millis()).unwrap_or(u64::MAX) {
+        0 => 0,
+        lag => (lag - lag % LAG_STEP_MS).max(1),
+    };
+    NodeView {
+        id: node.id.to_string(),
+        priority: node.priority.0,
+        active: node.active,
+        maintenance: node.maintenance,
+        tls: node.tls,
+        draining: *draining,
+        parked: live.is_parked(),
+        position: position(live),
+        pairs: live.dictionary.version(),
+        standing: match &live.role {
+            role if role.is_out_of_sync() => Standing::OutOfSync,
+            role if role.is_trusted() => Standing::Trusted,
+            _ => Standing::Unproven,
+        },
+        primary: live.role.is_primary(),
+        sent: live.role.sent.load(SeqCst),
+        lag_ms: live.has_position().then(|| rounded(live.lag())),
+        dead_letters: live.newest_missing(MAX_DEAD_LETTERS),
+        generation: live.generation(),
+        waiting: live.is_waiting(),
+        limited_by_order: live.is_limited_by_order(),
+        queue: shared
+            .log
+            .queue(&node.id)
+            .map(|queue| (queue.pending, queue.deletes, queue.bytes, queue.oldest_ms)),
+        writes: live.write_counts().map(|count| count.load(SeqCst)),
+    }
+}
