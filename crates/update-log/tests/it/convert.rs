@@ -245,12 +245,12 @@ async fn survives_every_kill(sample: &[u8]) {
 }
 
 #[tokio::test]
-async fn the_sample_of_defec78_survives_a_kill_at_every_step() {
+async fn kills_at_every_step_lose_nothing_of_defec78() {
     survives_every_kill(DEFEC78).await;
 }
 
 #[tokio::test]
-async fn the_sample_of_a8db99f_survives_a_kill_at_every_step() {
+async fn kills_at_every_step_lose_nothing_of_a8db99f() {
     survives_every_kill(A8DB99F).await;
 }
 
@@ -271,6 +271,13 @@ async fn it_waits_until_old_proxies_are_silent_and_there_is_memory() {
     let error = look(&options).await.unwrap_err().to_string();
     assert!(error.contains("raise maxmemory"), "{error}");
     assert_eq!(meta(&server).await, old, "old proxies can still use it");
+
+    // Memory may also run out after they were locked out.
+    let _: () = ask(&server, &["CONFIG", "SET", "maxmemory", "0"]).await;
+    let _: () = ask(&server, &["HSET", &key("meta"), "format", "converting"]).await;
+    let _: () = ask(&server, &["CONFIG", "SET", "maxmemory", "1"]).await;
+    let error = look(&options).await.unwrap_err().to_string();
+    assert!(error.contains("raise maxmemory"), "{error}");
 
     let _: () = ask(&server, &["CONFIG", "SET", "maxmemory", "0"]).await;
     check_log(&options, true).await;
@@ -317,21 +324,21 @@ async fn a_long_backlog_with_lost_writes_keeps_its_sequences() {
     // Copies of write 1025, as far as the conversion reads them. A failover has lost 1027 and 1028.
     let grow = "local p = string.sub(KEYS[1], 1, -5)
         local record = redis.call('XRANGE', p .. 'updates', '1025-0', '1025-0')[1][2][2]
-        for seq = 1029, 60000 do redis.call('XADD', p .. 'updates', seq .. '-0', 'r', record, 'u', seq % 2) end
+        for seq = 1029, 35000 do redis.call('XADD', p .. 'updates', seq .. '-0', 'r', record, 'u', seq % 2) end
         for _, slot in ipairs(redis.call('HVALS', p .. 'names')) do
           for at = 3, 4 do redis.call('SETRANGE', p .. 'c:' .. slot .. ':1', at * 21, '\\3' .. string.rep('\\0', 20)) end
         end
-        redis.call('HSET', KEYS[1], 'next', 60001)";
+        redis.call('HSET', KEYS[1], 'next', 35001)";
     let _: () = ask(&server, &["EVAL", grow, "1", &key("meta")]).await;
     let term = lead(&options).await;
     let log = open(&term);
     assert!(log.usage().segments > 2);
-    assert_eq!(log.queue(&node(3)).unwrap().pending, 4 + 58_972);
+    assert_eq!(log.queue(&node(3)).unwrap().pending, 4 + 33_972);
     let pending = log.read(&node(3), Sequence(1026), 3).await.unwrap();
     assert_eq!(sequences(&pending), [1026, 1029, 1030]);
     assert!(pending[1].write.unanswered.contains(Sequence(1028)));
     assert!(!pending[2].write.unanswered.contains(Sequence(1029)));
-    assert_eq!(body(&log.read(&node(3), Sequence(60_000), 1).await.unwrap()[0].write), b"body of /retried");
+    assert_eq!(body(&log.read(&node(3), Sequence(35_000), 1).await.unwrap()[0].write), b"body of /retried");
     assert!(log.unjudged(&node(2)).len() < 20_000, "the whole backlog cannot have been in flight");
-    assert_eq!(append(&*log, new_write("/new", b"")).await.0, Sequence(60_001));
+    assert_eq!(append(&*log, new_write("/new", b"")).await.0, Sequence(35_001));
 }

@@ -10,7 +10,7 @@ mod nodes;
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Once};
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
@@ -74,7 +74,9 @@ impl Attempt<'_> {
     async fn run(&self, now_ms: Option<u64>) -> Result<(), StoreError> {
         let log = self.options.address();
         if let Some(now_ms) = now_ms {
-            tracing::info!(%log, "converting the log from format 1; older versions cannot use it any more");
+            // An attempt that fails is repeated several times a second.
+            static ANNOUNCED: Once = Once::new();
+            ANNOUNCED.call_once(|| tracing::info!(%log, "converting the log from format 1"));
             let (files, token) = copy::copy(self, now_ms).await?;
             // A fencing token was at least the time of its lease, and those of removed nodes are not in the log.
             self.step("switch", (files, token.max(now_ms))).await?;
