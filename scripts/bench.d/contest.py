@@ -48,7 +48,7 @@ def interleaved(bench, contenders, rounds, seconds):
     runs = {name: [] for name in contenders}
     idle = {name: machine.rss_mib(contender.server.pid) for name, contender in contenders.items()}
     for contender in contenders.values():
-        wrk.run(bench.folder, contender.server.port, seconds=WARM_UP, **contender.load)
+        wrk.run(bench.folder, contender.server.port, seconds=min(WARM_UP, seconds), **contender.load)
         contender.after()
     for number in range(rounds):
         for name, contender in contenders.items():

@@ -58,12 +58,19 @@ def version(*command):
     return f"{command[0]} {found[0] if found else 'of an unknown version'}"
 
 
+def commit():
+    """The commit that is measured."""
+    command = ["git", "describe", "--always", "--exclude=*", "--dirty= with changes"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False) if shutil.which("git") else None
+    return f"commit {done.stdout.strip()}" if done and done.returncode == 0 else "an unknown commit"
+
+
 def facts(asked, folder, module):
     """The lines that stand above a daemon's tables."""
     date = datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%d")
     disk = f"{machine.file_system(folder)} (syncs 4 KiB in {machine.fsync_p50(folder):.2f} ms)"
     peers = ", ".join(version(*command) for command in module.PEERS) or "none"
-    return f"{date}, {asked.rounds} rounds of {asked.seconds} s. {machine.facts()}, {disk}. Peers: {peers}."
+    return f"{date}, {commit()}, {asked.rounds} rounds of {asked.seconds} s. {machine.facts()}, {disk}. Peers: {peers}."
 
 
 def measure(asked, folder):

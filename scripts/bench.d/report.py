@@ -5,9 +5,13 @@ import re
 
 HEAD = """# Measured
 
-`scripts/bench --save` writes this page. Load generator, daemon and peers share the machine, so take the ratios, not the figures.
-Contenders take turns after a warm-up; figures are medians. Each table is a run of its own, and the machine's speed varies between runs, so compare only within a table.
-A `ratio` column for messages is the median of each round's ratio, which may differ from the ratio of the medians. `RSS` is from idle to the highest under load. There were no errors unless a table lists them.
+`scripts/bench --save` writes this page. Each section says when and where it was measured. Load generator, daemon and peers share that machine, so take the ratios, not the figures.
+
+After a warm-up, the contenders of a table take turns, once in each round. A figure is the median of its rounds. The machine's speed varies between tables, so compare only within one.
+
+A ratio of requests, such as `1.10 x haproxy nbthread 2`, is our median rate divided by the other's median rate. Where a peer runs in several configurations, the fastest counts. A `ratio` column for messages is the median of each round's ratio, which may differ from the ratio of the medians.
+
+`CPU us/req` is the user and system time of the contender's own processes, divided by its requests. `RSS` is from idle to the highest under load. There were no errors unless a table lists them.
 """
 
 

@@ -4,9 +4,14 @@ import json
 import os
 import time
 
+import wrk
 from servers import ask, free_ports, wait_until
 
 BODY = "x" * 600
+POST = wrk.ready("""
+  local body = string.rep("x", 1024)
+  for n = 1, 10000 do ready[n] = wrk.format("POST", "/kv/" .. n, nil, body) end
+""")
 
 HAPROXY = """
 global
@@ -58,7 +63,7 @@ class Nodes:
             }} }}"""
         self.server = bench.nginx("nodes", body, self.ports[0])
 
-    def spawn_proxy(self, name, *flags, tls=False):
+    def spawn_proxy(self, name, *flags, tls=False, path="/"):
         """A spawn-proxy in front of them with a fresh log."""
         port, api = free_ports(2)
         data = os.path.join(self.bench.folder, f"data-{name}-{time.monotonic_ns()}")
@@ -69,7 +74,7 @@ class Nodes:
         if tls:
             certificate, key, _ = self.bench.certificate()
             command += ["--tls-cert", certificate, "--tls-key", key]
-        server = self.bench.start(name, command, port, tls=tls)
+        server = self.bench.start(name, command, port, path, tls)
         server.api = api
         return server
 
@@ -139,6 +144,13 @@ def wait_drained(proxy, nodes):
     """Waits until these nodes have everything."""
     done = lambda: not any(count for name, count in pending(proxy).items() if name in nodes)
     wait_until("the queues to empty", done, DRAIN_LIMIT)
+
+
+def drained(proxy):
+    """Waits until all nodes have everything, so that the next contender has the machine; how long that took."""
+    start = time.monotonic()
+    wait_drained(proxy, pending(proxy))
+    return {"drain": time.monotonic() - start}
 
 
 def set_maintenance(proxy, node, on):
