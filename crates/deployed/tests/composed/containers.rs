@@ -95,7 +95,7 @@ impl Containers {
     fn forms(&self) {
         for (file, count) in [
             ("deploy/docker-compose.yml", 13),
-            ("deploy/docker-compose.yml:deploy/docker-compose.proxies.yml", 16),
+            ("deploy/docker-compose.yml:deploy/docker-compose.proxies.yml", 22),
             ("deploy/docker-compose.consul-template.yml", 7),
             ("deploy/docker-compose.shards.yml", 10),
             ("deploy/docker-compose.registry.yml", 4),
@@ -172,12 +172,14 @@ impl Containers {
         run(compose().args(arguments).envs(self.env.iter().map(|(key, value)| (key, value))))
     }
 
-    /// Adds two proxies and HAProxy, as the guide describes. Returns HAProxy's address.
+    /// Adds the containers of several proxies, as the guide describes. Returns HAProxy's address.
     pub(crate) fn add_proxies(&mut self) -> SocketAddr {
         let files = self.env.iter_mut().find(|(name, _)| name == "FILES").expect("it has files");
         files.1.push_str(":deploy/docker-compose.proxies.yml");
         let port = free_port();
         self.env.push(("HAPROXY_PORT".into(), port.to_string()));
+        // Networks of one engine must not overlap.
+        self.env.push(("MUSTER_LOG_NET".into(), format!("10.213.{}", 1 + port % 255)));
         self.compose(&["up", "-d"]);
         SocketAddr::from((Ipv4Addr::LOCALHOST, port))
     }

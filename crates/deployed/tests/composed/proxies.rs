@@ -1,4 +1,5 @@
-//! Three proxies behind HAProxy: each of them dies under load, and nothing that clients wrote is lost.
+//! Three proxies behind HAProxy: each of them dies under load, then Redis's master, and nothing that clients wrote
+//! is lost.
 
 use std::time::Duration;
 
@@ -29,6 +30,10 @@ pub(crate) async fn each_may_die(stage: &mut Containers) {
         stage.start(name).await;
         stage.healthy(name).await;
     }
+    // This Redis is the first master.
+    stage.kill("log-redis-1").await;
+    go_on("without Redis's master").await;
+    stage.start("log-redis-1").await;
     let written = writers.stop().await;
     caught_up(stage).await;
     nothing_lost(stage, "shared-", &written).await;

@@ -32,15 +32,14 @@ fn secrets_are_not_complete_without_gone_runner() {
 
 #[test]
 fn the_log_of_several_proxies_fits_into_redis() {
-    let yaml = |path: &str| -> Value { serde_yaml_ng::from_str(&read(path)).unwrap() };
-    let (proxies, all) = (yaml("deploy/docker-compose.proxies.yml"), yaml("deploy/docker-compose.yml"));
+    let proxies: Value = serde_yaml_ng::from_str(&read("deploy/docker-compose.proxies.yml")).unwrap();
     let mebibytes = |value: &Value| -> u32 {
         let text = value.as_str().unwrap();
         text.trim_end_matches("MiB").trim_end_matches("mb").parse().unwrap()
     };
     let needed = mebibytes(&proxies["x-log"]["SPAWN_PROXY_MAX_PENDING_BYTES"])
         + mebibytes(&proxies["x-log"]["SPAWN_PROXY_UPDATES_RETAIN_BYTES"]);
-    let redis = all["services"]["redis"]["command"].as_sequence().unwrap();
+    let redis = proxies["x-redis"]["command"].as_sequence().unwrap();
     let at = redis.iter().position(|word| word.as_str() == Some("--maxmemory")).unwrap();
     // Redis needs more memory for a write than the write's size.
     assert!(3 * needed <= mebibytes(&redis[at + 1]), "{needed} MiB");
