@@ -1,5 +1,4 @@
-//! Three proxies behind HAProxy: each of them dies under load, then Redis's master, and nothing that clients wrote
-//! is lost.
+//! Three proxies behind HAProxy: each of them dies under load, then Redis's master, and no write is lost.
 
 use std::time::Duration;
 
