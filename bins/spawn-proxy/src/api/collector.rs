@@ -236,7 +236,7 @@ mod tests {
             let rows = [row(1, true), row(2, false)];
             nodes(&mut encoder, &rows)?;
             queues(&mut encoder, &rows, 2_500)?;
-            log(&mut encoder, &LogUsage { commits: 3, ..LogUsage::default() })
+            log(&mut encoder, &LogUsage { commits: 3, ..LogUsage::default() }, 0)
         }
     }
 

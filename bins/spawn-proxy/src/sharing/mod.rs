@@ -132,7 +132,11 @@ impl Sharing {
     ///
     /// # Errors
     /// If no leader has confirmed them.
-    pub(crate) async fn reload(&self, nodes: Vec<Node>, upstream_tls: Arc<UpstreamTls>) -> Result<(), String> {
+    pub(crate) async fn reload(
+        &self,
+        nodes: Vec<Node>,
+        upstream_tls: Arc<UpstreamTls>,
+    ) -> Result<(), String> {
         self.configured.apply(Some(nodes), self.peers.patience(self.shared.config.load().timeout)).await?;
         self.upstream_tls.send_replace(upstream_tls);
         self.peers.catch_up().await;

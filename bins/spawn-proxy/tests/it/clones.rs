@@ -9,7 +9,7 @@ use testkit::recorder::{duplicates, inversions_per_path, missing};
 use testkit::{Act, Load, RecorderNode, Rule, Store, eventually, seed};
 
 use crate::harness::{Flags, Proxy, SOON};
-use crate::shared_log::{Database, kill_and_end_leases};
+use crate::shared_log::{Database, kill_and_end_lease};
 
 fn path(node: SocketAddr) -> String {
     format!("/nodes/{}/{}", node.ip(), node.port())
@@ -326,7 +326,7 @@ async fn any_of_the_proxies_can_fill_a_node_whichever_is_killed() {
     eventually("the command to run", SOON, async || (runs() == 1).then_some(())).await;
     let copied = sequences(b);
     load.stop().await;
-    kill_and_end_leases(&mut proxies[0], &server, &[a, b, new].map(RecorderNode::addr)).await;
+    kill_and_end_lease(&mut proxies[0], &server).await;
     eventually("the other one to run it", SOON, async || (runs() == 2).then_some(())).await;
     assert_eq!(proxies[1].put("/k", "v").await.status, 200);
     let (last, _) = state(&proxies[1], new, "copying").await;

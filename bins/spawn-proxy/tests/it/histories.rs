@@ -16,7 +16,7 @@ use testkit::{Entry, RecorderNode, Rng, Share, Store, TempDir, eventually, free_
 
 use crate::harness::{Flags, ProxyProcess, SOON};
 use crate::min_sequence::{had, lags};
-use crate::shared_log::{Database, kill_and_end_leases};
+use crate::shared_log::{Database, kill_and_end_lease};
 use shop::{Shop, first_arrivals, target, too_early};
 
 const CLIENTS: u64 = 8;
@@ -132,8 +132,7 @@ async fn faults(world: &World, proxies: &mut [ProxyProcess], redis: Option<&Shar
         if rng.percent(15) {
             let victim = rng.within(0..proxies.len() as u64) as usize;
             if let Some(redis) = redis {
-                let nodes: Vec<_> = world.nodes.borrow().iter().map(RecorderNode::addr).collect();
-                kill_and_end_leases(&mut proxies[victim], redis, &nodes).await;
+                kill_and_end_lease(&mut proxies[victim], redis).await;
             }
             proxies[victim].restart().await;
             continue;

@@ -4,12 +4,12 @@ mod answers;
 mod balanced;
 mod changes;
 mod dead_letters;
+mod failover;
 mod faults;
 mod leases;
 mod start;
 
 use std::borrow::Borrow;
-use std::net::SocketAddr;
 
 use testkit::http::{Response, ask, get};
 use testkit::recorder::{duplicates, inversions_per_path, missing};
@@ -48,40 +48,43 @@ pub(crate) fn flags(server: &impl Database) -> Flags {
     Flags::new().and(&["--log", &server.log_url()])
 }
 
-/// The delivery leases that one proxy held, as keys and tokens.
-struct HeldLeases(Vec<(String, String)>);
+/// The lease in Redis, if a certain proxy held it.
+struct HeldLease(Option<String>);
 
-impl HeldLeases {
-    async fn of(proxy: &Proxy, share: &Share, nodes: &[SocketAddr]) -> Self {
-        let (mut redis, mut held) = (connect(share).await, Vec::new());
-        for node in nodes {
-            let key = format!("gone:{{{}/{node}}}", log_name(share));
-            // The token first: if the lease moves meanwhile, this one is outdated and ends nothing.
-            let token: Option<String> =
-                redis::cmd("HGET").arg(&key).arg("token").query_async(&mut redis).await.unwrap();
-            if delivers(proxy, *node).await {
-                held.extend(token.map(|token| (key, token)));
-            }
-        }
-        Self(held)
+impl HeldLease {
+    async fn of(proxy: &Proxy, share: &Share) -> Self {
+        // The term first: if the lease moves meanwhile, this one is outdated and ends nothing.
+        let term =
+            redis::cmd("HGET").arg(meta(share)).arg("term").query_async(&mut connect(share).await).await;
+        let leads = leads(proxy).await;
+        Self(term.ok().filter(|_| leads))
     }
 
-    /// Ends them in the store, so that no successor has to wait for their expiry.
+    /// Releases it, so that no successor has to wait for its expiry.
     async fn end(self, share: &Share) {
-        let script = "if redis.call('HGET', KEYS[1], 'token') == ARGV[1] then \
-                      redis.call('HSET', KEYS[1], 'released', '1') end";
-        let mut redis = connect(share).await;
-        for (key, token) in self.0 {
-            redis::cmd("EVAL").arg(script).arg(1).arg(key).arg(token).exec_async(&mut redis).await.unwrap();
+        let script = "if redis.call('HGET', KEYS[1], 'term') == ARGV[1] then redis.call('HSET', KEYS[1], 'lease', 0) end";
+        if let Some(term) = self.0 {
+            redis::cmd("EVAL")
+                .arg(script)
+                .arg(1)
+                .arg(meta(share))
+                .arg(term)
+                .exec_async(&mut connect(share).await)
+                .await
+                .unwrap();
         }
     }
 }
 
-/// Kills a proxy and ends its leases on these nodes. The tests in `faults` wait for the expiry instead.
-pub(crate) async fn kill_and_end_leases(proxy: &mut ProxyProcess, share: &Share, nodes: &[SocketAddr]) {
-    let leases = HeldLeases::of(proxy, share, nodes).await;
+fn meta(share: &Share) -> String {
+    format!("{{muster:{}}}:meta", log_name(share))
+}
+
+/// Kills a proxy and ends its lease. The tests in `faults` wait for the expiry instead.
+pub(crate) async fn kill_and_end_lease(proxy: &mut ProxyProcess, share: &Share) {
+    let lease = HeldLease::of(proxy, share).await;
     proxy.process.kill9();
-    leases.end(share).await;
+    lease.end(share).await;
 }
 
 /// Starts two proxies in front of these nodes.
@@ -90,18 +93,19 @@ async fn two(server: &impl Database, nodes: &[RecorderNode], more: &[&str]) -> [
     [start().await, start().await]
 }
 
-/// Whether a proxy delivers to a node.
-async fn delivers(proxy: &Proxy, node: SocketAddr) -> bool {
+/// Whether a proxy is the leader.
+pub(crate) async fn leads(proxy: &Proxy) -> bool {
     let text = get(proxy.api, "/metrics").await.text();
-    let line = format!("spawn_proxy_queue_held{{node=\"{node}\"}} 1");
-    text.lines().any(|have| have.starts_with(&line))
+    text.lines()
+        .filter_map(|line| line.strip_prefix("spawn_proxy_queue_held{"))
+        .any(|line| line.contains("} 1"))
 }
 
-/// Waits until a proxy delivers to `node`, and returns its index.
-async fn holder(proxies: &[impl Borrow<Proxy>], node: SocketAddr) -> usize {
-    eventually(format!("somebody to deliver to {node}"), SOON, async || {
+/// Waits until a proxy leads, and returns its index.
+pub(crate) async fn leader(proxies: &[impl Borrow<Proxy>]) -> usize {
+    eventually("a leader", SOON, async || {
         for (index, proxy) in proxies.iter().enumerate() {
-            if delivers(proxy.borrow(), node).await {
+            if leads(proxy.borrow()).await {
                 return Some(index);
             }
         }
@@ -142,9 +146,8 @@ async fn writes_through_both_proxies_reach_every_node_in_one_order() {
         let terms: Vec<u64> =
             record.iter().map(|entry| entry.header("spawn-term").unwrap().parse().unwrap()).collect();
         assert!(terms.is_sorted() && terms[0] > 0, "the term of {} grows", node.name());
-        let holders = [delivers(&proxies[0], node.addr()).await, delivers(&proxies[1], node.addr()).await];
-        assert_eq!(holders.iter().filter(|holds| **holds).count(), 1, "one delivers to {}", node.name());
     }
+    assert_ne!(leads(&proxies[0]).await, leads(&proxies[1]).await);
     // Both proxies report the same writes.
     let newest = proxies[0].results("/updates?limit=5").await;
     assert_eq!(newest, proxies[1].results("/updates?limit=5").await);

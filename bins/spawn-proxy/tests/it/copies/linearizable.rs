@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{join, join_all};
 use testkit::http::ask;
-use testkit::{Rng, TempDir, eventually, free_port, seed};
+use testkit::{Rng, Share, Store, TempDir, eventually, free_port, seed};
 
 use super::service::{Data, Fault, Service};
 use super::{in_front_of, post, three};
 use crate::harness::{Proxy, ProxyProcess, SOON};
+use crate::shared_log::{Database, kill_and_end_lease, leader};
 
 const FAULTS: usize = 8;
 
@@ -65,7 +66,7 @@ impl History {
                     let adds = kind < 7;
                     let answer = ask(if adds { "POST" } else { "GET" }, "/counter").try_of(proxy).await.ok();
                     let value = answer
-                        .filter(|answer| answer.status == 200)
+                        .filter(|answer| answer.status == 200 && answer.header("spawn-stale").is_none())
                         .and_then(|answer| answer.json()["value"].as_u64());
                     self.operations.borrow_mut().push(Operation {
                         began,
@@ -89,6 +90,7 @@ impl History {
         {
             if let Ok(read) = read.try_of(proxy).await
                 && read.status < 500
+                && read.header("spawn-stale").is_none()
                 && (read.status, read.text()) != (200, body.clone())
             {
                 self.wrong.borrow_mut().push(format!(
@@ -130,7 +132,7 @@ impl History {
         .await;
     }
 
-    async fn fault(&self, proxy: &mut ProxyProcess, copy: &Service, rng: &mut Rng) {
+    async fn fault(&self, proxy: &mut ProxyProcess, redis: Option<&Share>, copy: &Service, rng: &mut Rng) {
         let kind = rng.within(0..9);
         println!("fault {kind} at {}", copy.addr);
         match kind {
@@ -153,6 +155,9 @@ impl History {
             }
             7 => {
                 self.kills.set(self.kills.get() + 1);
+                if let Some(redis) = redis {
+                    kill_and_end_lease(proxy, redis).await;
+                }
                 proxy.restart().await;
             }
             _ => drop(proxy.act(copy.addr, "primary").await),
@@ -181,26 +186,34 @@ async fn repair(proxy: &Proxy, copies: &[Service; 3]) {
     }
 }
 
-async fn run(mode: &str, settings: &str, seed: u64) -> Result<(), String> {
+/// With `redis`, two proxies share the log, and each has half of the clients.
+async fn run(mode: &str, settings: &str, seed: u64, redis: Option<Share>) -> Result<(), String> {
     println!("seed {seed}, {mode}");
     let (copies, dir, mut rng, history) =
         (three(mode == "primary"), TempDir::new(), Rng::new(seed), History::default());
     rng.pick(&copies).slow_down(Duration::from_millis(3));
-    let flags =
-        in_front_of(&copies).and(&["--mode", mode, "--round-robin", "--port", &free_port().to_string()]);
-    let mut proxy = flags
-        .settings(&dir, &format!("timeout = '3s'\nhealth-check.state-url = '/state'\n{settings}"))
-        .spawn()
-        .await;
+    let settings = format!("timeout = '3s'\nhealth-check.state-url = '/state'\n{settings}");
+    let mut proxies = Vec::new();
+    for _ in 0..=usize::from(redis.is_some()) {
+        let flags =
+            in_front_of(&copies).and(&["--mode", mode, "--round-robin", "--port", &free_port().to_string()]);
+        let flags = redis.iter().fold(flags, |flags, redis| flags.and(&["--log", &redis.log_url()]));
+        proxies.push(flags.settings(&dir, &settings).spawn().await);
+    }
+    let addresses: Vec<_> = proxies.iter().map(|proxy| proxy.addr).cycle().take(4).collect();
     let clients = join_all(
-        (0..4).map(|_| history.client(proxy.addr, rng.fork(), mode == "primary")).collect::<Vec<_>>(),
+        addresses
+            .iter()
+            .map(|proxy| history.client(*proxy, rng.fork(), mode == "primary"))
+            .collect::<Vec<_>>(),
     );
     let faults = async {
         history.goes_on().await;
         for _ in 0..FAULTS {
             if history.check().is_ok() {
-                history.fault(&mut proxy, rng.pick(&copies), &mut rng).await;
-                repair(&proxy, &copies).await;
+                let at = if redis.is_some() { leader(&proxies).await } else { 0 };
+                history.fault(&mut proxies[at], redis.as_ref(), rng.pick(&copies), &mut rng).await;
+                repair(&proxies[proxies.len() - 1 - at], &copies).await;
             }
         }
         history.is_over.set(true);
@@ -208,32 +221,43 @@ async fn run(mode: &str, settings: &str, seed: u64) -> Result<(), String> {
     join(clients, faults).await;
     let given = history.items.borrow().len().max(history.cookies.borrow().len());
     for pick in 0..given {
-        history.read_back(proxy.addr, pick).await;
+        history.read_back(addresses[pick % 2], pick).await;
     }
     history.check()
 }
 
-async fn holds(mode: &str) {
+async fn holds(mode: &str, shares_the_log: bool) {
     let first = seed();
     for round in 0..std::env::var("MUSTER_TRIES").map_or(2, |text| text.parse().unwrap()) {
-        run(mode, "", first.wrapping_add(round)).await.unwrap();
+        let redis = if shares_the_log { Some(Store::Redis.share().await) } else { None };
+        run(mode, "", first.wrapping_add(round), redis).await.unwrap();
     }
 }
 
 #[tokio::test]
+async fn broadcast_mode_is_linearizable_through_two_proxies() {
+    holds("broadcast", true).await;
+}
+
+#[tokio::test]
+async fn primary_mode_is_linearizable_through_two_proxies() {
+    holds("primary", true).await;
+}
+
+#[tokio::test]
 async fn broadcast_mode_is_linearizable() {
-    holds("broadcast").await;
+    holds("broadcast", false).await;
 }
 
 #[tokio::test]
 async fn primary_mode_is_linearizable_and_every_id_works_afterwards() {
-    holds("primary").await;
+    holds("primary", false).await;
 }
 
 #[tokio::test]
 async fn the_check_fails_without_either_promise() {
     for settings in ["reads.consistency = 'eventual'", "updates.on-divergence = 'report'"] {
         let mut seeds = 1..10;
-        while run("broadcast", settings, seeds.next().expect(settings)).await.is_ok() {}
+        while run("broadcast", settings, seeds.next().expect(settings), None).await.is_ok() {}
     }
 }

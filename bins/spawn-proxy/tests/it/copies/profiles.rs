@@ -100,7 +100,6 @@ fn the_settings_of_the_user_win() {
 fn settings_that_cannot_work_are_refused() {
     for (settings, says) in [
         ("heal = true", "clone-command"),
-        ("mode = 'primary'\nlog = 'redis://127.0.0.1:1'", "log in files"),
         ("[[reads.match]]\nquery = 'select'", "NAME=PATTERN"),
         ("[[reads.match]]\npattern = '('", "unclosed"),
     ] {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use testkit::{Act, RecorderNode, Rule, Share, Store, eventually};
 
-use super::{flags, holder};
+use super::{flags, leader};
 use crate::harness::{Proxy, SOON};
 
 /// `count` nodes, the last one unreachable, and two proxies. The first proxy delivers to every node.
@@ -12,9 +12,7 @@ async fn with_unreachable_node(count: usize, more: &[&str]) -> (Share, Vec<Recor
     let (server, mut nodes) = (Store::Redis.share().await, RecorderNode::start_many(count));
     let start = || flags(&server).nodes(&nodes).and(more).start();
     let first = start().await;
-    for node in &nodes {
-        holder(std::slice::from_ref(&first), node.addr()).await;
-    }
+    leader(std::slice::from_ref(&first)).await;
     let proxies = [first, start().await];
     let last = &mut nodes[count - 1];
     last.stop();
@@ -56,4 +54,14 @@ async fn an_answer_in_parts_reaches_the_other_proxys_client_while_a_node_is_unre
     }
     let answer = other.put("/k", "v").await;
     assert_eq!((answer.status, answer.text()), (200, "one two".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_bodies_pass_through_a_follower_in_both_directions() {
+    let (_server, nodes, [_leader, follower]) = with_unreachable_node(2, &["--timeout", "20s"]).await;
+    let large: String = (0..400_000).map(|number| format!("{number} ")).collect();
+    nodes[0].rule(Rule::new(Act::Stream(vec![large.clone().into()], Duration::ZERO)).writes());
+    let answer = follower.put("/k", &large).await;
+    assert!(answer.status == 200 && answer.text() == large, "{}", answer.status);
+    assert_eq!(follower.results("/updates/1").await[0]["bytes"], large.len());
 }

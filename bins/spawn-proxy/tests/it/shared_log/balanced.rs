@@ -6,7 +6,7 @@ use testkit::http::get;
 use testkit::recorder::{inversions_per_path, missing};
 use testkit::{Load, Program, Raw, RecorderNode, Store, TempDir, eventually, free_port, seed};
 
-use super::{flags, kill_and_end_leases};
+use super::{flags, kill_and_end_lease};
 use crate::faults::first_of_each;
 use crate::harness::{ProxyProcess, SOON};
 
@@ -38,10 +38,9 @@ async fn clients_of_haproxy_survive_the_death_of_any_proxy() {
     eventually("HAProxy to find a proxy", SOON, async || (get(addr, "/k").await.status == 200).then_some(()))
         .await;
 
-    let addresses: Vec<_> = nodes.iter().map(RecorderNode::addr).collect();
     let writing = Load::to(addr, seed).writers(8).retry().start();
     for victim in &mut proxies {
-        kill_and_end_leases(victim, &server, &addresses).await;
+        kill_and_end_lease(victim, &server).await;
         // A second try goes to another proxy, even if HAProxy has not yet noticed the dead one.
         for _ in 0..50 {
             if get(addr, "/k").await.status != 200 {

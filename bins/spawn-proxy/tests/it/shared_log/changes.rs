@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 use testkit::http::ask;
-use testkit::{RecorderNode, Share, Store, TempDir, eventually};
+use testkit::{RecorderNode, Store, TempDir, eventually};
 
-use super::{connect, flags, log_name, post, two};
+use super::{flags, post, two};
 use crate::harness::{Proxy, SOON};
 
 async fn nodes_of(proxy: &Proxy) -> Vec<Value> {
@@ -138,53 +138,4 @@ async fn the_first_nodes_may_come_with_a_reload() {
     proxy.process.hup();
     eventually("the node", SOON, async || (nodes_of(&proxy).await.len() == 1).then_some(())).await;
     assert_eq!(proxy.put("/k", "v").await.status, 200);
-}
-
-/// Edits the shared node list but not the queues, like a proxy that dies between the two steps.
-async fn share(server: &Share, change: impl FnOnce(&mut Vec<Value>)) {
-    let mut connection = connect(server).await;
-    let key = |rest: &str| format!("{{muster:{}}}:{rest}", log_name(server));
-    let text: String = redis::cmd("GET").arg(key("shared")).query_async(&mut connection).await.unwrap();
-    let mut document: Value = serde_json::from_str(&text).unwrap();
-    change(document["nodes"].as_array_mut().unwrap());
-    let mut both = redis::pipe();
-    both.atomic().set(key("shared"), document.to_string()).hincr(key("meta"), "shared", 1);
-    both.query_async::<()>(&mut connection).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn half_finished_node_change_is_completed_by_another_proxy() {
-    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(3));
-    let proxies = two(&server, &nodes[..2], &[]).await;
-    assert_eq!(proxies[0].change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);
-    // Wait for both, or the other proxy might still deliver to the node.
-    agree(&proxies, "maintenance", |listed| {
-        named(listed, nodes[1].addr()).is_some_and(|node| node["maintenance"] == true)
-    })
-    .await;
-    assert_eq!(proxies[0].put("/k", "v").await.status, 200);
-    // Add one node to the list and remove another, without updating the log's queues.
-    share(&server, |list| {
-        let mut added = list[0].clone();
-        added["port"] = nodes[2].addr().port().into();
-        list.retain(|node| node["port"] != nodes[1].addr().port());
-        list.push(added);
-    })
-    .await;
-    eventually("a queue for the new node", SOON, async || {
-        let queues = proxies[0].results("/queues").await;
-        queues.iter().any(|queue| queue["node"] == nodes[2].addr().to_string()).then_some(())
-    })
-    .await;
-    // A node with pending writes is kept.
-    agree(&proxies, "all three", |listed| {
-        listed.len() == 3 && named(listed, nodes[1].addr()).is_some_and(|node| node["maintenance"] == true)
-    })
-    .await;
-    assert_eq!(proxies[1].put("/k", "v").await.status, 200);
-    eventually("the new node to have it", SOON, async || (nodes[2].applied() == 1).then_some(())).await;
-    eventually("the queue of the node that rests", SOON, async || {
-        (proxies[1].pending(nodes[1].addr()).await == 2).then_some(())
-    })
-    .await;
 }

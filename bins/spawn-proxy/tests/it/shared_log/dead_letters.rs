@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use testkit::http::{ask, get};
 use testkit::{Act, Load, RecorderNode, Rule, Store, eventually, seed};
 
-use super::{delivers, holder, post, two};
+use super::{leader, leads, post, two};
 use crate::dead_letters::{taken, takes};
 use crate::harness::{Proxy, SOON};
 
@@ -26,8 +26,8 @@ async fn any_proxy_can_retry_a_dead_letter() {
         eventually("two dead letters", SOON, async || (letters(proxy).await == [1, 3]).then_some(())).await;
     }
     sick.heal();
-    let other = &proxies[1 - holder(&proxies, sick.addr()).await];
-    assert!(!delivers(other, sick.addr()).await);
+    let other = &proxies[1 - leader(&proxies).await];
+    assert!(!leads(other).await);
     let one = |sequence: u64| format!("/dead-letters/{}/{sequence}/retry", sick.addr());
     assert_eq!(post(other, &one(2)).await.status, 404);
     let answer = post(other, &one(3)).await;
@@ -56,7 +56,7 @@ async fn any_proxy_can_sync_a_new_node() {
     }
     let new = nodes[1].addr();
     assert_eq!(proxies[0].change(new, r#"{"active":true}"#).await, 201);
-    let other = &proxies[1 - holder(&proxies, new).await];
+    let other = &proxies[1 - leader(&proxies).await];
     eventually("the other one to know the node", SOON, async || {
         (other.results("/nodes").await.len() == 2).then_some(())
     })
@@ -115,7 +115,7 @@ async fn a_resumed_node_misses_nothing_from_then_on() {
         proxy.healthy(parked, true).await;
     }
     let load = Load::to(proxies[0].addr, seed()).writers(4).paths((0..8).map(|n| format!("/k/{n}"))).start();
-    let other = &proxies[1 - holder(&proxies, parked).await];
+    let other = &proxies[1 - leader(&proxies).await];
     assert_eq!(ask("DELETE", &format!("/queues/{parked}")).of(other.api).await.status, 200);
     eventually("the node to go on", SOON, async || (taken(&nodes[1]).len() > 50).then_some(())).await;
     load.stop().await;

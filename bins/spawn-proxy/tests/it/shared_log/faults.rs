@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use testkit::http::{ask, get};
 use testkit::{Load, RecorderNode, RecorderProcess, RedisServer, Rng, Store, eventually, free_port};
 
-use super::{flags, holder, two};
+use super::{flags, leader, two};
 use crate::faults::{check_records, first_of_each};
 use crate::harness::{ProxyProcess, SOON};
 
@@ -28,10 +28,8 @@ const TAKEOVER: Duration = Duration::from_secs(5);
 async fn the_deliveries_of_a_dead_proxy_move_within_the_takeover_and_of_one_that_ends_at_once() {
     let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
     let mut first = flags(&server).nodes(&nodes).spawn().await;
-    // Start the second proxy only after the first holds all leases.
-    for node in &nodes {
-        holder(std::slice::from_ref(&first), node.addr()).await;
-    }
+    // Start the second proxy only after the first leads.
+    leader(std::slice::from_ref(&first)).await;
     let second = flags(&server).nodes(&nodes).spawn().await;
     assert_eq!(first.put("/k", "v").await.status, 200);
     first.process.kill9();
@@ -75,7 +73,9 @@ async fn without_redis_reads_go_on_and_writes_are_refused_until_it_is_back() {
         })
         .await;
         assert!(refused.header("retry-after").is_some(), "{}", refused.text());
-        assert_eq!(proxy.get("/k").await.status, 200);
+        let read = proxy.get("/k").await;
+        assert_eq!((read.status, read.header("spawn-stale")), (200, Some("true")));
+        assert_eq!(proxy.results("/nodes").await.len(), 2, "the last known list");
         eventually("the condition", SOON, async || {
             let ready = get(proxy.api, "/readyz").await;
             (ready.status == 503 && ready.text().contains("writes cannot be stored")).then_some(())

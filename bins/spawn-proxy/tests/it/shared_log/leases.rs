@@ -8,7 +8,7 @@ use testkit::{Act, FaultLink, RecorderNode, Rule, Share, Store, TempDir, eventua
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{HeldLeases, delivers, flags, holder, log_name, post};
+use super::{HeldLease, flags, leader, leads, log_name, post};
 use crate::harness::{Flags, Proxy, SOON};
 
 fn takeover_in(seconds: u64, dir: &TempDir) -> [String; 2] {
@@ -32,9 +32,7 @@ async fn cuttable(
         flags.and(more).and(&config.each_ref().map(String::as_str)).start_in(dir).await
     };
     let first = start(Flags::new().and(&["--log", &log])).await;
-    for node in nodes {
-        holder(std::slice::from_ref(&first), *node).await;
-    }
+    leader(std::slice::from_ref(&first)).await;
     [first, start(flags(server)).await]
 }
 
@@ -144,15 +142,12 @@ async fn proxy_without_the_lease_learns_of_retried_dead_letters() {
         (first.results("/dead-letters").await.len() == 1).then_some(())
     })
     .await;
-    let leases = HeldLeases::of(&first, &server, &addresses).await;
+    let leases = HeldLease::of(&first, &server).await;
     link.cut();
     leases.end(&server).await;
-    holder(std::slice::from_ref(&second), sick.addr()).await;
+    leader(std::slice::from_ref(&second)).await;
     link.heal();
-    eventually("the first proxy to notice", SOON, async || {
-        (!delivers(&first, sick.addr()).await).then_some(())
-    })
-    .await;
+    eventually("the first proxy to notice", SOON, async || (!leads(&first).await).then_some(())).await;
     sick.heal();
     assert_eq!(second.change(nodes[0].addr(), r#"{"maintenance":true}"#).await, 202);
     let min_sequence =

@@ -2,7 +2,7 @@
 
 use testkit::{Process, Program, RecorderNode, RedisServer, TempDir, eventually, free_port};
 
-use super::{delivers, flags};
+use super::{flags, leads};
 use crate::harness::{Flags, ProxyProcess, SOON};
 
 async fn ends(flags: Flags) -> (i32, String) {
@@ -41,6 +41,29 @@ async fn a_redis_that_closes_idle_connections_costs_no_large_write() {
     for quiet in [0, 7] {
         tokio::time::sleep(std::time::Duration::from_secs(quiet)).await;
         assert_eq!(proxy.put("/k", &"v".repeat(100_000)).await.status, 200);
+    }
+}
+
+#[tokio::test]
+async fn a_missing_permission_is_named_at_the_start_and_one_channel_is_enough() {
+    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(1));
+    let mut redis =
+        redis::Client::open(server.url()).unwrap().get_multiplexed_async_connection().await.unwrap();
+    let mut allow = async |rules: &str| {
+        let rules: Vec<_> = rules.split(' ').collect();
+        redis::cmd("ACL").arg("SETUSER").arg("default").arg(rules).exec_async(&mut redis).await.unwrap();
+    };
+    allow(
+        "resetkeys resetchannels -@all +acl ~{muster:it}:* &{muster:it}:news +@read +@write +@scripting +@pubsub +info \
+         +wait +config|get +hello +auth +select +ping -setrange",
+    )
+    .await;
+    let (code, said) = ends(flags(&server).nodes(&nodes)).await;
+    assert!(code == 78 && said.contains("may not use SETRANGE"), "{code} {said}");
+
+    allow("+setrange").await;
+    for proxy in &super::two(&server, &nodes, &[]).await {
+        assert_eq!(proxy.put("/k", "v").await.status, 200);
     }
 }
 
@@ -100,7 +123,7 @@ async fn sentinel(
 }
 
 #[tokio::test]
-async fn behind_a_sentinel_the_log_and_the_leases_go_on_at_the_replica() {
+async fn behind_a_sentinel_the_log_goes_on_at_the_replica() {
     let (master, replica) = (RedisServer::start().await, RedisServer::start().await);
     let port = master.addr().port().to_string();
     let client = redis::Client::open(replica.url()).unwrap();
@@ -118,12 +141,13 @@ async fn behind_a_sentinel_the_log_and_the_leases_go_on_at_the_replica() {
     }
     first.caught_up().await;
     eventually("the replica to have all, and the Sentinel to know it", SOON, async || {
-        let mut length = redis::cmd("XLEN");
-        let have: u64 = length.arg("{muster:it}:updates").query_async(&mut at_replica).await.ok()?;
+        let mut view = redis::cmd("HGET");
+        let view: String =
+            view.arg("{muster:it}:meta").arg("view").query_async(&mut at_replica).await.ok()?;
         let mut list = redis::cmd("SENTINEL");
         let known: Vec<redis::Value> =
             list.arg("replicas").arg("log").query_async(&mut at_sentinel).await.ok()?;
-        (have == 3 && !known.is_empty()).then_some(())
+        (view.contains(r#""tail":4"#) && !known.is_empty()).then_some(())
     })
     .await;
     drop(master);
@@ -140,10 +164,6 @@ async fn behind_a_sentinel_the_log_and_the_leases_go_on_at_the_replica() {
         assert!(sequences.is_sorted(), "{sequences:?}");
         sequences.dedup();
         assert!(sequences.len() >= 5 && sequences[..3] == [1, 2, 3], "{sequences:?}");
-        // The failover may end a lease, which is then acquired again.
-        eventually("exactly one proxy to deliver", SOON, async || {
-            (delivers(&first, node.addr()).await != delivers(&second, node.addr()).await).then_some(())
-        })
-        .await;
     }
+    assert_ne!(leads(&first).await, leads(&second).await);
 }

@@ -1,0 +1,122 @@
+//! Changes of the leader that clients should not notice, and a Redis that loses commits or its replica.
+
+use std::time::Duration;
+
+use testkit::http::{ask, get};
+use testkit::{Act, RecorderNode, RedisServer, Rule, Store, TempDir, eventually};
+
+use super::{Database, flags, kill_and_end_lease, leader, leads};
+use crate::harness::{Flags, SOON};
+
+const QUICK: &str = "updates.takeover = '3s'";
+
+async fn connect(server: &RedisServer) -> redis::aio::MultiplexedConnection {
+    redis::Client::open(server.url()).unwrap().get_multiplexed_async_connection().await.unwrap()
+}
+
+fn sequences(node: &RecorderNode) -> Vec<u64> {
+    node.entries().iter().filter_map(|entry| entry.sequence).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_whose_leader_dies_is_stored_once_and_answered_by_the_next() {
+    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(1));
+    let start = || flags(&server).nodes(&nodes).and(&["--timeout", "20s"]);
+    let (mut first, follower) = (start().spawn().await, start().start().await);
+    nodes[0].rule(Rule::new(Act::Late(Duration::from_secs(5))).writes().times(1));
+    let writes = ["/a", "/b"].map(|target| tokio::spawn(ask("PUT", target).body("v").of(follower.addr)));
+    eventually("both to be stored", SOON, async || {
+        (follower.pending(nodes[0].addr()).await == 2).then_some(())
+    })
+    .await;
+
+    kill_and_end_lease(&mut first, &server).await;
+    for write in writes {
+        let answer = write.await.unwrap();
+        // The answer is 202 if the node was quicker than the repeated call.
+        assert!([200, 202].contains(&answer.status), "{}", answer.text());
+    }
+    follower.caught_up().await;
+    assert_eq!(follower.results("/updates").await.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_reaches_no_node_hands_over() {
+    let (server, nodes, dir) = (Store::Redis.share().await, RecorderNode::start_many(2), TempDir::new());
+    nodes.iter().for_each(|node| node.rule(Rule::new(Act::Status(503)).path("/cut-off")));
+    let cut_off = format!("{QUICK}\nhealth-check.url = '/cut-off'");
+    let first = flags(&server).nodes(&nodes).settings(&dir, &cut_off).start().await;
+    assert!(leads(&first).await);
+    let second = flags(&server).nodes(&nodes).settings(&dir, QUICK).start().await;
+    leader(std::slice::from_ref(&second)).await;
+    assert_eq!(first.put("/k", "v").await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_delivered_or_acknowledged_that_the_replica_lacks() {
+    let (master, mut replica) = (RedisServer::start().await, RedisServer::start().await);
+    let (nodes, dir) = (RecorderNode::start_many(1), TempDir::new());
+    redis::cmd("CONFIG")
+        .arg(&["SET", "repl-diskless-sync-delay", "0"])
+        .exec_async(&mut connect(&master).await)
+        .await
+        .unwrap();
+    let mut follow = redis::cmd("REPLICAOF");
+    follow.arg("127.0.0.1").arg(master.addr().port()).exec_async(&mut connect(&replica).await).await.unwrap();
+    let log = format!("{}&replicas=1", master.log_url());
+    let proxy = Flags::new().and(&["--log", &log]).nodes(&nodes).settings(&dir, QUICK).start().await;
+    let is_taken = async || (proxy.put("/k", "v").await.status == 200).then_some(());
+    eventually("a write", SOON, is_taken).await;
+    proxy.caught_up().await;
+
+    replica.process().sigstop();
+    let before = sequences(&nodes[0]);
+    let answer = proxy.put("/k", "unconfirmed").await;
+    assert!([503, 504].contains(&answer.status), "{}", answer.text());
+    assert_eq!(sequences(&nodes[0]), before);
+    assert_eq!(proxy.get("/k").await.header("spawn-stale"), Some("true"));
+
+    replica.process().sigcont();
+    eventually("a write", SOON, is_taken).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_sequences_are_skipped_and_a_node_that_lacks_their_writes_is_out_of_sync() {
+    let (mut server, mut nodes, dir) =
+        (RedisServer::start().await, RecorderNode::start_many(2), TempDir::new());
+    let proxy = flags(&server).nodes(&nodes).settings(&dir, QUICK).start().await;
+    assert_eq!(proxy.put("/kept", "v").await.status, 200);
+    proxy.caught_up().await;
+    // What a replica would have that stopped here.
+    let (folder, backup) = (server.folder().to_owned(), dir.join("backup"));
+    let copy = |from, to| {
+        assert!(std::process::Command::new("cp").arg("-rT").args([from, to]).status().unwrap().success())
+    };
+    server.process().sigstop();
+    copy(&folder, &backup);
+    server.process().sigcont();
+
+    nodes[1].stop();
+    for _ in 0..3 {
+        assert_eq!(proxy.put("/lost", "v").await.status, 200);
+    }
+    eventually("the view to show them", SOON, async || {
+        let read = ask("GET", "/lost").header("Spawn-Min-Sequence", 4).of(proxy.addr).await;
+        (read.status == 200).then_some(())
+    })
+    .await;
+    server.process().kill9();
+    copy(&backup, &folder);
+    server.restart().await;
+    nodes[1].restart();
+
+    let next = eventually("a write", SOON, async || {
+        Some(proxy.put("/next", "v").await).filter(|answer| answer.status == 200)
+    })
+    .await;
+    assert!(next.header("spawn-sequence").unwrap().parse::<u64>().unwrap() >= 5);
+    let queues = proxy.results("/queues").await;
+    assert_eq!(queues[0]["state"], "flowing", "{queues:?}");
+    assert_eq!(queues[1]["sync"]["reason"], "lost", "{queues:?}");
+    assert!(get(proxy.api, "/metrics").await.text().contains("spawn_proxy_log_lost_total 3"));
+}
