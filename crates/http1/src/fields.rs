@@ -6,7 +6,7 @@ use http::header::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::names::Class;
 pub use crate::names::{Names, is};
-use crate::plain;
+use crate::scan;
 
 /// Spare capacity for what a proxy adds to a message: fields and bytes.
 const SPARE: (usize, usize) = (8, 256);
@@ -82,7 +82,7 @@ impl Fields {
     /// Validates and appends a field; `None` if the name or the value is invalid.
     pub fn take(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
         let text = |byte: &u8| matches!(byte, b'\t' | b' '..=b'~' | 0x80..);
-        let good = !name.is_empty() && plain::token(name) == name.len() && value.iter().all(text);
+        let good = !name.is_empty() && scan::token(name) == name.len() && value.iter().all(text);
         good.then(|| self.put(name, value))
     }
 
@@ -239,7 +239,7 @@ impl Fields {
 /// Appends a value, with spaces for CR, LF and NUL.
 #[inline]
 fn put_on_one_line(value: &[u8], text: &mut Vec<u8>) {
-    if plain::is_printable(value) {
+    if scan::is_printable(value) {
         text.extend_from_slice(value);
     } else {
         text.extend(value.iter().map(|byte| if matches!(byte, b'\r' | b'\n' | 0) { b' ' } else { *byte }));

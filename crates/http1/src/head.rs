@@ -1,12 +1,14 @@
 //! Parses and encodes request and response heads (start line and headers). Does no I/O.
 
+mod plain;
+
 use std::mem::MaybeUninit;
 use std::sync::Arc;
 
 use http::{Method, StatusCode};
 
 use crate::fields::Fields;
-use crate::{odd_fields, plain};
+use crate::odd_fields;
 
 /// Hard limit on the fields of a head, regardless of the configured limits.
 pub const MOST_FIELDS: usize = 256;

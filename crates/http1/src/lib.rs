@@ -22,8 +22,8 @@ mod io;
 pub mod joined;
 mod names;
 mod odd_fields;
-mod plain;
 mod respond;
+mod scan;
 mod serve;
 pub mod server;
 
