@@ -342,7 +342,12 @@ impl Pool {
                     .await
                     .map_err(|_| timed_out(true))??,
             };
-            connecting.inspect(|connecting| connecting.set(false));
+            if let Some(connecting) = connecting {
+                connecting.set(false);
+                // Otherwise the kernel goes on sending a write that was given up, even after a kill, and it
+                // arrives when a partition ends: long after the writes that follow it.
+                stream::drop_unsent_on_close(upstream.client.stream(), true);
+            }
             let copy = if request.again { request.body.copy() } else { None };
             let can_resend = upstream.reused && copy.is_some();
             let body = copy.unwrap_or_else(|| std::mem::replace(&mut request.body, OutBody::empty()));
@@ -357,6 +362,9 @@ impl Pool {
                 Ok(head) => {
                     let goes_on = self.0.of_one_client && head.status == StatusCode::UNAUTHORIZED;
                     upstream.logged_in = logs_in && !goes_on;
+                    if connecting.is_some() {
+                        stream::drop_unsent_on_close(upstream.client.stream(), false);
+                    }
                     let body = NodeBody::new(upstream, idle);
                     return Ok(NodeAnswer { head, body });
                 }

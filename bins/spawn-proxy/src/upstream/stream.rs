@@ -25,6 +25,16 @@ pub fn is_silent(stream: &NodeStream) -> bool {
     matches!(stream, Either::Left(plain) if plain.try_io(Interest::READABLE, || Ok(())).is_err())
 }
 
+/// Sets whether closing the connection drops what the kernel has yet to send.
+pub fn drop_unsent_on_close(stream: &NodeStream, drops: bool) {
+    let socket = match stream {
+        Either::Left(plain) => plain,
+        Either::Right(tls) => tls.get_ref().0,
+    };
+    // It fails only for a connection that is gone.
+    let _ = rustix::net::sockopt::set_socket_linger(socket, drops.then_some(std::time::Duration::ZERO));
+}
+
 /// An established connection.
 pub struct Connected {
     /// The connection.
