@@ -80,12 +80,21 @@ fn settings(timeout: Duration) -> AsyncConnectionConfig {
     AsyncConnectionConfig::new().set_connection_timeout(Some(timeout)).set_response_timeout(Some(timeout))
 }
 
-/// Gets the master's address, trying the Sentinels in order.
+/// Gets the master's address. The Sentinels are asked in order, but none is waited for long: it may be on the host
+/// whose failure is the reason for asking.
 async fn master(url: &RedisUrl, name: &str, timeout: Duration) -> Result<(String, u16), DialError> {
-    let mut reasons = Vec::new();
-    let share = timeout / u32::try_from(url.hosts.len() + 1).unwrap_or(u32::MAX);
-    for (host, port) in &url.hosts {
-        match tokio::time::timeout(share, ask_sentinel(url, host, *port, name, share)).await {
+    const HEAD_START: Duration = Duration::from_millis(50);
+    let (mut reasons, mut asking) = (Vec::new(), tokio::task::JoinSet::new());
+    let share = timeout / 2;
+    for ((host, port), place) in url.hosts.iter().cloned().zip(0..) {
+        let (url, name) = (url.clone(), name.to_owned());
+        asking.spawn(async move {
+            tokio::time::sleep(HEAD_START * place).await;
+            (tokio::time::timeout(share, ask_sentinel(&url, &host, port, &name, share)).await, host, port)
+        });
+    }
+    while let Some(Ok((answer, host, port))) = asking.join_next().await {
+        match answer {
             Ok(Ok(Some(master))) => return Ok(master),
             Ok(Ok(None)) => reasons.push(format!("{host}:{port} does not know the master {name:?}")),
             Ok(Err(what)) => reasons.push(format!("{host}:{port}: {what}")),
