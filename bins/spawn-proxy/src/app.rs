@@ -86,7 +86,7 @@ async fn run_alone(listeners: Listeners, state: Arc<StateDir>, log: Arc<FileLog>
     };
     let backend = Backend::Own(Executor { nodes: nodes.clone(), spawner: spawner.clone() });
     let (began, operators) = listeners.serve(&shared, &spawner, backend, reload).await;
-    if nodes.stop_in_time(began).await {
+    if nodes.stop_within(nodes.time_to_stop(began)).await {
         nodes.close_log().await;
     }
     stop_api(&operators).await;

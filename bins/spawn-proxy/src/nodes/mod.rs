@@ -422,12 +422,16 @@ impl Nodes {
         }
     }
 
-    /// Stops all deliveries, for a shutdown that began at `began`. False if an attempt does not end in time. The log
-    /// must then stay unclosed, so that the next start finds that write in doubt.
-    pub async fn stop_in_time(&self, began: Instant) -> bool {
-        let left = self.shared.config.load().drain_timeout.saturating_sub(began.elapsed());
+    /// The time for deliveries in flight, in a shutdown that began at `began`.
+    pub fn time_to_stop(&self, began: Instant) -> Duration {
+        self.shared.config.load().drain_timeout.saturating_sub(began.elapsed()).max(DELIVERY_DRAIN_TIMEOUT)
+    }
+
+    /// Stops all deliveries. False if an attempt does not end in time. The log must then stay unclosed, so that the
+    /// next start finds that write in doubt.
+    pub async fn stop_within(&self, limit: Duration) -> bool {
         let stop = async { self.editor.lock().await.tasks.stop().await };
-        let is_in_time = tokio::time::timeout(left.max(DELIVERY_DRAIN_TIMEOUT), stop).await.is_ok();
+        let is_in_time = tokio::time::timeout(limit, stop).await.is_ok();
         if !is_in_time {
             tracing::warn!(
                 "deliveries were still in flight: they will be repeated; a longer --drain-timeout avoids that"

@@ -70,7 +70,7 @@ pub struct Extent {
 pub struct Report {
     /// The number of active nodes that pass the caller's health checks.
     pub reach: usize,
-    /// Nodes that are back after an absence, or lacked a target.
+    /// Nodes that have gone or are back, or that lacked a target.
     pub suspects: Vec<String>,
     /// For each node: answered and failed reads since the last report.
     pub reads: Vec<(String, u64, u64)>,

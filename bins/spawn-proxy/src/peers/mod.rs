@@ -54,6 +54,8 @@ pub struct Peers {
     pub lost: AtomicU64,
     /// What this proxy's clients have read.
     pub recent: RecentTargets,
+    /// Notified when the health of a node has changed here.
+    pub health_changed: Notify,
     takeover: Duration,
     looks_begun: AtomicU64,
     look_wanted: Notify,
@@ -72,6 +74,7 @@ impl Peers {
             lost: AtomicU64::new(0),
             recent: RecentTargets::default(),
 
+            health_changed: Notify::new(),
             takeover,
             looks_begun: AtomicU64::new(0),
             look_wanted: Notify::new(),

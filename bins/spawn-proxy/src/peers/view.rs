@@ -54,6 +54,8 @@ pub struct NodeView {
     pub(crate) tls: bool,
     pub(crate) draining: bool,
     pub(crate) parked: bool,
+    /// Whether it fails the health checks of the leader.
+    pub(crate) down: bool,
     pub(crate) standing: Standing,
     pub(crate) primary: bool,
     pub(crate) position: Position,

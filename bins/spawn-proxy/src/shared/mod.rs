@@ -128,6 +128,7 @@ impl<L> Shared<L> {
     /// Gives the nodes the roles that follow from a change of their health, without waiting for the next review.
     pub fn health_changed(&self) {
         self.in_court(|_| ());
+        self.peers.iter().for_each(|peers| peers.health_changed.notify_one());
     }
 
     /// Waits until all records so far outlive this process, and other proxies can see them.

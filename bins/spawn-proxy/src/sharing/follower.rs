@@ -43,8 +43,18 @@ pub(super) struct ActiveNode {
     pub(super) reported_absences: u64,
     /// The version of its table of values here, and the term and position for which that is enough.
     pub(super) pairs: (Version, u64, Position),
+    /// While the leader cannot reach it: the number of the last check here from before that was known.
+    down_after_check: Option<u64>,
     generation: u64,
     stop_checks: watch::Sender<bool>,
+}
+
+impl ActiveNode {
+    /// Whether this proxy reaches it. If the leader does not, only a later check proves that.
+    pub(super) fn is_reached(&self) -> bool {
+        self.live.is_healthy()
+            && self.down_after_check.is_none_or(|number| self.live.checks().borrow().number > number)
+    }
 }
 
 impl Drop for ActiveNode {
@@ -148,6 +158,7 @@ impl Follower {
             live: live.clone(),
             reported_absences: 0,
             pairs: Default::default(),
+            down_after_check: None,
             generation: 0,
             stop_checks,
         }
@@ -186,6 +197,10 @@ impl Follower {
         if let Some(lag) = node.lag_ms.map(Duration::from_millis) {
             let oldest = (!lag.is_zero()).then(|| Instant::now().checked_sub(lag).unwrap_or(self.epoch));
             live.set_position(oldest, position.applied_before);
+        }
+        if node.down != own.down_after_check.is_some() {
+            own.down_after_check = node.down.then(|| live.checks().borrow().number);
+            live.ask_for_check();
         }
         live.set_parked(node.parked);
         live.set_waiting(node.waiting);

@@ -31,6 +31,10 @@ use crate::worker::Workers;
 
 /// Time for the last answers to leave, once the deliveries have stopped.
 const LAST_ANSWERS: Duration = Duration::from_millis(100);
+/// A leader needs this long to find that a node is back, which another proxy has found first.
+const LEAST_RIVALRY: Duration = Duration::from_millis(1400);
+/// Time for deliveries in flight at a hand-over. Some are at nodes that cannot be reached.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(250);
 /// Time for a term's remaining tasks to end.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -105,9 +109,9 @@ impl Candidate {
         let work = async {
             nodes.placed().await;
             self.take_office(term, office, lost);
-            let (heir, began) = self.wait_for_end(&nodes, &mut hand_over).await;
+            let (heir, limit) = self.wait_for_end(&nodes, &mut hand_over).await;
             self.peers.pipes.accept(None);
-            let is_quiet = nodes.stop_in_time(began).await;
+            let is_quiet = nodes.stop_within(limit).await;
             tokio::time::sleep(LAST_ANSWERS).await;
             (heir, is_quiet)
         };
@@ -185,26 +189,24 @@ impl Candidate {
         tracing::info!(term = number, "this proxy leads");
     }
 
-    /// Follows reloads until the term is to end. Returns the heir, and when the end began.
-    async fn wait_for_end(&self, nodes: &Nodes, hand_over: &mut mpsc::Receiver<u64>) -> (u64, Instant) {
+    /// Follows reloads until the term is to end. Returns the heir, and the time for deliveries in flight.
+    async fn wait_for_end(&self, nodes: &Nodes, hand_over: &mut mpsc::Receiver<u64>) -> (u64, Duration) {
         let (mut stopping, mut upstream_tls) = (self.stopping.clone(), self.upstream_tls.clone());
         loop {
             if let Some(began) = *stopping.borrow_and_update() {
-                return (0, began);
+                return (0, nodes.time_to_stop(began));
             }
             tokio::select! {
-                Ok(()) = stopping.changed() => {}
-                Ok(()) = upstream_tls.changed() => {
-                    let latest = upstream_tls.borrow_and_update().clone();
-                    nodes.set_upstream_tls(latest).await;
-                }
-                heir = hand_over.recv() => {
-                    tracing::warn!("another proxy reaches more nodes: handing over to it");
-                    // Attempts at nodes that cannot be reached are not worth the whole --drain-timeout.
-                    let long_ago = Instant::now().checked_sub(self.front.config.load().drain_timeout);
-                    return (heir.unwrap_or(0), long_ago.unwrap_or_else(Instant::now));
-                }
+                            Ok(()) = stopping.changed() => {}
+                            Ok(()) = upstream_tls.changed() => {
+                                let latest = upstream_tls.borrow_and_update().clone();
+                                nodes.set_upstream_tls(latest).await;
+                            }
+                            heir = hand_over.recv() => {
+                                tracing::warn!("another proxy reaches more nodes: handing over to it");
+                                return (heir.unwrap_or(0), HAND_OVER_TIMEOUT);
             }
+                        }
         }
     }
 }
@@ -246,12 +248,12 @@ impl Office {
             Call::Pairs { node, known } => tables::serve(&nodes.shared, self.term, pipe, &node, known).await,
             Call::Report(report) => {
                 reports::take(&nodes.shared, &report, data);
-                let is_better = report.reach > reports::reach(&nodes.shared);
+                let is_better = reports::is_better(&nodes.shared, &report);
                 let should_lead = (self.rivals.lock().unwrap_or_else(PoisonError::into_inner)).should_lead(
                     pipe.peer(),
                     is_better,
                     Instant::now(),
-                    self.takeover,
+                    (self.takeover / 2).max(LEAST_RIVALRY),
                 );
                 if should_lead {
                     let _ = self.heir.try_send(pipe.peer());

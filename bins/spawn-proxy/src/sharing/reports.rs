@@ -9,7 +9,8 @@ use bytes::Bytes;
 use common::node::NodeId;
 use http1::Fields;
 
-use super::follower::Follower;
+use super::follower::{Follower, State};
+use crate::judge::recent::Target;
 use crate::peers::message::{Call, Message, Report, pack, unpack};
 use crate::shared::Shared;
 
@@ -21,24 +22,43 @@ const URGENT_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) async fn send(follower: Arc<Follower>) {
     let (peers, mut last, mut counted) =
         (&follower.peers, Instant::now(), HashMap::<NodeId, [u64; 2]>::new());
-    let mut targets_term = 0;
+    let (mut targets_term, mut announced) = (0, HashMap::<NodeId, u64>::new());
     loop {
-        tokio::time::sleep(URGENT_INTERVAL).await;
+        let _ = tokio::time::timeout(URGENT_INTERVAL, peers.health_changed.notified()).await;
         peers.recent.allow_more();
-        // An absence is reported when it is over: until then the node may be away only for this proxy.
-        let back: Vec<(NodeId, u64)> = (follower.lock().active.iter())
-            .filter(|(_, own)| own.live.is_healthy() && own.live.role.absences() != own.reported_absences)
-            .map(|(id, own)| (id.clone(), own.live.role.absences()))
-            .collect();
-        if back.is_empty() && last.elapsed() < INTERVAL {
+        // An absence is reported twice. At once, since others may not notice it; and when it is over, since the node
+        // may have been away only for this proxy, and passed its probation meanwhile.
+        let (mut gone, mut back) = (Vec::new(), Vec::new());
+        for (id, own) in &follower.lock().active {
+            match own.live.role.absences() {
+                absences if absences == own.reported_absences => drop(announced.remove(id)),
+                absences if own.live.is_healthy() => back.push((id.clone(), absences)),
+                absences if announced.insert(id.clone(), absences) != Some(absences) => {
+                    gone.push(id.to_string())
+                }
+                _ => {}
+            }
+        }
+        if gone.is_empty() && back.is_empty() && last.elapsed() < INTERVAL {
             continue;
         }
         last = Instant::now();
 
-        let mut report = Report { reach: reach(&follower.shared), ..Report::default() };
-        report.suspects.extend(back.iter().map(|(id, _)| id.to_string()));
+        let reach = follower.lock().active.values().filter(|own| own.is_reached()).count();
+        let mut report = Report { reach, suspects: gone, reads: Vec::new() };
+        // If every node was away, it was this proxy. Doubting them all would leave none to compare with.
+        let was_cut_off = |state: &State| {
+            state.active.len() > 1
+                && state.active.values().all(|own| own.live.role.absences() != own.reported_absences)
+        };
+        if was_cut_off(&follower.lock()) {
+            report.suspects.clear();
+        } else {
+            report.suspects.extend(back.iter().map(|(id, _)| id.to_string()));
+        }
         let table = follower.shared.table.load_full();
         counted.retain(|id, _| table.get(id).is_some());
+        announced.retain(|id, _| table.get(id).is_some());
         for live in table.entries().iter().map(|entry| &entry.live) {
             let now = [&live.success.get, &live.failure.get].map(|count| count.load(SeqCst));
             let before = counted.insert(live.id.clone(), now).unwrap_or_default();
@@ -51,7 +71,7 @@ pub(super) async fn send(follower: Arc<Follower>) {
         // A new leader has no targets yet.
         let term = peers.view.load().term;
         let targets = if term == targets_term { peers.recent.take_new() } else { peers.recent.all() };
-        let encode = |one: crate::judge::recent::Target| {
+        let encode = |one: Target| {
             Message { what: (one.target.to_string(), one.seen_at), fields: one.fields, data: Bytes::new() }
                 .encode()
         };
@@ -70,9 +90,15 @@ pub(super) async fn send(follower: Arc<Follower>) {
     }
 }
 
-/// The number of active nodes that pass their health checks.
-pub(super) fn reach<L>(shared: &Shared<L>) -> usize {
-    shared.table.load().entries().iter().filter(|entry| entry.node.active && entry.live.is_healthy()).count()
+/// At the leader: whether the proxy of this report reaches more nodes.
+pub(super) fn is_better(shared: &Shared, report: &Report) -> bool {
+    let table = shared.table.load();
+    let (up, down): (Vec<_>, Vec<_>) =
+        table.entries().iter().filter(|entry| entry.node.active).partition(|entry| entry.live.is_healthy());
+    let is_better = report.reach > up.len();
+    // They may just be back.
+    down.iter().filter(|_| is_better).for_each(|entry| entry.live.ask_for_check());
+    is_better
 }
 
 /// At the leader: acts on a report.

@@ -54,6 +54,7 @@ fn node(shared: &Shared, NodeEntry { node, live, draining }: &NodeEntry) -> Node
         tls: node.tls,
         draining: *draining,
         parked: live.is_parked(),
+        down: !live.is_healthy(),
         position: position(live),
         pairs: live.dictionary.version(),
         standing: match &live.role {

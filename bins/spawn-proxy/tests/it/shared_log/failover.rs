@@ -64,7 +64,12 @@ async fn nothing_is_delivered_or_acknowledged_that_the_replica_lacks() {
     let mut follow = redis::cmd("REPLICAOF");
     follow.arg("127.0.0.1").arg(master.addr().port()).exec_async(&mut connect(&replica).await).await.unwrap();
     let log = format!("{}&replicas=1", master.log_url());
-    let proxy = Flags::new().and(&["--log", &log]).nodes(&nodes).settings(&dir, QUICK).start().await;
+    let proxy = Flags::new()
+        .and(&["--log", &log, "--timeout", "2s"])
+        .nodes(&nodes)
+        .settings(&dir, QUICK)
+        .start()
+        .await;
     let is_taken = async || (proxy.put("/k", "v").await.status == 200).then_some(());
     eventually("a write", SOON, is_taken).await;
     proxy.caught_up().await;

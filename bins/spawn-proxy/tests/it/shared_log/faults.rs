@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use testkit::http::{ask, get};
-use testkit::{Load, RecorderNode, RecorderProcess, RedisServer, Rng, Store, eventually, free_port};
+use testkit::{Load, RecorderNode, RecorderProcess, RedisServer, Rng, Store, TempDir, eventually, free_port};
 
 use super::{flags, leader, two};
 use crate::faults::{check_records, first_of_each};
@@ -59,7 +59,9 @@ async fn the_deliveries_of_a_dead_proxy_move_within_the_takeover_and_of_one_that
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_redis_reads_go_on_and_writes_are_refused_until_it_is_back() {
     let (mut server, nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
-    let proxies = two(&server, &nodes, &[]).await;
+    let dir = TempDir::new();
+    let settings = dir.write("spawn.toml", "timeout = '2s'\nupdates.takeover = '3s'");
+    let proxies = two(&server, &nodes, &["--config", settings.to_str().unwrap()]).await;
     assert_eq!(proxies[0].put("/k", "v").await.status, 200);
     proxies[1].caught_up().await;
     server.process().kill9();
