@@ -50,6 +50,8 @@ pub struct Peers {
     pub view: ArcSwap<View>,
     /// Whether this proxy is the leader.
     pub leads: AtomicBool,
+    /// The last term of this proxy that ended without a release, once all its work has stopped.
+    pub expired_term: AtomicU64,
     /// Acknowledged writes that Redis has lost since this proxy started.
     pub lost: AtomicU64,
     /// What this proxy's clients have read.
@@ -71,6 +73,7 @@ impl Peers {
             leader: watch::Sender::new(Leader::Missing { since: Instant::now(), why: "starting".to_owned() }),
             view: ArcSwap::default(),
             leads: AtomicBool::new(false),
+            expired_term: AtomicU64::new(0),
             lost: AtomicU64::new(0),
             recent: RecentTargets::default(),
 

@@ -128,7 +128,10 @@ impl Candidate {
                 }
                 term.release(heir).await;
             }
-            Err(reason) => tracing::warn!(term = term.number(), reason, "this proxy no longer leads"),
+            Err(reason) => {
+                tracing::warn!(term = term.number(), reason, "this proxy no longer leads");
+                self.peers.expired_term.store(term.number(), SeqCst);
+            }
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Keeps the connection to Redis: carries the pipes' messages, and looks at the log.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -95,7 +96,10 @@ impl Link<'_> {
             peers.end_look(current_until);
 
             let is_in_office = view.term == sight.term && !sight.lease.is_zero() && sight.is_continuous;
-            let may_lead = self.contender.may_lead(connection.address());
+            // A commit that was held up may renew the lease of a term that is over. Only its own proxy knows.
+            let is_abandoned =
+                sight.is_continuous && sight.term > 0 && sight.term == peers.expired_term.load(SeqCst);
+            let may_lead = is_abandoned || self.contender.may_lead(connection.address());
             let has_leader = is_in_office && peers.is_current() && view.leader != 0;
             set_leader(
                 peers,
