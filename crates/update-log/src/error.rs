@@ -64,7 +64,7 @@ pub enum LogError {
     Closed,
 }
 
-/// Why a rewind failed.
+/// Why going back in the log failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RewindError {
     /// The requested writes are no longer in the log; holds the oldest sequence that is.

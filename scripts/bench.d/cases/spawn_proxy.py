@@ -137,25 +137,30 @@ def xadd(port, seconds):
 
 
 def redis(bench, rounds, seconds):
-    """Writes with the log in Redis, through two proxies, against bare XADDs of the same bytes."""
+    """Writes and reads with the log in Redis, through the leader and a follower, and bare XADDs of the same bytes."""
     nodes = Nodes(bench)
     server = nodes.redis()
-    address = f"redis://127.0.0.1:{server.port}/0?stream=bench"
-    proxies = [nodes.spawn_proxy(f"spawn-proxy-redis-{number}", "--log", address) for number in (1, 2)]
-    load = {"connections": 256, "script": POST}
-    contenders = {
-        "spawn-proxy, delivers": Contender(proxies[0], load, after=lambda: drained(proxies[0])),
-        "spawn-proxy, the other": Contender(proxies[1], load, after=lambda: drained(proxies[0])),
-    }
-    rows = interleaved(bench, contenders, rounds, seconds)
+    writes, reads, proxies = {}, {}, []
+    for order in ("global", "causal"):
+        flags = ["--log", f"redis://127.0.0.1:{server.port}/0?stream={order}", "--ordering", order, "--round-robin"]
+        # The first to start leads.
+        for role in ("leader", "follower"):
+            proxy = nodes.spawn_proxy(f"spawn-proxy-{order}-{role}", *flags)
+            proxies.append(proxy)
+            load = {"connections": 256, "script": POST}
+            writes[f"{order}, {role}"] = Contender(proxy, load, after=lambda proxy=proxy: drained(proxy))
+            if order == "global":
+                reads[role] = Contender(proxy, {"connections": 64})
+    read_rows, write_rows = (interleaved(bench, contenders, rounds, seconds) for contenders in (reads, writes))
     bare = statistics.median(xadd(server.port, seconds) for _ in range(rounds))
     for each in (*proxies, server, nodes.server):
         bench.stop(each)
     return (
-        "### POST, 1 KiB, to three nodes, log in Redis, 256 connections\n\n"
-        "Redis has `appendfsync always`. One proxy delivers to all nodes; the other learns of the answers"
-        f" through Redis. Bare `XADD` of the same bytes: {bare:,.0f}/s.\n\n"
-        f"{contenders_table(rows, [('drain s', 'drain')])}"
+        "### Two proxies on a log in Redis\n\n"
+        "Redis has `appendfsync always`. `CPU us/req` and `RSS` are those of the proxy that has the clients.\n\n"
+        f"POST, 1 KiB, to three nodes, 256 connections. Bare `XADD` of the same bytes: {bare:,.0f}/s.\n\n"
+        f"{contenders_table(write_rows, [('drain s', 'drain')])}\n\n"
+        f"GET, 600 bytes, 64 connections:\n\n{contenders_table(read_rows)}"
     )
 
 

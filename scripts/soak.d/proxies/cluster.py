@@ -130,10 +130,6 @@ class Cluster:
         info = master and redis(master, REDIS, "INFO replication")
         return info.count("state=online") if info and "role:master" in info else 0
 
-    def redis_takes_writes(self) -> bool:
-        master = self.master()
-        return master is not self.isolated and self.replicas(master) >= 1
-
     def redis_trouble(self) -> str | None:
         """Why Redis could not survive another fault yet."""
         master = self.master()

@@ -36,7 +36,7 @@ PROBE = "ip link add name a type veth peer name b && ip rule add to 10.0.0.1 bla
 class Delays:
     """Seconds that are not the proxies' fault."""
 
-    # Without a master that has a replica.
+    # From the first to the last moment at which Redis's master was missing, lacked a replica, or changed.
     sentinel: float = 0
     # The longest time for which the machine did not run the soak itself.
     stall: float = 0
@@ -47,13 +47,15 @@ def measured_delays(cluster: Cluster) -> Iterator[Delays]:
     delays, done = Delays(), threading.Event()
 
     def watch() -> None:
-        last = time.monotonic()
+        last, master, first_trouble = time.monotonic(), cluster.master(), None
         while not done.wait(0.1):
             delays.stall = max(delays.stall, time.monotonic() - last - 0.1)
-            works = cluster.redis_takes_writes()
-            now = time.monotonic()
-            delays.sentinel += 0 if works else now - last
-            last = now
+            # Sentinel may complete a failover although the old master is back.
+            before, master = master, cluster.master()
+            if master is not before or master is cluster.isolated or cluster.replicas(master) == 0:
+                first_trouble = first_trouble or last
+                delays.sentinel = time.monotonic() - first_trouble
+            last = time.monotonic()
 
     thread = threading.Thread(target=watch, daemon=True)
     thread.start()

@@ -130,11 +130,27 @@ impl Peers {
     /// # Errors
     /// Why there is none, once that has lasted for `patience`. Nothing was sent.
     pub async fn call(&self, call: &Message<Call>, patience: Duration) -> Result<Pipe, String> {
+        self.call_after(|| (), call, patience).await
+    }
+
+    /// The same, and runs `before` just before the call is sent.
+    ///
+    /// # Errors
+    /// As [`call`](Self::call).
+    pub async fn call_after(
+        &self,
+        before: impl FnOnce(),
+        call: &Message<Call>,
+        patience: Duration,
+    ) -> Result<Pipe, String> {
         let (mut leader, earliest) = (self.leader.subscribe(), Instant::now() + LEAST_PATIENCE.min(patience));
         loop {
             let (deadline, why) = match &*leader.borrow_and_update() {
                 // While this is borrowed the leader cannot change, so the pipe is closed when it does.
-                Leader::At(address) => return Ok(self.pipes.open(*address, &call.encode())),
+                Leader::At(address) => {
+                    before();
+                    return Ok(self.pipes.open(*address, &call.encode()));
+                }
                 Leader::Missing { since, why } => (earliest.max(*since + patience), why.clone()),
             };
             timeout_at(deadline, leader.changed()).await.map_err(|_| why)?.ok();

@@ -53,9 +53,11 @@ pub(super) async fn write<L>(
     };
     let data = if body.file.is_some() { Bytes::new() } else { body.memory.clone() };
     let mut call = Message { what: Call::Write(write), fields: head.fields, data };
-    let (tail, patience, mut first_break) = (peers.view.load().tail, peers.patience(config.timeout), None);
+    let (mut tail, patience, mut first_break) = (None, peers.patience(config.timeout), None);
     let why = loop {
-        let pipe = match peers.call(&call, patience).await {
+        // From before the write is first sent, so that its sequence cannot be lower.
+        let before = || _ = tail.get_or_insert_with(|| peers.view.load().tail);
+        let pipe = match peers.call_after(before, &call, patience).await {
             Ok(pipe) => Arc::new(pipe),
             Err(why) if first_break.is_none() => return Err(Refusal::unavailable(NOT_TAKEN, why)),
             Err(why) => break why,
@@ -72,7 +74,7 @@ pub(super) async fn write<L>(
             break "no leader has answered".to_owned();
         }
         if let Call::Write(write) = &mut call.what {
-            write.since = Some(tail);
+            write.since = tail;
         }
         sleep(RETRY_DELAY).await;
     };

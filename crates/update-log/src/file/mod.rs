@@ -113,9 +113,12 @@ impl FileLog {
     /// Finds the write with this id among those from `since` on, and returns what a repeated request would get.
     ///
     /// # Errors
-    /// If the log cannot be read.
-    pub async fn find(&self, id: &str, since: Sequence) -> Result<Option<Appended>, LogError> {
-        let Some(sequence) = read::find(&self.shared, id, since.0).await? else { return Ok(None) };
+    /// If the log cannot be read, or no longer has all of those writes.
+    pub async fn find(&self, id: &str, since: Sequence) -> Result<Option<Appended>, RewindError> {
+        let Some(sequence) = read::find(&self.shared, id, since.0).await? else {
+            let first = Sequence(self.shared.core().state.first());
+            return if since.max(Sequence::FIRST) < first { Err(RewindError::Gone(first)) } else { Ok(None) };
+        };
         let (_, tracker) = self.shared.core().known(sequence.0);
         Ok(Some(Appended::Known { sequence, answer: None, tracker }))
     }
