@@ -26,9 +26,12 @@ use crate::proxy::forwarded::{self, Storing};
 use crate::shared::Shared;
 use crate::storage;
 use crate::tls::upstream::UpstreamTls;
+use crate::upstream::table::NodeEntry;
 use crate::watchers;
 use crate::worker::Workers;
 
+/// Time for other proxies to notice a new leader, and to repeat their writes.
+const REPEATS_WAIT: Duration = Duration::from_millis(100);
 /// Time for the last answers to leave, once the deliveries have stopped.
 const LAST_ANSWERS: Duration = Duration::from_millis(100);
 /// A leader needs this long to find that a node is back, which another proxy has found first.
@@ -93,6 +96,7 @@ impl Candidate {
             opened = self.open(term, spawner.clone()) => opened?,
             why = term.ended() => anyhow::bail!(why),
         };
+        let resume = hold_deliveries(&nodes.shared);
         let workers = Workers::start(&spawner, jobs, &nodes.shared)?;
         watchers::start(&nodes, &spawner, self.log.max_pending_bytes);
         let (heir, mut hand_over) = mpsc::channel(1);
@@ -109,6 +113,7 @@ impl Candidate {
         let work = async {
             nodes.placed().await;
             self.take_office(term, office, lost);
+            tokio::spawn(resume);
             let (heir, limit) = self.wait_for_end(&nodes, &mut hand_over).await;
             self.peers.pipes.accept(None);
             let is_quiet = nodes.stop_within(limit).await;
@@ -211,6 +216,26 @@ impl Candidate {
             }
                         }
         }
+    }
+}
+
+/// Holds the pending writes back until the future has run. Their proxies are about to repeat them, and an answer
+/// that comes before that is lost.
+fn hold_deliveries(shared: &Arc<Shared>) -> impl Future<Output = ()> + use<> {
+    let (shared, table) = (shared.clone(), shared.table.load_full());
+    let has_pending = |entry: &NodeEntry| shared.queue(&entry.node.id).is_some_and(|queue| queue.pending > 0);
+    table
+        .entries()
+        .iter()
+        .filter(|entry| has_pending(entry))
+        .for_each(|entry| entry.live.role.last_allowed.store(0, SeqCst));
+    async move {
+        tokio::time::sleep(REPEATS_WAIT).await;
+        for entry in table.entries() {
+            // A comparison may have set a limit of its own meanwhile.
+            let _ = entry.live.role.last_allowed.compare_exchange(0, u64::MAX, SeqCst, SeqCst);
+        }
+        shared.judge.iter().for_each(|judge| judge.turns.send_replace(()));
     }
 }
 

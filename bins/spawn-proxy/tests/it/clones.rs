@@ -116,6 +116,8 @@ async fn a_clone_goes_on_after_a_kill_in_each_of_its_phases() {
     }
     assert_eq!(clone_from(&proxy, b, new).await.status, 202);
     assert_eq!(proxy.put("/k", "v").await.status, 200);
+    // The delivery is recorded just after its answer. A kill in between would leave the only serving node in doubt.
+    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
     proxy.restart().await;
     assert_eq!(state(&proxy, new, "waiting").await.0, 2);
     let early = done(&proxy, new).await;

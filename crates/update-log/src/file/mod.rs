@@ -51,8 +51,8 @@ use crate::format::encode::{self, Parts};
 use crate::format::record;
 use crate::roles::{Clones, DeadLetters, Deliveries, Inspection, Intake, Judging, Queues};
 use crate::{
-    AppendError, Appended, DeadLetter, DeliveryOutcome, Divergence, FailedAttempt, LogError, LogFuture,
-    LogUsage, NewWrite, NodeQueue, OngoingClone, PendingWrite, RetryResult, RewindError, Spool,
+    AppendError, Appended, DeadLetter, DeliveryOutcome, DeliveryState, Divergence, FailedAttempt, LogError,
+    LogFuture, LogUsage, NewWrite, NodeQueue, OngoingClone, PendingWrite, RetryResult, RewindError, Spool,
     UnsubscribeError, UpdateLog, Write, WriteFilter, WriteResponse, WriteStatus,
 };
 
@@ -110,7 +110,7 @@ impl FileLog {
         })
     }
 
-    /// Finds the write with this id among those from `since` on, and returns what a repeated request would get.
+    /// Finds the write with this id among those from `since` on, with a tracker if no node has answered it yet.
     ///
     /// # Errors
     /// If the log cannot be read, or no longer has all of those writes.
@@ -119,7 +119,11 @@ impl FileLog {
             let first = Sequence(self.shared.core().state.first());
             return if since.max(Sequence::FIRST) < first { Err(RewindError::Gone(first)) } else { Ok(None) };
         };
-        let (_, tracker) = self.shared.core().known(sequence.0);
+        let mut core = self.shared.core();
+        // The answer that counts is gone then. A later one may be that of a node which applied the write twice.
+        let is_answered =
+            core.state.nodes_of(sequence.0).any(|(_, own)| own.state == DeliveryState::Delivered);
+        let tracker = if is_answered { None } else { core.known(sequence.0).1 };
         Ok(Some(Appended::Known { sequence, answer: None, tracker }))
     }
 
