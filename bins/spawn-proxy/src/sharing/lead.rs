@@ -205,16 +205,16 @@ impl Candidate {
                 return (0, nodes.time_to_stop(began));
             }
             tokio::select! {
-                            Ok(()) = stopping.changed() => {}
-                            Ok(()) = upstream_tls.changed() => {
-                                let latest = upstream_tls.borrow_and_update().clone();
-                                nodes.set_upstream_tls(latest).await;
-                            }
-                            heir = hand_over.recv() => {
-                                tracing::warn!("another proxy reaches more nodes: handing over to it");
-                                return (heir.unwrap_or(0), HAND_OVER_TIMEOUT);
+                Ok(()) = stopping.changed() => {}
+                Ok(()) = upstream_tls.changed() => {
+                    let latest = upstream_tls.borrow_and_update().clone();
+                    nodes.set_upstream_tls(latest).await;
+                }
+                heir = hand_over.recv() => {
+                    tracing::warn!("another proxy reaches more nodes: handing over to it");
+                    return (heir.unwrap_or(0), HAND_OVER_TIMEOUT);
+                }
             }
-                        }
         }
     }
 }
