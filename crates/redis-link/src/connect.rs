@@ -1,5 +1,6 @@
 //! Connects to a Redis server, directly or through Sentinel.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
@@ -14,6 +15,11 @@ use http_fetch::url::UrlError;
 use crate::RedisUrl;
 use crate::reason;
 use crate::url::secret;
+
+/// Interval between questions to the Sentinels while the master that they named does not answer.
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
+
+type OnPush = Arc<dyn Fn(PushInfo) + Send + Sync>;
 
 /// A failed connection attempt. It can be retried.
 #[derive(Debug, thiserror::Error)]
@@ -51,10 +57,32 @@ pub async fn dial(
     timeout: Duration,
     on_push: impl Fn(PushInfo) + Send + Sync + 'static,
 ) -> Result<MultiplexedConnection, DialError> {
-    let (host, port) = match &url.sentinel {
-        Some(name) => master(url, name, timeout).await?,
-        None => url.hosts.first().cloned().unwrap_or_default(),
+    let on_push: OnPush = Arc::new(on_push);
+    let Some(name) = &url.sentinel else {
+        return connect(url, url.hosts.first().cloned().unwrap_or_default(), timeout, on_push).await;
     };
+    let named = master(url, name, timeout).await?;
+    // A master that is cut off is silent, and the Sentinels may replace it long before the timeout.
+    let successor = async {
+        loop {
+            tokio::time::sleep(ASK_AGAIN_AFTER).await;
+            if let Some(other) = master(url, name, timeout).await.ok().filter(|other| *other != named) {
+                return connect(url, other, timeout, on_push.clone()).await;
+            }
+        }
+    };
+    tokio::select! {
+        connected = connect(url, named.clone(), timeout, on_push.clone()) => connected,
+        Ok(connection) = successor => Ok(connection),
+    }
+}
+
+async fn connect(
+    url: &RedisUrl,
+    (host, port): (String, u16),
+    timeout: Duration,
+    on_push: OnPush,
+) -> Result<MultiplexedConnection, DialError> {
     let failed = |what: String| DialError { what: format!("connecting to {host}:{port}: {what}") };
     let login = Login::of_server(url).map_err(failed)?;
     let client = client(url, &host, port, &login).map_err(|error| failed(error.to_string()))?;

@@ -1,6 +1,7 @@
 //! Redis-specific behaviour: notifications, lost data, restarts, the legacy key, passwords, TLS, Sentinels,
 //! dead connections.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -8,6 +9,8 @@ use std::time::Duration;
 use gone::lease::rules::{Contender, Reply, Request, Standing};
 use gone::lock::{Id, Session, dial};
 use testkit::{FaultLink, Program, RecorderNode, RedisServer, Store, TempDir, eventually, free_port};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
 
 use crate::support::{LIMIT, REQUEST_TIMEOUT, Raw, listener};
 
@@ -271,6 +274,28 @@ async fn sentinels_name_the_master_also_after_a_failover() {
     })
     .await;
     assert_eq!((view.standing, view.token), (Standing::Quarantine, token));
+}
+
+#[tokio::test]
+async fn a_silent_master_is_given_up_as_soon_as_the_sentinels_name_another() {
+    let (silent, successor) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), RedisServer::start().await);
+    let (folder, port) = (TempDir::new(), free_port());
+    let config = format!("port {port}\nbind 127.0.0.1\ndir {}\n", folder.display());
+    let path = folder.write("sentinel.conf", config);
+    let _sentinel = Program::new("redis-server").arg(path.as_os_str()).arg("--sentinel").start();
+    eventually("the Sentinel", LIMIT, async || TcpStream::connect(("127.0.0.1", port)).await.ok()).await;
+    let mut sentinel = Raw::connect(&format!("redis://127.0.0.1:{port}")).await;
+    let silent_port = silent.local_addr().unwrap().port().to_string();
+    let _: String = sentinel.ask(&["SENTINEL", "MONITOR", "jobs", "127.0.0.1", &silent_port, "1"]).await;
+
+    let lock = dial(&format!("redis://127.0.0.1:{port}?sentinel=jobs")).unwrap();
+    let (id, contender) = (Id::new("it").unwrap(), contender("a", false));
+    let mut opening = pin!(lock.open(&id, &contender, LIMIT * 10, listener().0));
+    assert!(timeout(Duration::from_millis(500), &mut opening).await.is_err());
+    let new_port = successor.addr().port().to_string();
+    let _: String = sentinel.ask(&["SENTINEL", "REMOVE", "jobs"]).await;
+    let _: String = sentinel.ask(&["SENTINEL", "MONITOR", "jobs", "127.0.0.1", &new_port, "1"]).await;
+    timeout(LIMIT, opening).await.expect("still waits for the silent master").unwrap();
 }
 
 /// Creates a CA, and a server certificate for 127.0.0.1 signed by it.
