@@ -36,16 +36,13 @@ const AT_A_TIME: usize = 4;
 
 /// Never returns.
 pub(crate) async fn watch(worker: Rc<Worker>) {
-    if worker.shared.judge.is_none() {
-        return;
-    }
     let prober = Rc::new(Prober { worker, holding: Mutex::new(()) });
     tokio::task::spawn_local(prober.clone().watch_states());
     // For each node: whether the comparison was urgent, and its task.
     let mut running: HashMap<NodeId, (bool, JoinHandle<()>)> = HashMap::new();
     loop {
         running.retain(|_, (_, task)| !task.is_finished());
-        for comparison in prober.worker.shared.in_court(|court| court.comparisons()).unwrap_or_default() {
+        for comparison in prober.worker.shared.in_court(|court| court.comparisons()) {
             let (node, is_urgent) = (comparison.node.id.clone(), comparison.is_urgent);
             if running.get(&node).is_none_or(|(was_urgent, _)| is_urgent && !was_urgent) {
                 let task = tokio::task::spawn_local(prober.clone().run(comparison));
@@ -92,8 +89,9 @@ impl Drop for Hold<'_> {
 impl Prober {
     async fn run(self: Rc<Self>, comparison: Comparison) {
         let shared = &self.worker.shared;
-        let Some(judge) = &shared.judge else { return };
-        let Some(outcome) = self.compare(judge, &comparison).await else { return sleep(PAUSE).await };
+        let Some(outcome) = self.compare(shared.judge(), &comparison).await else {
+            return sleep(PAUSE).await;
+        };
         shared.in_court(|court| court.compared(&comparison, outcome));
         if !comparison.is_urgent {
             sleep(if outcome == Outcome::Nothing { PAUSE } else { self.worker.config().health.interval })
@@ -218,7 +216,7 @@ impl Prober {
         loop {
             sleep(self.worker.config().health.interval).await;
             let Some(probe) = self.state_probe() else { continue };
-            let nodes = shared.in_court(|court| court.serving()).unwrap_or_default();
+            let nodes = shared.in_court(|court| court.serving());
             let quiet = || QuietPoint::of(shared, nodes.iter().map(|live| &**live));
             let Some(before) = quiet().filter(|_| nodes.len() > 1) else { continue };
             let states = join_all(nodes.iter().map(|live| self.ask(live, &probe))).await;

@@ -48,7 +48,7 @@ pub async fn keep_ready(shared: Arc<Shared>, readiness: Readiness) {
 
 /// Lets the judge decide what no event triggers, and watches over the primary.
 async fn review_nodes(shared: Arc<Shared>) {
-    let Some(judge) = &shared.judge else { return };
+    let judge = shared.judge();
     let mut warned_at: Option<Instant> = None;
     loop {
         tokio::time::sleep(REVIEW_INTERVAL).await;

@@ -4,8 +4,8 @@
 //! nodes it is for, and is durable once appended. A delivery is recorded shortly after it happened and never
 //! before, so a crash can only repeat it, with the same key and a higher attempt number.
 //!
-//! There is one engine, [`FileLog`], with the [`roles`] of an [`UpdateLog`]. Its files are in a local directory, or in
-//! Redis for the [`Term`] of one process among several.
+//! There is one engine, [`FileLog`]. Its files are in a local directory, or in Redis for the [`Term`] of one process
+//! among several.
 
 #![forbid(unsafe_code)]
 
@@ -17,10 +17,8 @@ mod error;
 mod evidence;
 mod file;
 mod format;
-
 mod progress;
 mod redis;
-pub mod roles;
 mod tracker;
 mod unanswered;
 mod write;
@@ -40,12 +38,11 @@ pub use file::{FileLog, FileLogOptions, OpenError};
 pub use progress::{DeliveryState, Progress};
 pub use redis::{Contender, Durability, RedisConnection, RedisOptions, Sight, StoreError, Term};
 pub use redis_link::UrlError as RedisUrlError;
-pub use roles::UpdateLog;
 pub use tracker::{ReadCounter, Report, ResponseBody, Tracker, WriteResponse};
 pub use unanswered::Unanswered;
 pub use write::{ClientKey, Digest, NewWrite, SpooledBody, Write, WriteBody};
 
-/// A future that an engine returns.
+/// A future that the log returns.
 pub type LogFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A body being spooled to disk. If dropped without [`finish`](Self::finish), it leaves nothing behind.
@@ -57,7 +54,7 @@ pub trait Spool: Send {
     fn finish(self: Box<Self>) -> LogFuture<'static, Result<SpooledBody, AppendError>>;
 }
 
-/// Result of [`Intake::append`](crate::roles::Intake::append).
+/// Result of [`FileLog::append`].
 pub enum Appended {
     /// The write is new and durable.
     New {
@@ -257,7 +254,6 @@ pub struct LogUsage {
     pub dead_letters: u64,
     /// Appends refused because the log was full, or disk or fsync failed.
     pub refused: u64,
-
     /// First responses since startup that differed from another node's.
     pub divergences: u64,
 }

@@ -59,7 +59,8 @@ impl SyncView {
     /// `None` for a node that is in sync, or of which its queue says all that is known.
     pub(super) fn of<L>(shared: &Shared<L>, entry: &NodeEntry) -> Option<Self> {
         let id = &entry.node.id;
-        let NodeReport { state, finding, doubt } = shared.in_court(|court| court.report(id))??;
+        let NodeReport { state, finding, doubt } =
+            shared.local_judge()?.court(&shared.config.load()).report(id)?;
         if let Some((finding, since_ms)) = finding {
             let answers = finding
                 .status

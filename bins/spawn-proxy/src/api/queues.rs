@@ -4,8 +4,6 @@ use std::time::SystemTime;
 
 use common::queue::QueueState;
 
-use update_log::roles::{Clones, Queues};
-
 use super::nodes_json::{QueueView, SyncView};
 use super::timestamps::unix_ms;
 use crate::shared::Shared;
@@ -24,7 +22,8 @@ pub(super) fn in_order<'a, L>(shared: &Shared<L>, table: &'a NodeTable) -> Vec<&
 /// The queue of each active node.
 pub(super) fn queues<L>(shared: &Shared<L>) -> Vec<QueueView> {
     let (table, now_ms) = (shared.table.load(), unix_ms(SystemTime::now()));
-    let clones = shared.judge.as_ref().map(|judge| judge.log.clones()).unwrap_or_default();
+    let log = shared.local_judge().map(|judge| &judge.log);
+    let clones = log.map(|log| log.clones()).unwrap_or_default();
     let view = |entry: &NodeEntry| {
         let queue = shared.queue(&entry.node.id)?;
         let cloned =
@@ -34,10 +33,7 @@ pub(super) fn queues<L>(shared: &Shared<L>) -> Vec<QueueView> {
             false => state(
                 entry,
                 queue.pending,
-                shared
-                    .judge
-                    .as_ref()
-                    .map_or(entry.live.is_parked(), |judge| judge.log.is_parked(&entry.node.id)),
+                log.map_or(entry.live.is_parked(), |log| log.is_parked(&entry.node.id)),
             ),
         };
         let mut view = QueueView::new(&entry.node.id, &queue, state, &entry.live, now_ms);

@@ -19,8 +19,7 @@ pub(super) async fn assign(
     let (shared, conflict) =
         (&nodes.shared, |message, info: &str| Fault::new(StatusCode::CONFLICT, message, info));
     let entry = shared.table.load().get(id).cloned().ok_or_else(Fault::no_record)?;
-    let assigned = shared.in_court(role).unwrap_or(Err(RoleError::Inactive));
-    assigned.map_err(|error| match error {
+    shared.in_court(role).map_err(|error| match error {
         RoleError::Inactive => Fault::inactive(id),
         RoleError::NoPrimary => {
             conflict("There is no primary in broadcast mode", "Start the proxy with --mode primary")
@@ -30,9 +29,7 @@ pub(super) async fn assign(
             "It must be healthy and in sync, and neither drained, copied nor in maintenance: see /queues",
         ),
     })?;
-    if let Some(judge) = &shared.judge {
-        judge.sync().await;
-    }
+    shared.judge().sync().await;
     Ok(Reply::list(vec![NodeView::new(nodes, &entry)]))
 }
 

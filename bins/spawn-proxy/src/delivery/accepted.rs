@@ -29,13 +29,7 @@ impl Attempt {
             shared.in_court(|court| court.gave_up(write.sequence));
         }
         self.overtake().await;
-        match &shared.judge {
-            Some(judge) => self.judge(judge, receiver).await,
-            None => self.record(
-                receiver.take_answer().0,
-                self.is_streamed().unwrap_or_else(|| self.may_answer_client()),
-            ),
-        }
+        self.judge(shared.judge(), receiver).await;
         let dead_letters = self.refused.iter().map(|(write, _)| write.sequence).collect();
         let overtaken = std::mem::take(&mut self.overtakes);
         AttemptResult { overtaken, dead_letters, ..self.result(AttemptOutcome::Finished, 0, String::new()) }

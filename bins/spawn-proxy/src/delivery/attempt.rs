@@ -8,7 +8,6 @@ use std::time::{Duration, SystemTime};
 use common::queue::Sequence;
 use tokio::task::JoinHandle;
 use tracing::Instrument;
-use update_log::roles::Judging;
 use update_log::{DeliveryOutcome, FailedAttempt, LogError, Report, Write, WriteResponse};
 
 use super::answers;
@@ -150,11 +149,11 @@ impl Attempt {
 
     /// The node's turn at the write, in primary mode.
     pub(super) fn turn(&self) -> Turn {
-        self.shared().in_court(|court| court.turn(&self.live, self.write.sequence)).unwrap_or(Turn::Follows)
+        self.shared().in_court(|court| court.turn(&self.live, self.write.sequence))
     }
 
     pub(super) fn is_in_doubt(&self) -> bool {
-        self.shared().in_court(|court| court.is_in_doubt(&self.live, self.write.sequence)).unwrap_or(false)
+        self.shared().in_court(|court| court.is_in_doubt(&self.live, self.write.sequence))
     }
 
     pub(super) fn is_idempotent(&self) -> bool {
@@ -163,20 +162,20 @@ impl Attempt {
 
     /// Whether a write whose answer broke off is sent again: once, because its answer may break off on every node.
     fn is_worth_repeating(&self) -> bool {
-        self.shared().judge.is_some() && self.is_idempotent() && !self.is_in_doubt()
+        self.is_idempotent() && !self.is_in_doubt()
     }
 
     /// Puts on record that the write goes out, and with it the results of earlier ones. Returns the newest write
     /// that the node may have applied before.
     async fn announce(&self) -> u64 {
-        let Some(judge) = &self.shared().judge else { return 0 };
-        judge.log.announce_attempt(&self.live.id, self.write.sequence);
+        let log = &self.shared().log;
+        log.announce_attempt(&self.live.id, self.write.sequence);
         // Before the record is written, so that other proxies learn of it with the same commit.
         let is_one_order = self.config.writes.ordering_rules.is_one_order();
         let sent_before =
             self.live.role.sent.fetch_max(if is_one_order { self.write.sequence.0 } else { 0 }, SeqCst);
         // A full disk must not stop deliveries: they are what lets the log free space.
-        if let Err(error) = judge.log.write_records().await {
+        if let Err(error) = log.write_records().await {
             self.shared().hints.once("unrecorded deliveries", || {
                 tracing::error!(%error, "deliveries go on unrecorded: a crash now would repeat them without notice");
             });

@@ -124,11 +124,7 @@ impl Deliverer {
             retried: BTreeSet::new(),
             tail: worker.shared.log.tail(),
             checks: live.checks(),
-            turns: worker
-                .shared
-                .judge
-                .as_ref()
-                .map_or_else(|| watch::channel(()).1, |judge| judge.turns.subscribe()),
+            turns: worker.shared.judge().turns.subscribe(),
             is_gated: false,
             has_records: false,
             schedule: Schedule::new(policy),

@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use common::queue::Sequence;
 use update_log::Write;
-use update_log::roles::Judging;
 
 use crate::config::{Mode, ReloadableConfig};
 use crate::judge::{Judge, Turn};

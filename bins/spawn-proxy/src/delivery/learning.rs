@@ -5,7 +5,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use http1::Fields;
 use translate::{Kind, Lesson, Values};
 use update_log::WriteBody;
-use update_log::roles::Judging;
 
 use super::attempt::Attempt;
 use super::receive::Receiver;
@@ -61,7 +60,7 @@ impl Attempt {
                         tracing::warn!(%node, "old cookies or validators are no longer translated: see translate.max-cookies and translate.cookie-age");
                     });
                 }
-                Err(_) => drop(shared.in_court(|court| court.table_is_full(&self.live, self.write.sequence))),
+                Err(_) => shared.in_court(|court| court.table_is_full(&self.live, self.write.sequence)),
             }
         }
         let is_filling = |(kind, count): (Kind, usize)| kind == Kind::Id && count > limits.ids / 5 * 4;

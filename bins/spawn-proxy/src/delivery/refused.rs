@@ -23,13 +23,13 @@ impl Attempt {
         let error = format!("{} answered {status}", self.live.id);
         self.record_failure(status.as_u16(), error.clone(), Some(answer.clone())).await;
         let (shared, sequence) = (self.shared(), self.write.sequence);
-        let is_rejected = match &shared.judge {
-            Some(judge) if self.config.mode == Mode::Primary => {
+        let is_rejected = match self.config.mode {
+            Mode::Primary => {
                 leads
                     && self.refusal_stands(status).await
-                    && judge.overrule(&self.config, sequence, answer).await
+                    && shared.judge().overrule(&self.config, sequence, answer).await
             }
-            _ => {
+            Mode::Broadcast => {
                 let is_rejected = self.all_refuse().await && shared.log.reject(sequence, answer).await;
                 shared.metrics.rejected.inc_by(is_rejected.into());
                 is_rejected

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use common::node::NodeId;
 use common::queue::Sequence;
-use update_log::roles::{Clones, Deliveries, Queues};
 
 use super::court::Court;
 use super::member::{Member, SyncState};

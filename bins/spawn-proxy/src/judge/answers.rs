@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use common::queue::Sequence;
 use smallvec::SmallVec;
-use update_log::roles::Judging;
 use update_log::{DeliveryState, Evidence, Progress, WriteResponse};
 
 use super::court::{Court, Judge};

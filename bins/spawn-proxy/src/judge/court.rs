@@ -4,11 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use bytes::Bytes;
 use common::node::NodeId;
 use common::queue::Sequence;
 use tokio::sync::watch;
-use update_log::roles::{Deliveries, Judging, Queues};
 use update_log::{DeliveryState, Evidence, FileLog};
 
 use super::member::{Member, OpenCase};
@@ -22,7 +20,7 @@ use crate::upstream::table::{NodeEntry, NodeTable};
 
 /// Judges the nodes of one log.
 pub struct Judge {
-    /// The log, for the records that only judging has.
+    /// The log, which keeps the records of judging.
     pub log: Arc<FileLog>,
     /// What nodes are asked for after an absence.
     pub recent: RecentTargets,
@@ -73,11 +71,6 @@ impl Judge {
             }
         }
         Court { judge: self, config, members }
-    }
-
-    /// All notes of a node.
-    pub fn notes(&self, node: &NodeId) -> Vec<(Bytes, Bytes)> {
-        self.log.notes(node)
     }
 
     /// Makes the verdicts so far survive a power cut. If the disk fails, the next call tries again.

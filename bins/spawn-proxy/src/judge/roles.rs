@@ -2,8 +2,6 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
-use update_log::roles::Judging;
-
 use super::court::Court;
 use super::member::Member;
 use super::standing;

@@ -32,7 +32,7 @@ pub async fn heal(nodes: Arc<Nodes>) {
         if !shared.config.load().clone.heals {
             continue;
         }
-        let mut patients = shared.in_court(|court| court.to_heal()).unwrap_or_default();
+        let mut patients = shared.in_court(|court| court.to_heal());
         for (node, healing) in &mut healings {
             if nodes.clone_to(node).is_some() {
                 healing.last = Instant::now();
@@ -60,8 +60,7 @@ pub async fn heal(nodes: Arc<Nodes>) {
                 // One at a time: a source takes no writes while it is copied.
                 _ if !shared.log.clones().is_empty() => {}
                 _ => {
-                    let Some(from) = shared.in_court(|court| court.source_for_healing(own_fault)).flatten()
-                    else {
+                    let Some(from) = shared.in_court(|court| court.source_for_healing(own_fault)) else {
                         shared.hints.once(&format!("no source for {node}"), || {
                             tracing::warn!(%node, "healing waits: no node is certain to have the right data; clone by hand if you know one");
                         });

@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
@@ -76,7 +75,6 @@ impl Peers {
             expired_term: AtomicU64::new(0),
             lost: AtomicU64::new(0),
             recent: RecentTargets::default(),
-
             health_changed: Notify::new(),
             takeover,
             looks_begun: AtomicU64::new(0),

@@ -5,8 +5,6 @@ use common::queue::Sequence;
 use http::StatusCode;
 use http1::Fields;
 
-use update_log::roles::Queues;
-
 use crate::refusal::Refusal;
 use crate::shared::Shared;
 use crate::upstream::headers::SPAWN_MIN_SEQUENCE;
@@ -39,7 +37,7 @@ pub(super) fn has_applied<L>(shared: &Shared<L>, entry: &NodeEntry, min_sequence
     }
     // The deliverer's position is newer than the log's, and the log knows of writes that are finished out of order.
     entry.live.applied_before() > min_sequence.0
-        || shared.judge.as_ref().is_some_and(|judge| judge.log.has_applied(&entry.node.id, min_sequence))
+        || shared.local_judge().is_some_and(|judge| judge.log.has_applied(&entry.node.id, min_sequence))
 }
 
 #[cfg(test)]

@@ -138,7 +138,7 @@ impl<'a, L> ReadChoice<'a, L> {
 
     /// Acts on the other node's answer.
     pub(super) fn second_opinion(&mut self, first: &NodeState, target: &str, status: StatusCode) {
-        match (&self.shared.judge, status) {
+        match (self.shared.local_judge(), status) {
             (Some(judge), _) if status.is_success() => judge.court(self.config).suspect(first, true),
             // The next report tells the leader.
             (None, _) if status.is_success() => first.role.went_away(),

@@ -160,10 +160,10 @@ impl StoredWrite {
             }
         }
         let reports = tracker.reports();
-        if let Some(judge) =
-            shared.judge.as_ref().filter(|_| config.mode == Mode::Broadcast && config.writes.unanimous_answer)
+        if config.mode == Mode::Broadcast
+            && config.writes.unanimous_answer
             && let Some(refusal) = ack::refusal_of_majority(&reports, &tracker.nodes, voices(shared))
-            && judge.overrule(config, self.sequence, refusal.clone()).await
+            && shared.judge().overrule(config, self.sequence, refusal.clone()).await
         {
             return Ok(refusal);
         }

@@ -59,9 +59,9 @@ pub async fn store(
         || config.writes.ack == Ack::Queued
         || own_key
         || head.fields.list("prefer").any(|preference| preference.eq_ignore_ascii_case("respond-async"));
-    if let Some((judge, since)) = shared.judge.as_ref().zip(forwarded.and_then(|own| own.since))
+    if let Some(since) = forwarded.and_then(|own| own.since)
         && let Some(Appended::Known { sequence, answer, tracker }) =
-            judge.log.find(&id, since).await.map_err(|error| {
+            shared.log.find(&id, since).await.map_err(|error| {
                 Refusal::new(
                     StatusCode::GATEWAY_TIMEOUT,
                     "It is not known whether the update was taken",

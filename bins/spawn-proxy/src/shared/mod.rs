@@ -13,8 +13,7 @@ use common::queue::Sequence;
 use common::ring::RoundRobin;
 use daemon::http::Buffer;
 use tokio::sync::Notify;
-use update_log::roles::{Deliveries, Inspection, Judging, Queues};
-use update_log::{FileLog, LogUsage, NodeQueue, Term, UpdateLog};
+use update_log::{FileLog, LogUsage, NodeQueue, Term};
 
 use crate::config::{Config, ReloadableConfig};
 use crate::floor::Floor;
@@ -27,7 +26,7 @@ use crate::upstream::table::NodeTable;
 use comparisons::Comparisons;
 
 /// The update log, in files or in Redis.
-pub type Log = Arc<dyn UpdateLog>;
+pub type Log = Arc<FileLog>;
 
 /// The state that all threads share.
 ///
@@ -43,7 +42,7 @@ pub struct Shared<L = Log> {
     /// The update log.
     pub log: L,
     /// Set wherever the log is.
-    pub judge: Option<Judge>,
+    judge: Option<Judge>,
     /// Set if the log is in Redis, and here.
     pub term: Option<Arc<Term>>,
     /// Set if the log is with a leader.
@@ -119,24 +118,34 @@ impl Shared<()> {
     }
 }
 
-impl<L> Shared<L> {
-    /// Tells the judge of an event, or asks it something; `None` without a judge.
-    pub fn in_court<T>(&self, event: impl FnOnce(&mut Court<'_>) -> T) -> Option<T> {
-        Some(event(&mut self.judge.as_ref()?.court(&self.config.load())))
+impl Shared {
+    /// The judge of the log.
+    pub fn judge(&self) -> &Judge {
+        self.judge.as_ref().expect("`with_log` gives every log a judge")
     }
 
-    /// Gives the nodes the roles that follow from a change of their health, without waiting for the next review.
-    pub fn health_changed(&self) {
-        self.in_court(|_| ());
-        self.peers.iter().for_each(|peers| peers.health_changed.notify_one());
+    /// Tells the judge of an event, or asks it something.
+    pub fn in_court<T>(&self, event: impl FnOnce(&mut Court<'_>) -> T) -> T {
+        event(&mut self.judge().court(&self.config.load()))
     }
 
     /// Waits until all records so far outlive this process, and other proxies can see them.
     pub async fn commit(&self) {
-        if let Some(judge) = &self.judge {
-            // The log reports a disk that fails.
-            let _ = judge.log.write_records().await;
-        }
+        // The log reports a disk that fails.
+        let _ = self.log.write_records().await;
+    }
+}
+
+impl<L> Shared<L> {
+    /// The judge, unless the log is with a leader.
+    pub fn local_judge(&self) -> Option<&Judge> {
+        self.judge.as_ref()
+    }
+
+    /// Gives the nodes the roles that follow from a change of their health, without waiting for the next review.
+    pub fn health_changed(&self) {
+        self.judge.iter().for_each(|judge| drop(judge.court(&self.config.load())));
+        self.peers.iter().for_each(|peers| peers.health_changed.notify_one());
     }
 
     /// Asks the log if it is here, and otherwise the leader's last view.

@@ -235,7 +235,7 @@ fn hold_deliveries(shared: &Arc<Shared>) -> impl Future<Output = ()> + use<> {
             // A comparison may have set a limit of its own meanwhile.
             let _ = entry.live.role.last_allowed.compare_exchange(0, u64::MAX, SeqCst, SeqCst);
         }
-        shared.judge.iter().for_each(|judge| judge.turns.send_replace(()));
+        shared.judge().turns.send_replace(());
     }
 }
 

@@ -78,15 +78,10 @@ pub(super) async fn serve(
     let coverage = Coverage { is_whole: added.is_none(), version, term, position };
     let packed =
         |notes: Vec<(Bytes, Bytes)>| pack(notes.iter().flat_map(|(key, value)| [&key[..], &value[..]]));
-    let own = shared.clone();
+    let log = shared.log.clone();
     let data = match added {
         Some(added) => packed(added),
-        None => {
-            threads::blocking(move || {
-                packed(own.judge.as_ref().map(|judge| judge.notes(&id)).unwrap_or_default())
-            })
-            .await
-        }
+        None => threads::blocking(move || packed(log.notes(&id))).await,
     };
     pipe.answer(200, serde_json::to_string(&coverage).ok(), data.into()).await
 }

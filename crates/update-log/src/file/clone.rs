@@ -39,7 +39,7 @@ impl State {
 }
 
 impl Core {
-    /// See [`Clones::clones`](crate::roles::Clones::clones).
+    /// See [`FileLog::clones`](crate::FileLog::clones).
     pub(crate) fn clones(&self, now_ms: u64) -> Vec<OngoingClone> {
         let clone = |(to, from, since, at_ms): (NodeId, Slot, u64, u64)| {
             let source = self.state.node(from).filter(|node| node.until.is_none());

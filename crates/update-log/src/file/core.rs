@@ -86,7 +86,7 @@ impl Core {
         }
     }
 
-    /// See [`Deliveries::record_outcome`](crate::roles::Deliveries::record_outcome).
+    /// See [`FileLog::record_outcome`](crate::FileLog::record_outcome).
     pub(crate) fn record_outcome(&mut self, node: &NodeId, write: &Arc<Write>, finished: DeliveryOutcome) {
         let sequence = write.sequence.0;
         let own = self.state.slot(node);
@@ -163,7 +163,7 @@ impl Core {
         self.outcomes.push(Record::Finished { slot, sequence, state, attempts, status, digest, error });
     }
 
-    /// See [`Deliveries::begin_attempt`](crate::roles::Deliveries::begin_attempt).
+    /// See [`FileLog::begin_attempt`](crate::FileLog::begin_attempt).
     pub(crate) fn begin_attempt(&mut self, node: &NodeId, sequence: u64) -> bool {
         let Some(slot) = self.state.slot(node) else { return false };
         let pending = self.state.progress(slot, sequence).is_some_and(|p| p.state == DeliveryState::Pending);
@@ -177,7 +177,7 @@ impl Core {
         true
     }
 
-    /// See [`Deliveries::end_attempt`](crate::roles::Deliveries::end_attempt).
+    /// See [`FileLog::end_attempt`](crate::FileLog::end_attempt).
     pub(crate) fn end_attempt(&mut self, node: &NodeId, sequence: u64) {
         let Some(slot) = self.state.slot(node) else { return };
         self.attempting.remove(&(slot, sequence));
@@ -186,7 +186,7 @@ impl Core {
         }
     }
 
-    /// See [`Deliveries::reject`](crate::roles::Deliveries::reject).
+    /// See [`FileLog::reject`](crate::FileLog::reject).
     pub(crate) fn reject(&mut self, sequence: u64, status: u16, despite: &[NodeId]) -> Option<Rejection> {
         let pending = |progress: &Progress| progress.state == DeliveryState::Pending;
         let stands = |(slot, progress): &(Slot, Progress)| {

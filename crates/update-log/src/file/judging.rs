@@ -13,7 +13,6 @@ use super::inbox::Command;
 use super::state::State;
 use super::writer::MAX_UNSYNCED_RECORDS;
 use crate::format::record::{NoteChange, Record, Slot};
-use crate::roles::Judging;
 use crate::{DeliveryState, Evidence, LogError, LogFuture, NodeOutcome, WriteResponse};
 
 impl State {
@@ -81,15 +80,21 @@ impl FileLog {
     }
 }
 
-impl Judging for FileLog {
-    fn announce_attempt(&self, node: &NodeId, sequence: Sequence) {
+/// Records take effect at once, are stored in the order in which they were made, and survive a kill of the
+/// process once [`write_records`](Self::write_records) has resolved.
+impl FileLog {
+    /// Records that an attempt is about to be sent. If its result is never recorded, the write is
+    /// [in doubt](Evidence::in_doubt) there. Call [`write_records`](Self::write_records) before sending it, and
+    /// after recording its result.
+    pub fn announce_attempt(&self, node: &NodeId, sequence: Sequence) {
         let mut core = self.shared.core();
         if let Some(slot) = core.state.slot(node) {
             core.queue_record(Record::Sending { slot, sequence: sequence.0, sent: true });
         }
     }
 
-    fn write_records(&self) -> LogFuture<'_, Result<(), LogError>> {
+    /// Writes all records so far, as a rule without a sync and without waiting.
+    pub fn write_records(&self) -> LogFuture<'_, Result<(), LogError>> {
         if self.write_here() {
             let kept = self.shared.disk.outlives_process();
             return Box::pin(async move {
@@ -104,7 +109,8 @@ impl Judging for FileLog {
         self.sync_records()
     }
 
-    fn sync_records(&self) -> LogFuture<'_, Result<(), LogError>> {
+    /// Makes all records so far durable.
+    pub fn sync_records(&self) -> LogFuture<'_, Result<(), LogError>> {
         Box::pin(async move {
             let flushed = self.ask(|reply| Command::Flush { reply }).await;
             // Also after an error, which callers take for a full disk and go on: a deposed leader must not.
@@ -115,7 +121,8 @@ impl Judging for FileLog {
         })
     }
 
-    fn outcomes(&self, sequence: Sequence, each: &mut dyn FnMut(NodeOutcome<'_>)) {
+    /// Calls `each` for every subscribed node that a write is for. It must not call the log.
+    pub fn outcomes(&self, sequence: Sequence, each: &mut dyn FnMut(NodeOutcome<'_>)) {
         let core = self.shared.core();
         for (slot, mut progress) in core.state.nodes_of(sequence.0) {
             // A name may have had earlier subscriptions.
@@ -130,19 +137,22 @@ impl Judging for FileLog {
         }
     }
 
-    fn set_evidence(&self, node: &NodeId, sequence: Sequence, evidence: Evidence) {
+    /// Replaces the evidence of a write on a node.
+    pub fn set_evidence(&self, node: &NodeId, sequence: Sequence, evidence: Evidence) {
         let mut core = self.shared.core();
         if let Some(slot) = core.state.slot(node) {
             core.queue_record(Record::Evidence { slot, sequence: sequence.0, evidence });
         }
     }
 
-    fn unjudged(&self, node: &NodeId) -> Vec<Sequence> {
+    /// The writes of a node that are pending and in doubt, or [open](Evidence::open), in order.
+    pub fn unjudged(&self, node: &NodeId) -> Vec<Sequence> {
         let core = self.shared.core();
         core.state.slot(node).map(|slot| core.state.unjudged(slot)).unwrap_or_default()
     }
 
-    fn reject_despite(
+    /// As [`reject`](Self::reject), whatever these nodes have done or are doing with the write.
+    pub fn reject_despite(
         &self,
         sequence: Sequence,
         answer: Arc<WriteResponse>,
@@ -162,15 +172,18 @@ impl Judging for FileLog {
         })
     }
 
-    fn set_reference(&self, sequence: Sequence, bytes: Bytes) {
+    /// Keeps what other nodes need of the answer to a write, as long as the log keeps the write.
+    pub fn set_reference(&self, sequence: Sequence, bytes: Bytes) {
         self.shared.core().queue_record(Record::Reference { sequence: sequence.0, bytes });
     }
 
-    fn reference(&self, sequence: Sequence) -> Option<Bytes> {
+    /// What [`set_reference`](Self::set_reference) kept.
+    pub fn reference(&self, sequence: Sequence) -> Option<Bytes> {
         self.shared.core().state.references.get(&sequence.0).cloned()
     }
 
-    fn set_note(&self, node: &NodeId, key: Bytes, value: Option<Bytes>) {
+    /// Sets or removes a note of a node. Notes follow a rename, are copied by a clone, and end with the queue.
+    pub fn set_note(&self, node: &NodeId, key: Bytes, value: Option<Bytes>) {
         let mut core = self.shared.core();
         let Some(slot) = core.state.slot(node) else { return };
         let change = match value {
@@ -180,7 +193,8 @@ impl Judging for FileLog {
         core.change_notes(slot, change);
     }
 
-    fn notes(&self, node: &NodeId) -> Vec<(Bytes, Bytes)> {
+    /// The keys and values of a node's notes, in any order.
+    pub fn notes(&self, node: &NodeId) -> Vec<(Bytes, Bytes)> {
         let core = self.shared.core();
         core.state.slot(node).map(|slot| core.notes.of(slot)).unwrap_or_default()
     }

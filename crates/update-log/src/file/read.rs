@@ -40,7 +40,7 @@ enum Item {
     There(RecordLocation),
 }
 
-/// See [`Deliveries::read`](crate::roles::Deliveries::read).
+/// See [`FileLog::read`](crate::FileLog::read).
 pub(crate) async fn pending(
     shared: Arc<Shared>,
     node: &NodeId,
@@ -216,7 +216,7 @@ pub(crate) async fn find(shared: &Arc<Shared>, id: &str, since: u64) -> Result<O
     Ok(None)
 }
 
-/// See [`Inspection::list`](crate::roles::Inspection::list).
+/// See [`FileLog::list`](crate::FileLog::list).
 pub(crate) async fn list(shared: Arc<Shared>, filter: WriteFilter) -> Result<Vec<WriteStatus>, LogError> {
     let mut matching = Vec::new();
     let mut end = u64::MAX;

@@ -115,7 +115,7 @@ fn rewrite(
     Ok(true)
 }
 
-/// See [`DeadLetters::retry_dead_letter`](crate::roles::DeadLetters::retry_dead_letter).
+/// See [`FileLog::retry_dead_letter`](crate::FileLog::retry_dead_letter).
 pub(crate) async fn retry(
     shared: Arc<Shared>,
     node: NodeId,
@@ -161,7 +161,7 @@ pub(crate) async fn wait_for_dead_letters(shared: &Shared, node: &NodeId) {
     }
 }
 
-/// See [`DeadLetters::overtake_dead_letters`](crate::roles::DeadLetters::overtake_dead_letters).
+/// See [`FileLog::overtake_dead_letters`](crate::FileLog::overtake_dead_letters).
 pub(crate) async fn overtake(
     shared: Arc<Shared>,
     node: NodeId,

@@ -6,7 +6,6 @@ use std::time::Duration;
 use common::queue::Sequence;
 use testkit::{RedisServer, TempDir, eventually};
 use update_log::DeliveryState::{Dead, Delivered, Discarded, Pending, Rejected};
-use update_log::roles::*;
 use update_log::{
     Appended, ClientKey, FileLog, FileLogOptions, NewWrite, RedisOptions, ResponseBody, Term, Write,
     WriteBody,
@@ -137,7 +136,7 @@ async fn check_log(options: &RedisOptions, has_clone: bool) {
 
     // Retained writes can be sent again, except the rejected one.
     log.rewind(&node(4), None).await.unwrap();
-    assert_eq!(sequences(&open_at(&*log, &node(4)).await), [1021, 1023, 1024, 1025, 1026, 1027]);
+    assert_eq!(sequences(&open_at(&log, &node(4)).await), [1021, 1023, 1024, 1025, 1026, 1027]);
 }
 
 async fn check_queues(log: &FileLog) {
@@ -340,5 +339,5 @@ async fn a_long_backlog_with_lost_writes_keeps_its_sequences() {
     assert!(!pending[2].write.unanswered.contains(Sequence(1029)));
     assert_eq!(body(&log.read(&node(3), Sequence(35_000), 1).await.unwrap()[0].write), b"body of /retried");
     assert!(log.unjudged(&node(2)).len() < 20_000, "the whole backlog cannot have been in flight");
-    assert_eq!(append(&*log, new_write("/new", b"")).await.0, Sequence(35_001));
+    assert_eq!(append(&log, new_write("/new", b"")).await.0, Sequence(35_001));
 }

@@ -4,14 +4,13 @@ mod clones;
 mod refusals;
 mod repairs;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use common::queue::Sequence;
 use testkit::{Store, TempDir, eventually};
 use update_log::{
-    AppendError, Appended, DeliveryOutcome, DeliveryState, FailedAttempt, UnsubscribeError, UpdateLog,
+    AppendError, Appended, DeliveryOutcome, DeliveryState, FailedAttempt, FileLog, UnsubscribeError,
     WriteBody, WriteFilter,
 };
 
@@ -104,7 +103,7 @@ fn failure(attempt: u32, status: u16) -> FailedAttempt {
     }
 }
 
-async fn queue_of(log: &dyn UpdateLog, port: u16, pending: u64) {
+async fn queue_of(log: &FileLog, port: u16, pending: u64) {
     eventually(format!("{pending} pending at {port}"), LIMIT, async || {
         log.queue(&node(port)).filter(|queue| queue.pending == pending).map(drop)
     })
@@ -118,14 +117,14 @@ async fn writes_come_back_whole_and_in_order(place: Place) {
     log.subscribe(&node(1)).await.unwrap();
     assert_eq!(log.nodes(), [node(1)]);
     for number in 1..=3u8 {
-        let (sequence, tracker) = append(&*log, new_write(&format!("/{number}"), &[number; 5])).await;
+        let (sequence, tracker) = append(&log, new_write(&format!("/{number}"), &[number; 5])).await;
         assert_eq!(sequence, Sequence(number.into()));
         assert_eq!(*tracker.nodes, [node(1)]);
         assert_eq!(*log.tail().borrow(), sequence.next());
     }
     log.subscribe(&node(2)).await.unwrap();
-    append(&*log, new_write("/4", b"last")).await;
-    assert_eq!(sequences(&open_at(&*log, &node(2)).await), [4]);
+    append(&log, new_write("/4", b"last")).await;
+    assert_eq!(sequences(&open_at(&log, &node(2)).await), [4]);
     let pending = log.read(&node(1), Sequence(2), 2).await.unwrap();
     assert_eq!(sequences(&pending), [2, 3]);
     let (want, have) = (new_write("/2", &[2; 5]), &pending[0].write);
@@ -140,21 +139,21 @@ async fn nodes_finish_out_of_order_and_queues_say_so(place: Place) {
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
     }
-    let (_, tracker) = append(&*log, new_write("/1", b"1")).await;
-    append(&*log, new_write("/2", b"2")).await;
-    append(&*log, new_write("/3", b"3")).await;
-    queue_of(&*log, 1, 3).await;
-    let pending = open_at(&*log, &node(1)).await;
+    let (_, tracker) = append(&log, new_write("/1", b"1")).await;
+    append(&log, new_write("/2", b"2")).await;
+    append(&log, new_write("/3", b"3")).await;
+    queue_of(&log, 1, 3).await;
+    let pending = open_at(&log, &node(1)).await;
     for one in [&pending[2], &pending[0]] {
-        begin(&*log, &node(1), &one.write).await;
+        begin(&log, &node(1), &one.write).await;
         log.record_outcome(&node(1), &one.write, delivered(1));
         assert!(!log.begin_attempt(&node(1), one.write.sequence).await, "it is finished");
     }
-    assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2]);
-    queue_of(&*log, 1, 1).await;
+    assert_eq!(sequences(&open_at(&log, &node(1)).await), [2]);
+    queue_of(&log, 1, 1).await;
     let queue = log.queue(&node(1)).unwrap();
     assert_eq!((queue.cursor.low(), queue.oldest_ms), (Sequence(2), Some(1_700_000_000_000)));
-    queue_of(&*log, 2, 3).await;
+    queue_of(&log, 2, 3).await;
     let reports = tracker.reports();
     assert_eq!(
         (reports.len(), &reports[0].node, reports[0].finished, reports[0].caught_up),
@@ -175,13 +174,13 @@ async fn nodes_finish_out_of_order_and_queues_say_so(place: Place) {
 async fn failed_attempts_and_dead_letters_are_kept(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
-    let (_, tracker) = append(&*log, new_write("/1", b"poison")).await;
-    append(&*log, new_write("/2", b"fine")).await;
+    let (_, tracker) = append(&log, new_write("/1", b"poison")).await;
+    append(&log, new_write("/2", b"fine")).await;
     for attempt in 1..=2 {
         assert!(log.begin_attempt(&node(1), Sequence(1)).await);
         log.failed(&node(1), Sequence(1), failure(attempt, 503)).await.unwrap();
     }
-    let pending = open_at(&*log, &node(1)).await;
+    let pending = open_at(&log, &node(1)).await;
     let progress = pending[0].progress;
     assert_eq!(
         (progress.attempts, progress.failures, progress.first_status, progress.status),
@@ -199,7 +198,7 @@ async fn failed_attempts_and_dead_letters_are_kept(place: Place) {
     assert_eq!((&*letters[0].target, &*letters[0].error, letters[0].status), ("/1", "given up", 503));
     let kept = log.dead_letter(&node(1), Sequence(1)).await.unwrap().unwrap();
     assert!(matches!(&kept.body, WriteBody::Memory(body) if body == "poison"));
-    assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2]);
+    assert_eq!(sequences(&open_at(&log, &node(1)).await), [2]);
     assert!(log.dead_letters(Some(&node(2))).await.unwrap().is_empty());
     let status = log.status(Sequence(1)).await.unwrap().unwrap();
     assert_eq!(
@@ -217,8 +216,8 @@ async fn queues_end_move_and_are_discarded(place: Place) {
     for port in [1, 2] {
         log.subscribe(&node(port)).await.unwrap();
     }
-    append(&*log, new_write("/1", b"1")).await;
-    append(&*log, new_write("/2", b"2")).await;
+    append(&log, new_write("/1", b"1")).await;
+    append(&log, new_write("/2", b"2")).await;
     assert!(matches!(log.unsubscribe(&node(2), false).await, Err(UnsubscribeError::Pending(2))));
     assert_eq!(log.unsubscribe(&node(2), true).await.unwrap(), 2);
     assert_eq!(log.unsubscribe(&node(2), false).await.unwrap_or(0), 0);
@@ -226,20 +225,20 @@ async fn queues_end_move_and_are_discarded(place: Place) {
     log.rename(&node(1), &node(3)).await.unwrap();
     assert!(log.rename(&node(1), &node(4)).await.is_err());
     assert_eq!(log.nodes(), [node(3)]);
-    let pending = open_at(&*log, &node(3)).await;
+    let pending = open_at(&log, &node(3)).await;
     assert_eq!(sequences(&pending), [1, 2]);
     assert_eq!(pending[0].progress.attempts, 1, "one may have been under way to the old name");
     // A new subscription inherits nothing from an earlier one with the same name.
     log.subscribe(&node(2)).await.unwrap();
-    append(&*log, new_write("/3", b"3")).await;
-    assert_eq!(sequences(&open_at(&*log, &node(2)).await), [3]);
+    append(&log, new_write("/3", b"3")).await;
+    assert_eq!(sequences(&open_at(&log, &node(2)).await), [3]);
     assert_eq!(log.discard(&node(3)).await.unwrap(), 3);
-    assert!(open_at(&*log, &node(3)).await.is_empty());
+    assert!(open_at(&log, &node(3)).await.is_empty());
     assert!(!log.begin_attempt(&node(3), Sequence(1)).await);
-    queue_of(&*log, 3, 0).await;
-    queue_of(&*log, 2, 1).await;
-    append(&*log, new_write("/4", b"4")).await;
-    assert_eq!(sequences(&open_at(&*log, &node(3)).await), [4]);
+    queue_of(&log, 3, 0).await;
+    queue_of(&log, 2, 1).await;
+    append(&log, new_write("/4", b"4")).await;
+    assert_eq!(sequences(&open_at(&log, &node(3)).await), [4]);
     let status = log.status(Sequence(1)).await.unwrap().unwrap();
     let mut states: Vec<_> = status.nodes.iter().map(|(node, p, _)| (node.port(), p.state)).collect();
     states.sort_by_key(|(port, _)| *port);
@@ -249,7 +248,7 @@ async fn queues_end_move_and_are_discarded(place: Place) {
 async fn what_does_not_fit_is_refused(place: Place) {
     let log = place.open(|limits| limits.max_pending_bytes = 3000);
     log.subscribe(&node(1)).await.unwrap();
-    append(&*log, new_write("/1", &[1; 2000])).await;
+    append(&log, new_write("/1", &[1; 2000])).await;
     match log.append(new_write("/2", &[2; 2000])).await {
         Err(AppendError::Full { pending_bytes, limit: 3000 }) => {
             assert!((2000..3000).contains(&pending_bytes))
@@ -257,14 +256,14 @@ async fn what_does_not_fit_is_refused(place: Place) {
         other => panic!("{:?}", other.err()),
     }
     assert_eq!(*log.tail().borrow(), Sequence(2));
-    let pending = open_at(&*log, &node(1)).await;
-    begin(&*log, &node(1), &pending[0].write).await;
+    let pending = open_at(&log, &node(1)).await;
+    begin(&log, &node(1), &pending[0].write).await;
     log.record_outcome(&node(1), &pending[0].write, delivered(1));
     eventually("space in the log", LIMIT, async || {
         log.append(new_write("/2", &[2; 2000])).await.is_ok().then_some(())
     })
     .await;
-    assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2]);
+    assert_eq!(sequences(&open_at(&log, &node(1)).await), [2]);
     assert!(log.usage().refused >= 1);
 }
 
@@ -277,11 +276,11 @@ async fn large_bodies_come_back(place: Place) {
         spool.write(Bytes::copy_from_slice(chunk)).await.unwrap();
     }
     let spooled = spool.finish().await.unwrap();
-    append(&*log, NewWrite { body: WriteBody::Spooled(spooled), ..new_write("/1", b"") }).await;
+    append(&log, NewWrite { body: WriteBody::Spooled(spooled), ..new_write("/1", b"") }).await;
     log.close().await.unwrap();
     drop(log);
     let log = place.open(|_| {});
-    let pending = open_at(&*log, &node(1)).await;
+    let pending = open_at(&log, &node(1)).await;
     let WriteBody::Spooled(spooled) = &pending[0].write.body else { panic!("it is large") };
     assert_eq!(spooled.len, body.len() as u64);
     assert!(std::fs::read(&spooled.path).unwrap() == body);
@@ -298,7 +297,7 @@ async fn large_bodies_come_back(place: Place) {
 async fn a_refused_piece_of_a_body_is_written_again(place: Place) {
     let log = place.open(|limits| limits.max_pending_bytes = 200_000);
     log.subscribe(&node(1)).await.unwrap();
-    append(&*log, new_write("/1", &[1; 100_000])).await;
+    append(&log, new_write("/1", &[1; 100_000])).await;
     eventually("the log to count it", LIMIT, async || (log.usage().pending_bytes >= 100_000).then_some(()))
         .await;
     let body: Vec<u8> = (0..120_000u32).map(|number| (number >> 9) as u8).collect();
@@ -307,10 +306,10 @@ async fn a_refused_piece_of_a_body_is_written_again(place: Place) {
     spool.write(Bytes::copy_from_slice(first)).await.unwrap();
     let second = Bytes::copy_from_slice(second);
     assert!(matches!(spool.write(second.clone()).await, Err(AppendError::Full { limit: 200_000, .. })));
-    let pending = open_at(&*log, &node(1)).await;
-    begin(&*log, &node(1), &pending[0].write).await;
+    let pending = open_at(&log, &node(1)).await;
+    begin(&log, &node(1), &pending[0].write).await;
     log.record_outcome(&node(1), &pending[0].write, delivered(1));
-    queue_of(&*log, 1, 0).await;
+    queue_of(&log, 1, 0).await;
     let mut written = spool.write(second.clone()).await;
     while let Err(AppendError::Full { .. }) = written {
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -327,15 +326,15 @@ async fn states_are_listed(place: Place) {
         log.subscribe(&node(port)).await.unwrap();
     }
     for number in 1..=5 {
-        append(&*log, new_write(&format!("/{number}"), b"x")).await;
+        append(&log, new_write(&format!("/{number}"), b"x")).await;
     }
     // Counts lag, and two were pending between the appends as well.
-    queue_of(&*log, 2, 5).await;
-    for one in open_at(&*log, &node(2)).await.iter().take(3) {
-        begin(&*log, &node(2), &one.write).await;
+    queue_of(&log, 2, 5).await;
+    for one in open_at(&log, &node(2)).await.iter().take(3) {
+        begin(&log, &node(2), &one.write).await;
         log.record_outcome(&node(2), &one.write, delivered(1));
     }
-    queue_of(&*log, 2, 2).await;
+    queue_of(&log, 2, 2).await;
     let list = async |node, state, limit| {
         let listed = log.list(WriteFilter { node, state, limit }).await.unwrap();
         listed.iter().map(|status| status.sequence.0).collect::<Vec<_>>()
@@ -351,12 +350,12 @@ async fn states_are_listed(place: Place) {
 async fn all_of_it_is_there_after_a_restart(place: Place) {
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
-    append(&*log, keyed("/1", b"1", 1)).await;
-    append(&*log, new_write("/2", b"2")).await;
-    append(&*log, new_write("/3", b"3")).await;
-    let pending = open_at(&*log, &node(1)).await;
+    append(&log, keyed("/1", b"1", 1)).await;
+    append(&log, new_write("/2", b"2")).await;
+    append(&log, new_write("/3", b"3")).await;
+    let pending = open_at(&log, &node(1)).await;
     for one in [&pending[0], &pending[2]] {
-        begin(&*log, &node(1), &one.write).await;
+        begin(&log, &node(1), &one.write).await;
         log.record_outcome(&node(1), &one.write, delivered(1));
     }
     assert!(log.begin_attempt(&node(1), Sequence(2)).await);
@@ -364,7 +363,7 @@ async fn all_of_it_is_there_after_a_restart(place: Place) {
     log.close().await.unwrap();
     drop(log);
     let log = place.open(|_| {});
-    let pending = open_at(&*log, &node(1)).await;
+    let pending = open_at(&log, &node(1)).await;
     assert_eq!(sequences(&pending), [2]);
     assert_eq!(
         (pending[0].progress.attempts, pending[0].progress.first_status),
@@ -378,7 +377,7 @@ async fn all_of_it_is_there_after_a_restart(place: Place) {
         }
         _ => panic!("the key is remembered"),
     }
-    let (sequence, _) = append(&*log, new_write("/4", b"4")).await;
+    let (sequence, _) = append(&log, new_write("/4", b"4")).await;
     assert_eq!(sequence, Sequence(4));
 }
 
@@ -386,9 +385,9 @@ async fn unneeded_writes_are_removed(place: Place) {
     let log = place.open(|limits| (limits.retain, limits.retain_bytes) = (Duration::from_millis(1), 0));
     log.subscribe(&node(1)).await.unwrap();
     for number in 0..1500u32 {
-        append(&*log, new_write(&format!("/{number}"), &[0; 64])).await;
+        append(&log, new_write(&format!("/{number}"), &[0; 64])).await;
     }
-    queue_of(&*log, 1, 1500).await;
+    queue_of(&log, 1, 1500).await;
     let full = log.usage().disk_bytes;
     let mut from = Sequence::FIRST;
     while from < Sequence(1500) {
@@ -396,17 +395,16 @@ async fn unneeded_writes_are_removed(place: Place) {
         let Some(last) = pending.last() else { break };
         from = last.write.sequence.next();
         for one in pending.iter().filter(|one| one.write.sequence.0 < 1500) {
-            begin(&*log, &node(1), &one.write).await;
+            begin(&log, &node(1), &one.write).await;
             log.record_outcome(&node(1), &one.write, delivered(1));
         }
     }
-    queue_of(&*log, 1, 1).await;
+    queue_of(&log, 1, 1).await;
     eventually("space to be freed", LIMIT, async || {
         (log.usage().disk_bytes < full / 2 && log.status(Sequence(1)).await.unwrap().is_none()).then_some(())
     })
     .await;
     assert!(log.status(Sequence(1500)).await.unwrap().is_some());
-    assert_eq!(sequences(&open_at(&*log, &node(1)).await), [1500]);
+    assert_eq!(sequences(&open_at(&log, &node(1)).await), [1500]);
     assert!(log.usage().pending_bytes > 0);
-    let _: Arc<dyn UpdateLog> = log;
 }

@@ -12,7 +12,6 @@ use common::node::NodeId;
 use common::queue::Sequence;
 use http::{Method, StatusCode};
 use http1::Fields;
-use update_log::roles::*;
 use update_log::{
     AppendError, Appended, DeliveryOutcome, FileLog, FileLogOptions, NewWrite, OpenError, PendingWrite,
     ResponseBody, WriteBody, WriteResponse,

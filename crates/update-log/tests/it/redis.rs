@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use common::queue::Sequence;
 use testkit::{FaultLink, RedisServer, TempDir, eventually};
-use update_log::roles::*;
 use update_log::{RedisOptions, StoreError};
 
 use crate::support::redis::{Relay, ask, connect, lead, look, open_log, options};
@@ -14,7 +13,7 @@ use crate::support::{LIMIT, append, begin, delivered, new_write, node, open_at, 
 async fn stored(server: &RedisServer) -> Vec<u64> {
     let dir = TempDir::new();
     let term = lead(&options(&server.url(), &dir)).await;
-    sequences(&open_at(&*open_log(&term), &node(1)).await)
+    sequences(&open_at(&open_log(&term), &node(1)).await)
 }
 
 #[tokio::test]
@@ -23,7 +22,7 @@ async fn a_deposed_leader_cannot_commit() {
     let first = lead(&options(&server.url(), &dirs[0])).await;
     let log = open_log(&first);
     log.subscribe(&node(1)).await.unwrap();
-    append(&*log, new_write("/in-time", b"")).await;
+    append(&log, new_write("/in-time", b"")).await;
 
     let second = lead(&options(&server.url(), &dirs[1])).await;
     assert!(second.number() > first.number());
@@ -42,11 +41,11 @@ async fn a_commit_whose_answer_is_lost_is_applied_once() {
 
     relay.cut_after(|words| words.iter().any(|word| word.windows(5).any(|part| part == b"/once")));
     let _: () = ask(&server, &["CONFIG", "RESETSTAT"]).await;
-    assert_eq!(append(&*log, new_write("/once", b"")).await.0, Sequence(1));
+    assert_eq!(append(&log, new_write("/once", b"")).await.0, Sequence(1));
     assert!(relay.has_cut());
     let calls: String = ask(&server, &["INFO", "commandstats"]).await;
     assert!(calls.contains("cmdstat_setrange:calls=1,"), "{calls}");
-    assert_eq!(append(&*log, new_write("/next", b"")).await.0, Sequence(2));
+    assert_eq!(append(&log, new_write("/next", b"")).await.0, Sequence(2));
     assert_eq!(stored(&server).await, [1, 2]);
 }
 
@@ -73,10 +72,10 @@ async fn nothing_is_confirmed_without_the_replica() {
     link.blackhole();
     let mut appended = log.append(new_write("/waits", b""));
     assert!(tokio::time::timeout(Duration::from_millis(500), &mut appended).await.is_err());
-    assert!(open_at(&*log, &node(1)).await.is_empty(), "no node may get it either");
+    assert!(open_at(&log, &node(1)).await.is_empty(), "no node may get it either");
     link.heal();
     appended.await.unwrap();
-    assert_eq!(sequences(&open_at(&*log, &node(1)).await), [1]);
+    assert_eq!(sequences(&open_at(&log, &node(1)).await), [1]);
 }
 
 #[tokio::test]
@@ -85,14 +84,14 @@ async fn near_maxmemory_only_appends_fail() {
     let term = lead(&options(&server.url(), &dir)).await;
     let log = open_log(&term);
     log.subscribe(&node(1)).await.unwrap();
-    append(&*log, new_write("/before", b"")).await;
+    append(&log, new_write("/before", b"")).await;
 
     let _: () = ask(&server, &["CONFIG", "SET", "maxmemory", "1"]).await;
     let refusal =
         eventually("a refusal", LIMIT, async || log.append(new_write("/more", b"")).await.err()).await;
     assert!(refusal.to_string().contains("maxmemory"), "{refusal}");
-    for pending in open_at(&*log, &node(1)).await {
-        begin(&*log, &node(1), &pending.write).await;
+    for pending in open_at(&log, &node(1)).await {
+        begin(&log, &node(1), &pending.write).await;
         log.record_outcome(&node(1), &pending.write, delivered(1));
     }
     log.sync_records().await.unwrap();
@@ -101,7 +100,7 @@ async fn near_maxmemory_only_appends_fail() {
     let _: () = ask(&server, &["CONFIG", "SET", "maxmemory", "0"]).await;
     let other = TempDir::new();
     let term = lead(&options(&server.url(), &other)).await;
-    append(&*open_log(&term), new_write("/after", b"")).await;
+    append(&open_log(&term), new_write("/after", b"")).await;
 }
 
 #[tokio::test]

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use common::queue::Sequence;
 use futures_util::FutureExt;
-use update_log::roles::Judging;
 use update_log::{DeliveryOutcome, Write};
 
 use super::Deliverer;
@@ -20,18 +19,11 @@ impl Deliverer {
     pub(super) fn send_due(&mut self) -> Option<Duration> {
         let (worker, live, config) = (self.worker.clone(), self.live.clone(), self.worker.config());
         self.turns.mark_unchanged();
-        let gate = worker
-            .shared
-            .judge
-            .as_ref()
-            .map(|judge| Gate::new(judge, &config, &live, self.schedule.unfinished()));
+        let gate = Gate::new(worker.shared.judge(), &config, &live, self.schedule.unfinished());
         while live.is_healthy() {
             let now = self.now();
             let may_go = |sequence| {
-                let passes = gate
-                    .as_ref()
-                    .zip(self.window.get(sequence))
-                    .is_none_or(|(gate, one)| gate.lets_pass(&one.write));
+                let passes = self.window.get(sequence).is_none_or(|one| gate.lets_pass(&one.write));
                 self.is_gated |= !passes;
                 passes
             };
@@ -100,10 +92,8 @@ impl Deliverer {
 
     /// Writes the results that no further attempt has written, so that a kill of the proxy does not lose them.
     pub(super) fn write_records(&mut self) {
-        if let Some(judge) =
-            self.worker.shared.judge.as_ref().filter(|_| std::mem::take(&mut self.has_records))
-        {
-            judge.log.write_records().now_or_never();
+        if std::mem::take(&mut self.has_records) {
+            self.worker.shared.log.write_records().now_or_never();
         }
     }
 

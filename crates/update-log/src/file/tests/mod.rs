@@ -25,7 +25,6 @@ use http::{Method, StatusCode};
 use http1::Fields;
 
 use self::mem::MemDisk;
-use crate::roles::*;
 use crate::{
     Appended, ClientKey, DeliveryOutcome, FileLog, FileLogOptions, NewWrite, OpenError, PendingWrite,
     ResponseBody, Spool, Write, WriteBody, WriteResponse,

@@ -2,23 +2,23 @@
 
 use common::queue::Sequence;
 use testkit::eventually;
-use update_log::{DeliveryOutcome, LogError, OngoingClone, RewindError, UpdateLog};
+use update_log::{DeliveryOutcome, FileLog, LogError, OngoingClone, RewindError};
 
 use crate::support::{LIMIT, Place, append, begin, delivered, new_write, node, open_at, sequences};
 
-async fn deliver(log: &dyn UpdateLog, port: u16) {
+async fn deliver(log: &FileLog, port: u16) {
     for one in open_at(log, &node(port)).await {
         begin(log, &node(port), &one.write).await;
         log.record_outcome(&node(port), &one.write, delivered(one.progress.attempts + 1));
     }
 }
 
-async fn letters(log: &dyn UpdateLog, port: u16) -> Vec<u64> {
+async fn letters(log: &FileLog, port: u16) -> Vec<u64> {
     let letters = log.dead_letters(Some(&node(port))).await.unwrap();
     letters.iter().map(|letter| letter.sequence.0).collect()
 }
 
-async fn ready(log: &dyn UpdateLog) -> OngoingClone {
+async fn ready(log: &FileLog) -> OngoingClone {
     eventually("the data to be ready", LIMIT, async || log.clones().into_iter().find(|clone| clone.ready))
         .await
 }
@@ -29,13 +29,13 @@ pub(crate) async fn a_clone_goes_on_where_the_copied_data_ends(place: Place) {
         log.subscribe(&node(port)).await.unwrap();
     }
     for number in 1..=3 {
-        append(&*log, new_write(&format!("/{number}"), b"x")).await;
+        append(&log, new_write(&format!("/{number}"), b"x")).await;
     }
-    let open = open_at(&*log, &node(1)).await;
-    begin(&*log, &node(1), &open[0].write).await;
+    let open = open_at(&log, &node(1)).await;
+    begin(&log, &node(1), &open[0].write).await;
     let dead = DeliveryOutcome::Dead { attempts: 1, status: 503, error: "no".into() };
     log.record_outcome(&node(1), &open[0].write, dead);
-    eventually("the dead letter", LIMIT, async || (letters(&*log, 1).await == [1]).then_some(())).await;
+    eventually("the dead letter", LIMIT, async || (letters(&log, 1).await == [1]).then_some(())).await;
 
     log.begin_clone(&node(1), &node(3)).await.unwrap();
     let clones = log.clones();
@@ -48,12 +48,12 @@ pub(crate) async fn a_clone_goes_on_where_the_copied_data_ends(place: Place) {
         let refused = log.begin_clone(&node(from), &node(to)).await;
         assert!(matches!(refused, Err(LogError::Node(_))), "{from} to {to}: {refused:?}");
     }
-    let (_, tracker) = append(&*log, new_write("/4", b"x")).await;
+    let (_, tracker) = append(&log, new_write("/4", b"x")).await;
     assert_eq!(*tracker.nodes, [node(1), node(2)], "nobody waits for one that is being filled");
-    assert_eq!(sequences(&open_at(&*log, &node(1)).await), [2, 3]);
+    assert_eq!(sequences(&open_at(&log, &node(1)).await), [2, 3]);
     assert!(!log.finish_clone(&node(3)).await.unwrap(), "it lacks two writes");
-    deliver(&*log, 1).await;
-    ready(&*log).await;
+    deliver(&log, 1).await;
+    ready(&log).await;
     let retried = log.retry_dead_letter(&node(1), Sequence(1), false).await;
     assert!(matches!(retried, Err(LogError::Copied(_))), "{retried:?}");
     let rewound = log.rewind(&node(1), None).await;
@@ -62,17 +62,17 @@ pub(crate) async fn a_clone_goes_on_where_the_copied_data_ends(place: Place) {
     log.close().await.unwrap();
     drop(log);
     let log = place.open(|_| {});
-    assert_eq!(ready(&*log).await.sequence, Sequence(3));
-    assert!(open_at(&*log, &node(1)).await.is_empty() && letters(&*log, 3).await.is_empty());
+    assert_eq!(ready(&log).await.sequence, Sequence(3));
+    assert!(open_at(&log, &node(1)).await.is_empty() && letters(&log, 3).await.is_empty());
     assert!(log.finish_clone(&node(3)).await.unwrap());
     assert!(log.finish_clone(&node(3)).await.is_err() && log.clones().is_empty());
     assert_eq!(log.nodes().len(), 3);
     for port in [1, 3] {
         eventually("it to get what came meanwhile", LIMIT, async || {
-            (sequences(&open_at(&*log, &node(port)).await) == [4]).then_some(())
+            (sequences(&open_at(&log, &node(port)).await) == [4]).then_some(())
         })
         .await;
-        assert_eq!(letters(&*log, port).await, [1]);
+        assert_eq!(letters(&log, port).await, [1]);
         assert!(!log.has_applied(&node(port), Sequence(1)));
     }
     // Each node has its own copy of the dead letter.
@@ -82,7 +82,7 @@ pub(crate) async fn a_clone_goes_on_where_the_copied_data_ends(place: Place) {
     log.close().await.unwrap();
     drop(log);
     let log = place.open(|_| {});
-    assert_eq!((letters(&*log, 1).await, letters(&*log, 3).await), (vec![], vec![1]));
+    assert_eq!((letters(&log, 1).await, letters(&log, 3).await), (vec![], vec![1]));
     assert!(log.clones().is_empty());
 }
 
@@ -90,10 +90,10 @@ pub(crate) async fn a_clone_that_is_given_up_or_too_late_leaves_the_copied_node_
     let log = place.open(|_| {});
     log.subscribe(&node(1)).await.unwrap();
     log.begin_clone(&node(1), &node(2)).await.unwrap();
-    append(&*log, new_write("/1", b"x")).await;
-    assert!(open_at(&*log, &node(1)).await.is_empty());
+    append(&log, new_write("/1", b"x")).await;
+    assert!(open_at(&log, &node(1)).await.is_empty());
     assert_eq!(log.unsubscribe(&node(2), true).await.unwrap(), 1);
-    let goes_on = async |log: &dyn UpdateLog, expected: &[u64]| {
+    let goes_on = async |log: &FileLog, expected: &[u64]| {
         eventually(format!("it to get {expected:?}"), LIMIT, async || {
             (sequences(&open_at(log, &node(1)).await) == expected).then_some(())
         })
@@ -103,12 +103,12 @@ pub(crate) async fn a_clone_that_is_given_up_or_too_late_leaves_the_copied_node_
     assert!(log.clones().is_empty() && log.held_from(&node(1)).is_none());
 
     // A deliverer that does not know of the clone delivers anyway.
-    let late = open_at(&*log, &node(1)).await.remove(0);
-    deliver(&*log, 1).await;
+    let late = open_at(&log, &node(1)).await.remove(0);
+    deliver(&log, 1).await;
     log.begin_clone(&node(1), &node(2)).await.unwrap();
-    ready(&*log).await;
-    append(&*log, new_write("/2", b"x")).await;
-    assert!(open_at(&*log, &node(1)).await.is_empty());
+    ready(&log).await;
+    append(&log, new_write("/2", b"x")).await;
+    assert!(open_at(&log, &node(1)).await.is_empty());
     let next = log.read(&node(2), Sequence::FIRST, 9).await.unwrap().remove(0);
     assert_eq!((late.write.sequence, next.write.sequence), (Sequence(1), Sequence(2)));
     log.record_outcome(&node(1), &next.write, delivered(1));
@@ -121,7 +121,7 @@ pub(crate) async fn a_clone_that_is_given_up_or_too_late_leaves_the_copied_node_
     // The source node is parked, and then unsubscribed.
     for parked in [true, false] {
         log.begin_clone(&node(1), &node(2)).await.unwrap();
-        append(&*log, new_write("/3", b"x")).await;
+        append(&log, new_write("/3", b"x")).await;
         if parked {
             log.park(&node(1)).await.unwrap();
         } else {

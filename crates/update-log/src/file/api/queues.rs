@@ -1,0 +1,83 @@
+//! Creates, moves, empties and refills the queues of nodes.
+
+use common::node::NodeId;
+use common::queue::Sequence;
+
+use crate::file::FileLog;
+use crate::file::inbox::Command;
+use crate::{LogError, LogFuture, NodeQueue, RewindError, UnsubscribeError};
+
+impl FileLog {
+    /// Starts queueing writes for `node`, from the next append on. Durable when it resolves. Does nothing if
+    /// the node is already subscribed.
+    pub fn subscribe(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
+        let node = node.clone();
+        Box::pin(async move { self.ask(|reply| Command::Subscribe { node, reply }).await? })
+    }
+
+    /// Stops queueing writes for `node`. Durable when it resolves; returns how many writes were discarded.
+    ///
+    /// # Errors
+    /// [`UnsubscribeError::Pending`] if writes are pending and `discard` is false; nothing is changed.
+    pub fn unsubscribe(&self, node: &NodeId, discard: bool) -> LogFuture<'_, Result<u64, UnsubscribeError>> {
+        let node = node.clone();
+        Box::pin(async move { self.ask(|reply| Command::Unsubscribe { node, discard, reply }).await? })
+    }
+
+    /// Moves `old`'s cursor and pending writes to `new`, which must not be subscribed. Drops `new`'s dead
+    /// letters, except those older than `old`'s queue, which are marked as overtaken. Durable when it
+    /// resolves.
+    pub fn rename(&self, old: &NodeId, new: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
+        let (old, new) = (old.clone(), new.clone());
+        Box::pin(async move { self.ask(|reply| Command::Rename { old, new, reply }).await? })
+    }
+
+    /// Discards all pending writes of `node`; returns how many. Resumes a parked node.
+    pub fn discard(&self, node: &NodeId) -> LogFuture<'_, Result<u64, LogError>> {
+        let node = node.clone();
+        Box::pin(async move { self.ask(|reply| Command::Discard { node, reply }).await? })
+    }
+
+    /// Makes all stored writes from `from` on (`None`: from the oldest) pending for `node` again, including
+    /// dead letters, whatever their outcome was and even if the node was not subscribed then. Skips rejected
+    /// writes. Resumes a parked
+    /// node. Durable when it resolves; returns the number of pending writes. This process must have nothing
+    /// in flight to the node.
+    ///
+    /// # Errors
+    /// [`RewindError::Gone`] with the oldest stored write, if `from` is before it; [`LogError::Copied`].
+    pub fn rewind(&self, node: &NodeId, from: Option<Sequence>) -> LogFuture<'_, Result<u64, RewindError>> {
+        let node = node.clone();
+        Box::pin(async move { self.ask(|reply| Command::Rewind { node, from, reply }).await? })
+    }
+
+    /// Discards the pending writes of `node` and queues no more until [`rewind`](Self::rewind) or
+    /// [`discard`](Self::discard). Durable when it resolves; returns how many writes were discarded.
+    pub fn park(&self, node: &NodeId) -> LogFuture<'_, Result<u64, LogError>> {
+        let node = node.clone();
+        Box::pin(async move { self.ask(|reply| Command::Park { node, reply }).await? })
+    }
+
+    /// Whether the node's queue is stopped by [`park`](Self::park).
+    pub fn is_parked(&self, node: &NodeId) -> bool {
+        let core = self.shared.core();
+        core.state.slot(node).and_then(|slot| core.state.node(slot)).is_some_and(|node| node.parked)
+    }
+
+    /// The subscribed nodes, including parked ones but not clone targets.
+    pub fn nodes(&self) -> Vec<NodeId> {
+        self.shared.core().state.subscribed()
+    }
+
+    /// The queue of one node; `None` when it is not subscribed.
+    pub fn queue(&self, node: &NodeId) -> Option<NodeQueue> {
+        self.shared.core().queue(node)
+    }
+
+    /// Whether `node` certainly has a write: it has finished it, and the log knows of no dead letter for it.
+    pub fn has_applied(&self, node: &NodeId, sequence: Sequence) -> bool {
+        let core = self.shared.core();
+        core.queue(node).is_some_and(|queue| queue.cursor.is_finished(sequence))
+            && core.dead_letter_slot(node, sequence.0).is_none()
+    }
+}
