@@ -18,7 +18,7 @@ KINDS = {
         ["redis-server", "--version"],
         {
             "leases": "package(gone) & kind(test) & test(/^locks::redis$|^redis::|^rules::/)",
-            "log": "package(update-log) & kind(test) & test(/^redis::|^engines::.*redis/)",
+            "log": "package(update-log) & kind(test) & test(/^redis::|^both_stores::.*redis/)",
         },
     ),
     "etcd": (
