@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod embedded;
+mod example;
 mod http;
 mod http_limits;
 mod process;
