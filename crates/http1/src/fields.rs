@@ -237,7 +237,7 @@ impl Fields {
 }
 
 /// Appends a value, with spaces for CR, LF and NUL.
-#[inline]
+#[inline(always)]
 fn put_on_one_line(value: &[u8], text: &mut Vec<u8>) {
     if scan::is_printable(value) {
         text.extend_from_slice(value);

@@ -22,6 +22,7 @@ use super::reply::Answer;
 use super::tunnel;
 use crate::config::ReloadableConfig;
 use crate::delivery::retry::is_final;
+use crate::judge::recent::RecentTargets;
 use crate::refusal::Refusal;
 use crate::route::Choice;
 use crate::rules::path;
@@ -90,7 +91,7 @@ pub(super) async fn serve<L: 'static>(
         attempt += 1;
         span.record("node", live.id.as_str());
         span.record("attempt", attempt);
-        let noted = is_plain.then(|| outgoing.to_note(&worker.shared, &config)).flatten();
+        let began = (is_plain && outgoing.is_to_note(&worker.shared, &config)).then(Instant::now);
         outgoing.has_others = table.entries().len() > 1;
         let NodeRequest { method, target, fields, .. } = &outgoing.request;
         let translation = live
@@ -145,11 +146,14 @@ pub(super) async fn serve<L: 'static>(
             Ok((head, join)) => return Ok(switched(head, live, join)),
             Err(answer) => answer,
         };
-        if let Some((recent, (fields, began))) = worker.shared.recent().zip(noted)
+        if let Some((began, recent)) = began.zip(worker.shared.recent())
             && head.status.is_success()
             && began.elapsed() < QUICK
+            // Again, or all reads that were under way together would be taken.
+            && recent.wants_one()
         {
-            recent.add(outgoing.request.target.clone(), &fields, live.applied_before().saturating_sub(1));
+            let NodeRequest { target, fields, .. } = &outgoing.request;
+            recent.add(target.clone(), fields, live.applied_before().saturating_sub(1));
         }
         let body = body.read_by_client(live);
         let body = match (translation, sample.filter(|sample| sample.includes(&live.id, &head))) {
@@ -300,11 +304,12 @@ impl OutgoingRead {
         NodeRequest { method, target, fields, body, again: *again, early }
     }
 
-    /// The headers and the time, if a node that returns may be asked for this target.
-    fn to_note<L>(&self, shared: &Shared<L>, config: &ReloadableConfig) -> Option<(Fields, Instant)> {
-        let NodeRequest { method, target, fields, .. } = &self.request;
-        let is_wanted = shared.recent()?.wants_one() && method == Method::GET;
-        (is_wanted && config.verify.covers(path(target))).then(|| (fields.clone(), Instant::now()))
+    /// Whether a node that returns may be asked for this target, and the sample has room for it.
+    fn is_to_note<L>(&self, shared: &Shared<L>, config: &ReloadableConfig) -> bool {
+        let NodeRequest { method, target, .. } = &self.request;
+        shared.recent().is_some_and(RecentTargets::wants_one)
+            && method == Method::GET
+            && config.verify.covers(path(target))
     }
 
     fn can_go_again(&self) -> bool {
