@@ -36,7 +36,7 @@ pub use evidence::Evidence;
 pub use file::{FileLog, FileLogOptions, OpenError};
 
 pub use progress::{DeliveryState, Progress};
-pub use redis::{Contender, Durability, RedisConnection, RedisOptions, Sight, StoreError, Term};
+pub use redis::{Contender, Durability, RedisConnection, RedisOptions, Reservation, Sight, StoreError, Term};
 pub use redis_link::UrlError as RedisUrlError;
 pub use tracker::{ReadCounter, Report, ResponseBody, Tracker, WriteResponse};
 pub use unanswered::Unanswered;

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use common::queue::Sequence;
 use tokio::task::JoinHandle;
@@ -12,6 +12,7 @@ use update_log::{DeliveryOutcome, FailedAttempt, LogError, Report, Write, WriteR
 
 use super::answers;
 use super::dead_letters::SequenceList;
+use super::lockstep::Lockstep;
 use super::receive::{Ending, Receiver};
 use super::retry::{self, AttemptOutcome, is_final};
 use crate::config::{Mode, ReloadableConfig};
@@ -35,6 +36,7 @@ pub(super) struct Attempt {
     pub live: Arc<NodeState>,
     /// The write.
     pub write: Arc<Write>,
+    pub lockstep: Rc<Lockstep>,
     /// The number of this attempt, from 1.
     pub number: u32,
     /// Earlier failures that count against the write.
@@ -109,7 +111,10 @@ impl Attempt {
         }
         let leads = self.live.role.is_primary() && self.turn() == Turn::Leads;
         let sent_before = self.announce().await;
-        let (mut receiver, large_refusal) = match self.exchange(leads).await {
+        let sent = Instant::now();
+        let exchanged = self.exchange(leads).await;
+        self.lockstep.answered_after(sent.elapsed());
+        let (mut receiver, large_refusal) = match exchanged {
             Ok(answer) => answer,
             Err(error) => return self.unanswered(&error, sent_before).await,
         };
@@ -174,8 +179,10 @@ impl Attempt {
         let is_one_order = self.config.writes.ordering_rules.is_one_order();
         let sent_before =
             self.live.role.sent.fetch_max(if is_one_order { self.write.sequence.0 } else { 0 }, SeqCst);
+        let written = log.write_records();
+        self.lockstep.announced(self.shared().term.as_deref().filter(|_| is_one_order));
         // A full disk must not stop deliveries: they are what lets the log free space.
-        if let Err(error) = log.write_records().await {
+        if let Err(error) = written.await {
             self.shared().hints.once("unrecorded deliveries", || {
                 tracing::error!(%error, "deliveries go on unrecorded: a crash now would repeat them without notice");
             });

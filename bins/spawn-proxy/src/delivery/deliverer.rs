@@ -19,6 +19,7 @@ use update_log::{DeliveryState, PendingWrite, Unanswered, Write};
 
 use super::attempt::AttemptResult;
 use super::dead_letters::DeadLetterIndex;
+use super::lockstep::Lockstep;
 use super::schedule::Schedule;
 use super::window::{Window, WindowEntry};
 use crate::config::DeliveryPolicy;
@@ -91,6 +92,7 @@ pub struct Deliverer {
     is_gated: bool,
     /// Whether results of attempts are only in memory.
     has_records: bool,
+    lockstep: Rc<Lockstep>,
     schedule: Schedule,
     window: Window,
     attempts: Attempts,
@@ -127,6 +129,7 @@ impl Deliverer {
             turns: worker.shared.judge().turns.subscribe(),
             is_gated: false,
             has_records: false,
+            lockstep: Rc::default(),
             schedule: Schedule::new(policy),
             window: Window::default(),
             attempts: FuturesUnordered::new(),

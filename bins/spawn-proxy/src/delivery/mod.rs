@@ -8,6 +8,7 @@ pub mod dead_letters;
 pub mod deliverer;
 mod gate;
 mod learning;
+mod lockstep;
 
 mod receive;
 mod refused;

@@ -1,6 +1,7 @@
 //! Commits the batches of one term, one at a time, which also renews its lease.
 
 use std::io;
+use std::mem::take;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -16,6 +17,8 @@ use super::scripts;
 
 /// Interval for noticing changes of the view that nobody waits for.
 const VIEW_INTERVAL: Duration = Duration::from_millis(25);
+/// The longest that a commit waits for a [`Reservation`].
+const RESERVED_FOR: Duration = Duration::from_millis(1);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Redis's memory is checked this often, and after each large batch.
 const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,6 +26,11 @@ const LARGE_BATCH: usize = 64 * 1024;
 
 /// Makes the view; `None` keeps the stored one.
 pub(super) type ViewSource = Arc<dyn Fn() -> Option<Vec<u8>> + Send + Sync>;
+
+/// A place in the commit after the next, which waits briefly until this is dropped.
+pub struct Reservation {
+    _held: watch::Receiver<()>,
+}
 
 /// The changes that wait for a commit, and the callers that wait for them.
 #[derive(Default)]
@@ -43,6 +51,7 @@ pub(super) struct State {
     /// The number of rounds that have begun.
     begun: u64,
     is_asked: bool,
+    reservations: watch::Sender<()>,
 }
 
 impl Commits {
@@ -79,6 +88,10 @@ impl Commits {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    pub(super) fn reserve(&self) -> Reservation {
+        Reservation { _held: self.lock().reservations.subscribe() }
     }
 
     /// Ends the term. The first reason stands.
@@ -131,14 +144,14 @@ impl Committer {
         let mut stored_view = None;
         loop {
             let _ = timeout(VIEW_INTERVAL.min(lease / 8), commits.asked.notified()).await;
-            let (round, is_asked, source) = {
+            let (round, is_asked, source, reservations) = {
                 let mut state = commits.lock();
                 state.begun += 1;
-                (state.begun, std::mem::take(&mut state.is_asked), state.view.clone())
+                (state.begun, take(&mut state.is_asked), state.view.clone(), take(&mut state.reservations))
             };
             // First the view, so that the batch has every record that was written before it.
             let view = source.and_then(|source| source()).filter(|view| Some(view) != stored_view.as_ref());
-            let mut batch = std::mem::take(&mut commits.lock().batch);
+            let mut batch = take(&mut commits.lock().batch);
             if let Some(view) = view {
                 batch.push("HSET", "meta", &[b"view", &view]);
                 stored_view = Some(view);
@@ -157,6 +170,7 @@ impl Committer {
                 commits.confirmed.send_replace(round);
                 commits.wake_threads();
             }
+            let _ = timeout(RESERVED_FOR, reservations.closed()).await;
         }
     }
 

@@ -15,6 +15,7 @@ mod scripts;
 mod term;
 mod term_disk;
 
+pub use commits::Reservation;
 pub use connection::{RedisConnection, Sight};
 pub use contender::Contender;
 pub use options::{Durability, RedisOptions, StoreError};

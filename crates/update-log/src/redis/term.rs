@@ -8,7 +8,7 @@ use common::queue::Sequence;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::commits::{self, Commits, Committer};
+use super::commits::{self, Commits, Committer, Reservation};
 use super::connection::Sight;
 use super::options::{RedisOptions, StoreError};
 use super::scripts;
@@ -129,6 +129,12 @@ impl Term {
     /// term ends first.
     pub fn commit(&self) -> impl Future<Output = ()> + Send + use<> {
         self.lease.commits.commit()
+    }
+
+    /// For a caller that has just asked for a commit and will at once need another. Without this, others would begin a
+    /// commit just before it is back, and it would have to wait for two.
+    pub fn reserve(&self) -> Reservation {
+        self.lease.commits.reserve()
     }
 
     /// What [`store_nodes`](Self::store_nodes) has stored in any term.

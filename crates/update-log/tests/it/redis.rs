@@ -50,6 +50,21 @@ async fn a_commit_whose_answer_is_lost_is_applied_once() {
 }
 
 #[tokio::test]
+async fn a_reservation_that_is_not_used_stops_no_commit() {
+    let (server, dir) = (RedisServer::start().await, TempDir::new());
+    let term = lead(&options(&server.url(), &dir)).await;
+    let log = open_log(&term);
+    log.subscribe(&node(1)).await.unwrap();
+
+    let mut unused = Vec::new();
+    for target in ["/first", "/second", "/third"] {
+        unused.push(term.reserve());
+        tokio::time::timeout(LIMIT, append(&log, new_write(target, b""))).await.expect("a commit");
+    }
+    assert_eq!(stored(&server).await, [1, 2, 3]);
+}
+
+#[tokio::test]
 async fn nothing_is_confirmed_without_the_replica() {
     let (master, replica, dir) = (RedisServer::start().await, RedisServer::start().await, TempDir::new());
     let link = FaultLink::to(master.addr());

@@ -56,6 +56,7 @@ impl Deliverer {
             worker: self.worker.clone(),
             live: self.live.clone(),
             write: write.clone(),
+            lockstep: self.lockstep.clone(),
             number,
             failures: self.schedule.failures(sequence),
             config: Arc::clone(&self.worker.config()),
@@ -94,6 +95,7 @@ impl Deliverer {
     pub(super) fn write_records(&mut self) {
         if std::mem::take(&mut self.has_records) {
             self.worker.shared.log.write_records().now_or_never();
+            self.lockstep.rest();
         }
     }
 
