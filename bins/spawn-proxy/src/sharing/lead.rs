@@ -16,6 +16,7 @@ use super::{configured, tables, views};
 use crate::api::{self, Executor};
 use crate::config::LogConfig;
 use crate::judge::LostNode;
+use crate::judge::recent::Target;
 use crate::nodes::Nodes;
 use crate::nodes::store::{ListStore, StoredNodes};
 use crate::peers::Peers;
@@ -96,6 +97,10 @@ impl Candidate {
             opened = self.open(term, spawner.clone()) => opened?,
             why = term.ended() => anyhow::bail!(why),
         };
+        // With nothing to compare, a node on probation would be let in before the first report has come.
+        for Target { target, fields, seen_at } in self.peers.recent.all() {
+            nodes.shared.judge().recent.add(target, &fields, seen_at);
+        }
         let resume = hold_deliveries(&nodes.shared);
         let workers = Workers::start(&spawner, jobs, &nodes.shared)?;
         watchers::start(&nodes, &spawner, self.log.max_pending_bytes);

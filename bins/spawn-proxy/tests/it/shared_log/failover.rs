@@ -41,6 +41,27 @@ async fn a_write_whose_leader_dies_is_stored_once_and_answered_by_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_compares_a_node_that_is_on_probation() {
+    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
+    let start = || flags(&server).nodes(&nodes).and(&["--timeout", "4s"]).spawn();
+    let (mut first, second) = (start().await, start().await);
+    first.change(nodes[1].addr(), r#"{"maintenance":true}"#).await;
+    assert_eq!(second.get("/item").await.status, 200);
+    // Until a report has told the leader of that read.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    nodes[1].rule(Rule::new(Act::Status(404)).path("/item"));
+    first.change(nodes[1].addr(), r#"{"maintenance":false}"#).await;
+
+    kill_and_end_lease(&mut first, &server).await;
+    eventually("the node to be out of sync", SOON, async || {
+        (second.results("/queues").await[1]["state"] == "out-of-sync").then_some(())
+    })
+    .await;
+    let log = second.process.log().join("\n");
+    assert!(!log.contains("back in service"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_reaches_no_node_hands_over() {
     let (server, nodes, dir) = (Store::Redis.share().await, RecorderNode::start_many(2), TempDir::new());
     nodes.iter().for_each(|node| node.rule(Rule::new(Act::Status(503)).path("/cut-off")));
