@@ -126,7 +126,7 @@ pub struct ReloadableConfig {
 }
 
 /// Which node gets a write first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Mode {
     /// All at once.
     Broadcast,

@@ -12,7 +12,7 @@ use crate::rules::{Class, Patterns};
 use path::ConflictPath;
 
 /// Which writes keep their order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Ordering {
     /// All writes.
     Global,

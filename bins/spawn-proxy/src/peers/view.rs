@@ -1,10 +1,14 @@
 //! The view: what the leader stores with each commit, so that any proxy can serve reads. Pure.
 
+use std::fmt;
+
 use common::node::{Node, NodeId, Priority};
 use common::queue::{Cursor, Sequence};
 use serde::{Deserialize, Serialize};
 use update_log::{LogUsage, NodeQueue};
 
+use crate::config::{Mode, ReloadableConfig};
+use crate::ordering::Ordering;
 use crate::upstream::dictionary::Version;
 
 /// The leader's state at one commit.
@@ -15,6 +19,8 @@ pub struct View {
     pub term: u64,
     /// Where it takes calls.
     pub leader: u64,
+    /// How it delivers writes.
+    pub settings: Option<WriteSettings>,
     /// The sequence of the next write.
     pub tail: u64,
     /// Every write up to this one has been answered.
@@ -29,6 +35,23 @@ pub struct View {
     pub usage: [u64; 9],
     /// All nodes, in configured order.
     pub nodes: Vec<NodeView>,
+}
+
+/// The settings with which the nodes may come to differ if they change at a takeover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteSettings(Mode, Ordering);
+
+impl WriteSettings {
+    /// Those of a configuration.
+    pub fn of(config: &ReloadableConfig) -> Self {
+        Self(config.mode, config.writes.ordering_rules.general)
+    }
+}
+
+impl fmt::Display for WriteSettings {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&format!("--mode {:?} --ordering {:?}", self.0, self.1).to_lowercase())
+    }
 }
 
 /// Whether clients may get a node's answers.

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::nodes::health_check;
 use crate::peers::Peers;
-use crate::peers::view::{NodeView, Position, Standing, View};
+use crate::peers::view::{NodeView, Position, Standing, View, WriteSettings};
 use crate::shared::Shared;
 use crate::tls::upstream::UpstreamTls;
 use crate::upstream::dictionary::Version;
@@ -96,9 +96,15 @@ impl Follower {
         }
         state.encoded = encoded.clone();
         let Ok(view) = serde_json::from_slice::<View>(encoded) else { return };
-        let (term, lost) = (view.term, view.lost);
-        if self.peers.view.swap(Arc::new(view)).term != term {
+        let (term, lost, settings) = (view.term, view.lost, view.settings);
+        let before = self.peers.view.swap(Arc::new(view));
+        if before.term != term {
             self.peers.lost.fetch_add(lost, SeqCst);
+        }
+        let own = WriteSettings::of(&self.shared.config.load());
+        // No refusal, because a change of settings has to begin at some proxy.
+        if let Some(theirs) = settings.filter(|theirs| *theirs != own && settings != before.settings) {
+            tracing::error!(%own, leader = %theirs, "this proxy has other settings than the leader, so the nodes may come to differ at a takeover: give all proxies the same");
         }
         self.apply(&mut state);
     }

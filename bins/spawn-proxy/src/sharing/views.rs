@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use crate::peers::view::{NodeView, Position, Standing, View};
+use crate::peers::view::{NodeView, Position, Standing, View, WriteSettings};
 use crate::shared::Shared;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::NodeEntry;
@@ -31,6 +31,7 @@ pub(super) fn of(shared: &Shared) -> View {
         nodes: table.entries().iter().map(|entry| node(shared, entry)).collect(),
         floor: floor.sequence(),
         tail: shared.tail().0,
+        settings: Some(WriteSettings::of(&shared.config.load())),
         ..View::default()
     };
     view.set_usage(shared.log.usage());

@@ -68,6 +68,16 @@ async fn a_missing_permission_is_named_at_the_start_and_one_channel_is_enough() 
 }
 
 #[tokio::test]
+async fn a_proxy_with_another_mode_than_the_leader_says_so() {
+    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(1));
+    let first = flags(&server).nodes(&nodes).and(&["--mode", "primary"]).spawn().await;
+    let mut second = flags(&server).nodes(&nodes).spawn().await;
+    let line = second.process.logs("other settings than the leader").await;
+    assert!(line.contains("--mode broadcast --ordering global") && line.contains("--mode primary"), "{line}");
+    assert!(!first.process.log().join("\n").contains("other settings"));
+}
+
+#[tokio::test]
 async fn a_mistake_in_the_address_is_reported_at_the_start() {
     let url = format!("redis://127.0.0.1:{}", free_port());
     let (code, said) = ends(Flags::new().and(&["--log", &url])).await;
