@@ -104,6 +104,11 @@ impl Finding {
                 format!("It alone answered five writes in a row with another body, the last being {write}")
             }
             Reason::DeadLetter => format!("Write {write} is a dead letter here, and {other} accepted it"),
+            Reason::Repeated if status == theirs => {
+                format!(
+                    "It may have applied write {write} twice: its answer has other content than that of {other}"
+                )
+            }
             Reason::Repeated => format!(
                 "It may have applied write {write} twice: its answer ({status}) is not that of {other} ({theirs})"
             ),

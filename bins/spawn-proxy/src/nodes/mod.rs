@@ -236,7 +236,7 @@ impl Nodes {
                 Ok(_) => {
                     waited_for.iter().for_each(|id| drain::log_left(id, editor.leaves(id)));
                     editor.stored.removed().for_each(|node| {
-                        tracing::warn!(%node, "node is configured, but was removed or renamed through the API: PUT it to use it again");
+                        tracing::warn!(%node, "node is configured, but the stored list lacks it, after a change through the API or at another proxy: PUT it to use it");
                     });
                     return Ok(());
                 }

@@ -17,6 +17,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const EAGER_INTERVAL: Duration = Duration::from_millis(2);
 const LEADERLESS_INTERVAL: Duration = Duration::from_millis(20);
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
+/// The least time between two warnings while Redis cannot be used.
+const WARNING_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) async fn connect(
     options: &Arc<RedisOptions>,
@@ -37,6 +39,7 @@ pub(super) async fn run(
     let (peers, mut connected) = (&follower.peers, Ok(first));
     let mut link =
         Link { options: &options, follower: &follower, contender: Contender::new(options.lease()), chances };
+    let mut warned: Option<(String, Instant)> = None;
     loop {
         let error = match connected {
             Ok(connection) => {
@@ -48,7 +51,16 @@ pub(super) async fn run(
             }
             Err(error) => error,
         };
-        set_leader(peers, Err(error.to_string()));
+        let reason = error.to_string();
+        // The first error is often just a broken connection, and the cause shows only at a later try.
+        if matches!(*peers.leader.borrow(), Leader::At(_)) {
+            warned = Some((reason.clone(), Instant::now()));
+        } else if warned.as_ref().is_none_or(|(last, at)| *last != reason && at.elapsed() >= WARNING_INTERVAL)
+        {
+            tracing::warn!(reason, "cannot use the update log, retrying");
+            warned = Some((reason.clone(), Instant::now()));
+        }
+        set_leader(peers, Err(reason));
         peers.pipes.reset(0);
         peers.end_look(None);
         if !matches!(error, StoreError::Unavailable { .. }) {

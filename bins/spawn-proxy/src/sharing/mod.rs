@@ -112,13 +112,17 @@ impl Sharing {
                 0 => String::new(),
                 lost => format!("; Redis has lost {lost} update(s) that it had acknowledged"),
             };
+            let leads = if peers.leads.load(SeqCst) { ", and this proxy leads" } else { "" };
             match &*peers.leader.borrow() {
-                Leader::At(_) => log.set(true, format!("Redis accepts writes{lost}")),
+                Leader::At(_) => log.set(true, format!("Redis accepts writes{leads}{lost}")),
                 Leader::Missing { why, .. } => {
                     log.set(false, format!("writes cannot be stored: {why}{lost}"))
                 }
             }
-            watch_nodes(&shared, &nodes);
+            match peers.view.load().term {
+                0 => nodes.set(false, "the nodes are not known until a proxy leads"),
+                _ => watch_nodes(&shared, &nodes),
+            }
         };
         tokio::spawn(async move {
             loop {

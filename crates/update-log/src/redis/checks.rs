@@ -39,6 +39,9 @@ pub(super) async fn settings(
             Err(error) if error.is_io_error() || error.is_timeout() => {
                 return Err(options.failed(&format!("reading {setting}"), &error));
             }
+            Err(error) if options.durability == Durability::Strict => {
+                return Err(StoreError::Unchecked { log, reason: server_message(&error) });
+            }
             Err(error) => format!("unknown (CONFIG GET was refused: {})", server_message(&error)),
         };
         if found == required {
@@ -65,7 +68,7 @@ pub(super) async fn permissions(
         .await
         .map_err(|error| options.failed("running a script with EVAL", &error))?;
     if let Some((what, reason)) = refused {
-        return Err(StoreError::Forbidden { log: options.address(), what, reason });
+        return Err(options.forbidden(what, reason));
     }
     if options.replicas > 0 {
         let waited = redis::cmd("WAIT").arg(0).arg(1).exec_async(connection).await;

@@ -79,13 +79,13 @@ impl RedisOptions {
     pub(super) fn failed(&self, doing: &str, error: &redis::RedisError) -> StoreError {
         let reason = redis_link::server_message(error);
         if error.code() == Some("NOPERM") || reason.contains("user executing the script") {
-            return StoreError::Forbidden {
-                log: self.address(),
-                what: format!("a command for {doing}"),
-                reason,
-            };
+            return self.forbidden(format!("a command for {doing}"), reason);
         }
         self.unavailable(format!("{doing}: {reason}"))
+    }
+
+    pub(super) fn forbidden(&self, what: String, reason: String) -> StoreError {
+        StoreError::Forbidden { log: self.address(), what, prefix: self.key(""), reason }
     }
 
     /// The address for messages, without the password.
@@ -139,6 +139,17 @@ pub enum StoreError {
         /// The setting and its required value.
         required: &'static str,
     },
+    /// Redis does not show its settings.
+    #[error(
+        "{log}: cannot check that Redis keeps what it acknowledges: allow CONFIG GET there, or set \
+         updates.durability = \"relaxed\" here. If this is a Sentinel, add sentinel=MASTER to the address ({reason})"
+    )]
+    Unchecked {
+        /// The log's address.
+        log: String,
+        /// What Redis said.
+        reason: String,
+    },
     /// The log has a newer format.
     #[error("{log} has format {found}, but this version supports at most format 2: use a newer version")]
     Newer {
@@ -148,12 +159,17 @@ pub enum StoreError {
         found: String,
     },
     /// The user in Redis lacks a permission.
-    #[error("{log}: the user in Redis may not use {what}: allow it with ACL SETUSER ({reason})")]
+    #[error(
+        "{log}: the user in Redis may not use {what}: allow it with ACL SETUSER, for the keys {prefix}* and the channel \
+         {prefix}news ({reason})"
+    )]
     Forbidden {
         /// The log's address.
         log: String,
         /// The command.
         what: String,
+        /// What the log's keys begin with.
+        prefix: String,
         /// What Redis said.
         reason: String,
     },
@@ -174,6 +190,7 @@ impl StoreError {
             Self::Newer { .. }
             | Self::TooOld { .. }
             | Self::Unsafe { .. }
+            | Self::Unchecked { .. }
             | Self::Forbidden { .. }
             | Self::Url(_) => 78,
             Self::Unavailable { .. } | Self::Directory { .. } => 1,

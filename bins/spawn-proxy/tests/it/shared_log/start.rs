@@ -61,10 +61,29 @@ async fn a_missing_permission_is_named_at_the_start_and_one_channel_is_enough() 
     let (code, said) = ends(flags(&server).nodes(&nodes)).await;
     assert!(code == 78 && said.contains("may not use SETRANGE"), "{code} {said}");
 
-    allow("+setrange").await;
+    allow("+setrange -config|get").await;
+    let (code, said) = ends(flags(&server).nodes(&nodes)).await;
+    assert!(code == 78 && said.contains("allow CONFIG GET"), "{code} {said}");
+
+    allow("+config|get").await;
+    let (code, said) = ends(Flags::new().and(&["--log", &format!("{}?stream=other", server.url())])).await;
+    assert!(code == 78 && said.contains("{muster:other}:*"), "{code} {said}");
+
     for proxy in &super::two(&server, &nodes, &[]).await {
         assert_eq!(proxy.put("/k", "v").await.status, 200);
     }
+}
+
+#[tokio::test]
+async fn the_log_says_why_a_redis_cannot_be_used_any_more() {
+    let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(1));
+    let mut proxy = flags(&server).nodes(&nodes).spawn().await;
+    let mut redis =
+        redis::Client::open(server.url()).unwrap().get_multiplexed_async_connection().await.unwrap();
+    let mut break_and_flush = redis::pipe();
+    break_and_flush.atomic().cmd("CLIENT").arg(&["KILL", "TYPE", "pubsub"]).cmd("FLUSHALL");
+    break_and_flush.exec_async(&mut redis).await.unwrap();
+    proxy.process.logs("the log is not in this Redis any more").await;
 }
 
 #[tokio::test]
