@@ -2,6 +2,7 @@
 
 import argparse
 import datetime
+import functools
 import os
 import re
 import shutil
@@ -58,8 +59,9 @@ def version(*command):
     return f"{command[0]} {found[0] if found else 'of an unknown version'}"
 
 
+@functools.cache
 def commit():
-    """The commit that is measured."""
+    """The commit that is measured, from before the first saved section has changed the tree."""
     command = ["git", "describe", "--always", "--exclude=*", "--dirty= with changes"]
     done = subprocess.run(command, capture_output=True, text=True, check=False) if shutil.which("git") else None
     return f"commit {done.stdout.strip()}" if done and done.returncode == 0 else "an unknown commit"
@@ -74,15 +76,17 @@ def facts(asked, folder, module):
 
 
 def measure(asked, folder):
-    """Runs the cases asked for; the sections by daemon."""
-    sections = {}
+    """Runs the cases asked for. Prints and saves each daemon's section at once, so that a later failure keeps it."""
     for daemon, some in asked.cases.items():
         module = DAEMONS[daemon]
         known = facts(asked, folder, module)
         with Bench(folder, asked.binaries) as bench:
             parts = [module.CASES[case](bench, asked.rounds, asked.seconds) for case in some]
-        sections[daemon] = report.section(daemon, known, parts)
-    return sections
+        section = report.section(daemon, known, parts)
+        print(section, flush=True)
+        if asked.save:
+            report.save(asked.report, {daemon: section}, list(DAEMONS))
+            print(f"bench: saved in {asked.report}", file=sys.stderr)
 
 
 def main():
@@ -93,15 +97,11 @@ def main():
     folder = os.path.join(os.path.abspath(asked.work), str(os.getpid()))
     os.makedirs(folder)
     try:
-        sections = measure(asked, folder)
+        measure(asked, folder)
     except BaseException:
         print(f"bench: logs and configurations are kept in {folder}", file=sys.stderr)
         raise
     shutil.rmtree(folder)
-    print("\n".join(sections.values()))
-    if asked.save:
-        report.save(asked.report, sections, list(DAEMONS))
-        print(f"bench: saved in {asked.report}", file=sys.stderr)
 
 
 if __name__ == "__main__":

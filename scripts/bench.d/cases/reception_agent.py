@@ -37,9 +37,7 @@ def consul(bench):
     port, dns, serf, wan, server = free_ports(5)
     ports = {"http": port, "dns": dns, "serf_lan": serf, "serf_wan": wan, "server": server, "grpc": -1}
     config = bench.file("consul.json", json.dumps({"ports": ports}))
-    program = os.path.join(os.path.dirname(bench.binaries), "tools", "consul")
-    program = program if os.path.exists(program) else "consul"
-    spawn(bench, "consul", [program, "agent", "-dev", "-bind=127.0.0.1", f"-config-file={config}"])
+    spawn(bench, "consul", ["consul", "agent", "-dev", "-bind=127.0.0.1", f"-config-file={config}"])
     wait_until("consul", lambda: len(ask(port, "GET", "/v1/status/leader")[1]) > 2, 30)
     return port
 
