@@ -156,6 +156,7 @@ fn translate(values: &Values, problems: &mut Problems) -> Option<TranslateConfig
         stored: stored.collect::<Option<_>>()?,
         selection: translate::Selection {
             fields: values.texts(key!("translate.fields")),
+            ignored_fields: values.texts(key!("updates.ignore-fields")),
             ignored_cookies: values.texts(key!("translate.ignore-cookies")),
             shortest: values.opt_integer(key!("translate.min-length"))?,
         },

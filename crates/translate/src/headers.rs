@@ -13,8 +13,12 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b
 /// The kinds of body in which a service may name its values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Content {
-    /// JSON, XML or a form: translated both ways.
-    Structured,
+    /// JSON, or lines of it.
+    Json,
+    /// XML.
+    Xml,
+    /// A form, which is escaped as a URL is.
+    Form,
     /// A page: translated in answers only, since an uploaded one is a file.
     Html,
 }
@@ -26,7 +30,9 @@ impl Content {
         let subtype = media.rsplit(|byte| b"/+".contains(byte)).next()?;
         match subtype {
             _ if media.starts_with(b"image/") => None,
-            b"json" | b"x-ndjson" | b"xml" | b"x-www-form-urlencoded" => Some(Self::Structured),
+            b"json" | b"x-ndjson" => Some(Self::Json),
+            b"xml" => Some(Self::Xml),
+            b"x-www-form-urlencoded" => Some(Self::Form),
             b"html" => Some(Self::Html),
             _ => None,
         }
@@ -36,28 +42,34 @@ impl Content {
 impl Table {
     /// Translates a URL or a target: its tokens, and values of its query that were learnt whole.
     pub fn url<'a>(&self, direction: Direction, url: &'a [u8]) -> Cow<'a, [u8]> {
-        let Some(mark) = url.iter().position(|byte| *byte == b'?') else { return self.text(direction, url) };
+        let form = Some(Content::Form);
+        let Some(mark) = url.iter().position(|byte| *byte == b'?') else {
+            return self.escaped(direction, form, url);
+        };
         let parameter = |parameter: &[u8]| {
             let (name, value) = parameter.split_at(after_equals(parameter));
             match self.get(direction, &Cow::from(percent_decode(value))) {
                 Some(whole) => [name, percent_encode(whole, RESERVED).to_string().as_bytes()].concat(),
-                None => self.text(direction, parameter).into_owned(),
+                None => self.escaped(direction, form, parameter).into_owned(),
             }
         };
         let query =
             url[mark + 1..].split(|byte| *byte == b'&').map(parameter).collect::<Vec<_>>().join(&b'&');
-        Cow::Owned([&self.text(direction, &url[..=mark])[..], &query].concat())
+        Cow::Owned([&self.escaped(direction, form, &url[..=mark])[..], &query].concat())
     }
 
     /// Translates the value of a header field.
     pub fn header<'a>(&self, direction: Direction, name: &[u8], value: &'a [u8]) -> Cow<'a, [u8]> {
         let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
+        // An id from a body may have a line break, which must not get into a header.
+        let get =
+            |value: &[u8]| self.get(direction, value).filter(|whole| !whole.iter().any(u8::is_ascii_control));
         if is("location") || is("content-location") {
             self.url(direction, value)
         } else if is("cookie") || is("set-cookie") {
             let cookie = |cookie: &[u8]| {
                 let space = cookie.len() - cookie.trim_ascii_start().len();
-                match self.get(direction, cookie.trim_ascii()) {
+                match get(cookie.trim_ascii()) {
                     Some(whole) => [&cookie[..space], whole].concat(),
                     None => self.text(direction, cookie).into_owned(),
                 }
@@ -71,7 +83,7 @@ impl Table {
             // A token with `+` or `/` was learnt whole, and comes back alone or after a word such as Bearer.
             let (scheme, last) =
                 value.split_at(value.iter().rposition(|byte| *byte == b' ').map_or(0, |at| at + 1));
-            match self.get(direction, last) {
+            match get(last) {
                 Some(whole) => Cow::Owned([scheme, whole].concat()),
                 None => self.text(direction, value),
             }

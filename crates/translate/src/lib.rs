@@ -6,15 +6,21 @@
 
 #![forbid(unsafe_code)]
 
+mod escapes;
 mod headers;
 mod learn;
+mod legacy;
+pub mod masking;
 pub mod names;
+mod rewriter;
 mod table;
 mod tokens;
 mod values;
+mod xml;
 
 pub use headers::{Content, without_validators};
 pub use learn::{Lesson, learn};
+pub use rewriter::Rewriter;
 pub use table::{Direction, Kind, Limits, Pair, Table, TableFull};
-pub use tokens::{Rewriter, SHORTEST_TOKEN};
-pub use values::{Selection, Values, without_origin};
+pub use tokens::SHORTEST_TOKEN;
+pub use values::{Answer, Selection, Values, without_origin};

@@ -1,13 +1,17 @@
 //! The table of one node: public values and its own.
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use foldhash::HashMap;
 
-use crate::tokens;
+use crate::tokens::is_in_token;
+use crate::{Content, Rewriter, SHORTEST_TOKEN};
+
+/// The use of a cookie is stored at most once in this many seconds.
+const RENEWAL_INTERVAL: u64 = 600;
 
 /// How long a pair is kept, and whether it may be bound again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +46,7 @@ pub struct Pair {
     pub public: Bytes,
     /// The node's value.
     pub own: Bytes,
-    /// When it was learnt, in seconds since the Unix epoch.
+    /// When it was learnt or renewed, in seconds since the Unix epoch.
     pub learnt: u64,
 }
 
@@ -81,7 +85,8 @@ pub struct Limits {
     pub ids: usize,
     /// Maximum number of cookies, and of validators. Beyond it, the oldest that no client has sent goes first.
     pub cookies: usize,
-    /// Cookies and validators are forgotten after so many seconds.
+    /// Validators are forgotten after so many seconds. Cookies are not: a session may be in use for reads at
+    /// other nodes and other proxies, which this table never sees.
     pub age: u64,
 }
 
@@ -102,6 +107,8 @@ pub struct Table {
     /// The newest public value of each own one.
     by_own: HashMap<Bytes, Bytes>,
     ids: usize,
+    /// For each [`Direction`], the ids that are no token, or whose counterpart is none. Sorted, to search by prefix.
+    whole_ids: [BTreeSet<Bytes>; 2],
     /// The public values of validators, and of cookies, in the order in which they are due to be forgotten.
     queues: [VecDeque<Bytes>; 2],
 }
@@ -142,17 +149,47 @@ impl Table {
         }
     }
 
-    /// Translates the tokens in `text`.
+    /// Translates the values in a text without escapes.
     pub fn text<'a>(&self, direction: Direction, text: &'a [u8]) -> Cow<'a, [u8]> {
-        if self.is_empty() {
-            Cow::Borrowed(text)
-        } else {
-            tokens::rewrite(text, |token| self.get(direction, token))
+        self.escaped(direction, None, text)
+    }
+
+    /// Translates the values in a text, and escapes them as such content needs.
+    pub fn escaped<'a>(
+        &self,
+        direction: Direction,
+        content: Option<Content>,
+        text: &'a [u8],
+    ) -> Cow<'a, [u8]> {
+        if self.is_empty() || text.len() < SHORTEST_TOKEN {
+            return Cow::Borrowed(text);
         }
+        let mut out = Vec::new();
+        Rewriter::new(direction, content).feed(self, text, true, &mut out);
+        if out == text { Cow::Borrowed(text) } else { Cow::Owned(out) }
+    }
+
+    pub(crate) fn whole_ids(&self, direction: Direction) -> &BTreeSet<Bytes> {
+        &self.whole_ids[direction as usize]
+    }
+
+    /// Whether a request with this public value has been translated.
+    pub(crate) fn is_used(&self, public: &[u8]) -> bool {
+        self.by_public.get(public).is_some_and(|entry| entry.used.load(Relaxed))
     }
 
     pub(crate) fn of_public(&self, public: &[u8]) -> Option<&Pair> {
         self.by_public.get(public).map(|entry| &entry.pair)
+    }
+
+    /// The pairs of a `Cookie` header that are due to be stored again, so that a table that is loaded or copied
+    /// knows that they are in use.
+    pub fn renewals(&self, cookies: &[u8], now: u64) -> Vec<Pair> {
+        let sent =
+            cookies.split(|byte| *byte == b';').filter_map(|cookie| self.of_public(cookie.trim_ascii()));
+        sent.filter(|pair| pair.kind == Kind::Cookie && now.saturating_sub(pair.learnt) >= RENEWAL_INTERVAL)
+            .map(|pair| Pair { learnt: now, ..pair.clone() })
+            .collect()
     }
 
     /// Adds a pair, or binds its public value again. Returns the pairs that were forgotten to make room.
@@ -167,8 +204,13 @@ impl Table {
             self.bind(pair);
             return Ok(Vec::new());
         };
+        if self.by_public.contains_key(&pair.public) {
+            self.bind(pair);
+            return Ok(forgotten);
+        }
         while let Some(entry) = self.queues[queue].front().and_then(|oldest| self.by_public.get(oldest)) {
-            let expired = entry.pair.learnt.saturating_add(limits.age) < pair.learnt;
+            let expired =
+                pair.kind == Kind::Validator && entry.pair.learnt.saturating_add(limits.age) < pair.learnt;
             if !expired && self.queues[queue].len() < limits.cookies {
                 break;
             }
@@ -184,14 +226,20 @@ impl Table {
     }
 
     fn bind(&mut self, mut pair: Pair) {
-        match (self.unbind(&pair.public), pair.kind) {
+        let before = self.unbind(&pair.public);
+        let used = AtomicBool::new(before.is_some());
+        match (before, pair.kind) {
             // It keeps its place in the count or in a queue.
             (Some(before), _) => pair.kind = before.kind,
             (None, Kind::Id) => self.ids += 1,
             (None, kind) => self.queues[kind as usize - 1].push_back(pair.public.clone()),
         }
+        if pair.kind == Kind::Id && !pair.public.iter().chain(&pair.own).all(|byte| is_in_token(*byte)) {
+            self.whole_ids[Direction::ToNode as usize].insert(pair.public.clone());
+            self.whole_ids[Direction::ToClient as usize].insert(pair.own.clone());
+        }
         self.by_own.insert(pair.own.clone(), pair.public.clone());
-        self.by_public.insert(pair.public.clone(), Entry { pair, used: AtomicBool::new(false) });
+        self.by_public.insert(pair.public.clone(), Entry { pair, used });
     }
 
     fn unbind(&mut self, public: &[u8]) -> Option<Pair> {

@@ -7,7 +7,7 @@ pub const SHORTEST_TOKEN: usize = 8;
 /// Longer runs are data, not names. They pass through unheld.
 pub(crate) const LONGEST_TOKEN: usize = 4096;
 
-fn is_in_token(byte: u8) -> bool {
+pub(crate) fn is_in_token(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-'
 }
 
@@ -28,14 +28,19 @@ enum Place {
 /// Replaces tokens, which are runs of `[A-Za-z0-9_-]`. It holds back at most one token, and gives the same
 /// bytes however its input is split.
 #[derive(Debug, Default)]
-pub struct Rewriter {
+pub(crate) struct Tokenizer {
     token: Vec<u8>,
     place: Place,
 }
 
-impl Rewriter {
+impl Tokenizer {
+    /// Whether the next byte continues neither a token nor an escape.
+    pub(crate) fn is_between_tokens(&self) -> bool {
+        matches!(self.place, Place::Text) && self.token.is_empty()
+    }
+
     /// Appends `input` to `out`, each token replaced by what `replace` gives for it.
-    pub fn feed<'a>(
+    pub(crate) fn feed<'a>(
         &mut self,
         input: &[u8],
         out: &mut Vec<u8>,
@@ -69,7 +74,11 @@ impl Rewriter {
     }
 
     /// Appends what was held back, at the end of the input.
-    pub fn finish<'a>(&mut self, out: &mut Vec<u8>, mut replace: impl FnMut(&[u8]) -> Option<&'a [u8]>) {
+    pub(crate) fn finish<'a>(
+        &mut self,
+        out: &mut Vec<u8>,
+        mut replace: impl FnMut(&[u8]) -> Option<&'a [u8]>,
+    ) {
         let replaced = if self.token.len() >= SHORTEST_TOKEN { replace(&self.token) } else { None };
         out.extend_from_slice(replaced.unwrap_or(&self.token));
         self.token.clear();
@@ -84,9 +93,9 @@ pub(crate) fn rewrite<'a, 'b>(
     if input.len() < SHORTEST_TOKEN {
         return Cow::Borrowed(input);
     }
-    let (mut rewriter, mut out) = (Rewriter::default(), Vec::new());
-    rewriter.feed(input, &mut out, &mut replace);
-    rewriter.finish(&mut out, replace);
+    let (mut tokenizer, mut out) = (Tokenizer::default(), Vec::new());
+    tokenizer.feed(input, &mut out, &mut replace);
+    tokenizer.finish(&mut out, replace);
     if out == input { Cow::Borrowed(input) } else { Cow::Owned(out) }
 }
 

@@ -1,31 +1,46 @@
 //! Finds the values in an answer that its node may have invented, each with its place.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use foldhash::{HashMap, HashSet};
 use percent_encoding::percent_decode;
 use serde_json::Value as Json;
 
-use crate::Kind;
 use crate::headers::after_equals;
-use crate::names::{is_among, is_handle, is_id, is_of_the_request};
+use crate::masking::{is_volatile, without_times};
+use crate::names::{is_among, is_handle, is_id};
 use crate::tokens::{LONGEST_TOKEN, tokens};
+use crate::{Content, Direction, Kind, Table, legacy, xml};
 
 /// Maximum number of fields in one answer that are watched although they are not translated.
-const MAX_UNLISTED: usize = 8;
+const MAX_UNLISTED: usize = 64;
+/// Maximum number of entries for one body, which bounds what the log keeps of it.
+const MAX_ENTRIES: usize = 1 << 18;
 
 /// Which values are learnt.
 #[derive(Debug, Clone)]
 pub struct Selection {
     /// Fields and headers, besides ids, tokens and keys.
     pub fields: Vec<String>,
+    /// Fields that may differ between two copies of an item.
+    pub ignored_fields: Vec<String>,
     /// Cookies that are left alone.
     pub ignored_cookies: Vec<String>,
     /// The length of the shortest token.
     pub shortest: usize,
 }
 
-/// How the values at one place of two answers are paired.
+/// A node's answer to a write.
+pub struct Answer<'a> {
+    /// The names and values of its header fields.
+    pub headers: Vec<(&'a [u8], &'a [u8])>,
+    /// Empty if it cannot be read.
+    pub body: &'a [u8],
+}
+
+/// How the values at one place of two answers are paired, or what an entry says of the item around them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pairing {
     /// Token by token.
@@ -34,6 +49,14 @@ pub(crate) enum Pairing {
     Whole(Kind),
     /// Not at all: the text is the name of a field that is not selected, and a hash of its tokens.
     Unlisted,
+    /// As ids: token by token, and whole if that does not turn one value into the other.
+    Field,
+    /// An item of a list begins. The place is a hash of the plain values in it, which must agree.
+    ItemStart,
+    /// The item has a value that may be invented, and that counts only if both answers have it. The place is its hash.
+    Evidence,
+    /// The item ends.
+    ItemEnd,
 }
 
 /// The candidates in one answer.
@@ -45,46 +68,102 @@ pub struct Values(pub(crate) Vec<(Place, Pairing, Bytes)>);
 pub(crate) struct Place(u64);
 
 impl Place {
-    const ROOT: Self = Self(0xcbf2_9ce4_8422_2325);
+    pub(crate) const ROOT: Self = Self(0xcbf2_9ce4_8422_2325);
 
     /// FNV-1a.
-    fn then(self, step: impl AsRef<[u8]>) -> Self {
+    pub(crate) fn then(self, step: impl AsRef<[u8]>) -> Self {
         let bytes = step.as_ref().iter().chain(&[0xff]);
         Self(bytes.fold(self.0, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)))
     }
 
-    /// Items of lists are at the same place only if the lists are equally long.
-    fn item(self, index: usize, of: usize) -> Self {
-        self.then((index as u64).to_le_bytes()).then((of as u64).to_le_bytes())
+    pub(crate) fn and(self, number: u64) -> Self {
+        self.then(number.to_le_bytes())
+    }
+
+    /// Adds a member of a set, in any order. It is hashed again, since FNV of similar texts gives equal sums.
+    fn include(&mut self, member: Self) {
+        self.0 = self.0.wrapping_add(Self::ROOT.and(member.0).0);
     }
 }
 
 struct Finder<'a> {
     selection: &'a Selection,
+    /// Gives the public form of what is compared.
+    table: &'a Table,
     found: Values,
-    unlisted: usize,
+    /// Where the start of the current item is in `found`.
+    item: Option<usize>,
+    /// A hash of the tokens of each field that is not selected. What no setting can select has an empty name.
+    unlisted: BTreeMap<String, Place>,
 }
 
 impl Values {
-    /// The candidates in an answer. A body that is neither JSON nor XML has none.
-    pub fn of<'a>(
-        headers: impl Iterator<Item = (&'a [u8], &'a [u8])>,
-        body: &[u8],
+    /// The candidates in the answer that a client gets. A body that is neither JSON nor XML has none.
+    pub fn of(answer: &Answer<'_>, selection: &Selection) -> Self {
+        Self::of_node(answer, selection, &Table::default(), false)
+    }
+
+    /// The candidates in an answer of the node with this table; also at their [`legacy`] places, if asked.
+    pub(crate) fn of_node(
+        answer: &Answer<'_>,
         selection: &Selection,
+        table: &Table,
+        with_legacy: bool,
     ) -> Self {
-        let mut finder = Finder { selection, found: Self::default(), unlisted: 0 };
-        let body = body.trim_ascii_start();
-        if body.starts_with(b"<") {
-            finder.xml(&String::from_utf8_lossy(body));
-        } else if let Some(Ok(json)) =
-            matches!(body.first(), Some(b'{' | b'[')).then(|| serde_json::from_slice(body))
-        {
-            finder.json(Place::ROOT, "", &json);
+        let mut finder =
+            Finder { selection, table, found: Self::default(), item: None, unlisted: BTreeMap::new() };
+        finder.body(answer);
+        if with_legacy && finder.found.has_fields() {
+            legacy::fields(answer.body, &mut |place, name, text| {
+                if finder.is_selected(name) {
+                    finder.field(place, name, text);
+                }
+            });
         }
-        headers.for_each(|(name, value)| {
-            finder.header(&String::from_utf8_lossy(name).to_ascii_lowercase(), value)
-        });
+        for (name, value) in &answer.headers {
+            finder.header(&String::from_utf8_lossy(name).to_ascii_lowercase(), value);
+        }
+        for (name, Place(hash)) in finder.unlisted {
+            finder.found.0.push((
+                Place::ROOT.then("?").then(&name),
+                Pairing::Unlisted,
+                format!("{name}={hash:x}").into(),
+            ));
+        }
         finder.found
+    }
+
+    pub(crate) fn has_fields(&self) -> bool {
+        self.0.iter().any(|(_, pairing, _)| *pairing == Pairing::Field)
+    }
+
+    /// The values, each at a place that includes what the items around it say. Two values have the same place
+    /// here and in `other` only if those items agree, whatever their order.
+    pub(crate) fn placed(&self, other: &Self) -> Vec<(Place, Pairing, &Bytes)> {
+        let evidence = other.0.iter().filter(|(_, pairing, _)| *pairing == Pairing::Evidence);
+        let shared: HashSet<Place> = evidence.map(|(hash, ..)| *hash).collect();
+        let (mut values, mut open) = (Vec::<(Place, _, _)>::new(), Vec::new());
+        for (place, pairing, text) in &self.0 {
+            let said = match pairing {
+                Pairing::Evidence => shared.get(place).copied(),
+                Pairing::ItemEnd => open.pop().map(|(Place(item), first): (_, usize)| {
+                    values[first..].iter_mut().for_each(|(place, ..)| *place = place.and(item));
+                    Place(item)
+                }),
+                Pairing::ItemStart => {
+                    open.push((*place, values.len()));
+                    None
+                }
+                _ => {
+                    values.push((*place, *pairing, text));
+                    None
+                }
+            };
+            if let (Some((item, _)), Some(said)) = (open.last_mut(), said) {
+                item.include(said);
+            }
+        }
+        values
     }
 
     /// Whether there are none.
@@ -101,6 +180,10 @@ impl Values {
                 Pairing::Tokens(kind) => *kind as u8,
                 Pairing::Whole(kind) => 0x10 | *kind as u8,
                 Pairing::Unlisted => 0x20,
+                Pairing::Field => 0x30,
+                Pairing::ItemStart => 0x40,
+                Pairing::Evidence => 0x50,
+                Pairing::ItemEnd => 0x60,
             });
             out.extend_from_slice(&(text.len() as u16).to_le_bytes());
             out.extend_from_slice(text);
@@ -117,8 +200,16 @@ impl Values {
             let (text, after) = after.split_at_checked(u16::from_le_bytes([*low, *high]).into())?;
             rest = after;
             let kind = Kind::of_code(code & 0xf)?;
-            let pairing = *[Pairing::Tokens(kind), Pairing::Whole(kind), Pairing::Unlisted]
-                .get(usize::from(code >> 4))?;
+            let pairing = *[
+                Pairing::Tokens(kind),
+                Pairing::Whole(kind),
+                Pairing::Unlisted,
+                Pairing::Field,
+                Pairing::ItemStart,
+                Pairing::Evidence,
+                Pairing::ItemEnd,
+            ]
+            .get(usize::from(code >> 4))?;
             Some((Place(u64::from_le_bytes(*place)), pairing, stored.slice_ref(text)))
         };
         Self(std::iter::from_fn(next).collect())
@@ -134,61 +225,122 @@ impl Finder<'_> {
     }
 
     fn is_selected(&self, name: &str) -> bool {
-        is_handle(name) || is_among(name, &self.selection.fields)
+        is_handle(name) && !name.starts_with('@') || is_among(name, &self.selection.fields)
     }
 
-    fn field(&mut self, place: Place, name: &str, text: &str) {
-        if self.is_selected(name) {
-            // Base64 with `+` or `/` falls into other tokens on each node.
-            let is_base64 = text.contains(['+', '=']) && is_signed(text.as_bytes());
-            let pairing = if is_base64 { Pairing::Whole(Kind::Id) } else { Pairing::Tokens(Kind::Id) };
-            return self.add(place, pairing, text.as_bytes());
+    fn body(&mut self, answer: &Answer<'_>) {
+        let body = answer.body.trim_ascii_start();
+        let is_page = answer.headers.iter().any(|(name, value)| {
+            name.eq_ignore_ascii_case(b"content-type") && Content::of(value) == Some(Content::Html)
+        });
+        let tree = match body.first() {
+            Some(b'<') => xml::parse(&String::from_utf8_lossy(body)),
+            Some(b'{' | b'[') => serde_json::from_slice(body).ok(),
+            _ => None,
+        };
+        match tree {
+            Some(tree) => self.json(Place::ROOT, "", &tree),
+            None if is_page => {}
+            None => self.watch("", &self.comparable(body)),
         }
-        if self.unlisted == MAX_UNLISTED || name.len() > 64 || is_of_the_request(name) {
+        if self.found.0.len() > MAX_ENTRIES {
+            self.found.0.clear();
+            self.watch("", &self.comparable(body));
+        }
+        // The tags of a page are no fields that a setting should name.
+        if is_page && body.starts_with(b"<") {
+            self.unlisted.clear();
+        }
+    }
+
+    /// A text as every equal node has it: with public values, and without times.
+    fn comparable(&self, text: &[u8]) -> Vec<u8> {
+        let mut kept = Vec::new();
+        without_times(&self.table.text(Direction::ToClient, text), |part| kept.extend_from_slice(part));
+        kept
+    }
+
+    fn watch(&mut self, name: &str, text: &[u8]) {
+        let tokens = tokens(text, self.selection.shortest);
+        let has_capacity = self.unlisted.len() < MAX_UNLISTED || self.unlisted.contains_key(name);
+        if !tokens.is_empty() && name.len() <= 64 && has_capacity {
+            self.unlisted
+                .entry(name.to_owned())
+                .or_insert(Place::ROOT)
+                .include(tokens.iter().fold(Place::ROOT, Place::then));
+        }
+    }
+
+    /// Adds the value of a selected field.
+    fn field(&mut self, place: Place, name: &str, text: &str) {
+        if text.len() > LONGEST_TOKEN {
+            let hash = Place::ROOT.then(self.comparable(text.as_bytes()));
+            self.unlisted.entry(String::new()).or_insert(Place::ROOT).include(hash);
+        } else if text.len() >= self.selection.shortest && is_among(name, &self.selection.fields) {
+            self.found.0.push((place, Pairing::Field, Bytes::copy_from_slice(text.as_bytes())));
+        } else {
+            self.add(place, Pairing::Field, text.as_bytes());
+        }
+    }
+
+    fn scalar(&mut self, place: Place, name: &str, text: &str) {
+        let is_selected = self.is_selected(name);
+        if is_among(name, &self.selection.ignored_fields) || !is_selected && is_volatile(name) {
             return;
         }
-        let tokens = tokens(text.as_bytes(), self.selection.shortest);
-        // Words and times are no handles: a handle has letters and digits, and a time only a T between them.
-        let is_random = |token: &Vec<u8>| {
-            token.iter().any(u8::is_ascii_digit)
-                && token.iter().any(|byte| byte.is_ascii_alphabetic() && !b"TZ".contains(byte))
-        };
-        if tokens.iter().any(is_random) {
-            self.unlisted += 1;
-            let hash = tokens.iter().fold(Place::ROOT, Place::then).0;
-            self.found.0.push((place, Pairing::Unlisted, format!("{name}={hash:x}").into()));
+        let (comparable, shortest) = (self.comparable(text.as_bytes()), self.selection.shortest);
+        if !is_selected {
+            self.watch(name, &comparable);
+        }
+        let Some(start) = self.item else { return };
+        if is_selected && text.len() >= shortest || !tokens(text.as_bytes(), shortest).is_empty() {
+            self.found.0.push((place.then(comparable), Pairing::Evidence, Bytes::new()));
+        } else {
+            self.found.0[start].0.include(place.then(comparable));
         }
     }
 
     fn json(&mut self, place: Place, name: &str, json: &Json) {
         match json {
-            Json::String(text) => self.field(place, name, text),
-            Json::Array(items) => {
-                items
-                    .iter()
-                    .enumerate()
-                    .for_each(|(index, item)| self.json(place.item(index, items.len()), name, item));
-            }
+            Json::Array(items) => items.iter().for_each(|item| self.item(place, name, item)),
             Json::Object(fields) => {
-                fields.iter().for_each(|(name, value)| self.json(place.then(name), name, value))
+                // Objects of one shape side by side are a list too, whose keys may be mere positions.
+                let mut shapes = HashMap::<Place, usize>::default();
+                fields.values().filter_map(shape).for_each(|shape| *shapes.entry(shape).or_default() += 1);
+                for (name, value) in fields {
+                    let key = self.table.text(Direction::ToClient, name.as_bytes());
+                    if shape(value).is_some_and(|shape| shapes[&shape] > 1) {
+                        self.watch("", &key);
+                        self.item(place.then(key), name, value);
+                    } else {
+                        self.json(place.then(key), name, value);
+                    }
+                }
             }
-            Json::Null | Json::Bool(_) | Json::Number(_) => {}
+            Json::String(text) => {
+                if self.is_selected(name) {
+                    self.field(place, name, text);
+                }
+                self.scalar(place, name, text);
+            }
+            other if self.item.is_some() => self.scalar(place, name, &other.to_string()),
+            _ => {}
         }
     }
 
-    /// The texts that directly follow an opening tag.
-    fn xml(&mut self, xml: &str) {
-        let texts = xml.split('<').filter_map(|element| {
-            let (tag, text) = element.split_once('>').filter(|(tag, _)| !tag.starts_with(['/', '?', '!']))?;
-            let name = tag.split_whitespace().next()?.rsplit(':').next()?;
-            Some((name, text.trim())).filter(|(_, text)| !text.is_empty())
-        });
-        let texts: Vec<_> = texts.collect();
-        for (index, (name, text)) in
-            texts.iter().enumerate().filter(|(_, (name, _))| self.is_selected(name)).collect::<Vec<_>>()
-        {
-            self.field(Place::ROOT.then(name).item(index, texts.len()), name, text);
+    fn item(&mut self, place: Place, name: &str, json: &Json) {
+        let start = self.found.0.len();
+        let outer = self.item.replace(start);
+        self.found.0.push((place, Pairing::ItemStart, Bytes::new()));
+        self.json(place, name, json);
+        self.item = outer;
+        // An item without ids matters only to the item around it, so long lists of data cost the log little.
+        match (outer, &self.found.0[start..]) {
+            (Some(outer), &[(plain, ..)]) => self.found.0[outer].0.include(plain),
+            (None, entries) if entries.iter().all(|(_, pairing, _)| *pairing != Pairing::Field) => {}
+            _ => return self.found.0.push((place, Pairing::ItemEnd, Bytes::new())),
         }
+        self.found.0.truncate(start);
     }
 
     fn header(&mut self, name: &str, value: &[u8]) {
@@ -205,7 +357,10 @@ impl Finder<'_> {
                 let (name, value) = cookie.split_at(after_equals(cookie));
                 let name = String::from_utf8_lossy(name.strip_suffix(b"=").unwrap_or(name));
                 if !matches!(value, b"" | b"\"\"") && !is_among(&name, &self.selection.ignored_cookies) {
-                    self.add(place.then(&*name), Pairing::Whole(Kind::Cookie), cookie);
+                    // A client keeps the last cookie of a name.
+                    let place = place.then(&*name);
+                    self.found.0.retain(|(earlier, ..)| *earlier != place);
+                    self.add(place, Pairing::Whole(Kind::Cookie), cookie);
                 }
             }
             _ if self.is_selected(name) => self.field(place, name, &String::from_utf8_lossy(value)),
@@ -224,6 +379,13 @@ impl Finder<'_> {
             self.add(place.then(name), pairing, &value);
         }
     }
+}
+
+/// A hash of the keys of an object.
+fn shape(json: &Json) -> Option<Place> {
+    let mut shape = Place::ROOT;
+    json.as_object()?.keys().for_each(|key| shape.include(Place::ROOT.then(key)));
+    Some(shape)
 }
 
 fn is_long_number(etag: &[u8], shortest: usize) -> bool {

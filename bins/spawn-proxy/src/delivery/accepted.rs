@@ -67,12 +67,13 @@ impl Attempt {
         let leads = self.config.mode == Mode::Primary
             && (broken && self.live.role.is_primary() || self.leads_in_the_end(judge).await);
         let learns = self.config.mode == Mode::Primary && !leads && is_accepted;
-        let watched = learns.then(|| self.learn(judge, receiver)).flatten();
+        if learns {
+            self.learn(judge, receiver);
+        }
         let (answer, body) = receiver.take_answer();
         if leads && is_accepted && !broken {
             self.keep_reference(judge, &answer.headers, body.as_deref());
         }
-        watched.inspect(|public| self.name_unlisted(public, &answer.headers, body.as_deref()));
         let own = Fingerprint::of(answer.headers.get("location"), body.as_deref(), &self.config.compared);
         let own = own.of_write(self.is_idempotent(), self.write.method == Method::DELETE);
         let is_for_client = match self.config.mode {

@@ -3,55 +3,93 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use http1::Fields;
-use translate::{Kind, Lesson, Values};
+use translate::{Answer, Content, Kind, Lesson, Pair, Values};
 use update_log::WriteBody;
 
 use super::attempt::Attempt;
 use super::receive::Receiver;
 use crate::judge::Judge;
 
+/// The advice where no setting helps.
+const ONE_COPY: &str = "run this service as one copy whose files are replicated (standby-runner)";
+
+fn now() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
 impl Attempt {
-    fn values(&self, headers: &Fields, body: Option<&[u8]>) -> Values {
-        Values::of(headers.iter(), body.unwrap_or_default(), &self.config.translate.selection)
+    /// What can be read of an answer. Warns if that lacks a body which may have ids.
+    fn readable<'a>(&self, headers: &'a Fields, body: Option<&'a [u8]>) -> Answer<'a> {
+        let has_fields = |kind| matches!(Content::of(kind), Some(Content::Json | Content::Xml));
+        if body.is_none() && headers.get("content-type").is_none_or(has_fields) {
+            self.warn_once(if headers.has("content-encoding") {
+"cannot learn ids from a compressed answer: if the nodes invent any, turn off their compression, or"
+} else {
+"cannot learn ids from an answer that is too large (over 1 MiB) or incomplete: if the nodes invent any, write in smaller batches, or"
+});
+        }
+        Answer { headers: headers.iter().collect(), body: body.unwrap_or_default() }
+    }
+
+    /// Names the write by its number, since a path may hold a secret.
+    fn warn_once(&self, problem: &str) {
+        self.shared().hints.once(problem, || {
+            tracing::warn!(node = %self.live.id, sequence = %self.write.sequence, "{problem} {ONE_COPY}");
+        });
     }
 
     /// Keeps the values that the client gets.
     pub(super) fn keep_reference(&self, judge: &Judge, headers: &Fields, body: Option<&[u8]>) {
-        let values = self.values(headers, body);
+        self.renew_cookies(judge);
+        let values = Values::of(&self.readable(headers, body), &self.config.translate.selection);
         if !values.is_empty() {
             judge.log.set_reference(self.write.sequence, values.encode());
         }
     }
 
-    fn lesson(&self, public: &Values, own: &Values) -> Lesson {
+    fn lesson(&self, public: &Values, own: &Answer<'_>) -> Lesson {
         let mut request: Vec<&[u8]> = self.write.headers.iter().map(|(_, value)| value).collect();
         request.push(self.write.target.as_bytes());
         if let WriteBody::Memory(body) = &self.write.body {
             request.push(body);
         }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         translate::learn(
             &self.live.dictionary.table(),
             public,
             own,
             &request,
-            self.config.translate.selection.shortest,
-            now,
+            &self.config.translate.selection,
+            now(),
         )
     }
 
-    /// Adds the pairs that the node's answer shows. Returns the public values if fields differ that are not
-    /// translated.
-    pub(super) fn learn(&self, judge: &Judge, answer: &Receiver) -> Option<Values> {
-        let public = Values::decode(&judge.log.reference(self.write.sequence)?);
+    /// Adds the pairs that the node's answer shows, and warns of what differs and cannot be paired.
+    pub(super) fn learn(&self, judge: &Judge, answer: &Receiver) {
+        self.renew_cookies(judge);
+        let Some(reference) = judge.log.reference(self.write.sequence) else { return };
         // After an attempt in doubt, a new id may be that of a second copy.
         if !self.is_idempotent() && self.is_in_doubt() {
-            return None;
+            return;
         }
-        let Lesson { pairs, unlisted } =
-            self.lesson(&public, &self.values(&answer.headers, answer.own_body()));
+        let (public, own) = (Values::decode(&reference), self.readable(&answer.headers, answer.own_body()));
+        let lesson = self.lesson(&public, &own);
+        self.add_pairs(judge, &lesson.pairs);
+        let differs = lesson.has_unmatched || lesson.has_unselectable || !lesson.unlisted.is_empty();
+        if differs && answer.own_body().is_some() && self.live.role.is_trusted() {
+            self.warn_of(if lesson.pairs.is_empty() { lesson } else { self.lesson(&public, &own) });
+        }
+    }
+
+    fn renew_cookies(&self, judge: &Judge) {
+        for cookies in self.write.headers.all("cookie") {
+            let renewals = self.live.dictionary.table().renewals(cookies, now());
+            self.add_pairs(judge, &renewals);
+        }
+    }
+
+    fn add_pairs(&self, judge: &Judge, pairs: &[Pair]) {
         let (shared, node, limits) = (self.shared(), &self.live.id, self.config.translate.limits);
-        for pair in &pairs {
+        for pair in pairs {
             match self.live.dictionary.add(pair, limits, |key, value| judge.log.set_note(node, key, value)) {
                 Ok(0) => {}
                 Ok(forgotten) => {
@@ -67,12 +105,16 @@ impl Attempt {
         if !pairs.is_empty() && self.live.dictionary.table().counts().into_iter().any(is_filling) {
             shared.hints.once("filling table", || tracing::warn!(%node, "the node's table of ids is over 80 % full: raise translate.max-ids"));
         }
-        (!unlisted.is_empty() && self.live.role.is_trusted()).then_some(public)
     }
 
-    /// Names the fields that still differ in the node's translated answer.
-    pub(super) fn name_unlisted(&self, public: &Values, headers: &Fields, body: Option<&[u8]>) {
-        for field in self.lesson(public, &self.values(headers, body)).unlisted {
+    fn warn_of(&self, lesson: Lesson) {
+        if lesson.has_unmatched {
+            self.warn_once("cannot pair the ids in an answer, because its items differ between nodes or cannot be told apart: add fields that may differ to updates.ignore-fields, create one item with each write, or");
+        }
+        if lesson.has_unselectable {
+            self.warn_once("each node invents its own value in an answer, and no setting can translate it: if clients send it back,");
+        }
+        for field in lesson.unlisted {
             self.shared().hints.once(&format!("field {field}"), || {
                 tracing::warn!(field, "each node invents its own value for this field: if clients send it back, add it to translate.fields");
             });

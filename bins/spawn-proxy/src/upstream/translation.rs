@@ -71,8 +71,8 @@ impl Translation {
 
     /// Translates a complete body that comes with these fields.
     pub fn body(&self, direction: Direction, fields: &Fields, body: &Bytes) -> Bytes {
-        if self.applies_to(direction, fields)
-            && let Cow::Owned(translated) = self.live.dictionary.table().text(direction, body)
+        if let content @ Some(_) = self.content(direction, fields)
+            && let Cow::Owned(translated) = self.live.dictionary.table().escaped(direction, content, body)
         {
             return translated.into();
         }
@@ -81,41 +81,36 @@ impl Translation {
 
     /// The translator for a body that comes with these fields; `None` if the body stays as it is.
     pub fn translator(&self, direction: Direction, fields: &Fields) -> Option<Translator> {
-        self.applies_to(direction, fields).then(|| Translator {
-            live: self.live.clone(),
-            direction,
-            rewriter: Rewriter::default(),
-        })
+        let rewriter = Rewriter::new(direction, Some(self.content(direction, fields)?));
+        Some(Translator { live: self.live.clone(), rewriter })
     }
 
-    fn applies_to(&self, direction: Direction, fields: &Fields) -> bool {
-        let is_translated = |content| content == Content::Structured || direction == Direction::ToClient;
+    /// The kind of a body that is to be translated.
+    fn content(&self, direction: Direction, fields: &Fields) -> Option<Content> {
+        if self.stored == Some(direction) || !self.live.dictionary.is_in_use() {
+            return None;
+        }
         let is_seal = |(name, _): (&[u8], &[u8])| {
             let name = String::from_utf8_lossy(name).to_ascii_lowercase();
             SEALS.iter().any(|seal| name.contains(seal))
         };
-        self.stored != Some(direction)
-            && self.live.dictionary.is_in_use()
-            && fields.get("content-type").and_then(Content::of).is_some_and(is_translated)
-            && !fields.iter().any(is_seal)
+        let content = Content::of(fields.get("content-type")?)?;
+        let is_translated = content != Content::Html || direction == Direction::ToClient;
+        (is_translated && !fields.iter().any(is_seal)).then_some(content)
     }
 }
 
 /// Translates a body part by part.
 pub struct Translator {
     live: Arc<NodeState>,
-    direction: Direction,
     rewriter: Rewriter,
 }
 
 impl Translator {
-    /// Translates the next part, but for a token at its end; for `None`, returns that token.
+    /// Translates the next part, but for a value at its end; for `None`, returns that value.
     pub fn next(&mut self, part: Option<&[u8]>) -> Bytes {
-        let (table, direction, mut out) = (self.live.dictionary.table(), self.direction, Vec::new());
-        match part {
-            Some(part) => self.rewriter.feed(part, &mut out, |token| table.get(direction, token)),
-            None => self.rewriter.finish(&mut out, |token| table.get(direction, token)),
-        }
+        let mut out = Vec::new();
+        self.rewriter.feed(&self.live.dictionary.table(), part.unwrap_or_default(), part.is_none(), &mut out);
         out.into()
     }
 

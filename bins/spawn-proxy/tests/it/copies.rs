@@ -9,6 +9,7 @@ mod profiles;
 mod reads;
 mod real;
 mod service;
+mod translation;
 
 use std::net::SocketAddr;
 

@@ -2,32 +2,51 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that meets what it did not expect has failed")]
 
+mod items;
+mod whole;
+
 use bytes::Bytes;
 use proptest::prelude::*;
 use translate::Direction::{ToClient, ToNode};
 use translate::{
-    Content, Kind, Limits, Pair, Rewriter, Selection, Table, TableFull, Values, learn, without_validators,
+    Answer, Content, Kind, Lesson, Limits, Pair, Rewriter, Selection, Table, TableFull, Values, learn,
+    without_validators,
 };
 
 const PUBLIC: &str = "3f2a9c1e-77b0-4c55-9d1e-0a1b2c3d4e5f";
 const OWN: &str = "b81d44e0-1f6a-4e0b-8a77-f5e4d3c2b1a0";
 const LIMITS: Limits = Limits { ids: 100, cookies: 4, age: 1000 };
 
+fn selection() -> Selection {
+    Selection {
+        fields: vec!["rev".into()],
+        ignored_fields: vec!["shard".into()],
+        ignored_cookies: vec!["csrftoken".into()],
+        shortest: 12,
+    }
+}
+
 /// An answer as lines of headers, an empty line and a body.
-fn values(answer: &str) -> Values {
-    let selection =
-        Selection { fields: vec!["rev".into()], ignored_cookies: vec!["csrftoken".into()], shortest: 12 };
+fn answer(answer: &str) -> Answer<'_> {
     let (head, body) = answer.split_once("\n\n").unwrap_or((answer, ""));
     let headers = head
         .lines()
         .filter_map(|line| line.split_once(": "))
         .map(|(name, value)| (name.as_bytes(), value.as_bytes()));
-    Values::decode(&Values::of(headers, body.as_bytes(), &selection).encode())
+    Answer { headers: headers.collect(), body: body.as_bytes() }
+}
+
+fn values(text: &str) -> Values {
+    Values::decode(&Values::of(&answer(text), &selection()).encode())
+}
+
+fn lesson(table: &Table, public: &str, own: &str) -> Lesson {
+    learn(table, &values(public), &answer(own), &[], &selection(), 1)
 }
 
 /// Returns the number of new pairs.
 fn teach(table: &mut Table, request: &str, public: &str, own: &str) -> usize {
-    let pairs = learn(table, &values(public), &values(own), &[request.as_bytes()], 12, 1).pairs;
+    let pairs = learn(table, &values(public), &answer(own), &[request.as_bytes()], &selection(), 1).pairs;
     pairs.iter().for_each(|pair| drop(table.insert(pair.clone(), LIMITS).unwrap()));
     pairs.len()
 }
@@ -109,11 +128,32 @@ fn an_etag_that_is_a_time_is_translated_in_headers_only() {
 
 #[test]
 fn a_field_that_is_not_selected_is_named() {
-    let answer = |value: &str, at: &str| {
-        values(&format!("\n\n{{\"slug\":\"{value}\",\"at\":\"2026-01-01T{at}:00Z\"}}"))
-    };
-    let lesson = learn(&Table::default(), &answer(PUBLIC, "10:59"), &answer(OWN, "11:00"), &[], 12, 1);
-    assert_eq!((lesson.unlisted, lesson.pairs.len()), (vec!["slug".to_owned()], 0));
+    let (public, own) = ("QwErTyUiOpAsDfGh", "zXcVbNmLkJhGfDsA");
+    for (body, named) in [
+        (r#"{"slug":"@","on":"2026-01-01T#:00Z","kind":"acknowledgement"}"#, &["slug"][..]),
+        (r#"[{"content_uri":"mxc://example.test/@"}]"#, &["content_uri"]),
+        ("<r><Receipt>@</Receipt></r>", &["Receipt"]),
+        (r#"{"id":"@","url":"/items/@"}"#, &[]),
+    ] {
+        let answer = |value, at| format!("\n\n{}", body.replace('@', value).replace('#', at));
+        let (mut table, public, own) = (Table::default(), answer(public, "10:59"), answer(own, "11:00"));
+        teach(&mut table, "", &public, &own);
+        assert_eq!(lesson(&table, &public, &own).unlisted, named);
+    }
+}
+
+#[test]
+fn a_cookie_in_use_outlives_its_age_a_restart_and_a_copy() {
+    let stored = vec![pair(Kind::Cookie, "s=ann", "s=a", 1), pair(Kind::Cookie, "s=bob", "s=b", 2)];
+    let mut copy = Table::new(stored.clone());
+    assert!(copy.renewals(b"s=ann", 3).is_empty(), "not every write stores it again");
+    let renewed = copy.renewals(b"a=b; s=ann", 5000).remove(0);
+    let (restarted, full) =
+        (Table::new(vec![renewed.clone(), stored[1].clone()]), Limits { cookies: 2, ..LIMITS });
+    assert!(copy.insert(renewed, full).unwrap().is_empty());
+    for mut table in [copy, restarted] {
+        assert!(table.insert(pair(Kind::Cookie, "s=new", "s=n", 9000), full).unwrap() == stored[1..]);
+    }
 }
 
 #[test]
@@ -171,10 +211,11 @@ fn a_flood_of_cookies_leaves_the_ones_in_use_and_ids_are_never_forgotten() {
             .len();
     }
     assert_eq!((table.pairs().count(), forgotten), (5, 99_997));
+    table.insert(pair(Kind::Validator, "old", "o", 1), LIMITS).unwrap();
     assert_eq!(
-        table.insert(pair(Kind::Cookie, "s=new", "s=n", 2000), LIMITS).unwrap().len(),
-        4,
-        "they are too old"
+        table.insert(pair(Kind::Validator, "new", "n", 2000), LIMITS).unwrap().len(),
+        1,
+        "it is too old"
     );
     assert_eq!(
         table.insert(pair(Kind::Id, "id2", "own2", 2000), Limits { ids: 1, ..LIMITS }).err(),
@@ -183,7 +224,7 @@ fn a_flood_of_cookies_leaves_the_ones_in_use_and_ids_are_never_forgotten() {
     let stored = table.pairs().map(|pair| Pair::decode(pair.public.clone(), &pair.encode()).unwrap());
     assert_eq!(
         Table::new(stored.collect()).counts(),
-        [(Kind::Id, 1), (Kind::Validator, 0), (Kind::Cookie, 1)]
+        [(Kind::Id, 1), (Kind::Validator, 1), (Kind::Cookie, 4)]
     );
 }
 
@@ -195,7 +236,7 @@ fn only_structured_bodies_are_translated() {
         "text/xml",
         "application/x-www-form-urlencoded",
     ] {
-        assert_eq!(Content::of(known.as_bytes()), Some(Content::Structured), "{known}");
+        assert!(Content::of(known.as_bytes()).is_some_and(|content| content != Content::Html), "{known}");
     }
     for file in
         ["", "application/octet-stream", "text/plain", "image/svg+xml", "multipart/form-data; boundary=json"]
@@ -222,12 +263,12 @@ proptest! {
     #[test]
     fn any_split_of_a_body_gives_the_same_bytes(body in body(), sizes in proptest::collection::vec(1usize..50, 1..9)) {
         let table = taught("Location: /@");
-        let (mut rewriter, mut out, mut rest) = (Rewriter::default(), Vec::new(), &body[..]);
+        let (mut rewriter, mut out, mut rest) = (Rewriter::new(ToNode, None), Vec::new(), &body[..]);
         for size in sizes.iter().cycle() {
             let Some(part) = rest.split_off(..rest.len().min(*size)).filter(|part| !part.is_empty()) else { break };
-            rewriter.feed(part, &mut out, |token| table.get(ToNode, token));
+            rewriter.feed(&table, part, false, &mut out);
         }
-        rewriter.finish(&mut out, |token| table.get(ToNode, token));
+        rewriter.feed(&table, &[], true, &mut out);
         prop_assert_eq!(&out[..], &*table.text(ToNode, &body));
     }
 
