@@ -3,8 +3,10 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use common::node::NodeId;
+use rustix::net::sockopt;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -15,6 +17,12 @@ use tokio_util::either::Either;
 
 use super::state::NodeState;
 use crate::tls::upstream::NodeTls;
+
+/// The silence before the first keepalive probe, and between probes. A rebooted machine resets the connection at
+/// the next one.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+/// Unanswered probes that end a connection. That leaves a write in doubt, so a short outage must not do it.
+const KEEPALIVE_PROBES: u32 = 6;
 
 /// A connection to a node, as HTTP sees it.
 pub type NodeStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
@@ -66,6 +74,12 @@ async fn connect_tcp(node: &NodeId) -> io::Result<TcpStream> {
         Err(_) => TcpStream::connect((node.host(), node.port())).await?,
     };
     stream.set_nodelay(true)?;
+    // The node's kernel answers probes however slow the service is. TCP_USER_TIMEOUT stays unset, because it also
+    // ends a connection whose peer is only slow to read a body.
+    sockopt::set_tcp_keepidle(&stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(&stream, KEEPALIVE_PROBES)?;
+    sockopt::set_socket_keepalive(&stream, true)?;
     Ok(stream)
 }
 
@@ -118,4 +132,17 @@ fn sentence(error: &TlsError, name: &ServerName<'_>) -> String {
 pub fn is_out_of_files(error: &io::Error) -> bool {
     use rustix::io::Errno;
     [Errno::MFILE, Errno::NFILE].iter().any(|code| error.raw_os_error() == Some(code.raw_os_error()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn connections_have_keepalive() {
+        let node = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let stream = connect_tcp(&node.local_addr().unwrap().to_string().parse().unwrap()).await.unwrap();
+        assert!(sockopt::socket_keepalive(&stream).unwrap());
+        assert_eq!(sockopt::tcp_keepidle(&stream).unwrap(), KEEPALIVE_INTERVAL);
+    }
 }
