@@ -85,6 +85,11 @@ impl Pattern {
         // Alone first: `a)|(b` would otherwise escape from the anchors.
         Regex::new(text).and_then(|_| Regex::new(&format!(r"\A(?:{text})\z"))).map(Self)
     }
+
+    /// Whether it matches all of `text`.
+    pub fn is_match(&self, text: &str) -> bool {
+        self.0.is_match(text)
+    }
 }
 
 impl PartialEq for Pattern {
@@ -109,7 +114,7 @@ impl Patterns {
     pub fn captures(&self, target: &str, class: Class) -> Option<Vec<String>> {
         // Nobody knows which of several values a service takes, so in doubt a request is a write.
         let holds = |(name, pattern): &(String, Pattern), for_all: bool| {
-            let mut matched = parameter(target, name).map(|value| pattern.0.is_match(&value)).peekable();
+            let mut matched = parameter(target, name).map(|value| pattern.is_match(&value)).peekable();
             matched.peek().is_some() && if for_all { matched.all(|is| is) } else { matched.any(|is| is) }
         };
         if self.query.as_ref().is_some_and(|test| !holds(test, class == Class::Read))

@@ -22,7 +22,7 @@ pub(super) fn ordering(values: &Values, problems: &mut Problems) -> Option<Order
             problems.at(&row.place(), "write it as a table with path and ordering");
             return None;
         };
-        let (prefix, patterns) = (path_prefix(values, problems)?, patterns(values, problems)?);
+        let (prefix, patterns) = (path_prefix(values, true, problems)?, patterns(values, problems)?);
         if !values.is_set(key!("path")) && patterns == Patterns::default() {
             problems.at(&row.place(), "a path is required, such as path = \"/logs\", or a pattern");
             return None;
@@ -65,6 +65,7 @@ pub(super) fn rules(values: &Values, problems: &mut Problems) -> Option<Rules> {
 /// The methods of reads and of writes. One that the user lists leaves the other list's default.
 fn methods(values: &Values, problems: &mut Problems) -> Option<(Vec<Method>, Vec<Method>)> {
     let mut listed = |key: Key| -> Option<Vec<Method>> {
+        values.texts(key).iter().for_each(|name| check_method(values, key, name, problems));
         let parsed = values.texts(key).into_iter().map(|name| Method::from_str(&name).map_err(|_| name));
         let parsed: Result<_, _> = parsed.collect();
         parsed.map_err(|name| problems.report(values, key, format!("'{name}' is not a method"))).ok()
@@ -90,20 +91,96 @@ pub(super) fn request_rule(row: &Row, problems: &mut Problems) -> Option<Request
     };
     let method = values.opt_text(key!("method")).map(|name| Method::from_str(&name)).transpose();
     let method = method.map_err(|error| problems.report(values, key!("method"), error.to_string())).ok()?;
+    if let Some(method) = &method {
+        check_method(values, key!("method"), method.as_str(), problems);
+    }
     Some(RequestRule {
         method,
-        prefix: path_prefix(values, problems)?,
+        prefix: path_prefix(values, false, problems)?,
         patterns: patterns(values, problems)?,
     })
 }
 
-fn path_prefix(values: &Values, problems: &mut Problems) -> Option<String> {
+fn path_prefix(values: &Values, is_decoded: bool, problems: &mut Problems) -> Option<String> {
     let prefix = values.opt_text(key!("path")).unwrap_or_else(|| "/".to_owned());
     if !prefix.starts_with('/') {
         problems.report(values, key!("path"), format!("'{prefix}' does not begin with a slash"));
         return None;
     }
+    check_prefix(values, key!("path"), &prefix, is_decoded, problems);
     Some(prefix)
+}
+
+/// Warns of a prefix that no ordinary request has. It is no error, since a path may hold almost any character.
+/// `is_decoded` says that it is compared with the decoded path.
+pub(super) fn check_prefix(
+    values: &Values,
+    key: Key,
+    prefix: &str,
+    is_decoded: bool,
+    problems: &mut Problems,
+) {
+    let why = if prefix.contains(['*', '{', '<', '[', '^', '|', '\\'])
+        || prefix.contains("/:")
+        || prefix.contains(".+")
+        || prefix.ends_with('$')
+    {
+        "a path is a literal prefix, so end it before the wildcard or placeholder"
+    } else if prefix.contains(['?', '#']) {
+        "a path is compared without its query and fragment, so leave them out"
+    } else if prefix.trim_end() != prefix {
+        "remove the white space at its end"
+    } else if !is_decoded && !prefix.bytes().all(|byte| byte.is_ascii_graphic()) {
+        "a path is compared as clients send it, so percent-encode it, such as %20 for a space"
+    } else if !is_decoded && ["//", "/./", "/../"].iter().any(|segment| prefix.contains(segment)) {
+        "remove its empty and dot segments"
+    } else {
+        return;
+    };
+    problems.warn(
+        values,
+        key,
+        format!("'{prefix}' will not match the requests that it seems to name: {why}"),
+    );
+}
+
+/// Warns of the plain ways in which a pattern misses every normalized path.
+fn check_pattern(values: &Values, problems: &mut Problems) {
+    let Some(pattern) = values.opt_text(key!("pattern")).filter(|pattern| !pattern.contains('|')) else {
+        return;
+    };
+    let inner = pattern.trim_start_matches('^').trim_end_matches('$');
+    let why = if inner.chars().next().is_none_or(|first| first.is_alphanumeric() || "_ ".contains(first)) {
+        "it must match the whole path, so begin it with / or .*"
+    } else if inner.ends_with(['/', ' '])
+        && !Pattern::new(&pattern).is_ok_and(|pattern| pattern.is_match("/"))
+    {
+        "a path is compared without a slash or a space at its end, so remove it"
+    } else if inner.ends_with("/*") {
+        "it is a regular expression, so write /.* for all that is below a path"
+    } else if inner.contains(r"\?") && !inner.contains(['(', '[']) {
+        "a path is compared without its query, so use query = 'NAME=PATTERN'"
+    } else {
+        return;
+    };
+    problems.warn(
+        values,
+        key!("pattern"),
+        format!("'{pattern}' will not match the requests that it seems to name: {why}"),
+    );
+}
+
+/// Warns of a method that no client sends.
+fn check_method(values: &Values, key: Key, name: &str, problems: &mut Problems) {
+    if name.contains(|letter: char| letter.is_lowercase() || "*|".contains(letter)) {
+        problems.warn(
+            values,
+            key,
+            format!(
+                "'{name}' will not match the requests that it seems to name: write one method, in capitals"
+            ),
+        );
+    }
 }
 
 fn patterns(values: &Values, problems: &mut Problems) -> Option<Patterns> {
@@ -114,6 +191,7 @@ fn patterns(values: &Values, problems: &mut Problems) -> Option<Patterns> {
     ) -> Result<Option<T>, (Key, String)> {
         values.opt_text(key).map(|text| parse(&text)).transpose().map_err(|message| (key, message))
     }
+    check_pattern(values, problems);
     let pattern = |text: &str| Pattern::new(text).map_err(|error| error.to_string());
     let parameter = |text: &str| match text.split_once('=').filter(|(name, _)| !name.is_empty()) {
         Some((name, value)) => Ok((name.to_owned(), pattern(value)?)),

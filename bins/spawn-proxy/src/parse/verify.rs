@@ -3,6 +3,7 @@
 use daemon::settings::{Problems, Values, key};
 use http::HeaderName;
 
+use super::rules::check_prefix;
 use crate::config::VerifyConfig;
 
 /// The configuration for comparing reads; `None` if a problem was reported.
@@ -24,6 +25,9 @@ pub(super) fn verify(values: &Values, problems: &mut Problems) -> Option<VerifyC
     if let Some(odd) = except.iter().find(|path| !path.starts_with('/')) {
         problems.report(values, key!("reads.verify-except"), format!("'{odd}' does not begin with a slash"));
         return None;
+    }
+    for prefix in &except {
+        check_prefix(values, key!("reads.verify-except"), prefix, false, problems);
     }
     Some(VerifyConfig { share, headers, except })
 }

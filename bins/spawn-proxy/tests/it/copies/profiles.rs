@@ -16,13 +16,17 @@ use super::{in_front_of, three};
 use crate::harness::SOON;
 
 fn load(settings: &str) -> Result<Config, String> {
+    load_with_warnings(settings).map(|(config, _)| config)
+}
+
+fn load_with_warnings(settings: &str) -> Result<(Config, Vec<String>), String> {
     let dir = TempDir::new();
     let flags = CommandLine {
         config: Some(dir.write("settings.toml", settings).display().to_string()),
         ..CommandLine::default()
     };
     Loaded::load(&PROGRAM, None, flags, Environment::new())
-        .map(|(_, config)| config)
+        .map(|(loaded, config)| (config, loaded.warnings().to_vec()))
         .map_err(|problems| problems.to_string())
 }
 
@@ -72,6 +76,10 @@ fn no_spelling_takes_a_write_around_the_log() {
                 "GET /query?q=SHOW+USERS;DROP+USER+u",
                 "GET /query?q=SHOW+USERS&q=DROP+USER+u",
                 "POST /query?q=SHOW+USERS",
+                "GET /query?q=select+v*1.0into+b+from+m",
+                "GET /query?q=select+v/**/InTo%22b%22from+m",
+                "GET /query?q=explain+analyze+select+*into%0Ab+from+m",
+                "POST /api/v2/query",
             ],
         ),
         ("webdav", &["PROPFIND /", "REPORT /"], &["MKCOL /a", "MOVE /a", "LOCK /a"]),
@@ -106,6 +114,30 @@ fn settings_that_cannot_work_are_refused() {
         let error = load(settings).unwrap_err();
         assert!(error.contains(says), "{error}");
     }
+}
+
+#[test]
+fn settings_that_select_nothing_get_a_warning() {
+    let warnings = |settings: &str| load_with_warnings(settings).unwrap().1.len();
+    for list in ["reads.match", "updates.match", "updates.order", "translate.stored"] {
+        for (key, expected, texts) in [
+            ("path", 1, &["/a/*", "/a?b=c", "/a ", "/a#b", "/a/{id}", "/a/:id"][..]),
+            ("path", 0, &["/", "/a/", "/a%20b", "/$batch", "/v1/a:search", "/.well-known"]),
+            ("path", usize::from(list != "updates.order"), &["/a b", "/é", "/a//b"]),
+            ("pattern", 1, &["", "a/.*", "^/a/$", "/a/*", r"/a\?b=c"]),
+            ("pattern", 0, &["/", "^/a/?$", "(?i)/a", ".*/a", "/a|/"]),
+        ] {
+            for text in texts {
+                assert_eq!(warnings(&format!("[[{list}]]\n{key} = '{text}'")), expected, "{list} {text}");
+            }
+        }
+    }
+    for settings in
+        ["reads.verify-except = ['/a/*']", "reads.methods = ['get']", "[[reads.match]]\nmethod = '*'"]
+    {
+        assert_eq!(warnings(settings), 1, "{settings}");
+    }
+    assert!(profiles::FILES.iter().all(|(_, text)| warnings(text) == 0));
 }
 
 #[tokio::test]
