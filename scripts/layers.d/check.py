@@ -26,6 +26,7 @@ LAYERS = {
     "consul-client": 1,
     "etcd-gateway": 1,
     "redis-link": 1,
+    "replication": 1,
     "supervise": 1,
     "daemon": 1,
     "gone": 2,

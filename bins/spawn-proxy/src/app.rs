@@ -187,7 +187,7 @@ impl Listeners {
                 "the Location of a 202 may be unreachable for clients: set updates.status-url to the API's public URL"
             );
         }
-        let (current, drain) = (shared.config.clone(), lifecycle.drain.clone());
+        let (current, drain) = (shared.clone(), lifecycle.drain.clone());
         // The nodes go first, because the log or the disk may refuse them, in which case nothing changes.
         let reload = move |config: Config, _: &_| {
             tls.can_switch_to(&config.tls)?;
@@ -195,7 +195,10 @@ impl Listeners {
                 .map_err(|error| format!("cannot load the nodes: {error}"))?;
             guard.store(Arc::new(config.api_guard()));
             tls.switch_to(config.tls);
-            current.store(Arc::new(ReloadableConfig { mode: current.load().mode, ..config.reloadable }));
+            current
+                .config
+                .store(Arc::new(ReloadableConfig { mode: current.config.load().mode, ..config.reloadable }));
+            current.nodes_changed();
             auth.reload(config.auth);
             Ok(())
         };

@@ -10,6 +10,7 @@ use common::node::Node;
 use daemon::http::{BodyLimits, Guard, Limits, Token};
 use http::{HeaderName, HeaderValue, Uri};
 use regex::bytes::Regex;
+use replication::ComparedFields;
 use update_log::RedisOptions;
 
 use crate::auth::AuthConfig;
@@ -93,6 +94,10 @@ pub struct ReloadableConfig {
     pub takes_out: bool,
     /// Which fields of answers are compared.
     pub compared: ComparedFields,
+    /// The writes in whose answers the matches of a pattern count as ids do. The first match wins.
+    pub compared_bodies: Vec<(RequestRule, Regex)>,
+    /// The GETs of clients that the proxy may repeat.
+    pub safe_reads: Vec<RequestRule>,
     /// Which values are translated in primary mode.
     pub translate: TranslateConfig,
     /// Total disk space for answers that clients read slowly, in bytes.
@@ -132,15 +137,6 @@ pub enum Mode {
     Broadcast,
     /// The primary, and the others once it has answered.
     Primary,
-}
-
-/// The JSON fields of answers that are compared in another way than their names suggest.
-#[derive(Debug, Clone, Default)]
-pub struct ComparedFields {
-    /// As ids.
-    pub added: Vec<String>,
-    /// Not at all.
-    pub ignored: Vec<String>,
 }
 
 /// Which values are translated.

@@ -3,7 +3,7 @@
 //!
 //! From the top down: [`app`] starts everything, and with a log in Redis `sharing` does;
 //! [`api`], [`proxy`] and [`watchers`] use [`nodes`], which
-//! runs [`delivery`]; all of them use [`shared`], [`peers`], [`judge`],
+//! runs [`delivery`]; all of them use [`shared`], [`peers`], [`driver`],
 //! [`upstream`] and [`config`]. No module imports one above
 //! it.
 
@@ -12,15 +12,13 @@ pub mod app;
 pub mod auth;
 pub mod config;
 pub mod delivery;
-pub mod floor;
-pub mod judge;
+pub mod driver;
 pub mod metrics;
 pub mod nodes;
 pub mod ordering;
 pub mod panel;
 mod parse;
 pub mod peers;
-mod probation;
 pub mod proxy;
 pub mod refusal;
 pub mod route;

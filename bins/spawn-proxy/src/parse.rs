@@ -16,8 +16,8 @@ use update_log::{Durability, RedisOptions};
 
 use crate::auth::AuthConfig;
 use crate::config::{
-    Ack, CloneConfig, ComparedFields, Config, DeliveryPolicy, LogConfig, LogLocation, Mode, QueryMode,
-    ReloadableConfig, TranslateConfig, WhenFull, WritesConfig,
+    Ack, CloneConfig, Config, DeliveryPolicy, LogConfig, LogLocation, Mode, QueryMode, ReloadableConfig,
+    TranslateConfig, WhenFull, WritesConfig,
 };
 use crate::delivery::retry::FIRST_PAUSE;
 use crate::tls::ListenersTls;
@@ -111,12 +111,16 @@ fn processors() -> usize {
 fn reloadable(values: &Values, problems: &mut Problems) -> Option<ReloadableConfig> {
     let (rules, translate) = (rules::rules(values, problems), translate(values, problems));
     let health = health::health(values, problems);
+    let safe_reads = rules::request_rules(values, key!("reads.safe"), problems);
+    let compared_bodies = rules::compared_bodies(values, problems);
     let verify = verify::verify(values, problems);
     Some(ReloadableConfig {
         mode: if values.opt_choice(key!("mode"))? == "primary" { Mode::Primary } else { Mode::Broadcast },
         strong_reads: values.opt_choice(key!("reads.consistency"))? == "strong",
         takes_out: values.opt_choice(key!("updates.on-divergence"))? == "out-of-sync",
-        compared: ComparedFields {
+        compared_bodies: compared_bodies?,
+        safe_reads: safe_reads?,
+        compared: replication::ComparedFields {
             added: values.texts(key!("updates.compare-fields")),
             ignored: values.texts(key!("updates.ignore-fields")),
         },
@@ -151,9 +155,8 @@ fn reloadable(values: &Values, problems: &mut Problems) -> Option<ReloadableConf
 }
 
 fn translate(values: &Values, problems: &mut Problems) -> Option<TranslateConfig> {
-    let stored = values.tables(key!("translate.stored")).iter().map(|row| rules::request_rule(row, problems));
     Some(TranslateConfig {
-        stored: stored.collect::<Option<_>>()?,
+        stored: rules::request_rules(values, key!("translate.stored"), problems)?,
         selection: translate::Selection {
             fields: values.texts(key!("translate.fields")),
             ignored_fields: values.texts(key!("updates.ignore-fields")),

@@ -224,7 +224,7 @@ static SETTINGS: &[Setting] = &[
     .default("0"),
     Setting::new("reads.verify-headers", Kind::Texts, "Response headers to compare besides status and body")
         .group(READS),
-    Setting::new("reads.verify-except", Kind::Texts, "Path prefixes whose answers are not compared")
+    Setting::new("reads.verify-except", Kind::Texts, "Path prefixes that are neither compared nor probed")
         .group(READS),
     // Health.
     Setting::new("health-check.seconds", SECONDS, "Time between two health checks of a node; in primary mode 1s unless it is set")
@@ -291,7 +291,7 @@ static SETTINGS: &[Setting] = &[
         .flag("retry-max")
         .group(WRITES)
         .default("5s"),
-    Setting::new("updates.timeout", Kind::WAIT, "How long one delivery to a node may take")
+    Setting::new("updates.timeout", Kind::WAIT, "When a delivery to a node counts as slow; after ten times as long it is cut off")
         .group(WRITES)
         .default("60s"),
     Setting::new(
@@ -436,6 +436,16 @@ static ORDER: &[Setting] = &[
 ];
 
 static MATCH: &[Setting] = &[METHOD, PREFIX, PATTERN, QUERY, NOT_QUERY];
+
+static BODY_MATCH: &[Setting] = &[
+    METHOD,
+    PREFIX,
+    PATTERN,
+    QUERY,
+    NOT_QUERY,
+    Setting::new("parts", Kind::Text, "Regular expression for the parts of the body that count")
+        .default_note("all of it"),
+];
 
 static WRITE_MATCH: &[Setting] = &[
     METHOD,

@@ -1,24 +1,20 @@
-//! Background watchers: the conditions behind `/readyz`, log usage, roles and drains.
+//! Background watchers: the conditions behind `/readyz`, log usage, lag and drains.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use daemon::readiness::{ConditionHandle, Readiness};
 use update_log::AppendError;
 
 use crate::nodes::Nodes;
 use crate::nodes::clone_command::run_clones;
-use crate::nodes::heal::heal;
-use crate::probation;
+use crate::nodes::jobs;
 use crate::shared::Shared;
 use crate::upstream::table::NodeEntry;
 use crate::worker::Spawner;
 
 const READINESS_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_USAGE_INTERVAL: Duration = Duration::from_millis(100);
-const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
-/// A primary that takes longer over a write is checked early.
-const SLOW_PRIMARY: Duration = Duration::from_secs(1);
 const SLOW_FOLLOWER: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const DRAIN_INTERVAL: Duration = Duration::from_millis(200);
@@ -28,9 +24,9 @@ pub fn start(nodes: &Arc<Nodes>, spawner: &Spawner, max_pending_bytes: u64) {
     tokio::spawn(watch_pressure(nodes.clone(), max_pending_bytes));
     tokio::spawn(finish_drains(nodes.clone()));
     tokio::spawn(run_clones(nodes.clone()));
-    tokio::spawn(review_nodes(nodes.shared.clone()));
-    tokio::spawn(heal(nodes.clone()));
-    spawner.run_on(0, |worker| drop(tokio::task::spawn_local(probation::watch(worker))));
+    tokio::spawn(watch_lag(nodes.shared.clone()));
+    let nodes = nodes.clone();
+    spawner.run_on(0, |worker| drop(tokio::task::spawn_local(jobs::run(worker, nodes))));
 }
 
 /// Keeps the conditions of `/readyz` current. Without a writable log the proxy is not ready, because another
@@ -46,29 +42,20 @@ pub async fn keep_ready(shared: Arc<Shared>, readiness: Readiness) {
     }
 }
 
-/// Lets the judge decide what no event triggers, and watches over the primary.
-async fn review_nodes(shared: Arc<Shared>) {
-    let judge = shared.judge();
-    let mut warned_at: Option<Instant> = None;
+/// Warns of a node that is far behind the primary.
+async fn watch_lag(shared: Arc<Shared>) {
+    let mut pause = SLOW_FOLLOWER;
     loop {
-        tokio::time::sleep(REVIEW_INTERVAL).await;
-        shared.in_court(|court| court.review());
-        judge.recent.allow_more();
-        judge.sync().await;
+        tokio::time::sleep(std::mem::replace(&mut pause, SLOW_FOLLOWER)).await;
         let table = shared.table.load();
         let Some(primary) = table.entries().iter().find(|entry| entry.live.role.is_primary()) else {
             continue;
         };
-        if primary.live.lag() > SLOW_PRIMARY {
-            primary.live.ask_for_check();
-        }
         let is_behind = |entry: &&NodeEntry| {
             entry.serves_clients() && entry.live.lag().saturating_sub(primary.live.lag()) > SLOW_FOLLOWER
         };
-        if let Some(slow) = table.entries().iter().find(is_behind)
-            && warned_at.is_none_or(|at| at.elapsed() > WARNING_INTERVAL)
-        {
-            warned_at = Some(Instant::now());
+        if let Some(slow) = table.entries().iter().find(is_behind) {
+            pause = WARNING_INTERVAL;
             tracing::warn!(node = %slow.node.id, seconds = slow.live.lag().as_secs(),
                 "the node is far behind the primary, and a fail-over would wait for it: --ack quorum or all slows clients to its pace");
         }

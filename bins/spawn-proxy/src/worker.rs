@@ -1,8 +1,9 @@
 //! Worker threads, which serve clients and deliver to nodes. Each has its own runtime and connection pool.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use tokio::sync::mpsc;
@@ -12,6 +13,9 @@ use crate::shared::{Log, Shared};
 use crate::upstream::pool::Pool;
 use crate::upstream::table::NodeTable;
 
+/// A worker considers so many reads in a second as probes.
+const SAMPLED_READS: u32 = 16;
+
 /// The state of one worker thread.
 pub struct Worker<L = Log> {
     /// The state that all threads share.
@@ -20,12 +24,21 @@ pub struct Worker<L = Log> {
     pub pool: Pool,
     config: Latest<ReloadableConfig>,
     table: Latest<NodeTable>,
+    sampled: Cell<(Instant, u32)>,
 }
 
 impl<L> Worker<L> {
     fn new(shared: Arc<Shared<L>>) -> Self {
         let (config, table) = (Latest::new(&shared.config), Latest::new(&shared.table));
-        Self { shared, pool: Pool::default(), config, table }
+        Self { shared, pool: Pool::default(), config, table, sampled: Cell::new((Instant::now(), 0)) }
+    }
+
+    /// Whether one more read may be considered as a probe now.
+    pub fn may_sample_read(&self) -> bool {
+        let current = Some(self.sampled.get()).filter(|(since, _)| since.elapsed() < Duration::from_secs(1));
+        let (since, count) = current.unwrap_or_else(|| (Instant::now(), 0));
+        self.sampled.set((since, count + 1));
+        count < SAMPLED_READS
     }
 
     /// A snapshot of the configuration that a request can hold across awaits.
@@ -139,7 +152,7 @@ async fn serve<L>(shared: Arc<Shared<L>>, mut jobs: mpsc::UnboundedReceiver<Job<
     let ended = end.notified();
     tokio::pin!(ended);
     ended.as_mut().enable();
-    let mut sweep = tokio::time::interval(std::time::Duration::from_secs(15));
+    let mut sweep = tokio::time::interval(Duration::from_secs(15));
     loop {
         tokio::select! {
             () = &mut ended => return,

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod backoff;
+pub mod delivery;
 mod mask;
 pub mod node;
 pub mod queue;

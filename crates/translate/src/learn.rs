@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use foldhash::{HashMap, HashSet};
 
+use crate::place::Place;
 use crate::tokens::{rewrite, tokens};
-use crate::values::{Pairing, Place};
+use crate::values::Pairing;
 use crate::{Answer, Direction, Kind, Pair, Selection, Table, Values};
 
 /// What two answers show. The pairs may explain what else differs: add them, and ask again.

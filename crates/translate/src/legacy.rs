@@ -3,7 +3,7 @@
 
 use serde_json::Value as Json;
 
-use crate::values::Place;
+use crate::place::Place;
 
 /// Calls `found` with the place, the name and the text of each field.
 pub(crate) fn fields(body: &[u8], found: &mut impl FnMut(Place, &str, &str)) {

@@ -6,19 +6,22 @@
 
 #![forbid(unsafe_code)]
 
+mod content;
 mod escapes;
 mod headers;
 mod learn;
 mod legacy;
 pub mod masking;
 pub mod names;
+mod place;
 mod rewriter;
 mod table;
 mod tokens;
 mod values;
 mod xml;
 
-pub use headers::{Content, without_validators};
+pub use content::Content;
+pub use headers::without_validators;
 pub use learn::{Lesson, learn};
 pub use rewriter::Rewriter;
 pub use table::{Direction, Kind, Limits, Pair, Table, TableFull};

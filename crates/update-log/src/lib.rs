@@ -14,10 +14,8 @@ mod cloning;
 mod codec;
 mod disk;
 mod error;
-mod evidence;
 mod file;
 mod format;
-mod progress;
 mod redis;
 mod tracker;
 mod unanswered;
@@ -32,10 +30,9 @@ use common::queue::{Cursor, Sequence};
 
 pub use cloning::OngoingClone;
 pub use error::{AppendError, LogError, RewindError, UnsubscribeError};
-pub use evidence::Evidence;
 pub use file::{FileLog, FileLogOptions, OpenError};
 
-pub use progress::{DeliveryState, Progress};
+pub use common::delivery::{DeliveryState, Evidence, Progress};
 pub use redis::{Contender, Durability, RedisConnection, RedisOptions, Reservation, Sight, StoreError, Term};
 pub use redis_link::UrlError as RedisUrlError;
 pub use tracker::{ReadCounter, Report, ResponseBody, Tracker, WriteResponse};

@@ -10,12 +10,12 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use replication::Role;
 use update_log::{LogUsage, NodeQueue};
 
 use super::nodes_json::oldest_seconds;
 use super::timestamps::unix_ms;
 use crate::shared::Shared;
-use crate::upstream::role::Role;
 use crate::upstream::state::RequestCounts;
 use crate::upstream::table::NodeEntry;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use common::node::NodeId;
 use common::queue::Sequence;
 use http::StatusCode;
+use replication::{Command, Event};
 use serde_json::{Value, json};
 use update_log::{DeadLetter, RetryResult};
 
@@ -57,7 +58,7 @@ async fn requeue(
         }
     }
     if !done.back.is_empty() {
-        shared.in_court(|court| court.retried(&node, None));
+        shared.driver().send(Event::Operator(&node, Command::Resend(None)));
     }
     Ok(done)
 }

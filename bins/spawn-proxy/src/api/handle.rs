@@ -6,6 +6,7 @@ use std::time::Duration;
 use common::node::{Node, NodeId};
 use common::queue::Sequence;
 use http::{HeaderValue, StatusCode, Uri, header};
+use replication::{Command, Event};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 use update_log::{RewindError, WriteFilter};
@@ -139,8 +140,8 @@ pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[
         Call::Verify => verify::ask_all(shared, &executor.spawner, body).await?,
         Call::Sync(node, from) => sync(nodes, node, from).await?,
         Call::Drain(node) => drain(nodes, node).await?,
-        Call::Vouch(node) => roles::assign(nodes, &node, |court| court.vouch(&node)).await?,
-        Call::MakePrimary(node) => roles::assign(nodes, &node, |court| court.make_primary(&node)).await?,
+        Call::Vouch(node) => roles::assign(nodes, &node, Command::DeclareInSync).await?,
+        Call::MakePrimary(node) => roles::assign(nodes, &node, Command::MakePrimary).await?,
         Call::Translations(node) => roles::translations(nodes, &node).await?,
         Call::BeginClone { from, to } => clones::begin(nodes, from, to).await?,
         Call::FinishClone(node) => clones::finish(nodes, node).await?,
@@ -246,7 +247,7 @@ async fn sync(nodes: &Arc<Nodes>, id: NodeId, from: Option<Sequence>) -> Result<
         let rewind = async move {
             let pending = inner.log.rewind(&target, from).await?;
             let first = inner.log.queue(&target).map(|queue| queue.cursor.low());
-            inner.in_court(|court| court.retried(&target, from.or(first)));
+            inner.driver().send(Event::Operator(&target, Command::Resend(from.or(first).map(|from| from.0))));
             Ok(pending)
         };
         own.run_while_idle(&node, rewind).await

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use common::node::{Node, NodeId};
 use common::queue::QueueState;
+use replication::{NodeReport, OutOfSync, Reason, Status};
 use serde::Serialize;
 use update_log::NodeQueue;
 
 use super::timestamps::time;
-use crate::judge::{NodeReport, Reason, SyncState};
 use crate::nodes::Nodes;
 use crate::shared::Shared;
 use crate::upstream::state::NodeState;
@@ -38,7 +38,7 @@ pub(super) struct NodeView {
 /// Why a node is not known to be in sync.
 #[derive(Debug, Serialize, PartialEq)]
 pub(super) struct SyncView {
-    state: SyncState,
+    state: Status,
     message: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     sequence: Option<u64>,
@@ -59,17 +59,17 @@ impl SyncView {
     /// `None` for a node that is in sync, or of which its queue says all that is known.
     pub(super) fn of<L>(shared: &Shared<L>, entry: &NodeEntry) -> Option<Self> {
         let id = &entry.node.id;
-        let NodeReport { state, finding, doubt } =
-            shared.local_judge()?.court(&shared.config.load()).report(id)?;
-        if let Some((finding, since_ms)) = finding {
+        let NodeReport { status: state, out_of_sync, doubt } =
+            shared.local_driver()?.inspect(|group| group.report(id))?;
+        if let Some(OutOfSync { finding, found_ms, .. }) = out_of_sync {
             let answers = finding
                 .status
                 .map(|own| (id.to_string(), own))
                 .into_iter()
                 .chain(finding.other.clone())
                 .collect();
-            let next = finding.next_step(&format!("/nodes/{}/{}", id.host(), id.port()));
-            let view = FindingView { reason: finding.reason, answers, since: time(since_ms), next };
+            let next = finding.next_step(id);
+            let view = FindingView { reason: finding.reason, answers, since: time(found_ms), next };
             return Some(Self {
                 state,
                 message: finding.message(),
@@ -78,17 +78,17 @@ impl SyncView {
             });
         }
         let message = match state {
-            SyncState::InDoubt => {
+            Status::InDoubt => {
                 "It serves no clients until its answer to a write has been compared with another node's"
             }
             _ if !entry.serves_reads() => return None,
-            SyncState::Probation => {
+            Status::Probation => {
                 "It was away, and serves no clients until it has caught up and agreed with another node"
             }
-            SyncState::Unchecked => {
-                "It was away, and serves clients although there was nothing to compare it with"
+            Status::Unchecked => {
+                "It was away, and serves clients although nothing shows that it has kept its data"
             }
-            SyncState::InSync | SyncState::OutOfSync => return None,
+            Status::InSync | Status::OutOfSync => return None,
         };
         Some(Self { state, message: message.to_owned(), sequence: doubt, finding: None })
     }
@@ -117,7 +117,7 @@ impl NodeView {
         Self { clone: CloneView::of(nodes, entry), sync, ..Self::of_entry(entry) }
     }
 
-    /// The same without what only the log and the judge know.
+    /// The same without what only the log and the state machine know.
     pub(super) fn of_entry(entry: &NodeEntry) -> Self {
         Self {
             draining: entry.draining,

@@ -22,7 +22,7 @@ pub(super) fn in_order<'a, L>(shared: &Shared<L>, table: &'a NodeTable) -> Vec<&
 /// The queue of each active node.
 pub(super) fn queues<L>(shared: &Shared<L>) -> Vec<QueueView> {
     let (table, now_ms) = (shared.table.load(), unix_ms(SystemTime::now()));
-    let log = shared.local_judge().map(|judge| &judge.log);
+    let log = shared.local_driver().map(|driver| &driver.log);
     let clones = log.map(|log| log.clones()).unwrap_or_default();
     let view = |entry: &NodeEntry| {
         let queue = shared.queue(&entry.node.id)?;
@@ -48,7 +48,7 @@ fn state(entry: &NodeEntry, pending: u64, parked: bool) -> QueueState {
         QueueState::Parked
     } else if entry.node.maintenance {
         QueueState::Maintenance
-    } else if entry.live.role.is_out_of_sync() {
+    } else if entry.node.active && entry.live.role.is_out_of_sync() {
         QueueState::OutOfSync
     } else if !entry.live.is_healthy() || (entry.live.is_waiting() && pending > 0) {
         QueueState::Waiting

@@ -1,35 +1,34 @@
-//! Routes for what the judge decides: who is in sync, who is primary, and what each node calls the public values.
+//! Routes for the roles of nodes: who is in sync, who is primary, and what each node calls the public values.
 
 use common::node::NodeId;
 use http::StatusCode;
+use replication::{Command, CommandError, Decision, Event};
 use serde::Serialize;
 
 use super::envelope::{Content, Reply};
 use super::fault::Fault;
 use super::nodes_json::NodeView;
-use crate::judge::{Court, RoleError};
 use crate::nodes::Nodes;
 
 /// Gives a node a role, and answers once that is durable.
-pub(super) async fn assign(
-    nodes: &Nodes,
-    id: &NodeId,
-    role: impl FnOnce(&mut Court<'_>) -> Result<(), RoleError>,
-) -> Result<Reply, Fault> {
+pub(super) async fn assign(nodes: &Nodes, id: &NodeId, command: Command) -> Result<Reply, Fault> {
     let (shared, conflict) =
         (&nodes.shared, |message, info: &str| Fault::new(StatusCode::CONFLICT, message, info));
     let entry = shared.table.load().get(id).cloned().ok_or_else(Fault::no_record)?;
-    shared.in_court(role).map_err(|error| match error {
-        RoleError::Inactive => Fault::inactive(id),
-        RoleError::NoPrimary => {
-            conflict("There is no primary in broadcast mode", "Start the proxy with --mode primary")
-        }
-        RoleError::NotServing => conflict(
-            "The node does not serve clients",
-            "It must be healthy and in sync, and neither drained, copied nor in maintenance: see /queues",
-        ),
-    })?;
-    shared.judge().sync().await;
+    if let Some(Decision::Deny(error)) = shared.driver().send(Event::Operator(id, command)) {
+        return Err(match error {
+            CommandError::Inactive => Fault::inactive(id),
+            CommandError::NoPrimary => {
+                conflict("There is no primary in broadcast mode", "Start the proxy with --mode primary")
+            }
+            CommandError::NotServing => conflict(
+                "The node does not serve clients",
+                "It must be healthy and in sync, and neither drained, copied nor in maintenance: see /queues",
+            ),
+        });
+    }
+    // The log reports a disk that fails.
+    let _ = shared.log.sync_records().await;
     Ok(Reply::list(vec![NodeView::new(nodes, &entry)]))
 }
 

@@ -1,35 +1,33 @@
 //! Ends an attempt that the node gave a final answer to: has the answer judged, and records the delivery.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use http::Method;
-use tokio::time::{Instant, timeout, timeout_at};
-use update_log::{DeliveryOutcome, Report, WriteResponse};
+use replication::{Answer, Decision, Event, Exchange, Fingerprint, Probe, Turn};
+use update_log::{DeliveryOutcome, Report, WriteBody, WriteResponse};
 
 use super::answers;
 use super::attempt::{Attempt, AttemptResult, RECORD_RETRY_DELAY, is_lasting};
 use super::receive::{Ending, Receiver};
 use super::retry::AttemptOutcome;
 use crate::config::Mode;
-use crate::judge::fingerprint::Fingerprint;
-use crate::judge::{Answered, Judge, Turn};
-use crate::rules::path;
-
-/// A node that answers later than this has other times in its answer than the rest.
-const LATE: Duration = Duration::from_secs(1);
-/// Interval for asking again whose turn it is, besides when the judge says so.
-const TURN_INTERVAL: Duration = Duration::from_millis(100);
+use crate::driver::probes;
+use crate::rules::{Class, path};
 
 impl Attempt {
-    pub(super) async fn accepted(mut self, receiver: &mut Receiver) -> AttemptResult {
+    /// `streamed` is the answer of a refusal that was too large to keep.
+    pub(super) async fn accepted(
+        mut self,
+        receiver: &mut Receiver,
+        streamed: Option<WriteResponse>,
+    ) -> AttemptResult {
         let shared = self.shared().clone();
         for (write, dead) in &self.refused {
-            shared.log.record_outcome(&self.live.id, write, dead.clone());
-            shared.in_court(|court| court.gave_up(write.sequence));
+            shared.driver().give_up(&self.live, write, dead.clone());
         }
         self.overtake().await;
-        self.judge(shared.judge(), receiver).await;
+        self.report(receiver, streamed).await;
         let dead_letters = self.refused.iter().map(|(write, _)| write.sequence).collect();
         let overtaken = std::mem::take(&mut self.overtakes);
         AttemptResult { overtaken, dead_letters, ..self.result(AttemptOutcome::Finished, 0, String::new()) }
@@ -55,95 +53,94 @@ impl Attempt {
 
     /// If a client is getting a streamed answer: whether it is this node's. The log then keeps that one for
     /// repeated requests, too, even if its node has fallen behind meanwhile.
-    fn is_streamed(&self) -> Option<bool> {
+    pub(super) fn is_streamed(&self) -> Option<bool> {
         let is_ours = |reports: &[Report]| answers::streaming_node(reports).map(|node| *node == self.live.id);
         self.write.tracker.as_ref()?.look(is_ours)
     }
 
-    async fn judge(&mut self, judge: &Judge, receiver: &mut Receiver) {
-        let broken = matches!(receiver.ending, Ending::BrokeOff | Ending::Stalled);
-        let is_accepted = receiver.status.as_u16() < 400;
-        let late_answers = self.late_answers().await;
-        let leads = self.config.mode == Mode::Primary
-            && (broken && self.live.role.is_primary() || self.leads_in_the_end(judge).await);
-        let learns = self.config.mode == Mode::Primary && !leads && is_accepted;
-        if learns {
-            self.learn(judge, receiver);
+    async fn report(&self, receiver: &mut Receiver, streamed: Option<WriteResponse>) {
+        let (driver, has_primary) = (self.shared().driver(), self.config.mode == Mode::Primary);
+        let (broken, status) = (receiver.ending == Ending::BrokeOff, receiver.status.as_u16());
+        let leads = has_primary && (broken && self.live.role.is_primary() || self.leads_in_the_end().await);
+        if has_primary && !leads && status < 400 {
+            self.learn(receiver);
         }
         let (answer, body) = receiver.take_answer();
-        if leads && is_accepted && !broken {
-            self.keep_reference(judge, &answer.headers, body.as_deref());
+        if leads && status < 400 && !broken {
+            self.keep_reference(&answer.headers, body.as_deref());
         }
-        let own = Fingerprint::of(answer.headers.get("location"), body.as_deref(), &self.config.compared);
-        let own = own.of_write(self.is_idempotent(), self.write.method == Method::DELETE);
-        let is_for_client = match self.config.mode {
-            Mode::Primary => leads,
-            Mode::Broadcast => self.is_streamed().unwrap_or_else(|| self.may_answer_client()),
-        };
-        let answered = Answered {
-            sequence: self.write.sequence,
+        let is_for_client =
+            if has_primary { leads } else { self.is_streamed().unwrap_or_else(|| self.may_answer_client()) };
+        let received = UNIX_EPOCH + Duration::from_millis(self.write.received_ms);
+        let answered = Answer {
+            method: self.write.method.as_str(),
             path: path(&self.write.target),
-            status: answer.status.as_u16(),
-            fingerprint: late_answers.into_iter().fold(own, Fingerprint::and),
+            status,
+            fingerprint: self
+                .fingerprint(&answer, body.as_deref())
+                .with_endless(receiver.ending == Ending::Endless),
+            made: self.made(&answer, body.as_deref()),
             broken,
-            late: self.write.appended.is_none_or(|appended| appended.elapsed() > LATE),
+            age: self
+                .write
+                .appended
+                .map_or_else(|| received.elapsed().unwrap_or_default(), |appended| appended.elapsed()),
             is_for_client,
         };
-        let (config, is_stored) = (self.worker.config(), answer.status.is_success());
-        if receiver.ending == Ending::BrokeOff {
+        if broken {
             self.live.ask_for_check();
         }
-        let mut court = judge.court(&config);
-        let may_answer = court.answered(&self.live, answered);
-        self.record(answer, may_answer);
-        drop(court);
-        if may_answer && is_stored {
-            self.note_target(judge);
-        }
+        self.shared().metrics.rejected.inc_by((leads && status >= 500).into());
+        driver.send_from(&self.live, Event::Answered(self.delivery(), answered), |decision| {
+            self.record(streamed.unwrap_or(answer), decision == Some(Decision::Deliver(true)));
+        });
     }
 
-    /// Waits for the attempts that timed out: the node is judged on those too, and must not apply one after the
-    /// next write.
-    async fn late_answers(&mut self) -> Vec<Fingerprint> {
-        let mut accepted = Vec::new();
-        if !self.earlier.is_empty() {
-            let deadline = Instant::now() + self.config.writes.timeout;
-            for answer in self.earlier.drain(..) {
-                accepted.extend(timeout_at(deadline, answer).await.ok().and_then(Result::ok).flatten());
-            }
-        }
-        accepted
+    fn fingerprint(&self, answer: &WriteResponse, body: Option<&[u8]>) -> Fingerprint {
+        let (write, config) = (&self.write, &self.config);
+        let own = Fingerprint::of(answer.headers.get("location"), body, &config.compared);
+        let own = own.of_write(self.is_idempotent(), write.method == Method::DELETE);
+        let strict = config
+            .compared_bodies
+            .iter()
+            .find(|(rule, _)| rule.matches(&write.method, &write.target, Class::Write));
+        strict.zip(body).map_or(own, |((_, pattern), body)| {
+            own.with_strict(pattern.find_iter(body).map(|part| part.as_bytes()))
+        })
+    }
+
+    /// The resource that the write has made.
+    fn made(&self, answer: &WriteResponse, body: Option<&[u8]>) -> Option<Probe> {
+        let write = &self.write;
+        let exchange = Exchange {
+            method: write.method.as_str(),
+            path: path(&write.target),
+            request: if let WriteBody::Memory(request) = &write.body { Some(request) } else { None },
+            status: answer.status.as_u16(),
+            location: answer.headers.get("location"),
+            answer: body,
+        };
+        let probe = Probe::made_by(write.sequence.0, exchange)?;
+        // Only the first answer adds the probe.
+        let is_known = write.appended.is_some() && write.sequence.0 <= self.shared().floor.sequence();
+        probes::is_allowed(&self.config, probe.kind, &probe.target)
+            .then(|| if is_known { probe } else { probes::with_fields(probe, &write.headers) })
     }
 
     /// Whether this is the answer that the client gets. A primary that was replaced while it worked waits for the
     /// answer of its successor, unless the client already has the beginning of its own.
-    async fn leads_in_the_end(&self, judge: &Judge) -> bool {
+    async fn leads_in_the_end(&self) -> bool {
         loop {
-            let mut turns = judge.turns.subscribe();
+            let mut resumed = self.shared().driver().resumed.subscribe();
             match self.turn() {
-                Turn::Waits if self.is_streamed() != Some(true) => {
-                    drop(timeout(TURN_INTERVAL, turns.changed()).await)
-                }
+                Turn::Waits if self.is_streamed() != Some(true) => drop(resumed.changed().await),
                 turn => return turn != Turn::Follows,
             }
         }
     }
 
-    /// Keeps the sample of targets current that a node is asked for after an absence.
-    fn note_target(&self, judge: &Judge) {
-        let write = &self.write;
-        if write.method == Method::DELETE || write.method.as_str() == "MOVE" {
-            judge.recent.remove(&write.target);
-        } else if write.method == Method::PUT
-            && judge.recent.wants_one()
-            && self.config.verify.covers(path(&write.target))
-        {
-            judge.recent.add(write.target.clone(), &write.headers, write.sequence.0);
-        }
-    }
-
     fn record(&self, answer: WriteResponse, caught_up: bool) {
-        // In primary mode the answers differ by design, in ways that only the judge sees through.
+        // In primary mode the answers differ by design, in ways that only a fingerprint sees through.
         let digest = if self.number == 1 && self.config.mode == Mode::Broadcast {
             answers::digest(&answer)
         } else {

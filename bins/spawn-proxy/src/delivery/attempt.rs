@@ -3,21 +3,19 @@
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use common::queue::Sequence;
-use tokio::task::JoinHandle;
+use replication::{Delivery, Fingerprint, Turn};
 use tracing::Instrument;
-use update_log::{DeliveryOutcome, FailedAttempt, LogError, Report, Write, WriteResponse};
+use update_log::{DeliveryOutcome, DeliveryState, LogError, Report, Write, WriteResponse};
 
 use super::answers;
 use super::dead_letters::SequenceList;
 use super::lockstep::Lockstep;
 use super::receive::{Ending, Receiver};
-use super::retry::{self, AttemptOutcome, is_final};
+use super::retry::{AttemptOutcome, is_final};
 use crate::config::{Mode, ReloadableConfig};
-use crate::judge::Turn;
-use crate::judge::fingerprint::Fingerprint;
 use crate::ordering::Ordering;
 use crate::shared::Shared;
 use crate::trace;
@@ -50,12 +48,7 @@ pub(super) struct Attempt {
     pub ordering: Ordering,
     /// The configuration when it began.
     pub config: Arc<ReloadableConfig>,
-    /// The earlier attempts that timed out.
-    pub earlier: LateAnswers,
 }
-
-/// For each attempt that timed out: the answer with which the node accepted it after all, if it does.
-pub(super) type LateAnswers = Vec<JoinHandle<Option<Fingerprint>>>;
 
 pub(super) struct AttemptResult {
     /// The write.
@@ -70,8 +63,8 @@ pub(super) struct AttemptResult {
     pub overtaken: SequenceList,
     /// Those of them that this attempt turned into dead letters.
     pub dead_letters: SequenceList,
-    /// For the next attempt.
-    pub earlier: LateAnswers,
+    /// Whether this failed write becomes a dead letter at once.
+    pub gives_up: bool,
 }
 
 /// Makes the attempt, in its own tracing span.
@@ -100,16 +93,16 @@ impl Attempt {
             error,
             overtaken,
             dead_letters,
-            earlier: self.earlier,
+            gives_up: false,
         }
     }
 
-    async fn make(mut self) -> AttemptResult {
+    async fn make(self) -> AttemptResult {
         let (sequence, log) = (self.write.sequence, &self.worker.shared.log);
         if !log.begin_attempt(&self.live.id, sequence).await {
             return self.result(AttemptOutcome::Finished, 0, String::new());
         }
-        let leads = self.live.role.is_primary() && self.turn() == Turn::Leads;
+        let leads = self.config.mode == Mode::Primary && self.turn() == Turn::Leads;
         let sent_before = self.announce().await;
         let sent = Instant::now();
         let exchanged = self.exchange(leads).await;
@@ -120,22 +113,18 @@ impl Attempt {
         };
         let (status, kind) = (receiver.status, RequestKind::of_write(&self.write.method));
         let (shared, live) = (self.shared().clone(), self.live.clone());
-        let result = if !is_final(status) || leads && self.is_failed_condition(status) {
+        let result = if self.is_refusal(status, leads) {
             tracing::debug!(status = status.as_u16(), "refused");
             if is_final(status) {
                 live.answered(kind)
             } else {
                 live.failed(kind)
             }
-            self.take_back(sent_before);
-            let retry_after = retry::retry_after(
-                &receiver.headers,
-                SystemTime::now(),
-                self.ordering,
-                self.config.writes.delivery.backoff,
-            );
-            let answer = large_refusal.unwrap_or_else(|| receiver.take_answer().0);
-            self.refused(answer, retry_after, leads).await
+            if self.refusal_stands(status, leads).await {
+                self.accepted(&mut receiver, large_refusal).await
+            } else {
+                self.refused(large_refusal.unwrap_or_else(|| receiver.take_answer().0), sent_before).await
+            }
         } else if receiver.ending == Ending::BrokeOff && self.is_worth_repeating() {
             let (node, reason) = (live.id.clone(), format!("its answer ({status}) broke off"));
             self.unanswered(
@@ -146,19 +135,27 @@ impl Attempt {
         } else {
             tracing::debug!(status = status.as_u16(), "delivered");
             live.answered(kind);
-            self.accepted(&mut receiver).await
+            self.accepted(&mut receiver, None).await
         };
         receiver.release(&shared, &live);
         result
     }
 
+    fn is_refusal(&self, status: http::StatusCode, leads: bool) -> bool {
+        !is_final(status) || leads && self.is_failed_condition(status)
+    }
+
+    pub(super) fn delivery(&self) -> Delivery<'_> {
+        Delivery { node: &self.live.id, sequence: self.write.sequence.0 }
+    }
+
     /// The node's turn at the write, in primary mode.
     pub(super) fn turn(&self) -> Turn {
-        self.shared().in_court(|court| court.turn(&self.live, self.write.sequence))
+        self.shared().driver().turn(self.delivery())
     }
 
     pub(super) fn is_in_doubt(&self) -> bool {
-        self.shared().in_court(|court| court.is_in_doubt(&self.live, self.write.sequence))
+        self.shared().driver().inspect(|group| group.is_in_doubt(self.delivery()))
     }
 
     pub(super) fn is_idempotent(&self) -> bool {
@@ -190,17 +187,11 @@ impl Attempt {
         sent_before
     }
 
-    /// The node has not applied this attempt, so its reads cannot show it.
-    fn take_back(&self, sent_before: u64) {
-        self.live.role.sent.store(sent_before, SeqCst);
-        self.shared().floor.wake();
-    }
-
     /// Sends the write and reads the answer. A refusal that is too large to keep comes back as a stream.
-    async fn exchange(&mut self, leads: bool) -> Result<(Receiver, Option<WriteResponse>), ExchangeError> {
+    async fn exchange(&self, leads: bool) -> Result<(Receiver, Option<WriteResponse>), ExchangeError> {
         let mut receiver = self.send(leads).await?;
         let (status, is_primary_mode) = (receiver.status, self.config.mode == Mode::Primary);
-        let is_refusal = !is_final(status) || leads && self.is_failed_condition(status);
+        let is_refusal = self.is_refusal(status, leads);
         let mut large_refusal = None;
         let offer = |answer| {
             let tracker = self.write.tracker.as_ref().filter(|tracker| tracker.is_awaited(true));
@@ -227,7 +218,16 @@ impl Attempt {
             });
             true
         };
-        receiver.read(self.shared(), self.config.writes.timeout, is_primary_mode || is_refusal, offer).await;
+        let is_abandoned = |has_reader| self.is_abandoned(has_reader);
+        receiver
+            .read(
+                self.shared(),
+                self.config.writes.timeout,
+                is_primary_mode || is_refusal,
+                offer,
+                is_abandoned,
+            )
+            .await;
         Ok((receiver, large_refusal))
     }
 
@@ -235,53 +235,17 @@ impl Attempt {
         answers::may_answer_client(&self.shared().table.load(), &self.live.id, self.config.max_lag)
     }
 
-    /// Ends an attempt that has no answer.
-    async fn unanswered(self, error: &ExchangeError, sent_before: u64) -> AttemptResult {
-        let (shared, live, sequence) = (self.shared(), &self.live, self.write.sequence);
-        if retry::was_sent(error) {
-            tracing::debug!(%error, "failed");
-            live.failed(RequestKind::of_write(&self.write.method));
-            if matches!(error, ExchangeError::Broken { is_malformed: false, .. }) {
-                // It may have crashed, and be back before any check notices.
-                live.role.went_away();
-            }
-            shared.in_court(|court| court.unanswered(live, sequence));
-            self.record_failure(0, error.to_string(), None).await;
-            return self.result(AttemptOutcome::Failed { retry_after: None }, 0, error.to_string());
-        }
-        self.take_back(sent_before);
-        live.set_queue_error(Some(error.to_string()));
-        shared.log.end_attempt(&live.id, sequence);
-        if matches!(error, ExchangeError::Body(_)) {
-            // That does not count as a failure of the node.
-            tracing::error!(node = %live.id, %error, "cannot read the body of the stored write, retrying");
-            tokio::time::sleep(RECORD_RETRY_DELAY).await;
-        } else {
-            tracing::debug!(%error, "not sent");
-            live.unreachable();
-            shared.health_changed();
-        }
-        self.result(AttemptOutcome::Unsent, 0, String::new())
-    }
-
-    /// Records a failure durably, so that this attempt number is not reused.
-    pub(super) async fn record_failure(
-        &self,
-        status: u16,
-        error: String,
-        answer: Option<Arc<WriteResponse>>,
-    ) {
-        self.live.set_queue_error(Some(error.clone()));
-        let failure = FailedAttempt { attempt: self.number, failures: self.failures, status, error, answer };
-        while let Err(error) =
-            self.shared().log.failed(&self.live.id, self.write.sequence, failure.clone()).await
-        {
-            tracing::error!(node = %self.live.id, %error, "cannot record a failed delivery, retrying");
-            if is_lasting(&error) {
-                return;
-            }
-            tokio::time::sleep(RECORD_RETRY_DELAY).await;
-        }
+    /// Whether it is no use to wait for the end of a stream: its client has left, and it has not ended on any node.
+    fn is_abandoned(&self, has_reader: bool) -> bool {
+        let mut was_endless = None;
+        self.shared().log.outcomes(self.write.sequence, &mut |own| {
+            let is_endless = Fingerprint(own.progress.evidence.fingerprint).is_endless();
+            was_endless =
+                was_endless.max(Some(is_endless).filter(|_| own.progress.state == DeliveryState::Delivered));
+        });
+        was_endless.unwrap_or_else(|| {
+            self.is_streamed().map_or_else(|| !self.client_still_waits(), |ours| ours && !has_reader)
+        })
     }
 }
 

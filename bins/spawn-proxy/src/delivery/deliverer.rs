@@ -87,9 +87,9 @@ pub struct Deliverer {
     retried: BTreeSet<Sequence>,
     tail: watch::Receiver<Sequence>,
     checks: watch::Receiver<CheckResult>,
-    turns: watch::Receiver<()>,
-    /// Whether the gate holds a write back.
-    is_gated: bool,
+    resumed: watch::Receiver<()>,
+    /// Whether a write is due, but has to wait for other nodes.
+    is_held: bool,
     /// Whether results of attempts are only in memory.
     has_records: bool,
     lockstep: Rc<Lockstep>,
@@ -126,8 +126,8 @@ impl Deliverer {
             retried: BTreeSet::new(),
             tail: worker.shared.log.tail(),
             checks: live.checks(),
-            turns: worker.shared.judge().turns.subscribe(),
-            is_gated: false,
+            resumed: worker.shared.driver().resumed.subscribe(),
+            is_held: false,
             has_records: false,
             lockstep: Rc::default(),
             schedule: Schedule::new(policy),
@@ -163,7 +163,7 @@ impl Deliverer {
             if mode == DeliveryMode::Stop && self.attempts.is_empty() {
                 return self.write_records();
             }
-            self.is_gated = false;
+            self.is_held = false;
             let wake = if mode == DeliveryMode::Run && self.job.is_none() { self.send_due() } else { None };
             self.publish(mode);
             self.write_records();
@@ -196,7 +196,7 @@ impl Deliverer {
             Ok(()) = self.mode.changed() => {}
             Some(job) = self.jobs.recv(), if self.job.is_none() => self.job = Some(job),
             _ = self.tail.changed(), if !self.has_enough() => {}
-            Ok(()) = self.turns.changed(), if self.is_gated => {}
+            Ok(()) = self.resumed.changed(), if self.is_held => {}
             _ = self.checks.changed() => self.apply_health_check(),
             () = tokio::time::sleep(wake.unwrap_or_default()), if wake.is_some() => {}
         }
@@ -335,7 +335,7 @@ impl Deliverer {
         self.schedule.insert(sequence, key, progress.attempts, progress.failures, self.now());
         let received = self.received(&write);
         let (last_status, last_error) = (progress.status, String::new());
-        self.window.insert(WindowEntry { write, received, last_status, last_error, earlier: Vec::new() });
+        self.window.insert(WindowEntry { write, received, last_status, last_error });
         self.read_from = sequence.next();
     }
 
@@ -408,7 +408,9 @@ impl Deliverer {
         let applied_before = self.first().unwrap_or(self.read_from);
         self.live.set_position(oldest, applied_before.0);
         let has = |sequence| sequence < self.read_from.0 && self.schedule.key(Sequence(sequence)).is_none();
-        self.worker.shared.floor.advance(&self.live, has);
+        self.worker.shared.floor.advance(&self.live.role, has);
+        self.worker.shared.signals.progressed();
+        self.worker.shared.driver().refresh();
         let pending = !self.schedule.is_empty();
         self.live.set_limited_by_order(self.schedule.is_limited_by_order());
         self.live.set_waiting(pending && (!self.live.is_healthy() || self.schedule.is_probing()));

@@ -3,12 +3,12 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use http1::Fields;
+use replication::Event;
 use translate::{Answer, Content, Kind, Lesson, Pair, Values};
 use update_log::WriteBody;
 
 use super::attempt::Attempt;
 use super::receive::Receiver;
-use crate::judge::Judge;
 
 /// The advice where no setting helps.
 const ONE_COPY: &str = "run this service as one copy whose files are replicated (standby-runner)";
@@ -23,10 +23,10 @@ impl Attempt {
         let has_fields = |kind| matches!(Content::of(kind), Some(Content::Json | Content::Xml));
         if body.is_none() && headers.get("content-type").is_none_or(has_fields) {
             self.warn_once(if headers.has("content-encoding") {
-"cannot learn ids from a compressed answer: if the nodes invent any, turn off their compression, or"
-} else {
-"cannot learn ids from an answer that is too large (over 1 MiB) or incomplete: if the nodes invent any, write in smaller batches, or"
-});
+                "cannot learn ids from a compressed answer: if the nodes invent any, turn off their compression, or"
+            } else {
+                "cannot learn ids from an answer that is too large (over 1 MiB) or incomplete: if the nodes invent any, write in smaller batches, or"
+            });
         }
         Answer { headers: headers.iter().collect(), body: body.unwrap_or_default() }
     }
@@ -39,11 +39,11 @@ impl Attempt {
     }
 
     /// Keeps the values that the client gets.
-    pub(super) fn keep_reference(&self, judge: &Judge, headers: &Fields, body: Option<&[u8]>) {
-        self.renew_cookies(judge);
+    pub(super) fn keep_reference(&self, headers: &Fields, body: Option<&[u8]>) {
+        self.renew_cookies();
         let values = Values::of(&self.readable(headers, body), &self.config.translate.selection);
         if !values.is_empty() {
-            judge.log.set_reference(self.write.sequence, values.encode());
+            self.shared().log.set_reference(self.write.sequence, values.encode());
         }
     }
 
@@ -64,33 +64,37 @@ impl Attempt {
     }
 
     /// Adds the pairs that the node's answer shows, and warns of what differs and cannot be paired.
-    pub(super) fn learn(&self, judge: &Judge, answer: &Receiver) {
-        self.renew_cookies(judge);
-        let Some(reference) = judge.log.reference(self.write.sequence) else { return };
+    pub(super) fn learn(&self, answer: &Receiver) {
+        self.renew_cookies();
+        let Some(reference) = self.shared().log.reference(self.write.sequence) else { return };
         // After an attempt in doubt, a new id may be that of a second copy.
         if !self.is_idempotent() && self.is_in_doubt() {
             return;
         }
         let (public, own) = (Values::decode(&reference), self.readable(&answer.headers, answer.own_body()));
         let lesson = self.lesson(&public, &own);
-        self.add_pairs(judge, &lesson.pairs);
+        self.add_pairs(&lesson.pairs);
         let differs = lesson.has_unmatched || lesson.has_unselectable || !lesson.unlisted.is_empty();
         if differs && answer.own_body().is_some() && self.live.role.is_trusted() {
             self.warn_of(if lesson.pairs.is_empty() { lesson } else { self.lesson(&public, &own) });
         }
     }
 
-    fn renew_cookies(&self, judge: &Judge) {
+    fn renew_cookies(&self) {
         for cookies in self.write.headers.all("cookie") {
             let renewals = self.live.dictionary.table().renewals(cookies, now());
-            self.add_pairs(judge, &renewals);
+            self.add_pairs(&renewals);
         }
     }
 
-    fn add_pairs(&self, judge: &Judge, pairs: &[Pair]) {
+    fn add_pairs(&self, pairs: &[Pair]) {
         let (shared, node, limits) = (self.shared(), &self.live.id, self.config.translate.limits);
         for pair in pairs {
-            match self.live.dictionary.add(pair, limits, |key, value| judge.log.set_note(node, key, value)) {
+            match self
+                .live
+                .dictionary
+                .add(pair, limits, |key, value| self.shared().log.set_note(node, key, value))
+            {
                 Ok(0) => {}
                 Ok(forgotten) => {
                     shared.metrics.forgotten.inc_by(forgotten as u64);
@@ -98,7 +102,7 @@ impl Attempt {
                         tracing::warn!(%node, "old cookies or validators are no longer translated: see translate.max-cookies and translate.cookie-age");
                     });
                 }
-                Err(_) => shared.in_court(|court| court.table_is_full(&self.live, self.write.sequence)),
+                Err(_) => shared.driver().send_from(&self.live, Event::TableFull(self.delivery()), drop),
             }
         }
         let is_filling = |(kind, count): (Kind, usize)| kind == Kind::Id && count > limits.ids / 5 * 4;

@@ -1,19 +1,16 @@
-//! Delivery of writes to the nodes. A [`deliverer`] asks the [`schedule`] and the `gate` which write goes next.
-//! An `attempt` then `send`s it, `receive`s the answer, and ends in `accepted` or `refused`.
+//! Delivery of writes to the nodes. A [`deliverer`] asks the [`schedule`] and the state machine which write goes next.
+//! An `attempt` then `send`s it, `receive`s the answer, and ends in `accepted` or `failed`.
 
 mod accepted;
 pub mod answers;
 mod attempt;
 pub mod dead_letters;
 pub mod deliverer;
-mod gate;
+mod failed;
 mod learning;
 mod lockstep;
-
 mod receive;
-mod refused;
 mod relay;
-
 pub mod retry;
 pub mod schedule;
 mod send;

@@ -2,11 +2,11 @@
 //! node's work.
 
 use std::io;
-use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use common::node::NodeId;
 use futures_util::FutureExt;
 use http::{HeaderMap, StatusCode};
 use http_body::{Body, Frame};
@@ -31,6 +31,11 @@ const MAX_KEPT: usize = 64 * 1024;
 const MAX_LEARNT_FROM: usize = 1024 * 1024;
 /// A connection that no client reads from is closed after this many times `updates.timeout`.
 pub(super) const TIMEOUTS_UNTIL_CUT: u32 = 10;
+/// Parts of the media types with which services answer a subscription.
+const STREAM_TYPES: [&str; 7] =
+    ["event-stream", "ndjson", "jsonl", "json-seq", "stream+json", "mixed", "grpc"];
+/// How long a node may work on a write whose stream was abandoned, before it gets the next one.
+const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 
 /// How an answer ended, or did not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,14 +45,13 @@ pub(super) enum Ending {
     BrokeOff,
     /// The node finished, but the answer cannot be read.
     Malformed,
-    /// It is still coming after `updates.timeout`.
+    /// It is still coming after `updates.timeout`, or is a stream that its client has left.
     Endless,
-    /// It is not complete after that time, and has stopped coming.
-    Stalled,
 }
 
 /// An answer whose head has been received.
 pub(super) struct Receiver {
+    node: NodeId,
     pub(super) status: StatusCode,
     /// As the node sent them, without those for one hop.
     pub(super) headers: Fields,
@@ -87,30 +91,45 @@ impl Receiver {
             body: Some(body),
             held,
             translation,
-            ..Self::of_status(head.status, Ending::Endless)
+            ..Self::of_status(live, head.status, Ending::Endless)
         }
     }
 
     /// An answer of which only the status could be read.
-    pub(super) fn of_status(status: StatusCode, ending: Ending) -> Self {
+    pub(super) fn of_status(live: &NodeState, status: StatusCode, ending: Ending) -> Self {
         let (headers, body, held, trailers, error, translation, client) = Default::default();
-        Self { status, headers, ending, body, held, trailers, error, translation, client }
+        Self {
+            node: live.id.clone(),
+            status,
+            headers,
+            ending,
+            body,
+            held,
+            trailers,
+            error,
+            translation,
+            client,
+        }
     }
 
-    /// Reads the answer for at most `longest`. `offer` gets it once, as a stream for the client, and returns whether
+    /// Reads the answer for about `longest`. `offer` gets it once, as a stream for the client, and returns whether
     /// one wants it. That happens when it is too large to keep, and unless it is `held`, as soon as it pauses.
+    /// `is_abandoned` is told whether a client reads that stream.
     pub(super) async fn read(
         &mut self,
         shared: &Shared,
         longest: Duration,
         held: bool,
         offer: impl FnOnce(WriteResponse) -> bool,
+        is_abandoned: impl Fn(bool) -> bool,
     ) {
-        let is_events =
-            self.headers.get("content-type").is_some_and(|kind| kind.starts_with(b"text/event-stream"));
+        let kind = self.headers.text("content-type").filter(|_| !self.headers.has(framing::LENGTH));
+        let is_events = kind.is_some_and(|kind| kind.starts_with("text/event-stream"));
+        let is_stream = kind.is_some_and(|kind| STREAM_TYPES.iter().any(|part| kind.contains(part)));
         let limit = if self.translation.is_some() { MAX_LEARNT_FROM } else { MAX_KEPT };
         let (mut offer, mut last_heard) = (Some(offer), Instant::now());
-        let deadline = last_heard + longest;
+        let (began, interval) = (last_heard, if is_stream { longest.min(ABANDONED_AFTER) } else { longest });
+        let mut deadline = began + interval;
         while self.body.is_some() {
             let mut next = self.next().now_or_never();
             if next.is_none() {
@@ -129,11 +148,25 @@ impl Receiver {
                 self.held.take_if(|held| held.len() > limit);
             }
             if self.body.is_some() && Instant::now() >= deadline {
-                let is_stalled = !is_events && last_heard.elapsed() > longest / 2;
-                self.ending = if is_stalled { Ending::Stalled } else { Ending::Endless };
-                return;
+                let has_reader = self.client.as_ref().is_some_and(|client| client.relay.has_reader());
+                // A node that has fallen silent may still be working, as one that has sent no status may.
+                let keeps_coming = is_stream || last_heard.elapsed() < longest / 2;
+                if keeps_coming && began.elapsed() >= longest || is_stream && is_abandoned(has_reader) {
+                    return shared.hints.once("endless answer", || {
+                        tracing::warn!("the answer to a write did not end, and later writes had to wait for it: if the request only subscribes to something, add it to reads.match");
+                    });
+                } else if began.elapsed() >= longest * TIMEOUTS_UNTIL_CUT {
+                    self.cut_off(shared);
+                }
+                deadline += interval;
             }
         }
+    }
+
+    fn cut_off(&mut self, shared: &Shared) {
+        shared.metrics.answers_cut.inc();
+        tracing::warn!(node = %self.node, "the answer to a write does not end, and is cut off: if the node was still working, raise updates.timeout");
+        (self.body, self.ending, self.error) = (None, Ending::BrokeOff, Some(io::ErrorKind::TimedOut.into()));
     }
 
     /// The next data; `None` at the end.
@@ -227,18 +260,14 @@ impl Receiver {
     }
 
     async fn read_rest(mut self, shared: Arc<Shared>, live: Arc<NodeState>) {
-        let (timeout, overdue) = (shared.config.load().writes.timeout, Overdue::new(&live));
+        let (timeout, overdue) = (shared.config.load().writes.timeout, live.overdue.clone());
         let cut_at = Instant::now() + timeout * (TIMEOUTS_UNTIL_CUT - 1);
         while self.body.is_some() {
             let deadline = if self.client.is_some() { Instant::now() + timeout } else { cut_at };
             match timeout_at(deadline, self.next()).await.ok().filter(|_| Instant::now() < deadline) {
                 Some(Some(data)) => self.pass_on(data, &shared).await,
                 Some(None) => {}
-                None => {
-                    shared.metrics.answers_cut.inc();
-                    tracing::warn!(node = %live.id, "the answer to a write does not end, and is cut off: if the node was still working, raise updates.timeout");
-                    (self.body, self.error) = (None, Some(io::ErrorKind::TimedOut.into()));
-                }
+                None => self.cut_off(&shared),
             }
         }
         drop(overdue);
@@ -253,21 +282,5 @@ impl Receiver {
         if let Some(relay) = relay {
             relay.end(end).await;
         }
-    }
-}
-
-/// Counts among a node's overdue writes until it is dropped.
-pub(super) struct Overdue(Arc<NodeState>);
-
-impl Overdue {
-    pub(super) fn new(live: &Arc<NodeState>) -> Self {
-        live.role.overdue.fetch_add(1, SeqCst);
-        Self(live.clone())
-    }
-}
-
-impl Drop for Overdue {
-    fn drop(&mut self) {
-        self.0.role.overdue.fetch_sub(1, SeqCst);
     }
 }

@@ -46,6 +46,10 @@ impl Relay {
         (Self { client, patience: PATIENCE, spool: None }, parts)
     }
 
+    pub(super) fn has_reader(&self) -> bool {
+        !self.client.is_closed()
+    }
+
     /// Passes data on. Returns `None` if the client has gone, or has been cut off.
     pub(super) async fn send(mut self, data: Bytes, shared: &Shared) -> Option<Self> {
         if self.spool.is_none() {

@@ -9,7 +9,7 @@
 //!   meanwhile. After `max_attempts` of them the write becomes a dead letter.
 //! - If a refused write holds up all others, [`Schedule`](super::schedule::Schedule) tries the next one
 //!   instead.
-//! - A write that every node refuses at the first attempt is rejected and not sent again.
+//! - 429 says to wait, and never counts against the write.
 
 use std::time::{Duration, SystemTime};
 
@@ -18,7 +18,6 @@ use http::StatusCode;
 use http1::Fields;
 use rand::RngExt;
 use rand::rngs::SmallRng;
-use update_log::{DeliveryState, Progress};
 
 use crate::ordering::Ordering;
 use crate::upstream::pool::ExchangeError;
@@ -39,6 +38,11 @@ pub enum AttemptOutcome {
     /// The node refused the write or did not answer: it is sent again, not before `retry_after` if the node
     /// sent one.
     Failed {
+        /// The node's `Retry-After`.
+        retry_after: Option<Duration>,
+    },
+    /// The same after 429, which says nothing against the write.
+    Throttled {
         /// The node's `Retry-After`.
         retry_after: Option<Duration>,
     },
@@ -130,6 +134,11 @@ impl Attempts {
             suspected.failures += 1;
         }
         if honoured.is_some() { self.not_before } else { now + pause }
+    }
+
+    /// The last attempt was throttled, so the failures that do not count yet never will.
+    pub(super) fn throttled(&mut self) {
+        self.suspected = None;
     }
 
     /// Records a failed attempt that was made ahead of earlier writes. This write still waits for those.
@@ -235,28 +244,8 @@ impl NodeFailures {
     }
 }
 
-/// Whether every node that got the write refused it at the first attempt. Each node comes with a flag that
-/// says whether to wait for it if it has not been sent the write yet.
-pub(super) fn is_refused_by_all<'a>(nodes: impl Iterator<Item = (bool, &'a Progress)>) -> bool {
-    let mut refused = false;
-    for (counts, progress) in nodes {
-        let first = StatusCode::from_u16(progress.first_status);
-        match progress.state {
-            DeliveryState::Delivered => return false,
-            DeliveryState::Pending if first.is_ok_and(|status| !is_final(status)) => refused = true,
-            DeliveryState::Pending if !counts && progress.attempts == 0 => {}
-            DeliveryState::Pending => return false,
-            // The write is finished at this node: given up, or dropped by an operator.
-            DeliveryState::Dead | DeliveryState::Discarded | DeliveryState::Rejected => {}
-        }
-    }
-    refused
-}
-
 #[cfg(test)]
 mod tests {
-    use DeliveryState::{Delivered, Pending};
-
     use super::*;
 
     const BACKOFF: Backoff = Backoff::new(FIRST_PAUSE, Duration::from_secs(5));
@@ -300,25 +289,5 @@ mod tests {
         };
         assert_eq!(after_check(0, 4), (false, 0), "the node failed another request too");
         assert_eq!(after_check(1, 4), (true, 3), "the node answered another request");
-    }
-
-    #[test]
-    fn only_a_refusal_by_every_node_that_got_the_write_counts() {
-        let node = |counts, state, attempts, first_status| {
-            (counts, Progress { state, attempts, first_status, ..Progress::default() })
-        };
-        let by_all = |nodes: &[(bool, Progress)]| is_refused_by_all(nodes.iter().map(|(c, p)| (*c, p)));
-        let refused = node(true, Pending, 1, 500);
-        let never_sent = |counts| node(counts, Pending, 0, 0);
-        for status in [503, 408, 425, 429] {
-            assert!(by_all(&[refused, node(true, Pending, 1, status)]), "{status}");
-        }
-        assert!(by_all(&[refused, never_sent(false)]));
-        assert!(!by_all(&[refused, never_sent(true)]), "it gets it later");
-        assert!(!by_all(&[refused, node(false, Pending, 1, 0)]), "it may have done it");
-        for counts in [true, false] {
-            assert!(!by_all(&[refused, node(counts, Delivered, 1, 200)]));
-        }
-        assert!(!by_all(&[never_sent(false)]) && !by_all(&[]));
     }
 }

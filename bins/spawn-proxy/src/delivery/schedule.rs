@@ -247,7 +247,7 @@ impl Schedule {
             // It still waits for the earlier writes.
             if outcome == AttemptOutcome::Unsent {
                 entry.attempts.sent -= 1;
-            } else {
+            } else if let AttemptOutcome::Failed { .. } = outcome {
                 entry.attempts.failed_instead();
             }
             return;
@@ -262,11 +262,14 @@ impl Schedule {
                 entry.attempts.sent -= 1;
                 self.again(sequence, now);
             }
-            AttemptOutcome::Failed { retry_after } => {
-                self.failed = Some(sequence);
+            AttemptOutcome::Failed { retry_after } | AttemptOutcome::Throttled { retry_after } => {
                 let Some(entry) = self.entries.get_mut(&sequence) else { return };
                 let (node, backoff) = (&mut self.node_failures, self.policy.backoff);
                 let due = entry.attempts.failed(node, retry_after, now, backoff, rng);
+                match outcome {
+                    AttemptOutcome::Throttled { .. } => entry.attempts.throttled(),
+                    _ => self.failed = Some(sequence),
+                }
                 self.again(sequence, due);
             }
         }

@@ -1,8 +1,8 @@
 //! Sends one attempt, up to the head of its answer.
 
 use std::cell::Cell;
-use std::future::Future;
-use std::rc::Rc;
+use std::pin::pin;
+use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use http1::server::Early;
@@ -11,9 +11,8 @@ use translate::Direction;
 use update_log::WriteBody;
 
 use super::attempt::Attempt;
-use super::receive::{Ending, Overdue, Receiver, TIMEOUTS_UNTIL_CUT};
+use super::receive::{Ending, Receiver, TIMEOUTS_UNTIL_CUT};
 use crate::config::Mode;
-use crate::judge::fingerprint::Fingerprint;
 use crate::upstream::body::OutBody;
 use crate::upstream::headers::{IDEMPOTENCY_KEY, SPAWN_ATTEMPT, SPAWN_SEQUENCE, SPAWN_TERM};
 use crate::upstream::pool::{ExchangeError, NodeAnswer, NodeRequest};
@@ -22,9 +21,11 @@ use crate::upstream::translation::Translation;
 
 /// Conditions on validators, which each node makes up for itself.
 const CONDITIONS: [&str; 3] = ["if-match", "if-unmodified-since", "if"];
+/// A primary that takes longer over a write is checked early, so that a frozen one is replaced soon.
+const SLOW_PRIMARY: Duration = Duration::from_secs(1);
 
 impl Attempt {
-    pub(super) async fn send(&mut self, leads: bool) -> Result<Receiver, ExchangeError> {
+    pub(super) async fn send(&self, leads: bool) -> Result<Receiver, ExchangeError> {
         let (config, write) = (&self.config, &self.write);
         let translation = (config.mode == Mode::Primary || self.live.dictionary.is_in_use())
             .then(|| Translation::new(&self.live, &config.translate, &write.method, &write.target));
@@ -52,6 +53,7 @@ impl Attempt {
             Err(ExchangeError::Broken { status: Some(status), reason, is_malformed, .. }) => {
                 tracing::warn!(node = %self.live.id, sequence = %self.write.sequence, %status, reason, "the rest of an answer cannot be read");
                 Ok(Receiver::of_status(
+                    &self.live,
                     status,
                     if is_malformed { Ending::Malformed } else { Ending::BrokeOff },
                 ))
@@ -113,54 +115,23 @@ impl Attempt {
         Ok(request)
     }
 
-    /// Waits for the head of the answer. After `updates.timeout` the connection stays open, since the node may
-    /// still be working.
-    async fn head(&mut self, request: NodeRequest) -> Result<NodeAnswer, ExchangeError> {
-        let (after, connecting) = (self.config.writes.timeout, Rc::new(Cell::new(true)));
-        let (pool, live, own) = (self.worker.pool.clone(), self.live.clone(), connecting.clone());
-        let mut open = Box::pin(async move { pool.attempt(&live, request, &own).await });
-        if let Ok(ended) = timeout(after, &mut open).await {
-            return ended;
-        }
-        let timed_out =
-            ExchangeError::TimedOut { node: self.live.id.clone(), after, connecting: connecting.get() };
-        if connecting.get() {
-            return Err(timed_out);
-        }
-        self.live.ask_for_check();
-        let open = timeout(after * (TIMEOUTS_UNTIL_CUT - 1), open);
-        if self.config.mode == Mode::Broadcast {
-            let late = self.late_answer(async { open.await.ok()?.ok() });
-            self.earlier.push(tokio::task::spawn_local(late));
-            return Err(timed_out);
-        }
-        // The service need not tolerate repeats, so nothing is sent again while an answer may come.
-        let (was_in_doubt, sequence) = (self.is_in_doubt(), self.write.sequence);
-        self.live.set_queue_error(Some(timed_out.to_string()));
-        self.shared().in_court(|court| court.unanswered(&self.live, sequence));
-        let answer = open.await.unwrap_or(Err(timed_out))?;
-        if !was_in_doubt {
-            self.shared().in_court(|court| court.answered_late(&self.live, sequence));
-        }
-        Ok(answer)
-    }
-
-    /// Reads the answer to an attempt that has timed out. Resolves to its fingerprint if it accepts the write.
-    fn late_answer<F>(&self, answer: F) -> impl Future<Output = Option<Fingerprint>> + use<F>
-    where
-        F: Future<Output = Option<NodeAnswer>>,
-    {
-        let (shared, live, config) = (self.shared().clone(), self.live.clone(), self.config.clone());
-        let overdue = Overdue::new(&live);
-        async move {
-            let mut receiver = Receiver::new(answer.await?, &live, None);
-            receiver.read(&shared, config.writes.timeout, true, |_| false).await;
-            let fingerprint =
-                Fingerprint::of(receiver.headers.get("location"), receiver.own_body(), &config.compared);
-            let is_accepted = receiver.status.as_u16() < 400;
-            receiver.release(&shared, &live);
-            drop(overdue);
-            is_accepted.then_some(fingerprint)
+    /// Waits for the head of the answer. A slow node is checked, and not sent the write again: it may still be working.
+    async fn head(&self, request: NodeRequest) -> Result<NodeAnswer, ExchangeError> {
+        let (after, connecting, began) = (self.config.writes.timeout, Cell::new(true), Instant::now());
+        let mut open = pin!(self.worker.pool.attempt(&self.live, request, &connecting));
+        loop {
+            let slow = if self.live.role.is_primary() { after.min(SLOW_PRIMARY) } else { after };
+            if let Ok(ended) = timeout(slow, &mut open).await {
+                return ended;
+            }
+            self.live.ask_for_check();
+            let timed_out =
+                ExchangeError::TimedOut { node: self.live.id.clone(), after, connecting: connecting.get() };
+            if began.elapsed() >= after * if connecting.get() { 1 } else { TIMEOUTS_UNTIL_CUT } {
+                return Err(timed_out);
+            } else if began.elapsed() >= after {
+                self.live.set_queue_error(Some(timed_out.to_string()));
+            }
         }
     }
 }

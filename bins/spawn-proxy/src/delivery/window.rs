@@ -7,8 +7,6 @@ use std::time::Instant;
 use common::queue::Sequence;
 use update_log::{DeliveryOutcome, Write, WriteBody};
 
-use super::attempt::LateAnswers;
-
 /// No more writes are read while the bodies take this much memory.
 const MAX_BYTES: u64 = 16 << 20;
 
@@ -19,7 +17,6 @@ pub(super) struct WindowEntry {
     pub(super) received: Instant,
     pub(super) last_status: u16,
     pub(super) last_error: String,
-    pub(super) earlier: LateAnswers,
 }
 
 impl WindowEntry {
@@ -64,10 +61,6 @@ impl Window {
     /// Whether the window is below its memory limit.
     pub(super) fn has_capacity(&self) -> bool {
         self.bytes < MAX_BYTES
-    }
-
-    pub(super) fn get_mut(&mut self, sequence: Sequence) -> Option<&mut WindowEntry> {
-        self.writes.get_mut(&sequence)
     }
 
     /// Stores why an attempt failed.

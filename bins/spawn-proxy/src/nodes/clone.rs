@@ -197,6 +197,7 @@ impl Nodes {
         if let Some(from) = &clone.from {
             self.editor.lock().await.tasks.refresh(from);
         }
+        self.publish_queues();
     }
 
     /// Keeps the targets of running clones inactive, except for those that are stored as active because their

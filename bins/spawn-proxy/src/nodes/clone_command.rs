@@ -74,6 +74,11 @@ fn advance(
         return Some(ended.unwrap_or_else(|error| Err(error.to_string())));
     }
     let line = config.clone.command.clone().filter(|_| clone.ready)?;
+    if !shared.driver().inspect(|group| group.may_copy(from, &clone.to))? {
+        return Some(Err(
+            "nothing was copied, because the source may have lost data since it was checked".to_owned()
+        ));
+    }
     let spec = Spec::new("sh").args(["-c", &line]).grace(KILL_DELAY.min(left / 2));
     let spec = spec.env("SPAWN_CLONE_FROM", from.as_str()).env("SPAWN_CLONE_TO", clone.to.as_str());
     let spec = spec.env("SPAWN_CLONE_SEQUENCE", clone.sequence.to_string());

@@ -30,7 +30,7 @@ pub async fn watch<L>(worker: Rc<Worker<L>>, live: Arc<NodeState>, mut stop: wat
             let config = worker.shared.config.load().health.clone();
             let error = check(&live, &config).await.err();
             if report(&live, error) {
-                worker.shared.health_changed();
+                worker.shared.nodes_changed();
             }
             tokio::select! {
                 () = tokio::time::sleep_until(begun + config.interval) => {}

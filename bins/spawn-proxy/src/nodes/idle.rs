@@ -2,7 +2,6 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use common::node::NodeId;
@@ -17,7 +16,7 @@ const JOB_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 impl Nodes {
     /// Runs `work` while no delivery to a node is in flight; its queue is read again afterwards. Waits for
-    /// the deliveries in flight, at most `updates.timeout`. Retries if its deliverer is replaced
+    /// the deliveries in flight, at most ten times `updates.timeout`. Retries if its deliverer is replaced
     /// meanwhile.
     ///
     /// # Errors
@@ -45,7 +44,7 @@ impl Nodes {
             if jobs.send(job).await.is_ok()
                 && let Ok(done) = done.await
             {
-                self.refresh_parked();
+                self.publish_queues();
                 return Ok(done);
             }
             if work.lock().is_ok_and(|work| work.is_none()) {
@@ -64,7 +63,7 @@ impl Nodes {
                 .table
                 .load()
                 .get(id)
-                .is_some_and(|entry| entry.live.role.overdue.load(SeqCst) > 0)
+                .is_some_and(|entry| Arc::strong_count(&entry.live.overdue) > 1)
             {
                 tokio::time::sleep(JOB_RETRY_DELAY).await;
             }

@@ -6,9 +6,9 @@
 pub mod clone;
 pub mod clone_command;
 pub mod drain;
-pub mod heal;
 pub mod health_check;
 mod idle;
+pub mod jobs;
 pub mod log_pressure;
 pub mod plan;
 
@@ -16,11 +16,12 @@ pub mod store;
 mod task_set;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use common::node::{Node, NodeId};
-
+use replication::{Command, Event};
 use tokio::sync::Mutex;
 use update_log::{LogError, UnsubscribeError};
 
@@ -370,8 +371,9 @@ impl Nodes {
             entry.live.set_tls(upstream_tls.of(&entry.node));
         }
         let table = Arc::new(NodeTable::new(entries));
-        self.shared.in_court(|court| court.seat(&table));
+        self.shared.driver().set_nodes(&table);
         self.shared.table.store(table.clone());
+        self.publish_queues();
         editor.tasks.update(&table, renamed);
         let changed = table.entries().iter().zip(changed).filter(|(_, changed)| *changed);
         changed.for_each(|(entry, _)| editor.tasks.refresh(&entry.node.id));
@@ -385,16 +387,19 @@ impl Nodes {
     pub async fn park(&self, id: &NodeId) -> Result<u64, LogError> {
         let editor = self.editor.lock().await;
         let discarded = self.shared.log.park(id).await?;
-        self.refresh_parked();
+        self.publish_queues();
         editor.tasks.refresh(id);
         Ok(discarded)
     }
 
-    /// Publishes which nodes are parked.
-    pub fn refresh_parked(&self) {
+    /// Publishes which nodes are parked or being copied.
+    pub fn publish_queues(&self) {
         for entry in self.shared.table.load().entries() {
             entry.live.set_parked(self.shared.log.is_parked(&entry.node.id));
+            let held_from = self.shared.log.held_from(&entry.node.id);
+            entry.live.copied_at.store(held_from.map_or(u64::MAX, |first| first.0 - 1), SeqCst);
         }
+        self.shared.nodes_changed();
     }
 
     /// Drops the pending writes of a node, which still gets new ones. Returns the number of dropped writes.
@@ -405,9 +410,9 @@ impl Nodes {
         let editor = self.editor.lock().await;
         let discarded = self.shared.log.discard(id).await?;
         if discarded > 0 || self.shared.table.load().get(id).is_some_and(|entry| entry.live.is_parked()) {
-            self.shared.in_court(|court| court.recheck(id));
+            self.shared.driver().send(Event::Operator(id, Command::Discard));
         }
-        self.refresh_parked();
+        self.publish_queues();
         editor.tasks.refresh(id);
         Ok(discarded)
     }
@@ -432,6 +437,7 @@ impl Nodes {
     pub async fn stop_within(&self, limit: Duration) -> bool {
         let stop = async { self.editor.lock().await.tasks.stop().await };
         let is_in_time = tokio::time::timeout(limit, stop).await.is_ok();
+        self.shared.driver().send(Event::Paused(true));
         if !is_in_time {
             tracing::warn!(
                 "deliveries were still in flight: they will be repeated; a longer --drain-timeout avoids that"

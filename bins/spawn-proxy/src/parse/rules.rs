@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use daemon::settings::{Key, Problems, Row, Values, key};
 use http::Method;
+use regex::bytes::Regex;
 
 use crate::ordering::{OrderRule, Ordering, OrderingRules};
 use crate::rules::{Class, Pattern, Patterns, RequestRule, Rules};
@@ -84,7 +85,21 @@ fn methods(values: &Values, problems: &mut Problems) -> Option<(Vec<Method>, Vec
     Some((reads, writes))
 }
 
-pub(super) fn request_rule(row: &Row, problems: &mut Problems) -> Option<RequestRule> {
+pub(super) fn request_rules(values: &Values, key: Key, problems: &mut Problems) -> Option<Vec<RequestRule>> {
+    values.tables(key).iter().map(|row| request_rule(row, problems)).collect()
+}
+
+pub(super) fn compared_bodies(values: &Values, problems: &mut Problems) -> Option<Vec<(RequestRule, Regex)>> {
+    let compared = |row| {
+        let rule = request_rule(row, problems)?;
+        let Row::Table(values) = row else { return None };
+        let parts = Regex::new(values.opt_text(key!("parts")).as_deref().unwrap_or("(?s-u).+"));
+        Some((rule, parts.map_err(|error| problems.report(values, key!("parts"), error.to_string())).ok()?))
+    };
+    values.tables(key!("updates.compare-body")).iter().map(compared).collect()
+}
+
+fn request_rule(row: &Row, problems: &mut Problems) -> Option<RequestRule> {
     let Row::Table(values) = row else {
         problems.at(&row.place(), "write it as a table with method and path");
         return None;

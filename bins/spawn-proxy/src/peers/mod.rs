@@ -7,21 +7,23 @@ pub mod pipe_body;
 pub mod pipes;
 pub mod view;
 
-use std::sync::Arc;
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use replication::Probe;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
-use crate::judge::recent::RecentTargets;
 use message::{Call, Message};
 use pipes::{Pipe, Pipes};
 use view::View;
 
 /// How long a request waits when there has been no leader for long already.
 const LEAST_PATIENCE: Duration = Duration::from_millis(250);
+const MAX_READS: usize = 16;
 /// Pause before a call is made again.
 pub const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -53,8 +55,8 @@ pub struct Peers {
     pub expired_term: AtomicU64,
     /// Acknowledged writes that Redis has lost since this proxy started.
     pub lost: AtomicU64,
-    /// What this proxy's clients have read.
-    pub recent: RecentTargets,
+    /// The last reads of this proxy's clients that may be probes, each with the term whose leader was sent it.
+    reads: Mutex<VecDeque<(Probe, u64)>>,
     /// Notified when the health of a node has changed here.
     pub health_changed: Notify,
     takeover: Duration,
@@ -74,7 +76,7 @@ impl Peers {
             leads: AtomicBool::new(false),
             expired_term: AtomicU64::new(0),
             lost: AtomicU64::new(0),
-            recent: RecentTargets::default(),
+            reads: Mutex::default(),
             health_changed: Notify::new(),
             takeover,
             looks_begun: AtomicU64::new(0),
@@ -83,9 +85,31 @@ impl Peers {
         }
     }
 
+    /// Keeps a read for the leader.
+    pub fn add_read(&self, probe: Probe) {
+        let mut reads = self.reads.lock().unwrap_or_else(PoisonError::into_inner);
+        reads.retain(|(known, _)| known.target != probe.target);
+        reads.truncate(MAX_READS - 1);
+        reads.push_front((probe, 0));
+    }
+
+    /// The reads that the leader of this term has not been sent yet.
+    pub fn reads_for(&self, term: u64) -> Vec<Probe> {
+        let mut reads = self.reads.lock().unwrap_or_else(PoisonError::into_inner);
+        reads
+            .iter_mut()
+            .filter_map(|(probe, sent)| (std::mem::replace(sent, term) != term).then(|| probe.clone()))
+            .collect()
+    }
+
+    /// Until when the last view can be relied on.
+    pub fn current_until(&self) -> Option<Instant> {
+        self.looked.borrow().1
+    }
+
     /// Whether the last view can be relied on.
     pub fn is_current(&self) -> bool {
-        self.looked.borrow().1.is_some_and(|until| Instant::now() < until)
+        self.current_until().is_some_and(|until| Instant::now() < until)
     }
 
     /// Waits for a view from after this call; false if there is none that can be relied on.

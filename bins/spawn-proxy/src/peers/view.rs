@@ -4,6 +4,7 @@ use std::fmt;
 
 use common::node::{Node, NodeId, Priority};
 use common::queue::{Cursor, Sequence};
+use replication::Access;
 use serde::{Deserialize, Serialize};
 use update_log::{LogUsage, NodeQueue};
 
@@ -33,6 +34,8 @@ pub struct View {
     pub lost: u64,
     /// The figures of [`LogUsage`], in its order.
     pub usage: [u64; 9],
+    /// The [hashes](Self::hash) of the targets that are probed.
+    pub probed: Vec<u32>,
     /// All nodes, in configured order.
     pub nodes: Vec<NodeView>,
 }
@@ -54,18 +57,6 @@ impl fmt::Display for WriteSettings {
     }
 }
 
-/// Whether clients may get a node's answers.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
-    /// They may.
-    Trusted,
-    /// Not for now.
-    #[default]
-    Unproven,
-    /// It differs.
-    OutOfSync,
-}
-
 /// One node. The fields are those of its [`Node`] and its [state](crate::upstream::state::NodeState).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -79,7 +70,7 @@ pub struct NodeView {
     pub(crate) parked: bool,
     /// Whether it fails the health checks of the leader.
     pub(crate) down: bool,
-    pub(crate) standing: Standing,
+    pub(crate) standing: Access,
     pub(crate) primary: bool,
     pub(crate) position: Position,
     pub(crate) sent: u64,
@@ -106,6 +97,11 @@ pub struct Position {
 }
 
 impl View {
+    /// The short form of a target.
+    pub fn hash(target: &str) -> u32 {
+        crc32c::crc32c(target.as_bytes())
+    }
+
     /// The view of one node.
     pub fn node(&self, id: &NodeId) -> Option<&NodeView> {
         self.nodes.iter().find(|node| node.id == id.as_str())

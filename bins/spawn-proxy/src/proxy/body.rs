@@ -2,12 +2,14 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http1::BoxError;
 use http1::chunks::Piece;
+use replication::Role;
 use tokio::sync::mpsc;
 
 use crate::peers::pipe_body::PipeBody;
@@ -26,6 +28,8 @@ pub enum ClientBody {
     Summarized(Box<SummarizedBody>),
     /// Streamed from a node, with public values for its own.
     Translated(Box<TranslatedBody<NodeBody>>),
+    /// Streamed without a known end, and broken off if its node goes out of sync.
+    Open(Box<Self>, Arc<Role>),
     /// The answer to a write, streamed by the deliverer that receives it.
     Relayed {
         /// The remaining parts. A complete answer ends with trailers, which may be empty.
@@ -60,6 +64,10 @@ impl Body for ClientBody {
                 }
                 None => Some(Err("the delivery was abandoned".into())),
             }),
+            Self::Open(_, role) if role.is_out_of_sync() => {
+                Poll::Ready(Some(Err("the node is out of sync".into())))
+            }
+            Self::Open(body, _) => Pin::new(body).poll_frame(cx),
             Self::Forwarded(body) => Pin::new(body).poll_frame(cx),
             Self::WithTrailers(body) => Pin::new(body).poll_frame(cx),
         }
@@ -70,6 +78,7 @@ impl Body for ClientBody {
             Self::Whole(bytes) => bytes.is_none(),
             Self::Node(body) => body.is_end_stream(),
             Self::Summarized(body) => body.is_end_stream(),
+            Self::Open(body, _) => body.is_end_stream(),
             Self::Translated(_) | Self::Forwarded(_) | Self::Relayed { .. } | Self::WithTrailers(_) => false,
         }
     }
@@ -81,6 +90,7 @@ impl Body for ClientBody {
             Self::Summarized(body) => body.size_hint(),
             Self::Relayed { length, .. } => length.map_or_else(SizeHint::default, SizeHint::with_exact),
             Self::Translated(body) => body.size_hint(),
+            Self::Open(body, _) => body.size_hint(),
             Self::Forwarded(body) => body.size_hint(),
             Self::WithTrailers(body) => body.size_hint(),
         }

@@ -37,7 +37,7 @@ pub(super) fn has_applied<L>(shared: &Shared<L>, entry: &NodeEntry, min_sequence
     }
     // The deliverer's position is newer than the log's, and the log knows of writes that are finished out of order.
     entry.live.applied_before() > min_sequence.0
-        || shared.local_judge().is_some_and(|judge| judge.log.has_applied(&entry.node.id, min_sequence))
+        || shared.local_driver().is_some_and(|driver| driver.log.has_applied(&entry.node.id, min_sequence))
 }
 
 #[cfg(test)]

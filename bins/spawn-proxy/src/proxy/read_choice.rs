@@ -7,11 +7,11 @@ use std::time::Duration;
 use common::node::NodeId;
 use common::queue::Sequence;
 use http::StatusCode;
+use replication::{Event, Level, Role, may_show_loss};
 use tokio::time::Instant;
 
 use super::min_sequence;
 use crate::config::{Mode, ReloadableConfig};
-use crate::floor::Level;
 use crate::peers::Peers;
 use crate::refusal::Refusal;
 use crate::route::{self, Choices};
@@ -34,6 +34,8 @@ pub(super) struct ReadChoice<'a, L> {
     pub(super) is_stale: bool,
     min_sequence: Option<Sequence>,
     failed: Vec<NodeId>,
+    /// The first node, if it lacked a target that should exist.
+    lacking: Option<Arc<NodeState>>,
     /// Set when the read first has to wait.
     deadline: Option<Instant>,
 }
@@ -53,6 +55,7 @@ impl<'a, L> ReadChoice<'a, L> {
             is_stale: false,
             min_sequence,
             failed: Vec::new(),
+            lacking: None,
             deadline: None,
         }
     }
@@ -91,25 +94,35 @@ impl<'a, L> ReadChoice<'a, L> {
             // A later write that the node is showing is no reason to fail with that node.
             let showing = floor.showing();
             let is_settled = level.settle(floor);
-            showing.filter(|live| !is_settled || live.is_healthy() && !self.failed.contains(&live.id))
+            let is_usable =
+                |entry: &&NodeEntry| entry.live.is_healthy() && !self.failed.contains(&entry.node.id);
+            showing.filter(|role| {
+                !is_settled
+                    || table
+                        .entries()
+                        .iter()
+                        .filter(is_usable)
+                        .any(|entry| Arc::ptr_eq(&entry.live.role, role))
+            })
         });
         let only = showing.or_else(|| self.primary(table));
         move |entry| {
             entry.live.role.is_trusted()
                 && !self.failed.contains(&entry.node.id)
-                && only.as_ref().is_none_or(|only| Arc::ptr_eq(only, &entry.live))
-                && level.is_none_or(|level| level.is_reached_by(&entry.live))
+                && only.as_ref().is_none_or(|only| Arc::ptr_eq(only, &entry.live.role))
+                && level.is_none_or(|level| level.is_reached_by(&entry.live.role))
                 && self.min_sequence.is_none_or(|least| min_sequence::has_applied(self.shared, entry, least))
         }
     }
 
     /// The primary, if the read should go there and nowhere else.
-    fn primary(&self, table: &NodeTable) -> Option<Arc<NodeState>> {
+    fn primary(&self, table: &NodeTable) -> Option<Arc<Role>> {
         if self.config.mode == Mode::Broadcast || self.config.query_mode.round_robin {
             return None;
         }
         let primary = table.entries().iter().find(|entry| entry.live.role.is_primary())?;
-        (primary.serves_clients() && !self.failed.contains(&primary.node.id)).then(|| primary.live.clone())
+        (primary.serves_clients() && !self.failed.contains(&primary.node.id))
+            .then(|| primary.live.role.clone())
     }
 
     /// The node is not tried again.
@@ -117,36 +130,53 @@ impl<'a, L> ReadChoice<'a, L> {
         self.failed.push(node.clone());
     }
 
-    /// Whether another node should be asked, because this one lacks a target that was there. It may have returned
-    /// empty between two health checks.
-    pub(super) fn doubts(&mut self, live: &NodeState, target: &str, status: StatusCode) -> bool {
-        let was_there = || self.shared.recent().is_some_and(|recent| recent.has(target));
-        if !(matches!(status.as_u16(), 401 | 403 | 404 | 410)
-            && self.config.takes_out
-            && self.failed.is_empty()
-            && was_there())
-        {
-            return false;
-        }
-        self.exclude(&live.id);
-        let table = self.shared.table.load();
-        let has_another =
-            table.entries().iter().any(|entry| entry.serves_reads() && self.fits(&table)(entry));
-        self.failed.truncate(has_another.into());
-        has_another
+    /// Whether the next node is to be asked too. A node that lacks a target among the probes may have returned empty
+    /// between two health checks. Its 404 is replaced only if all others have the target, since it may have expired.
+    pub(super) fn wants_another_opinion(
+        &mut self,
+        live: &Arc<NodeState>,
+        target: &str,
+        status: StatusCode,
+    ) -> bool {
+        let goes_on = match self.lacking {
+            Some(_) => status.is_success(),
+            None => {
+                may_show_loss(status.as_u16())
+                    && self.config.takes_out
+                    && self.failed.is_empty()
+                    && self.shared.is_probed(target)
+            }
+        };
+        goes_on && self.turn_to_next(live)
     }
 
-    /// Acts on the other node's answer.
-    pub(super) fn second_opinion(&mut self, first: &NodeState, target: &str, status: StatusCode) {
-        match (self.shared.local_judge(), status) {
-            (Some(judge), _) if status.is_success() => judge.court(self.config).suspect(first, true),
-            // The next report tells the leader.
-            (None, _) if status.is_success() => first.role.went_away(),
-            (_, StatusCode::NOT_FOUND | StatusCode::GONE) => {
-                self.shared.recent().into_iter().for_each(|recent| recent.remove(target))
-            }
-            _ => {}
+    fn turn_to_next(&mut self, live: &Arc<NodeState>) -> bool {
+        self.exclude(&live.id);
+        let table = self.shared.table.load();
+        if table.entries().iter().any(|entry| entry.serves_reads() && self.fits(&table)(entry)) {
+            self.lacking.get_or_insert_with(|| live.clone());
+            return true;
         }
+        self.failed.clear();
+        match (self.lacking.take(), self.shared.local_driver()) {
+            (Some(first), Some(driver)) => drop(driver.send(Event::Suspected(&first.id))),
+            (Some(first), None) => {
+                // The next report tells the leader.
+                first.role.went_away();
+                self.shared.nodes_changed();
+            }
+            (None, _) => {}
+        }
+        false
+    }
+
+    /// Waits until `is_over`, the deadline, or the loss of the leader.
+    async fn wait_until(&self, deadline: Instant, is_over: impl Fn() -> bool) {
+        let peers =
+            self.shared.peers.as_ref().inspect(|peers| peers.want_look()).filter(|_| self.level.is_some());
+        let until =
+            || peers.and_then(|peers| peers.current_until()).map_or(deadline, |until| until.min(deadline));
+        self.shared.signals.wait(until, || self.has_lost_leader() || is_over()).await;
     }
 
     fn deadline(&mut self) -> Instant {
@@ -159,20 +189,17 @@ impl<'a, L> ReadChoice<'a, L> {
     /// `last`, or else 503: at once if there is no node to wait for, and otherwise after `--timeout`.
     pub(super) async fn wait(&mut self, last: &mut Option<Refusal>) -> Result<(), Refusal> {
         let deadline = self.deadline();
-        self.shared.peers.iter().for_each(|peers| peers.want_look());
         let any = |test: &dyn Fn(&NodeTable, &NodeEntry) -> bool| {
             let table = self.shared.table.load();
             table.entries().iter().any(|entry| entry.serves_reads() && test(&table, entry))
         };
-        let is_ready = || self.has_lost_leader() || any(&|table, entry| self.fits(table)(entry));
+        let is_ready = || any(&|table, entry| self.fits(table)(entry));
         let has_hope = || {
             self.min_sequence.is_some() && self.failed.is_empty()
                 || any(&|_, entry| !entry.live.role.is_out_of_sync() && !self.failed.contains(&entry.node.id))
         };
-        if self.shared.floor.wait(deadline, || is_ready() || !has_hope()).await
-            && has_hope()
-            && Instant::now() < deadline
-        {
+        self.wait_until(deadline, || is_ready() || !has_hope()).await;
+        if has_hope() && Instant::now() < deadline {
             if self.has_lost_leader() {
                 (self.is_stale, self.level) = (true, None);
             }
@@ -206,8 +233,13 @@ impl<'a, L> ReadChoice<'a, L> {
     /// Whether the client may get at once what this node has just answered.
     pub(super) fn may_show(&self, live: &Arc<NodeState>) -> bool {
         let floor = &self.shared.floor;
-        let may_show =
-            || if self.shared.peers.is_some() { floor.is_let_show(live) } else { floor.may_show(live) };
+        let may_show = || {
+            if self.shared.peers.is_some() {
+                floor.is_let_show(&live.role)
+            } else {
+                floor.may_show(&live.role)
+            }
+        };
         live.role.is_trusted() && (self.level.is_none() || may_show())
     }
 
@@ -216,12 +248,11 @@ impl<'a, L> ReadChoice<'a, L> {
     /// # Errors
     /// 503 after `--timeout`.
     pub(super) async fn hold(&mut self, live: &Arc<NodeState>, can_repeat: bool) -> Result<bool, Refusal> {
-        self.shared.peers.iter().for_each(|peers| peers.want_look());
         let (deadline, sent) = (self.deadline(), live.role.sent.load(SeqCst));
         let until = if can_repeat { deadline.min(Instant::now() + BRIEFLY) } else { deadline };
         let is_free =
             || live.role.is_trusted() && self.shared.floor.sequence() >= sent || self.may_show(live);
-        self.shared.floor.wait(until, || is_free() || self.has_lost_leader()).await;
+        self.wait_until(until, is_free).await;
         match is_free() {
             false if self.has_lost_leader() => {
                 (self.is_stale, self.level) = (true, None);

@@ -1,8 +1,7 @@
 //! Serves reads from one node, and fails over to another if it cannot be reached.
 
 use std::rc::Rc;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use common::queue::Sequence;
@@ -12,6 +11,7 @@ use http_body::Body;
 use http_body_util::BodyExt;
 use http1::server::{Early, Request, Upgrade};
 use http1::{AnswerHead, Fields, Incoming, RequestHead, framing};
+use replication::{Probe, ProbeKind};
 use tracing::Span;
 use translate::Direction;
 
@@ -22,7 +22,7 @@ use super::reply::Answer;
 use super::tunnel;
 use crate::config::ReloadableConfig;
 use crate::delivery::retry::is_final;
-use crate::judge::recent::RecentTargets;
+use crate::driver::probes;
 use crate::refusal::Refusal;
 use crate::route::Choice;
 use crate::rules::path;
@@ -39,8 +39,6 @@ use crate::worker::Worker;
 
 /// Bodies up to this size are kept in memory, so that they can be sent to a second node.
 const REPLAYABLE: u64 = 64 * 1024;
-/// A read that takes longer, such as a long poll, is not repeated to compare nodes.
-const QUICK: Duration = Duration::from_secs(1);
 
 /// Serves a read. With `min_sequence`, from a node that has applied that write. With `upgrade`, it asks the
 /// node to switch to one of these protocols.
@@ -76,7 +74,7 @@ pub(super) async fn serve<L: 'static>(
     if let Some(peers) = &worker.shared.peers {
         Box::pin(choice.begin_with(peers)).await;
     }
-    let (mut attempt, mut lacking) = (0u32, None::<Arc<NodeState>>);
+    let mut attempt = 0u32;
     loop {
         let table = worker.table();
         let choices = choice.nodes(&table);
@@ -91,7 +89,6 @@ pub(super) async fn serve<L: 'static>(
         attempt += 1;
         span.record("node", live.id.as_str());
         span.record("attempt", attempt);
-        let began = (is_plain && outgoing.is_to_note(&worker.shared, &config)).then(Instant::now);
         outgoing.has_others = table.entries().len() > 1;
         let NodeRequest { method, target, fields, .. } = &outgoing.request;
         let translation = live
@@ -113,7 +110,7 @@ pub(super) async fn serve<L: 'static>(
             Ok(answer) => answer,
             Err(error) => {
                 let (refusal, another) = classify_failure(live, error, &outgoing);
-                worker.shared.health_changed();
+                worker.shared.nodes_changed();
                 if !another {
                     return Err(refusal);
                 }
@@ -127,13 +124,8 @@ pub(super) async fn serve<L: 'static>(
         } else {
             live.failed(RequestKind::Get)
         }
-        if let Some(first) = lacking.take() {
-            choice.second_opinion(&first, &outgoing.request.target, answer.head.status);
-        } else if is_plain
-            && outgoing.can_go_again()
-            && choice.doubts(live, &outgoing.request.target, answer.head.status)
-        {
-            lacking = Some(live.clone());
+        let is_plain_get = is_plain && outgoing.request.method == Method::GET;
+        if is_plain_get && choice.wants_another_opinion(live, &outgoing.request.target, answer.head.status) {
             continue;
         }
         if let Some(peers) = &worker.shared.peers {
@@ -142,27 +134,24 @@ pub(super) async fn serve<L: 'static>(
         if !choice.may_show(live) && !Box::pin(choice.hold(live, outgoing.can_go_again())).await? {
             continue;
         }
-        let NodeAnswer { mut head, body } = match tunnel::join(answer, live) {
+        let NodeAnswer { mut head, body } = match tunnel::join(answer, live, &worker.shared) {
             Ok((head, join)) => return Ok(switched(head, live, join)),
             Err(answer) => answer,
         };
-        if let Some((began, recent)) = began.zip(worker.shared.recent())
-            && head.status.is_success()
-            && began.elapsed() < QUICK
-            // Again, or all reads that were under way together would be taken.
-            && recent.wants_one()
-        {
-            let NodeRequest { target, fields, .. } = &outgoing.request;
-            recent.add(target.clone(), fields, live.applied_before().saturating_sub(1));
+        if !config.safe_reads.is_empty() && is_plain_get && head.status.is_success() {
+            outgoing.offer_as_probe(worker, &config, live);
         }
-        let body = body.read_by_client(live);
-        let body = match (translation, sample.filter(|sample| sample.includes(&live.id, &head))) {
+        let (is_open, body) = (body.size_hint().upper().is_none(), body.read_by_client(live));
+        let mut body = match (translation, sample.filter(|sample| sample.includes(&live.id, &head))) {
             (Some(translation), _) => {
                 Box::pin(translated(&translation, &mut head.fields, body, config.timeout)).await?
             }
             (None, Some(sample)) => ClientBody::Summarized(Box::new(sample.watch(&head, body))),
             (None, None) => ClientBody::Node(body),
         };
+        if is_open {
+            body = ClientBody::Open(Box::new(body), live.role.clone());
+        }
         let mut head = to_client(head, live, *lag);
         if choice.is_stale {
             head.fields.set(SPAWN_STALE, "true");
@@ -304,12 +293,12 @@ impl OutgoingRead {
         NodeRequest { method, target, fields, body, again: *again, early }
     }
 
-    /// Whether a node that returns may be asked for this target, and the sample has room for it.
-    fn is_to_note<L>(&self, shared: &Shared<L>, config: &ReloadableConfig) -> bool {
-        let NodeRequest { method, target, .. } = &self.request;
-        shared.recent().is_some_and(RecentTargets::wants_one)
-            && method == Method::GET
-            && config.verify.covers(path(target))
+    fn offer_as_probe<L>(&self, worker: &Worker<L>, config: &ReloadableConfig, live: &NodeState) {
+        let NodeRequest { target, fields, .. } = &self.request;
+        if worker.may_sample_read() && probes::is_allowed(config, ProbeKind::Read, target) {
+            let probe = Probe::new(ProbeKind::Read, target, live.applied_before().saturating_sub(1));
+            worker.shared.offer_probe(probes::with_fields(probe, fields));
+        }
     }
 
     fn can_go_again(&self) -> bool {

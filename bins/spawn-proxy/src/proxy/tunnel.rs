@@ -4,6 +4,8 @@ use http::StatusCode;
 use http1::Fields;
 use http1::server::Upgrade;
 
+use crate::config::Mode;
+use crate::shared::Shared;
 use crate::upstream::pool::NodeAnswer;
 use crate::upstream::state::NodeState;
 
@@ -19,17 +21,30 @@ pub fn name(fields: &mut Fields, protocols: &[u8]) {
 }
 
 /// If the node has switched protocols, returns a callback that relays between the two connections until one
-/// of them is closed.
-pub fn join(answer: NodeAnswer, live: &NodeState) -> Result<(http1::AnswerHead, Upgrade), NodeAnswer> {
+/// of them is closed, or the node goes out of sync.
+pub fn join<L>(
+    answer: NodeAnswer,
+    live: &NodeState,
+    shared: &Shared<L>,
+) -> Result<(http1::AnswerHead, Upgrade), NodeAnswer> {
     if answer.head.status != StatusCode::SWITCHING_PROTOCOLS {
         return Err(answer);
     }
+    if shared.config.load().mode == Mode::Primary {
+        shared.hints.once("tunnel", || {
+            tracing::warn!("a client has opened a WebSocket or another tunnel, which reaches only one node: if clients change data through it, run this service under standby-runner");
+        });
+    }
+    let (role, mut changes) = (live.role.clone(), shared.signals.watch_nodes());
     let (stream, open) = (answer.body.into_stream(), live.tunnels.clone());
     let join: Upgrade = Box::new(move |mut client| {
         tokio::task::spawn_local(async move {
             if let Some(mut node) = stream {
                 // An error only means that client or node has closed its connection.
-                let _ = tokio::io::copy_bidirectional(&mut client, &mut node).await;
+                tokio::select! {
+                    _ = tokio::io::copy_bidirectional(&mut client, &mut node) => {}
+                    _ = changes.wait_for(|()| role.is_out_of_sync()) => {}
+                }
             }
             drop(open);
         });

@@ -2,21 +2,20 @@
 
 use std::io;
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
 
-use common::node::NodeId;
 use common::queue::Sequence;
 use http::StatusCode;
 use http1::chunks::Piece;
 use http1::server::Early;
 use http1::{AnswerHead, Version, framing};
+use replication::ack::Ack as Decided;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use update_log::{Report, ResponseBody, Tracker, WriteResponse};
 
-use super::ack::{self, AckDecision, RequiredAcks, Voice};
+use super::ack::{RequiredAcks, decided};
 use super::body::ClientBody;
 use super::reply::{self, Answer, json_answer};
 use crate::config::{Ack, Mode, ReloadableConfig};
@@ -27,8 +26,6 @@ use crate::upstream::trailers::{self, WithTrailers};
 
 /// The header that marks the answer to a repeated request.
 const REPLAYED: &str = "idempotency-replayed";
-/// Interval for deciding again, because the nodes' standing changes without a report.
-const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The tracker of a write whose client waits for an answer. When it is dropped, the client has its answer or
 /// has disconnected.
@@ -48,8 +45,7 @@ pub struct StoredWrite {
     pub(super) answer: Option<Arc<WriteResponse>>,
     /// Follows the nodes' answers.
     pub(super) tracker: Option<AwaitedTracker>,
-    /// The nodes that must answer first, if one answer is not enough.
-    pub(super) required: Option<RequiredAcks>,
+    pub(super) required: RequiredAcks,
     pub(super) repeated: bool,
     /// Whether the client can be expected to understand a 202 from the proxy.
     pub(super) takes_202: bool,
@@ -113,7 +109,7 @@ impl StoredWrite {
         metrics.answered.inc();
         match to_client(&answer) {
             Some(Answer { head, body: ClientBody::Relayed { chunks, length }, upgrade })
-                if self.required.is_some() =>
+                if self.required.are_several() =>
             {
                 let chunks = self.end_after_acks(shared, tracker, chunks, length, answer.status);
                 Answer { head, body: ClientBody::Relayed { chunks, length }, upgrade }
@@ -141,29 +137,24 @@ impl StoredWrite {
                 Mode::Primary if self.takes_202 => config.timeout.min(config.writes.timeout),
                 Mode::Primary => config.writes.timeout,
             };
-        let decide = |reports: &[Report]| match ack::decide(
-            reports,
-            &tracker.nodes,
-            self.required.as_ref(),
-            voices(shared),
-        ) {
-            AckDecision::Answer(report) => Some(Ok(report.answer.clone()?)),
-            AckDecision::Wait => None,
-            AckDecision::Impossible => Some(Err(reports.to_vec())),
-        };
-        let mut decided = std::pin::pin!(tracker.wait_with_interim(|head| self.early.send(head), decide));
-        loop {
-            match timeout_at(deadline.min(Instant::now() + REVIEW_INTERVAL), decided.as_mut()).await {
-                Ok(decided) => return decided,
-                Err(_) if Instant::now() < deadline => tracker.wake(),
-                Err(_) => break,
-            }
+        let decide =
+            |reports: &[Report]| match self.required.weigh(shared, tracker, reports, |acks| acks.decide()) {
+                Decided::Answer(at) => Some(Ok(reports[at].answer.clone()?)),
+                Decided::Wait => None,
+                Decided::Impossible => Some(Err(reports.to_vec())),
+            };
+        // It lives to the end, because the tracker keeps answers only while a client waits.
+        let mut decision = std::pin::pin!(tracker.wait_with_interim(|head| self.early.send(head), decide));
+        if let Ok(decided) = timeout_at(deadline, decided(shared, tracker, &mut decision)).await {
+            return decided;
         }
         let reports = tracker.reports();
         if config.mode == Mode::Broadcast
             && config.writes.unanimous_answer
-            && let Some(refusal) = ack::refusal_of_majority(&reports, &tracker.nodes, voices(shared))
-            && shared.judge().overrule(config, self.sequence, refusal.clone()).await
+            && let Some(at) =
+                self.required.weigh(shared, tracker, &reports, |acks| acks.refusal_of_majority())
+            && let Some(refusal) = reports[at].answer.clone()
+            && shared.driver().reject(self.sequence, refusal.clone(), true).await
         {
             return Ok(refusal);
         }
@@ -195,14 +186,14 @@ impl StoredWrite {
                     return;
                 }
             }
-            let deadline = Instant::now() + longest;
-            let are_enough =
-                |reports: &[Report]| required.as_ref()?.have_finished(reports, status, voices(&shared));
-            let mut confirmed = None;
-            while confirmed.is_none() && Instant::now() < deadline && !client.is_closed() {
-                confirmed = timeout(REVIEW_INTERVAL, tracker.wait_for(are_enough)).await.ok();
-            }
-            if confirmed != Some(true) {
+            let are_enough = |reports: &[Report]| {
+                required.weigh(&shared, &tracker, reports, |acks| acks.have_finished(status.as_u16()))
+            };
+            let confirmed = tokio::select! {
+                confirmed = timeout(longest, decided(&shared, &tracker, tracker.wait_for(are_enough))) => confirmed,
+                () = client.closed() => return,
+            };
+            if confirmed != Ok(true) {
                 held = vec![Err(io::Error::other("too few nodes finished the write"))];
             }
             for part in held {
@@ -248,16 +239,6 @@ impl StoredWrite {
 }
 
 type Parts = mpsc::Receiver<io::Result<Piece>>;
-
-/// What the answer of each node is worth at this moment.
-fn voices(shared: &Shared) -> impl Fn(&NodeId) -> Voice {
-    |node| match shared.table.load().get(node) {
-        Some(entry) if entry.live.role.is_out_of_sync() => Voice::None,
-        Some(entry) if !entry.live.role.is_trusted() => Voice::Unproven,
-        Some(entry) if !entry.serves_reads() => Voice::Absent,
-        _ => Voice::Full,
-    }
-}
 
 /// A node's answer for the client; `None` if it is incomplete, or was too large to be kept and another client got it.
 fn to_client(answer: &WriteResponse) -> Option<Answer> {

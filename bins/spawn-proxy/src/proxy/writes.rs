@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use common::node::NodeId;
 use common::queue::Sequence;
 use daemon::http::{Intake, Parts, Reserved};
 use http::{HeaderMap, StatusCode};
@@ -13,7 +12,7 @@ use http1::server::Request;
 use http1::{Fields, Incoming};
 use rand::RngExt;
 use sha2::{Digest as _, Sha256};
-use update_log::{AppendError, Appended, Digest, NewWrite, Spool, Tracker, WriteBody};
+use update_log::{AppendError, Appended, Digest, NewWrite, Spool, WriteBody};
 
 use super::ack::RequiredAcks;
 use super::client_key;
@@ -21,7 +20,6 @@ use super::write_answer::{AwaitedTracker, StoredWrite};
 use crate::config::{Ack, Mode, ReloadableConfig};
 use crate::nodes::Nodes;
 use crate::refusal::Refusal;
-use crate::shared::Shared;
 use crate::upstream::headers::{IDEMPOTENCY_KEY, prepare_trailers};
 use crate::upstream::table::NodeEntry;
 use crate::upstream::trailers;
@@ -69,8 +67,7 @@ pub async fn store(
                 )
             })?
     {
-        let excluded_nodes = excluded_nodes(shared, config.writes.ack);
-        let required = tracker.as_ref().and_then(|tracker| required(&config, tracker, &excluded_nodes));
+        let required = RequiredAcks::new(shared, &config);
         let tracker = tracker.map(AwaitedTracker);
         return Ok(StoredWrite {
             config,
@@ -107,7 +104,7 @@ pub async fn store(
         headers: to_store(head.fields, received.trailers),
         body: received.body,
     };
-    let excluded_nodes = excluded_nodes(shared, config.writes.ack);
+    let required = RequiredAcks::new(shared, &config);
     let size = size(&write);
     let appended = append(nodes, write).await;
     shared.log_health.note(!matches!(appended, Err(AppendError::Log(_))));
@@ -127,7 +124,6 @@ pub async fn store(
             ));
         }
     };
-    let required = tracker.as_ref().and_then(|tracker| required(&config, tracker, &excluded_nodes));
     Ok(StoredWrite {
         config,
         sequence,
@@ -138,27 +134,6 @@ pub async fn store(
         takes_202,
         early,
     })
-}
-
-/// The nodes that the client does not wait for: those in maintenance, being copied or leaving. Empty if one
-/// answer is enough.
-fn excluded_nodes(shared: &Shared, ack: Ack) -> Vec<NodeId> {
-    if matches!(ack, Ack::First | Ack::Queued) {
-        return Vec::new();
-    }
-    let table = shared.table.load();
-    let excluded_nodes =
-        table.entries().iter().filter(|entry| entry.node.maintenance || entry.live.last() != u64::MAX);
-    let copied = shared.log.clones().into_iter().filter_map(|clone| clone.from);
-    excluded_nodes.map(|entry| entry.node.id.clone()).chain(copied).collect()
-}
-
-fn required(config: &ReloadableConfig, tracker: &Tracker, excluded_nodes: &[NodeId]) -> Option<RequiredAcks> {
-    if matches!(config.writes.ack, Ack::First | Ack::Queued) {
-        return None;
-    }
-    let counted = tracker.nodes.iter().filter(|node| !excluded_nodes.contains(node)).cloned();
-    RequiredAcks::new(config.writes.ack, counted.collect())
 }
 
 /// The key of a write, and whether the client chose it.

@@ -31,6 +31,18 @@ pub(super) static SETTINGS: &[Setting] = &[
         "JSON fields that may differ between nodes; location for the header",
     )
     .group(COMPARING),
+    Setting::new(
+        "updates.compare-body",
+        Kind::Tables(super::BODY_MATCH),
+        "Writes whose answers must have the same body on all nodes, as they must have the same ids",
+    )
+    .group(COMPARING),
+    Setting::new(
+        "reads.safe",
+        Kind::Tables(super::MATCH),
+        "GETs without any effect, which the proxy may repeat to find a node that has lost data",
+    )
+    .group(COMPARING),
     Setting::new("heal", Kind::Switch, "Overwrite a node that is out of sync, with clone-command")
         .flag("heal")
         .group(COMPARING),
@@ -69,7 +81,11 @@ pub(super) static SETTINGS: &[Setting] = &[
     )
     .group(TRANSLATING)
     .default("100000"),
-    Setting::new("translate.cookie-age", Kind::DURATION, "How long cookies and validators are translated")
-        .group(TRANSLATING)
-        .default("720h"),
+    Setting::new(
+        "translate.cookie-age",
+        Kind::DURATION,
+        "How long validators are translated; cookies end only by translate.max-cookies",
+    )
+    .group(TRANSLATING)
+    .default("720h"),
 ];

@@ -12,13 +12,13 @@ use common::node::NodeId;
 use common::queue::Sequence;
 use common::ring::RoundRobin;
 use daemon::http::Buffer;
+use replication::{Event, Floor, Probe};
 use tokio::sync::Notify;
 use update_log::{FileLog, LogUsage, NodeQueue, Term};
 
 use crate::config::{Config, ReloadableConfig};
-use crate::floor::Floor;
-use crate::judge::recent::RecentTargets;
-use crate::judge::{Court, Judge};
+use crate::driver::signals::Signals;
+use crate::driver::{Driver, probes};
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::peers::view::View;
@@ -31,7 +31,7 @@ pub type Log = Arc<FileLog>;
 /// The state that all threads share.
 ///
 /// With a log in Redis there are two. The one that serves clients has no log (`L` is `()`) but `peers`. The leader's
-/// has the log and the judge, for one `term`.
+/// has the log and the driver, for one `term`.
 pub struct Shared<L = Log> {
     /// The configuration that a reload replaces.
     pub config: Arc<ArcSwap<ReloadableConfig>>,
@@ -42,7 +42,7 @@ pub struct Shared<L = Log> {
     /// The update log.
     pub log: L,
     /// Set wherever the log is.
-    judge: Option<Judge>,
+    driver: Option<Driver>,
     /// Set if the log is in Redis, and here.
     pub term: Option<Arc<Term>>,
     /// Set if the log is with a leader.
@@ -57,6 +57,8 @@ pub struct Shared<L = Log> {
     pub data_dir: PathBuf,
     /// What clients have been shown.
     pub floor: Arc<Floor>,
+    /// Wakes the requests that wait for the nodes.
+    pub signals: Arc<Signals>,
     /// Advice for operators.
     pub hints: Hints,
     /// Reads that are compared between nodes.
@@ -77,7 +79,7 @@ impl Shared<()> {
             table: ArcSwap::default(),
             ring: RoundRobin::default(),
             log: (),
-            judge: None,
+            driver: None,
             term: None,
             peers,
             log_health: LogHealth::default(),
@@ -85,6 +87,7 @@ impl Shared<()> {
             answer_spool: Buffer::default(),
             data_dir: config.data_dir.clone(),
             floor: Arc::default(),
+            signals: Arc::default(),
             hints: Hints::default(),
             comparisons: Arc::default(),
             metrics: Metrics::default(),
@@ -95,13 +98,19 @@ impl Shared<()> {
 
     /// The state for running a log, with the same configuration and counters, and with nodes of its own.
     pub fn with_log(&self, log: Arc<FileLog>, term: Option<Arc<Term>>) -> Shared {
-        let floor = Arc::new(Floor::default());
+        let (floor, signals) = (Arc::new(Floor::default()), Arc::new(Signals::default()));
         Shared {
             config: self.config.clone(),
             table: ArcSwap::default(),
             ring: RoundRobin::default(),
             log: log.clone(),
-            judge: Some(Judge::new(log, floor.clone(), self.metrics.clone())),
+            driver: Some(Driver::new(
+                log,
+                self.config.clone(),
+                floor.clone(),
+                signals.clone(),
+                self.metrics.clone(),
+            )),
             term,
             peers: None,
             log_health: LogHealth::default(),
@@ -109,6 +118,7 @@ impl Shared<()> {
             answer_spool: Buffer::default(),
             data_dir: self.data_dir.clone(),
             floor,
+            signals,
             hints: Hints::default(),
             comparisons: self.comparisons.clone(),
             metrics: self.metrics.clone(),
@@ -119,14 +129,9 @@ impl Shared<()> {
 }
 
 impl Shared {
-    /// The judge of the log.
-    pub fn judge(&self) -> &Judge {
-        self.judge.as_ref().expect("`with_log` gives every log a judge")
-    }
-
-    /// Tells the judge of an event, or asks it something.
-    pub fn in_court<T>(&self, event: impl FnOnce(&mut Court<'_>) -> T) -> T {
-        event(&mut self.judge().court(&self.config.load()))
+    /// The driver of the log.
+    pub fn driver(&self) -> &Driver {
+        self.driver.as_ref().expect("`with_log` gives every log a driver")
     }
 
     /// Waits until all records so far outlive this process, and other proxies can see them.
@@ -137,21 +142,22 @@ impl Shared {
 }
 
 impl<L> Shared<L> {
-    /// The judge, unless the log is with a leader.
-    pub fn local_judge(&self) -> Option<&Judge> {
-        self.judge.as_ref()
+    /// The driver, unless the log is with a leader.
+    pub fn local_driver(&self) -> Option<&Driver> {
+        self.driver.as_ref()
     }
 
-    /// Gives the nodes the roles that follow from a change of their health, without waiting for the next review.
-    pub fn health_changed(&self) {
-        self.judge.iter().for_each(|judge| drop(judge.court(&self.config.load())));
+    /// Call when the health or the settings of a node have changed.
+    pub fn nodes_changed(&self) {
+        self.driver.iter().for_each(Driver::refresh);
+        self.signals.nodes_changed();
         self.peers.iter().for_each(|peers| peers.health_changed.notify_one());
     }
 
     /// Asks the log if it is here, and otherwise the leader's last view.
     fn ask<T: Default>(&self, log: impl FnOnce(&FileLog) -> T, view: impl FnOnce(&View) -> T) -> T {
-        match (&self.judge, &self.peers) {
-            (Some(judge), _) => log(&judge.log),
+        match (&self.driver, &self.peers) {
+            (Some(driver), _) => log(&driver.log),
             (None, peers) => peers.as_ref().map(|peers| view(&peers.view.load())).unwrap_or_default(),
         }
     }
@@ -172,12 +178,22 @@ impl<L> Shared<L> {
         self.ask(FileLog::usage, |view| view.usage(leads))
     }
 
-    /// The targets that clients have recently read.
-    pub fn recent(&self) -> Option<&RecentTargets> {
-        self.judge
-            .as_ref()
-            .map(|judge| &judge.recent)
-            .or_else(|| self.peers.as_ref().map(|peers| &peers.recent))
+    /// Whether this target is among the probes: it should exist, and is safe to read again.
+    pub fn is_probed(&self, target: &str) -> bool {
+        match &self.driver {
+            Some(driver) => driver.inspect(|group| group.probed_targets().any(|own| own == target)),
+            None => self.peers.iter().any(|peers| peers.view.load().probed.contains(&View::hash(target))),
+        }
+    }
+
+    /// Offers a client's read as a probe.
+    pub fn offer_probe(&self, probe: Probe) {
+        let is_allowed = probes::is_allowed(&self.config.load(), probe.kind, &probe.target);
+        match (&self.driver, &self.peers) {
+            (Some(driver), _) => drop(driver.send(Event::Read(probe, is_allowed))),
+            (None, Some(peers)) if is_allowed => peers.add_read(probe),
+            (None, _) => {}
+        }
     }
 }
 

@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use common::node::NodeId;
+use replication::Access;
 use tokio::sync::{Notify, watch};
 
 use crate::nodes::health_check;
 use crate::peers::Peers;
-use crate::peers::view::{NodeView, Position, Standing, View, WriteSettings};
+use crate::peers::view::{NodeView, Position, View, WriteSettings};
 use crate::shared::Shared;
 use crate::tls::upstream::UpstreamTls;
 use crate::upstream::dictionary::Version;
-use crate::upstream::role::Trust;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::{NodeEntry, NodeTable};
 use crate::worker::Spawner;
@@ -121,12 +121,12 @@ impl Follower {
                 .active
                 .values()
                 .find(|own| view.nodes.get(at).is_some_and(|node| node.id == own.live.id.as_str()));
-            Some((shown, own?.live.clone()))
+            Some((shown, own?.live.role.clone()))
         });
         self.shared.floor.follow(view.floor, view.answers, showing);
         // Last, so that no request sees a node without its role.
         new_table.into_iter().for_each(|table| self.shared.table.store(Arc::new(table)));
-        self.shared.floor.wake();
+        self.shared.signals.progressed();
     }
 
     /// `None` if the list of nodes is the same.
@@ -183,20 +183,16 @@ impl Follower {
                 if covered_term == term { covered } else { Position::default() }
             }
         };
-        let trust = match node.standing {
-            Standing::OutOfSync => Trust::Never,
-            Standing::Unproven => Trust::NotYet,
-            Standing::Trusted
-                if version.is_empty() && !node.pairs.is_empty() && position.applied_before == 0 =>
-            {
-                Trust::NotYet
-            }
-            Standing::Trusted if self.shared.config.load().takes_out => {
-                Trust::UntilAway(own.reported_absences)
-            }
-            Standing::Trusted => Trust::Always,
-        };
-        live.role.set(trust, node.primary);
+        let lacks_table = version.is_empty() && !node.pairs.is_empty() && position.applied_before == 0;
+        let access =
+            if lacks_table && node.standing == Access::Trusted { Access::Unproven } else { node.standing };
+        if live.role.set(
+            access,
+            node.primary,
+            self.shared.config.load().takes_out.then_some(own.reported_absences),
+        ) {
+            self.shared.signals.nodes_changed();
+        }
         live.role.sent.store(node.sent, SeqCst);
         live.role.has_answers.store(position.has_answers, SeqCst);
         live.set_missing(node.dead_letters.iter().copied());

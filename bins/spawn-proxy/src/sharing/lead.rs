@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use bytes::Bytes;
 use common::queue::Sequence;
+use replication::{Access, Event, LostNode};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use update_log::{RedisOptions, Sight, Term};
@@ -15,19 +16,16 @@ use super::reports::{self, Rivals};
 use super::{configured, tables, views};
 use crate::api::{self, Executor};
 use crate::config::LogConfig;
-use crate::judge::LostNode;
-use crate::judge::recent::Target;
 use crate::nodes::Nodes;
 use crate::nodes::store::{ListStore, StoredNodes};
 use crate::peers::Peers;
 use crate::peers::message::{Call, Message};
 use crate::peers::pipes::Pipe;
-use crate::peers::view::{Standing, View};
+use crate::peers::view::View;
 use crate::proxy::forwarded::{self, Storing};
 use crate::shared::Shared;
 use crate::storage;
 use crate::tls::upstream::UpstreamTls;
-use crate::upstream::table::NodeEntry;
 use crate::watchers;
 use crate::worker::Workers;
 
@@ -98,32 +96,30 @@ impl Candidate {
             why = term.ended() => anyhow::bail!(why),
         };
         // With nothing to compare, a node on probation would be let in before the first report has come.
-        for Target { target, fields, seen_at } in self.peers.recent.all() {
-            nodes.shared.judge().recent.add(target, &fields, seen_at);
-        }
+        self.peers.reads_for(term.number()).into_iter().for_each(|probe| nodes.shared.offer_probe(probe));
         let resume = hold_deliveries(&nodes.shared);
         let workers = Workers::start(&spawner, jobs, &nodes.shared)?;
         watchers::start(&nodes, &spawner, self.log.max_pending_bytes);
-        let (heir, mut hand_over) = mpsc::channel(1);
-        let office = Arc::new(Office {
+        let (successor, mut hand_over) = mpsc::channel(1);
+        let calls = Arc::new(Calls {
             executor: Executor { nodes: nodes.clone(), spawner },
             term: term.number(),
             takeover: self.options.takeover,
             control: Handle::current(),
-            calls: AtomicUsize::new(0),
+            next_thread: AtomicUsize::new(0),
             storing: Storing::default(),
             rivals: Mutex::default(),
-            heir,
+            successor,
         });
         let work = async {
             nodes.placed().await;
-            self.take_office(term, office, lost);
+            self.accept_calls(term, calls, lost);
             tokio::spawn(resume);
-            let (heir, limit) = self.wait_for_end(&nodes, &mut hand_over).await;
+            let (successor, limit) = self.wait_for_end(&nodes, &mut hand_over).await;
             self.peers.pipes.accept(None);
             let is_quiet = nodes.stop_within(limit).await;
             tokio::time::sleep(LAST_ANSWERS).await;
-            (heir, is_quiet)
+            (successor, is_quiet)
         };
         let ended = tokio::select! {
             ended = work => Ok(ended),
@@ -132,11 +128,11 @@ impl Candidate {
         // Before the log closes: a call that it refused would be an error, while one that is dropped is repeated.
         workers.join();
         match ended {
-            Ok((heir, is_quiet)) => {
+            Ok((successor, is_quiet)) => {
                 if is_quiet {
                     nodes.close_log().await;
                 }
-                term.release(heir).await;
+                term.release(successor).await;
             }
             Err(reason) => {
                 tracing::warn!(term = term.number(), reason, "this proxy no longer leads");
@@ -146,7 +142,7 @@ impl Candidate {
         Ok(())
     }
 
-    /// Opens the log and seats its nodes. Returns the number of lost writes too.
+    /// Opens the log and loads its nodes. Returns the number of lost writes too.
     async fn open(
         &self,
         term: &Arc<Term>,
@@ -180,21 +176,21 @@ impl Candidate {
             );
             let known = view.nodes.iter().filter(|node| node.active).filter_map(|node| {
                 let (applied_before, is_out_of_sync) =
-                    (node.position.applied_before, node.standing == Standing::OutOfSync);
+                    (node.position.applied_before, node.standing == Access::OutOfSync);
                 Some(LostNode { id: node.id.parse().ok()?, applied_before, is_out_of_sync })
             });
-            shared.in_court(|court| court.after_loss(first, &known.collect::<Vec<_>>()));
+            shared.driver().send(Event::LogLost(first, &known.collect::<Vec<_>>()));
             shared.commit().await;
             term.settle_loss();
         }
         Ok((nodes, lost))
     }
 
-    fn take_office(&self, term: &Term, office: Arc<Office>, lost: u64) {
+    fn accept_calls(&self, term: &Term, calls: Arc<Calls>, lost: u64) {
         let (shared, pipes, number) =
-            (office.executor.nodes.shared.clone(), self.peers.pipes.clone(), term.number());
+            (calls.executor.nodes.shared.clone(), self.peers.pipes.clone(), term.number());
         self.peers.leads.store(true, SeqCst);
-        self.peers.pipes.accept(Some(Arc::new(move |pipe, call| office.clone().take(pipe, call))));
+        self.peers.pipes.accept(Some(Arc::new(move |pipe, call| calls.clone().take(pipe, call))));
         term.show(move || {
             serde_json::to_vec(&View { term: number, leader: pipes.address(), lost, ..views::of(&shared) })
                 .ok()
@@ -202,7 +198,7 @@ impl Candidate {
         tracing::info!(term = number, "this proxy leads");
     }
 
-    /// Follows reloads until the term is to end. Returns the heir, and the time for deliveries in flight.
+    /// Follows reloads until the term is to end. Returns the successor, and the time for deliveries in flight.
     async fn wait_for_end(&self, nodes: &Nodes, hand_over: &mut mpsc::Receiver<u64>) -> (u64, Duration) {
         let (mut stopping, mut upstream_tls) = (self.stopping.clone(), self.upstream_tls.clone());
         loop {
@@ -215,9 +211,9 @@ impl Candidate {
                     let latest = upstream_tls.borrow_and_update().clone();
                     nodes.set_upstream_tls(latest).await;
                 }
-                heir = hand_over.recv() => {
+                successor = hand_over.recv() => {
                     tracing::warn!("another proxy reaches more nodes: handing over to it");
-                    return (heir.unwrap_or(0), HAND_OVER_TIMEOUT);
+                    return (successor.unwrap_or(0), HAND_OVER_TIMEOUT);
                 }
             }
         }
@@ -227,43 +223,34 @@ impl Candidate {
 /// Holds the pending writes back until the future has run. Their proxies are about to repeat them, and an answer
 /// that comes before that is lost.
 fn hold_deliveries(shared: &Arc<Shared>) -> impl Future<Output = ()> + use<> {
-    let (shared, table) = (shared.clone(), shared.table.load_full());
-    let has_pending = |entry: &NodeEntry| shared.queue(&entry.node.id).is_some_and(|queue| queue.pending > 0);
-    table
-        .entries()
-        .iter()
-        .filter(|entry| has_pending(entry))
-        .for_each(|entry| entry.live.role.last_allowed.store(0, SeqCst));
+    let shared = shared.clone();
+    shared.driver().send(Event::Paused(shared.usage().pending_bytes > 0));
     async move {
         tokio::time::sleep(REPEATS_WAIT).await;
-        for entry in table.entries() {
-            // A comparison may have set a limit of its own meanwhile.
-            let _ = entry.live.role.last_allowed.compare_exchange(0, u64::MAX, SeqCst, SeqCst);
-        }
-        shared.judge().turns.send_replace(());
+        shared.driver().send(Event::Paused(false));
     }
 }
 
 /// Takes the calls of one term.
-struct Office {
+struct Calls {
     executor: Executor,
     term: u64,
     takeover: Duration,
     control: Handle,
-    calls: AtomicUsize,
+    next_thread: AtomicUsize,
     storing: Storing,
     rivals: Mutex<Rivals>,
-    heir: mpsc::Sender<u64>,
+    successor: mpsc::Sender<u64>,
 }
 
-impl Office {
+impl Calls {
     fn take(self: Arc<Self>, pipe: Pipe, call: Bytes) {
         let Some(Message { what, fields, data }) = Message::decode(call) else { return };
         let Call::Write(write) = what else {
             return drop(self.control.clone().spawn(self.serve(pipe, what, data)));
         };
         let own = self.clone();
-        self.executor.spawner.run_on(self.calls.fetch_add(1, SeqCst), move |_| {
+        self.executor.spawner.run_on(self.next_thread.fetch_add(1, SeqCst), move |_| {
             tokio::task::spawn_local(async move {
                 forwarded::serve(&own.executor.nodes, &own.storing, pipe, write, fields, data).await
             });
@@ -289,7 +276,7 @@ impl Office {
                     (self.takeover / 2).max(LEAST_RIVALRY),
                 );
                 if should_lead {
-                    let _ = self.heir.try_send(pipe.peer());
+                    let _ = self.successor.try_send(pipe.peer());
                 }
                 nodes.shared.commit().await;
                 pipe.answer(200, None, Bytes::new()).await

@@ -63,6 +63,7 @@ pub(super) async fn run(
         set_leader(peers, Err(reason));
         peers.pipes.reset(0);
         peers.end_look(None);
+        follower.shared.signals.progressed();
         if !matches!(error, StoreError::Unavailable { .. }) {
             let _ = refusal.try_send(error);
         }
@@ -123,7 +124,7 @@ impl Link<'_> {
                 let _ = self.chances.try_send(sight);
             }
             drop(view);
-            let interval = match self.follower.shared.floor.has_waiters() {
+            let interval = match self.follower.shared.signals.has_waiters() {
                 true => EAGER_INTERVAL,
                 false if has_leader => LOOK_INTERVAL.min(self.options.lease() / 8),
                 false => LEADERLESS_INTERVAL,

@@ -7,25 +7,26 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use common::node::NodeId;
-use http1::Fields;
+use replication::{Event, Probe, ProbeKind};
 
 use super::follower::{Follower, State};
-use crate::judge::recent::Target;
+use crate::driver::probes;
 use crate::peers::message::{Call, Message, Report, pack, unpack};
 use crate::shared::Shared;
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// What cannot wait for the next report is noticed this soon.
-const URGENT_INTERVAL: Duration = Duration::from_millis(100);
+/// Marks a read that nodes answered differently.
+const DIFFERS: &[u8] = b"differs";
 
 /// Never returns.
 pub(super) async fn send(follower: Arc<Follower>) {
     let (peers, mut last, mut counted) =
         (&follower.peers, Instant::now(), HashMap::<NodeId, [u64; 2]>::new());
-    let (mut targets_term, mut announced) = (0, HashMap::<NodeId, u64>::new());
+    let mut announced = HashMap::<NodeId, u64>::new();
     loop {
-        let _ = tokio::time::timeout(URGENT_INTERVAL, peers.health_changed.notified()).await;
-        peers.recent.allow_more();
+        let _ =
+            tokio::time::timeout(INTERVAL.saturating_sub(last.elapsed()), peers.health_changed.notified())
+                .await;
         // An absence is reported twice. At once, since others may not notice it; and when it is over, since the node
         // may have been away only for this proxy, and passed its probation meanwhile.
         let (mut gone, mut back) = (Vec::new(), Vec::new());
@@ -68,19 +69,16 @@ pub(super) async fn send(follower: Arc<Follower>) {
                 now[1].saturating_sub(before[1]),
             ));
         }
-        // A new leader has no targets yet.
-        let term = peers.view.load().term;
-        let targets = if term == targets_term { peers.recent.take_new() } else { peers.recent.all() };
-        let encode = |one: Target| {
-            Message { what: (one.target.to_string(), one.seen_at), fields: one.fields, data: Bytes::new() }
-                .encode()
+        let targets = peers.reads_for(peers.view.load().term);
+        let encode = |one: Probe| {
+            let data = if one.kind == ProbeKind::Verified { DIFFERS.into() } else { Bytes::new() };
+            Message { fields: probes::fields(&one), what: (one.target, one.sequence), data }.encode()
         };
         let targets: Vec<Vec<u8>> = targets.into_iter().map(encode).collect();
         let call = Message::new(Call::Report(report), pack(targets.iter().map(Vec::as_slice)));
         let Ok(pipe) = peers.call(&call, Duration::ZERO).await else { continue };
         // The view after the answer has the node on probation, or shows that it has passed.
         if pipe.whole_answer().await.is_some() && (back.is_empty() || peers.catch_up().await) {
-            targets_term = term;
             let mut state = follower.lock();
             for (id, absences) in back {
                 state.active.get_mut(&id).into_iter().for_each(|own| own.reported_absences = absences);
@@ -103,10 +101,12 @@ pub(super) fn is_better(shared: &Shared, report: &Report) -> bool {
 
 /// At the leader: acts on a report.
 pub(super) fn take(shared: &Shared, report: &Report, targets: Bytes) {
+    // A reload reaches the leader with the next report of its own proxy.
+    shared.driver().refresh();
     let table = shared.table.load();
     let live = |id: &String| Some(&table.get(&id.parse().ok()?)?.live);
     for live in report.suspects.iter().filter_map(live) {
-        shared.in_court(|court| court.suspect(live, true));
+        shared.driver().send(Event::Suspected(&live.id));
     }
     for (id, answered, failed) in &report.reads {
         if let Some(live) = live(id) {
@@ -114,9 +114,11 @@ pub(super) fn take(shared: &Shared, report: &Report, targets: Bytes) {
             live.failure.get.fetch_add(*failed, SeqCst);
         }
     }
-    for target in unpack(targets).filter_map(Message::<(String, u64)>::decode) {
-        let ((path, seen_at), fields): (_, Fields) = (target.what, target.fields);
-        shared.recent().inspect(|recent| recent.add(path.into(), &fields, seen_at));
+    for Message { what: (target, sequence), fields, data } in
+        unpack(targets).filter_map(Message::<(String, u64)>::decode)
+    {
+        let kind = if data == DIFFERS { ProbeKind::Verified } else { ProbeKind::Read };
+        shared.offer_probe(probes::with_fields(Probe::new(kind, &target, sequence), &fields));
     }
 }
 

@@ -1,9 +1,10 @@
 //! At the leader: makes the view for each commit.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use crate::peers::view::{NodeView, Position, Standing, View, WriteSettings};
+use crate::peers::view::{NodeView, Position, View, WriteSettings};
 use crate::shared::Shared;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::NodeEntry;
@@ -20,18 +21,19 @@ pub(super) fn of(shared: &Shared) -> View {
     // The leader sees no reads, so it has to name the node that may show a write in flight before any does.
     let serving =
         table.by_priority().iter().map(|at| &table.entries()[*at]).filter(|entry| entry.serves_clients());
-    let mut candidates = floor.showing().into_iter().chain(serving.map(|entry| entry.live.clone()));
+    let mut candidates = floor.showing().into_iter().chain(serving.map(|entry| entry.live.role.clone()));
     candidates
-        .find(|live| live.role.sent.load(SeqCst) > floor.sequence())
-        .inspect(|live| _ = floor.may_show(live));
-    let place = |live: &NodeState| table.entries().iter().position(|entry| std::ptr::eq(&*entry.live, live));
+        .find(|role| role.sent.load(SeqCst) > floor.sequence())
+        .inspect(|role| _ = floor.may_show(role));
+    let place = |role| table.entries().iter().position(|entry| Arc::ptr_eq(&entry.live.role, &role));
     let mut view = View {
-        showing: floor.shown_by().and_then(|(shown, live)| Some((shown, place(&live)?))),
+        showing: floor.shown_by().and_then(|(shown, role)| Some((shown, place(role)?))),
         answers: floor.answers(),
         nodes: table.entries().iter().map(|entry| node(shared, entry)).collect(),
         floor: floor.sequence(),
         tail: shared.tail().0,
         settings: Some(WriteSettings::of(&shared.config.load())),
+        probed: shared.driver().inspect(|group| group.probed_targets().map(View::hash).collect()),
         ..View::default()
     };
     view.set_usage(shared.log.usage());
@@ -58,11 +60,7 @@ fn node(shared: &Shared, NodeEntry { node, live, draining }: &NodeEntry) -> Node
         down: !live.is_healthy(),
         position: position(live),
         pairs: live.dictionary.version(),
-        standing: match &live.role {
-            role if role.is_out_of_sync() => Standing::OutOfSync,
-            role if role.is_trusted() => Standing::Trusted,
-            _ => Standing::Unproven,
-        },
+        standing: live.role.access(),
         primary: live.role.is_primary(),
         sent: live.role.sent.load(SeqCst),
         lag_ms: live.has_position().then(|| rounded(live.lag())),

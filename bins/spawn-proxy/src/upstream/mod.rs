@@ -6,7 +6,6 @@ pub mod body_relay;
 pub mod dictionary;
 pub mod headers;
 pub mod pool;
-pub mod role;
 pub mod state;
 pub mod stream;
 pub mod table;

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use common::node::NodeId;
 use http::HeaderValue;
+use replication::Role;
 use tokio::sync::{Notify, watch};
 use update_log::ReadCounter;
 
 use super::dictionary::Dictionary;
-use super::role::Role;
 use crate::tls::upstream::NodeTls;
 
 /// Request counts by kind, as the legacy program counted them: `set` is POST, PUT, PATCH and so on.
@@ -79,7 +79,11 @@ pub struct NodeState {
     /// The address as a header value, for `Spawn-Node` and `Host`.
     pub header: HeaderValue,
     /// What it may do.
-    pub role: Role,
+    pub role: Arc<Role>,
+    /// While it is the source of a clone, the last write that it gets; otherwise `u64::MAX`.
+    pub copied_at: AtomicU64,
+    /// Held by each answer that is still being read after its write counts as delivered.
+    pub overdue: Arc<()>,
     /// Its own values for those that clients know.
     pub dictionary: Dictionary,
     /// Requests that were not refused.
@@ -104,8 +108,6 @@ pub struct NodeState {
     /// When the oldest undelivered write was received, in ms after `epoch`, plus 1; 0 if the node is caught
     /// up.
     oldest_undelivered: AtomicU64,
-    /// The first sequence that the node has not applied.
-    applied_before: AtomicU64,
     waiting: AtomicBool,
     limited_by_order: AtomicBool,
     parked: AtomicBool,
@@ -136,7 +138,9 @@ impl NodeState {
         Self {
             id,
             header,
-            role: Role::default(),
+            role: Arc::default(),
+            copied_at: AtomicU64::new(u64::MAX),
+            overdue: Arc::default(),
             dictionary: Dictionary::default(),
             success: RequestCounts::default(),
             failure: RequestCounts::default(),
@@ -152,7 +156,6 @@ impl NodeState {
             reads: ReadCounter::default(),
             tunnels: Arc::default(),
             oldest_undelivered: AtomicU64::new(UNKNOWN),
-            applied_before: AtomicU64::new(0),
             waiting: AtomicBool::new(false),
             limited_by_order: AtomicBool::new(false),
             parked: AtomicBool::new(false),
@@ -230,11 +233,10 @@ impl NodeState {
     }
 
     /// Has the node checked at once, and waits for the result.
-    pub async fn passes_check(&self, timeout: Duration) -> bool {
+    pub async fn check(&self, timeout: Duration) {
         let mut checks = self.checks();
         self.check_now.notify_one();
         let _ = tokio::time::timeout(timeout, checks.changed()).await;
-        self.is_healthy()
     }
 
     /// The results of the checks.
@@ -265,7 +267,7 @@ impl NodeState {
         let mark =
             oldest_undelivered.map_or(0, |since| millis(since.saturating_duration_since(self.epoch)) + 1);
         self.oldest_undelivered.store(mark, Relaxed);
-        self.applied_before.store(applied_before, Relaxed);
+        self.role.applied_before.store(applied_before, SeqCst);
     }
 
     /// An operator changed the queue, so its deliverer must read it again.
@@ -395,7 +397,7 @@ impl NodeState {
 
     /// The first sequence that the node has not applied.
     pub fn applied_before(&self) -> u64 {
-        self.applied_before.load(Relaxed)
+        self.role.applied_before.load(SeqCst)
     }
 }
 

@@ -9,11 +9,13 @@ use http::{HeaderName, Method};
 use http1::AnswerHead;
 use http1::server::Early;
 use rand::RngExt;
+use replication::{Probe, ProbeKind};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::QuietPoint;
 use super::answer::{SummarizedBody, summarize};
 use crate::config::{ReloadableConfig, VerifyConfig};
+use crate::driver::probes;
 use crate::route::Choice;
 use crate::shared::Shared;
 use crate::shared::comparisons::Summary;
@@ -109,6 +111,10 @@ impl<L> Comparison<L> {
         let Self { worker, request, nodes, before, names, timeout, _permit } = self;
         let shared = &worker.shared;
         let (method, path) = (request.method.to_string(), request.target.to_string());
+        let probe = probes::with_fields(
+            Probe::new(ProbeKind::Verified, &path, before.tail.0.saturating_sub(1)),
+            &request.fields,
+        );
         let second = async {
             let answer = worker.pool.exchange(&nodes[1], request, timeout).await.map_err(drop)?;
             summarize(answer, None, &names).await.map_err(drop)
@@ -126,6 +132,9 @@ impl<L> Comparison<L> {
             shared.metrics.read_divergences.inc();
             let answers = nodes.iter().map(|live| live.id.clone()).zip([first, second]).collect();
             shared.comparisons.add(&method, &path, answers);
+            if method == "GET" {
+                shared.offer_probe(probe);
+            }
         }
         shared.metrics.reads_verified.inc();
     }

@@ -3,6 +3,7 @@
 mod differing;
 mod doubt;
 mod equal;
+mod harmless;
 mod linearizable;
 mod primary;
 mod profiles;
@@ -28,6 +29,10 @@ fn three(invents: bool) -> [Service; 3] {
 /// Flags for a proxy in front of these copies.
 fn in_front_of(copies: &[Service]) -> Flags {
     copies.iter().fold(Flags::new(), |flags, copy| flags.node(copy.addr))
+}
+
+fn primary_mode(copies: &[Service]) -> Flags {
+    in_front_of(copies).and(&["--mode", "primary"])
 }
 
 fn post(target: &str, body: &str) -> Ask {

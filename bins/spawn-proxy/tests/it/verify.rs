@@ -53,7 +53,10 @@ async fn equal_answers_are_counted_and_others_listed_with_both_hashes() {
     nodes[1].rule(Rule::new(Act::Status(404)).path("/odd"));
     nodes[0].rule(Rule::new(body("a")).path("/headers"));
     nodes[1].rule(Rule::new(body("b")).path("/headers"));
-    let (dir, more) = (TempDir::new(), "verify-headers = [\"X-Kind\"]\nverify-except = [\"/odd/but/known\"]");
+    let (dir, more) = (
+        TempDir::new(),
+        "verify-headers = [\"X-Kind\"]\nverify-except = [\"/odd/but/known\"]\n[updates]\non-divergence = 'report'",
+    );
     let mut proxy = Flags::new().nodes(&nodes).and(&["--config", &config(&dir, more)]).spawn_in(dir).await;
     for target in ["/same", "/odd/but/known"] {
         assert_eq!(proxy.get(target).await.status, 200);

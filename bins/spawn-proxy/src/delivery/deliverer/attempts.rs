@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use common::queue::Sequence;
 use futures_util::FutureExt;
+use replication::Delivery;
 use update_log::{DeliveryOutcome, Write};
 
 use super::Deliverer;
+use crate::config::Mode;
 use crate::delivery::attempt::{self, Attempt, AttemptResult};
-use crate::delivery::gate::Gate;
 use crate::delivery::retry::AttemptOutcome;
 use crate::delivery::schedule::NextAction;
 use crate::delivery::window::WindowEntry;
@@ -17,14 +18,20 @@ use crate::delivery::window::WindowEntry;
 impl Deliverer {
     /// Sends the writes that are due. Returns the time until the next one is due.
     pub(super) fn send_due(&mut self) -> Option<Duration> {
-        let (worker, live, config) = (self.worker.clone(), self.live.clone(), self.worker.config());
-        self.turns.mark_unchanged();
-        let gate = Gate::new(worker.shared.judge(), &config, &live, self.schedule.unfinished());
+        let (worker, live) = (self.worker.clone(), self.live.clone());
+        self.resumed.mark_unchanged();
+        let producers = self.producers();
+        let may_send = |write: &Write| {
+            // It may contain a value that the node has yet to learn, whatever the ordering says.
+            let mut earlier = producers.iter().take_while(|producer| **producer < write.sequence);
+            earlier.all(|producer| write.unanswered.contains(*producer))
+                && worker.shared.driver().may_send(Delivery { node: &live.id, sequence: write.sequence.0 })
+        };
         while live.is_healthy() {
             let now = self.now();
             let may_go = |sequence| {
-                let passes = self.window.get(sequence).is_none_or(|one| gate.lets_pass(&one.write));
-                self.is_gated |= !passes;
+                let passes = self.window.get(sequence).is_none_or(|one| may_send(&one.write));
+                self.is_held |= !passes;
                 passes
             };
             match self.schedule.next(now, live.outcome_counts(), may_go) {
@@ -40,9 +47,20 @@ impl Deliverer {
         None
     }
 
+    /// The unfinished writes whose answers gave clients new values, where the order does not wait for them anyway.
+    fn producers(&self) -> Vec<Sequence> {
+        if self.ordering_rules.is_one_order() || self.worker.config().mode == Mode::Broadcast {
+            return Vec::new();
+        }
+        let driver = self.worker.shared.driver();
+        let newest = driver.inspect(|group| group.newest_tried());
+        let answered = self.schedule.unfinished().take_while(|sequence| sequence.0 <= newest);
+        answered.filter(|sequence| driver.log.reference(*sequence).is_some()).collect()
+    }
+
     /// Sends a write. If the node accepts it, the `refused` ones become dead letters.
     fn send(&mut self, sequence: Sequence, number: u32, refused: Vec<(Arc<Write>, DeliveryOutcome)>) {
-        let Some(WindowEntry { write, earlier, .. }) = self.window.get_mut(sequence) else {
+        let Some(WindowEntry { write, .. }) = self.window.get(sequence) else {
             self.schedule.finish(sequence, self.now());
             return;
         };
@@ -60,7 +78,6 @@ impl Deliverer {
             number,
             failures: self.schedule.failures(sequence),
             config: Arc::clone(&self.worker.config()),
-            earlier: std::mem::take(earlier),
         };
         self.has_records = false;
         self.attempts.push(Box::pin(attempt::run(attempt)));
@@ -68,14 +85,9 @@ impl Deliverer {
 
     pub(super) fn finished(
         &mut self,
-        AttemptResult { sequence, outcome, status, error, overtaken, dead_letters, earlier }: AttemptResult,
+        AttemptResult { sequence, outcome, status, error, overtaken, dead_letters, gives_up }: AttemptResult,
     ) {
         self.has_records = true;
-        self.window
-            .get_mut(sequence)
-            .into_iter()
-            .zip([earlier])
-            .for_each(|(one, earlier)| one.earlier = earlier);
         if !error.is_empty() {
             self.window.failed(sequence, status, error);
         }
@@ -88,6 +100,8 @@ impl Deliverer {
                 self.dead_letters.remove(&overtaken);
             }
             self.live.set_queue_error(None);
+        } else if gives_up {
+            self.record_dead_letter(sequence);
         }
     }
 
@@ -108,12 +122,15 @@ impl Deliverer {
             return;
         }
         for sequence in self.schedule.node_passed_check(self.now(), self.live.outcome_counts()) {
-            if let Some((write, dead)) = self.as_dead_letter(sequence) {
-                self.worker.shared.log.record_outcome(&self.live.id, &write, dead);
-                self.worker.shared.in_court(|court| court.gave_up(sequence));
-            }
-            self.give_up(sequence);
+            self.record_dead_letter(sequence);
         }
+    }
+
+    fn record_dead_letter(&mut self, sequence: Sequence) {
+        if let Some((write, dead)) = self.as_dead_letter(sequence) {
+            self.worker.shared.driver().give_up(&self.live, &write, dead);
+        }
+        self.give_up(sequence);
     }
 
     /// The dead letter to record when giving up on a write.

@@ -62,7 +62,7 @@ async fn an_answer_that_says_nothing_clears_a_node_only_in_broadcast_mode() {
 }
 
 #[tokio::test]
-async fn after_a_timeout_primary_mode_waits_and_broadcast_mode_judges_both_answers() {
+async fn a_slow_write_is_waited_for_and_not_repeated() {
     for mode in ["broadcast", "primary"] {
         let (copies, dir) = (three(false), TempDir::new());
         copies[1].fail(Fault::Lingers(Duration::from_millis(1500)));
@@ -72,12 +72,8 @@ async fn after_a_timeout_primary_mode_waits_and_broadcast_mode_judges_both_answe
             .start()
             .await;
         proxy.post("/counter", "").await;
-        if mode == "primary" {
-            proxy.all_serve().await;
-            assert_eq!(copies[1].writes(), 1);
-        } else {
-            assert_eq!(proxy.out_of_sync(copies[1].addr).await["reason"], "repeated");
-        }
+        proxy.all_serve().await;
+        assert_eq!((copies[1].writes(), proxy.metric("doubts_total").await), (1, 0.0));
     }
 }
 

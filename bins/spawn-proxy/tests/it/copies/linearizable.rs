@@ -38,8 +38,6 @@ struct History {
     wrong: RefCell<Vec<String>>,
     /// With every node in doubt, a kill of the proxy may apply one write twice.
     kills: Cell<usize>,
-    /// Clients slow down, or a node that is slower than the primary might never catch up.
-    is_repairing: Cell<bool>,
     is_over: Cell<bool>,
 }
 
@@ -78,8 +76,7 @@ impl History {
                     });
                 }
             }
-            let longest = if self.is_repairing.get() { 80 } else { 8 };
-            tokio::time::sleep(Duration::from_millis(rng.within(0..longest))).await;
+            tokio::time::sleep(Duration::from_millis(rng.within(0..8))).await;
         }
     }
 
@@ -150,11 +147,6 @@ impl History {
             4..=6 => {
                 copy.kill().await;
                 proxy.healthy(copy.addr, false).await;
-                // With several proxies, the leader's judge learns of it a moment later.
-                eventually("the absence to be known", SOON, async || {
-                    (proxy.queue(copy.addr).await["state"] == "waiting").then_some(())
-                })
-                .await;
                 if kind == 6 {
                     copy.set_data(Data::default());
                 }
@@ -221,15 +213,7 @@ async fn run(mode: &str, settings: &str, seed: u64, redis: Option<Share>) -> Res
             if history.check().is_ok() {
                 let at = if redis.is_some() { leader(&proxies).await } else { 0 };
                 history.fault(&mut proxies[at], redis.as_ref(), rng.pick(&copies), &mut rng).await;
-                let slow_down = async {
-                    tokio::time::sleep(Duration::from_secs(3)).await;
-                    history.is_repairing.set(true);
-                    std::future::pending().await
-                };
-                tokio::select! {
-                    () = repair(&proxies[proxies.len() - 1 - at], &copies) => history.is_repairing.set(false),
-                    () = slow_down => {}
-                }
+                repair(&proxies[proxies.len() - 1 - at], &copies).await;
             }
         }
         history.is_over.set(true);
@@ -258,11 +242,6 @@ async fn broadcast_mode_is_linearizable_through_two_proxies() {
 #[tokio::test]
 async fn primary_mode_is_linearizable_through_two_proxies() {
     holds("primary", true).await;
-}
-
-#[tokio::test]
-async fn broadcast_mode_is_linearizable() {
-    holds("broadcast", false).await;
 }
 
 #[tokio::test]

@@ -7,12 +7,8 @@ use testkit::http::{ask, get};
 use testkit::{Raw, TempDir};
 
 use super::service::{Fault, Service};
-use super::{in_front_of, post, three};
-use crate::harness::{Flags, Proxy, SOON};
-
-fn primary_mode(copies: &[Service]) -> Flags {
-    in_front_of(copies).and(&["--mode", "primary"])
-}
+use super::{post, primary_mode, three};
+use crate::harness::{Proxy, SOON};
 
 async fn fail_over(proxy: &Proxy, to: &Service) {
     proxy.all_serve().await;
@@ -108,8 +104,8 @@ async fn the_primary_alone_decides_conditions_and_refusals() {
             status
         );
     }
-    copies[0].fail(Fault::Answers(500));
-    assert_eq!(proxy.put(&path, "4").await.status, 500);
+    copies[0].fail(Fault::Answers(429));
+    assert_eq!(proxy.put(&path, "4").await.status, 429);
     proxy.all_serve().await;
     assert!(copies.iter().all(|copy| copy.data().items.values().all(|(body, _)| body == "2")));
     assert_eq!((copies[1].writes(), proxy.primary().await), (2, Some(copies[0].addr.port())));

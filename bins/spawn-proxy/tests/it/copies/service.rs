@@ -35,6 +35,8 @@ pub(super) enum Fault {
     BreaksOff,
     /// This status, and nothing is applied.
     Answers(u16),
+    /// It is applied, and answered with 500.
+    FailsAfter,
     /// It is applied at once, and answered after this time.
     Lingers(Duration),
 }
@@ -47,6 +49,8 @@ struct State {
     delay: Duration,
     invents: bool,
     writes: usize,
+    read_paths: BTreeSet<String>,
+    item_refusal: Option<u16>,
 }
 
 /// One copy.
@@ -107,6 +111,15 @@ impl Service {
         self.state().delay = delay;
     }
 
+    pub(super) fn read_paths(&self) -> Vec<String> {
+        self.state().read_paths.iter().cloned().collect()
+    }
+
+    /// Reads of items get this status from now on.
+    pub(super) fn refuse_items(&self, status: u16) {
+        self.state().item_refusal = Some(status);
+    }
+
     /// How many writes have arrived.
     pub(super) fn writes(&self) -> usize {
         self.state().writes
@@ -146,16 +159,21 @@ async fn serve(stream: TcpStream, state: Arc<Mutex<State>>) -> Option<()> {
         if request.method != "GET" {
             let mut state = state.lock().unwrap();
             (fault, delay, state.writes) = (state.faults.pop_front(), state.delay, state.writes + 1);
+        } else {
+            state.lock().unwrap().read_paths.insert(request.path.clone());
         }
         if !delay.is_zero() {
             sleep(delay).await;
         }
-        let (status, headers, body) = match (fault, &*request.path) {
+        let (mut status, headers, body) = match (fault, &*request.path) {
             (Some(Fault::DiesBefore), _) => return None,
             (Some(Fault::BreaksOff), _) => {
                 return stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{").await.ok();
             }
             (Some(Fault::Answers(status)), _) => (status, String::new(), String::new()),
+            (_, "/events") => {
+                return events(stream.into_inner(), request.headers.contains_key("upgrade")).await;
+            }
             (_, "/import") => return import(stream.into_inner(), &state).await,
             (_, "/download") => {
                 return download(stream.into_inner(), request.headers["x-mebibytes"].parse().unwrap()).await;
@@ -164,6 +182,7 @@ async fn serve(stream: TcpStream, state: Arc<Mutex<State>>) -> Option<()> {
         };
         match fault {
             Some(Fault::DiesAfter) => return None,
+            Some(Fault::FailsAfter) => status = 500,
             Some(Fault::Lingers(time)) => sleep(time).await,
             _ => {}
         }
@@ -191,6 +210,19 @@ async fn import(mut stream: TcpStream, state: &Mutex<State>) -> Option<()> {
     stream.write_all(b"0\r\n\r\n").await.ok()
 }
 
+async fn events(mut stream: TcpStream, upgrades: bool) -> Option<()> {
+    let head = if upgrades {
+        "101 -\r\nConnection: upgrade\r\nUpgrade: websocket"
+    } else {
+        "200 OK\r\nContent-Type: text/event-stream"
+    };
+    stream.write_all(format!("HTTP/1.1 {head}\r\n\r\n").as_bytes()).await.ok()?;
+    loop {
+        stream.write_all(b":\n\n").await.ok()?;
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
 async fn download(mut stream: TcpStream, mebibytes: usize) -> Option<()> {
     let head = format!(
         "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
@@ -211,7 +243,7 @@ fn token() -> String {
 impl State {
     /// Status, header lines and body.
     fn answer(&mut self, request: &Request) -> (u16, String, String) {
-        let Self { data, invents, .. } = self;
+        let Self { data, invents, item_refusal, .. } = self;
         let noted = |mut answer: serde_json::Value| {
             answer["created"] = jiff::Timestamp::try_from(SystemTime::now()).unwrap().to_string().into();
             (answer["took"], answer["request_id"]) =
@@ -254,7 +286,12 @@ impl State {
             {
                 ok(String::new())
             }
-            ("PUT", _, Some(id)) => {
+            ("GET", _, Some(_)) if item_refusal.is_some() => {
+                (item_refusal.unwrap(), String::new(), String::new())
+            }
+            ("PUT", _, Some(id))
+                if data.items.contains_key(&id) || !request.headers.contains_key("x-must-exist") =>
+            {
                 if request
                     .headers
                     .get("if-match")

@@ -43,7 +43,10 @@ async fn a_write_whose_leader_dies_is_stored_once_and_answered_by_the_next() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_compares_a_node_that_is_on_probation() {
     let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(2));
-    let start = || flags(&server).nodes(&nodes).and(&["--timeout", "4s"]).spawn();
+    let dir = TempDir::new();
+    let start = || {
+        flags(&server).nodes(&nodes).settings(&dir, "timeout = '4s'\nreads.safe = [{path = '/item'}]").spawn()
+    };
     let (mut first, second) = (start().await, start().await);
     first.change(nodes[1].addr(), r#"{"maintenance":true}"#).await;
     assert_eq!(second.get("/item").await.status, 200);

@@ -1,0 +1,132 @@
+//! Ends an attempt that the node refused or did not answer, as the state machine decides.
+
+use std::convert::identity;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::SystemTime;
+
+use http::StatusCode;
+use replication::{Decision, Event};
+use update_log::{FailedAttempt, WriteResponse};
+
+use super::attempt::{Attempt, AttemptResult, RECORD_RETRY_DELAY, is_lasting};
+use super::retry::{self, AttemptOutcome};
+use crate::config::{Ack, Mode};
+use crate::upstream::pool::ExchangeError;
+use crate::upstream::state::RequestKind;
+
+impl Attempt {
+    /// Whether a refusal is the node's final answer, because the other nodes fail too.
+    pub(super) async fn refusal_stands(&self, status: StatusCode, leads: bool) -> bool {
+        if leads && status.is_server_error() {
+            self.live.check(self.config.health.timeout * 2).await;
+        }
+        let driver = self.shared().driver();
+        let mut resumed = driver.resumed.subscribe();
+        loop {
+            match driver.send_from(&self.live, Event::Refused(self.delivery(), status.as_u16()), identity) {
+                Some(Decision::Wait) => drop(resumed.changed().await),
+                decision => return decision == Some(Decision::Final),
+            }
+        }
+    }
+
+    pub(super) async fn refused(self, answer: WriteResponse, sent_before: u64) -> AttemptResult {
+        self.take_back(sent_before);
+        let backoff = self.config.writes.delivery.backoff;
+        let retry_after = retry::retry_after(&answer.headers, SystemTime::now(), self.ordering, backoff);
+        let (status, answer) = (answer.status, Arc::new(answer));
+        let error = format!("{} answered {status}", self.live.id);
+        let decision = self.record_failure(status.as_u16(), error.clone(), Some(answer.clone())).await;
+        let outcome = if decision == Some(Decision::Reject)
+            && self
+                .shared()
+                .driver()
+                .reject(self.write.sequence, answer, self.config.mode == Mode::Primary)
+                .await
+        {
+            AttemptOutcome::Finished
+        } else if status == StatusCode::TOO_MANY_REQUESTS {
+            AttemptOutcome::Throttled { retry_after }
+        } else {
+            AttemptOutcome::Failed { retry_after }
+        };
+        self.result(outcome, status.as_u16(), error)
+    }
+
+    pub(super) async fn unanswered(self, error: &ExchangeError, sent_before: u64) -> AttemptResult {
+        if !retry::was_sent(error) {
+            return self.unsent(error, sent_before).await;
+        }
+        tracing::debug!(%error, "failed");
+        self.live.failed(RequestKind::of_write(&self.write.method));
+        if matches!(error, ExchangeError::Broken { is_malformed: false, .. }) {
+            // It may have crashed, and be back before any check notices.
+            self.live.role.went_away();
+        }
+        self.shared().driver().send_from(&self.live, Event::Unanswered(self.delivery()), drop);
+        let gives_up = self.record_failure(0, error.to_string(), None).await == Some(Decision::GiveUp);
+        // A forwarded port drops every connection while its service is down, which must not count against the write.
+        self.live.check(self.config.health.timeout * 2).await;
+        AttemptResult {
+            gives_up,
+            ..self.result(AttemptOutcome::Failed { retry_after: None }, 0, error.to_string())
+        }
+    }
+
+    async fn unsent(self, error: &ExchangeError, sent_before: u64) -> AttemptResult {
+        let (shared, live) = (self.shared(), &self.live);
+        self.take_back(sent_before);
+        live.set_queue_error(Some(error.to_string()));
+        shared.log.end_attempt(&live.id, self.write.sequence);
+        if matches!(error, ExchangeError::Body(_)) {
+            // That does not count as a failure of the node.
+            tracing::error!(node = %live.id, %error, "cannot read the body of the stored write, retrying");
+            tokio::time::sleep(RECORD_RETRY_DELAY).await;
+        } else {
+            tracing::debug!(%error, "not sent");
+            live.unreachable();
+            shared.nodes_changed();
+        }
+        self.result(AttemptOutcome::Unsent, 0, String::new())
+    }
+
+    /// The node has not applied this attempt, so its reads cannot show it.
+    fn take_back(&self, sent_before: u64) {
+        self.live.role.sent.store(sent_before, SeqCst);
+        self.shared().signals.progressed();
+    }
+
+    /// Records a failure durably, so that this attempt number is not reused, and asks what follows from it.
+    async fn record_failure(
+        &self,
+        status: u16,
+        error: String,
+        answer: Option<Arc<WriteResponse>>,
+    ) -> Option<Decision> {
+        self.live.set_queue_error(Some(error.clone()));
+        let failure = FailedAttempt { attempt: self.number, failures: self.failures, status, error, answer };
+        while let Err(error) =
+            self.shared().log.failed(&self.live.id, self.write.sequence, failure.clone()).await
+        {
+            tracing::error!(node = %self.live.id, %error, "cannot record a failed delivery, retrying");
+            if is_lasting(&error) {
+                return None;
+            }
+            tokio::time::sleep(RECORD_RETRY_DELAY).await;
+        }
+        self.shared().driver().send_from(
+            &self.live,
+            Event::Failed(self.delivery(), self.client_still_waits()),
+            identity,
+        )
+    }
+
+    /// Whether the client is still waiting for an answer, and has not received a 202. One that has
+    /// not begun to wait is expected to for half of `--timeout`.
+    pub(super) fn client_still_waits(&self) -> bool {
+        let is_new = self.write.appended.is_some_and(|appended| appended.elapsed() < self.config.timeout / 2);
+        self.config.writes.ack != Ack::Queued
+            && self.write.tracker.as_ref().is_some_and(|tracker| tracker.is_awaited(is_new))
+    }
+}

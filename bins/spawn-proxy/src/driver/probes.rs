@@ -1,0 +1,110 @@
+//! Probes as HTTP: which of a client's headers they keep, and how a node is asked.
+
+use std::sync::Arc;
+
+use http::Method;
+use http_body_util::BodyExt;
+use http1::Fields;
+use replication::{Fingerprint, Probe, ProbeKind, Seen};
+use tokio::time::{Instant, timeout_at};
+use translate::Direction;
+
+use crate::config::{HealthConfig, ReloadableConfig};
+use crate::rules::{Class, path};
+use crate::upstream::pool::{NodeAnswer, NodeRequest, Pool};
+use crate::upstream::state::NodeState;
+use crate::upstream::translation::Translation;
+
+/// Of a larger body, only the state page's is read.
+const MAX_BODY: usize = 1024 * 1024;
+
+/// Adds the headers of a client, without those that would keep a GET from getting 200, or make it another method.
+pub fn with_fields(mut probe: Probe, fields: &Fields) -> Probe {
+    const LEFT_OUT: [&str; 10] = [
+        "if",
+        "content-",
+        "range",
+        "trailer",
+        "expect",
+        "accept-encoding",
+        "host",
+        "spawn-",
+        "x-http-method",
+        "x-method",
+    ];
+    let begins = |name: &[u8], start: &str| {
+        name.get(..start.len()).is_some_and(|own| own.eq_ignore_ascii_case(start.as_bytes()))
+    };
+    probe.host = fields.text("host").map(str::to_owned);
+    for (name, value) in fields.iter().filter(|(name, _)| !LEFT_OUT.iter().any(|start| begins(name, start))) {
+        [name, b"\n", value, b"\n"].iter().for_each(|part| probe.headers.extend_from_slice(part));
+    }
+    probe
+}
+
+/// The inverse of [`with_fields`].
+pub fn fields(probe: &Probe) -> Fields {
+    let (mut fields, mut lines) = (Fields::default(), probe.headers.split(|byte| *byte == b'\n'));
+    probe.host.iter().for_each(|host| fields.push("host", host));
+    while let Some((name, value)) = lines.next().zip(lines.next()) {
+        fields.take(name, value);
+    }
+    fields
+}
+
+pub(super) fn state_page(health: &HealthConfig) -> Option<Probe> {
+    let mut fields = Fields::default();
+    health.host.iter().for_each(|host| fields.push("host", host));
+    fields.push("user-agent", "spawn-proxy health check");
+    Some(with_fields(Probe::new(ProbeKind::State, health.state_target.as_ref()?, 0), &fields))
+}
+
+/// Whether the settings let the proxy send a GET of this target on its own.
+pub fn is_allowed(config: &ReloadableConfig, kind: ProbeKind, target: &str) -> bool {
+    let is_declared = match kind {
+        ProbeKind::State => return true,
+        ProbeKind::Made => true,
+        ProbeKind::Read => {
+            config.safe_reads.iter().any(|rule| rule.matches(&Method::GET, target, Class::Read))
+        }
+        ProbeKind::Verified => config.verify.share > 0.0,
+    };
+    is_declared
+        && config.verify.covers(path(target))
+        && config.rules.classify(&Method::GET, target) == Some(Class::Read)
+}
+
+/// Asks one node; `None` if there is no answer.
+pub async fn ask(
+    pool: &Pool,
+    config: &ReloadableConfig,
+    live: &Arc<NodeState>,
+    probe: &Probe,
+) -> Option<Seen> {
+    // The settings may have changed since the probe was taken.
+    (live.is_healthy() && is_allowed(config, probe.kind, &probe.target)).then_some(())?;
+    let (is_state, deadline) = (probe.kind == ProbeKind::State, Instant::now() + config.health.timeout);
+    let mut request = NodeRequest::get(&*probe.target, fields(probe));
+    if config.host_of_node && !is_state || probe.host.is_none() {
+        request.fields.set("host", &live.header);
+    }
+    let translation = Translation::new(live, &config.translate, &request.method, &request.target);
+    translation.request(&mut request);
+    let answer = pool.exchange(live, request, config.health.timeout).await;
+    let NodeAnswer { head, mut body } = answer.inspect_err(|_| live.ask_for_check()).ok()?;
+    let mut translator = translation.translator(Direction::ToClient, &head.fields);
+    let (mut seen, mut whole) = (Seen { status: head.status.as_u16(), ..Seen::default() }, Vec::new());
+    while whole.len() <= MAX_BODY {
+        let frame = timeout_at(deadline, body.frame()).await.ok()?.transpose().ok()?;
+        let data = frame.and_then(|frame| frame.into_data().ok());
+        let part =
+            translator.as_mut().map(|own| own.next(data.as_deref())).or(data.clone()).unwrap_or_default();
+        seen.content = crc32c::crc32c_append(seen.content, &part);
+        whole.extend(part.iter().filter(|_| !is_state));
+        if data.is_none() {
+            let body = Some(&*whole).filter(|_| probe.kind == ProbeKind::Verified);
+            return Some(Seen { fingerprint: Fingerprint::of(None, body, &config.compared), ..seen });
+        }
+    }
+    Some(seen)
+}

@@ -1,0 +1,61 @@
+//! Runs the effects of the state machine that take time, and reports their results to it.
+
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use common::node::NodeId;
+use futures_util::{StreamExt, stream};
+use replication::{Event, Probe};
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep_until};
+
+use super::Nodes;
+use crate::driver::{Job, probes};
+use crate::upstream::state::NodeState;
+use crate::worker::Worker;
+
+/// Probes in flight to one node. Small services drop connections beyond a backlog of 5.
+const AT_A_TIME: usize = 4;
+
+/// Runs as long as its worker.
+pub async fn run(worker: Rc<Worker>, nodes: Arc<Nodes>) {
+    let (driver, mut wake_at) = (worker.shared.driver(), None);
+    let Some(mut jobs) = driver.take_jobs() else { return };
+    loop {
+        tokio::select! {
+            () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {
+                wake_at = None;
+                driver.send(Event::Tick);
+            }
+            job = jobs.recv() => match job {
+                Some(Job::WakeAt(time)) => wake_at = time,
+                Some(Job::Probe(live, round, probes)) => drop(spawn_local(probe(worker.clone(), live, round, probes))),
+                Some(Job::Heal(from, to)) => drop(spawn_local(heal(nodes.clone(), from, to))),
+                // The log reports a disk that fails, and keeps the records for its next write.
+                Some(Job::Sync) => drop(driver.log.sync_records().await),
+                None => return,
+            },
+        }
+    }
+}
+
+async fn probe(worker: Rc<Worker>, live: Arc<NodeState>, round: u64, probes: Vec<Probe>) {
+    let config = worker.config();
+    let answers = stream::iter(&probes).map(|probe| probes::ask(&worker.pool, &config, &live, probe));
+    let seen = answers.buffered(AT_A_TIME).map(Option::unwrap_or_default).collect().await;
+    worker.shared.driver().send_from(&live, Event::Probed(&live.id, round, seen), drop);
+}
+
+async fn heal(nodes: Arc<Nodes>, from: NodeId, to: NodeId) {
+    let mut changes = nodes.shared.signals.watch_nodes();
+    // An operator may have removed the node since its last clone failed.
+    let is_active = || nodes.shared.table.load().get(&to).map(|entry| entry.node.active);
+    if is_active().is_some()
+        && let Err(error) = nodes.begin_clone::<Infallible>(&from, &to).await
+    {
+        tracing::error!(node = %to, %error, "healing cannot begin the clone");
+    }
+    while nodes.clone_to(&to).is_some() && changes.changed().await.is_ok() {}
+    nodes.shared.driver().send(Event::Healed(is_active() == Some(false)));
+}

@@ -1,0 +1,251 @@
+//! What goes into the state machine, and what comes out. Times count from the Unix epoch, and never go back.
+
+use std::time::Duration;
+
+use common::delivery::{Evidence, Progress};
+use common::node::NodeId;
+use smallvec::SmallVec;
+
+use crate::finding::Record;
+use crate::fingerprint::Fingerprint;
+use crate::probe::{Probe, Seen};
+use crate::role::Access;
+
+/// The settings that decisions depend on.
+#[derive(Debug, Clone, Default)]
+pub struct Policy {
+    /// One node gets each write first.
+    pub has_primary: bool,
+    /// Every write waits for all earlier ones.
+    pub is_one_order: bool,
+    /// The client gets the answer of one node, and not that of a majority.
+    pub first_answers: bool,
+    /// A node that differs is taken out of service, and not only reported.
+    pub takes_out: bool,
+    /// A write that every node refuses fails, and is not retried.
+    pub fails_writes: bool,
+    /// Nodes that are out of sync are overwritten.
+    pub heals: bool,
+    /// The longest wait for another node's answer to a write.
+    pub write_timeout: Duration,
+    /// How long equal nodes may differ, since some services apply a write after they have answered it.
+    pub grace: Duration,
+    /// A page that is equal on equal nodes, and the interval at which it is compared.
+    pub state_page: Option<(Probe, Duration)>,
+}
+
+/// What the settings, the health checks and the deliveries say about an active node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Observation {
+    /// It is healthy and not parked.
+    pub is_up: bool,
+    /// An operator may be working on it.
+    pub in_maintenance: bool,
+    /// See [`Role::absences`](crate::Role::absences).
+    pub absences: u64,
+    /// It is about to leave service.
+    pub is_draining: bool,
+    /// It is the source of a clone, and gets no new writes meanwhile.
+    pub is_copied: bool,
+    /// The last write that it will get for now.
+    pub last: u64,
+    /// The first write that it has not finished.
+    pub applied_before: u64,
+    /// Its lag is above the limit for reads.
+    pub is_behind: bool,
+    /// It has dead letters.
+    pub has_dead_letters: bool,
+}
+
+/// One write at one node.
+#[derive(Debug, Clone, Copy)]
+pub struct Delivery<'a> {
+    /// The node.
+    pub node: &'a NodeId,
+    /// The write.
+    pub sequence: u64,
+}
+
+/// A node's final answer to a write.
+#[derive(Debug, Clone)]
+pub struct Answer<'a> {
+    /// The write's method.
+    pub method: &'a str,
+    /// The write's path.
+    pub path: &'a str,
+    /// The status of the answer.
+    pub status: u16,
+    /// What else it said.
+    pub fingerprint: Fingerprint,
+    /// The resource that the write made.
+    pub made: Option<Probe>,
+    /// It broke off.
+    pub broken: bool,
+    /// The time since the write was received.
+    pub age: Duration,
+    /// Nothing but the node's status would keep it from the client.
+    pub is_for_client: bool,
+}
+
+/// What another proxy last knew of a node, before Redis lost the end of the log.
+#[derive(Debug, Clone)]
+pub struct LostNode {
+    /// The node.
+    pub id: NodeId,
+    /// The first write that it had not applied.
+    pub applied_before: u64,
+    /// Whether it was out of sync.
+    pub is_out_of_sync: bool,
+}
+
+/// Something that has happened.
+#[derive(Debug, Clone)]
+pub enum Event<'a> {
+    /// The time of [`Effect::WakeAt`] has come.
+    Tick,
+    /// The settings have changed.
+    Configured(Policy),
+    /// These are the active nodes now, best first.
+    Nodes(&'a [(NodeId, Observation)]),
+    /// Whether all deliveries are held back. Nothing waits to be stored then, so it also comes before a stop.
+    Paused(bool),
+    /// A node gave a final answer. Leads to [`Decision::Deliver`].
+    Answered(Delivery<'a>, Answer<'a>),
+    /// A node refused a write with this status. Leads to [`Decision::Wait`] or [`Decision::Final`]; without a
+    /// decision, the attempt has failed.
+    Refused(Delivery<'a>, u16),
+    /// An attempt was sent, and has ended without an answer.
+    Unanswered(Delivery<'a>),
+    /// The log has recorded a failed attempt; with whether a client still waits for the write. Leads to
+    /// [`Decision::Reject`] or [`Decision::GiveUp`]; without a decision, the write is sent again.
+    Failed(Delivery<'a>, bool),
+    /// A write becomes a dead letter of a node. Record that after the effects.
+    GaveUp(Delivery<'a>),
+    /// The log has rejected this write.
+    Rejected(u64),
+    /// A node's table has no room for the ids in its answer.
+    TableFull(Delivery<'a>),
+    /// A client has read a target; with whether the settings declare it safe to read again.
+    Read(Probe, bool),
+    /// A node lacked a target that the others had, or another proxy could not reach it.
+    Suspected(&'a NodeId),
+    /// The result of the [`Effect::Probe`] with this number, in the order of its probes.
+    Probed(&'a NodeId, u64, Vec<Seen>),
+    /// The clone of an [`Effect::Heal`] has ended; with whether it failed and left its target inactive.
+    Healed(bool),
+    /// An operator has acted on a node. May lead to [`Decision::Deny`].
+    Operator(&'a NodeId, Command),
+    /// The writes from this sequence on are lost, and can never be delivered again.
+    LogLost(u64, &'a [LostNode]),
+}
+
+/// An action of an operator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Command {
+    /// The node has the right data.
+    DeclareInSync,
+    /// The node is to be primary.
+    MakePrimary,
+    /// It gets the writes from this sequence on again; for `None`, its dead letters.
+    Resend(Option<u64>),
+    /// Its pending writes were dropped.
+    Discard,
+}
+
+/// Why a command is denied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CommandError {
+    /// The node is unknown or inactive.
+    Inactive,
+    /// The mode is `broadcast`.
+    NoPrimary,
+    /// The node does not serve clients, or is about to stop.
+    NotServing,
+}
+
+/// Something to do. Carry out the effects of a step in their order, and before the next step.
+#[derive(Debug, Clone)]
+pub enum Effect {
+    /// Store the evidence of a write at a node.
+    Evidence(NodeId, u64, Evidence),
+    /// Store a node's record, and sync it soon.
+    Record(NodeId, Box<Record>),
+    /// Store the probes for the next start.
+    Sample(Vec<Probe>),
+    /// Call [`Floor::raise`](crate::Floor::raise).
+    RaiseFloor(u64),
+    /// Call [`Floor::add`](crate::Floor::add).
+    AddToFloor(u64, SmallVec<[NodeId; 2]>),
+    /// Call [`Role::set`](crate::Role::set) of a node.
+    Publish(NodeId, Access, bool, Option<u64>),
+    /// Ask a node for these targets, and report that with this number.
+    Probe(NodeId, u64, Vec<Probe>),
+    /// Overwrite the second node with a copy of the first.
+    Heal(NodeId, NodeId),
+    /// Count a node that differs.
+    Conflict,
+    /// Count an attempt that may have been applied.
+    Doubt,
+    /// Deliveries that were told to wait ask again.
+    Resume,
+    /// Send [`Event::Tick`] at this time, instead of the one named before.
+    WakeAt(Duration),
+    /// The reply to the sender of the event. It is the last effect.
+    Reply(Decision),
+}
+
+/// What the sender of an event does next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Decision {
+    /// Record the delivery; with whether the client may get the answer.
+    Deliver(bool),
+    /// Keep the refusal, and report it again after [`Effect::Resume`].
+    Wait,
+    /// The refusal is the node's final answer.
+    Final,
+    /// Reject the write: the client gets the refusal, and no node is sent the write again.
+    Reject,
+    /// Make the write a dead letter of the node.
+    GiveUp,
+    /// Refuse the operator's command.
+    Deny(CommandError),
+}
+
+/// Whether a node may be sent a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Turn {
+    /// Yes, before the other nodes, and the client gets its answer.
+    Leads,
+    /// Yes.
+    Follows,
+    /// Not before [`Effect::Resume`].
+    Waits,
+}
+
+/// What the log has kept for a node.
+#[derive(Debug, Default)]
+pub struct Stored {
+    /// The last [`Effect::Record`].
+    pub record: Record,
+    /// The last [`Effect::Sample`].
+    pub probes: Vec<Probe>,
+    /// The writes that are pending and in doubt, or whose answers wait for a verdict.
+    pub unjudged: Vec<u64>,
+    /// The newest write that it has finished.
+    pub newest: u64,
+}
+
+/// The log, as far as decisions read it.
+pub trait Ledger {
+    /// Calls `each` for every node that a write is for, with its progress and whether an attempt is in flight.
+    fn outcomes(&self, sequence: u64, each: &mut dyn FnMut(&NodeId, Progress, bool));
+
+    /// The sequence of the next write.
+    fn tail(&self) -> u64;
+
+    /// The first write that a node has not finished.
+    fn cursor(&self, node: &NodeId) -> u64;
+
+    /// What is stored for a node.
+    fn stored(&self, node: &NodeId) -> Stored;
+}

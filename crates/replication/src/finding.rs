@@ -1,0 +1,162 @@
+//! What the proxy has concluded about a node. It is stored in the log, as a note of that node.
+
+use common::node::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// The part of a node's state that outlasts a restart.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    pub(crate) out_of_sync: Option<OutOfSync>,
+    /// It was away, and serves nobody until it has been compared with another node.
+    pub(crate) probation: bool,
+    /// It serves, although nothing has shown that it kept its data.
+    pub(crate) unchecked: bool,
+    /// Its answers to earlier writes are from before it was last out of sync, and count for nothing.
+    pub(crate) since: u64,
+    pub(crate) primary: bool,
+    /// The last write that it had when it was last known to have its data. Later ones prove nothing, since an
+    /// empty node gets them too.
+    pub(crate) left_at: Option<u64>,
+    /// It is copied without a second node's support only if it has a resource from this write or before.
+    pub(crate) proof_until: Option<u64>,
+    /// There was a sign that it has lost data, though too weak for a verdict. Probes no longer vouch for it.
+    pub(crate) is_suspect: bool,
+}
+
+/// The state of a node that differs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutOfSync {
+    /// How it differs.
+    pub finding: Finding,
+    /// When it was found, in milliseconds since the Unix epoch.
+    pub found_ms: u64,
+    /// The first write that a sync must resend to repair it; `None` if it only lacks dead letters, or a sync is
+    /// resending that write.
+    pub(crate) first_wrong: Option<u64>,
+    /// An operator has sent writes again: it is on probation once it has those before this sequence.
+    pub(crate) retried_before: Option<u64>,
+}
+
+/// How a node was found to differ.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// The kind of difference.
+    pub reason: Reason,
+    /// The write that showed it; `None` if a read did.
+    pub sequence: Option<u64>,
+    /// The status of the node's answer.
+    pub status: Option<u16>,
+    /// The node that it was compared with, and the status of that one's answer.
+    pub other: Option<(String, u16)>,
+}
+
+/// The kinds of difference.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reason {
+    /// Another class of status.
+    Status,
+    /// Another `Location` or id.
+    Ids,
+    /// A different body: several times in a row, in a part that counts at once, or in a verified read.
+    Body,
+    /// It never accepted a write that another node did.
+    DeadLetter,
+    /// It got a write twice, and its answer shows that.
+    Repeated,
+    /// It got a write twice, and its answer shows nothing.
+    Unproven,
+    /// Its answer broke off.
+    BrokeOff,
+    /// It may have applied a write that the others never will.
+    Rejected,
+    /// It lacks a resource that the others have.
+    Data,
+    /// Its `health-check.state-url` differs.
+    State,
+    /// Its table of ids is full.
+    TableFull,
+    /// Redis has lost a write that it lacks, or the record of how it differs.
+    Lost,
+}
+
+impl Finding {
+    pub(crate) fn new(reason: Reason, sequence: Option<u64>) -> Self {
+        Self { reason, sequence, status: None, other: None }
+    }
+
+    /// What happened, as a sentence.
+    pub fn message(&self) -> String {
+        let (write, status) = (self.sequence.unwrap_or_default(), self.status.unwrap_or_default());
+        let (other, theirs) = self.other.as_ref().map_or(("", 0), |(node, status)| (node, *status));
+        match self.reason {
+            Reason::Status => format!("It answered write {write} with {status}, and {other} with {theirs}"),
+            Reason::Ids => {
+                format!("Its answer to write {write} has another id or Location than that of {other}")
+            }
+            Reason::Body if self.sequence.is_none() => {
+                "It alone answers a verified read with a different body".to_owned()
+            }
+            Reason::Body => format!("Its answer to write {write} has a different body than that of {other}"),
+            Reason::DeadLetter => format!("Write {write} is a dead letter here, and {other} accepted it"),
+            Reason::Repeated if status == theirs => {
+                format!(
+                    "It may have applied write {write} twice: its answer has other content than that of {other}"
+                )
+            }
+            Reason::Repeated => format!(
+                "It may have applied write {write} twice: its answer ({status}) is not that of {other} ({theirs})"
+            ),
+            Reason::Unproven => format!(
+                "It may have applied write {write} twice, and its answer ({status}) shows neither way"
+            ),
+            Reason::BrokeOff => {
+                format!("Its answer to write {write} broke off, while that of {other} ended in order")
+            }
+            Reason::Rejected => format!("It may have applied write {write}, which was rejected"),
+            Reason::Data if status < 300 => {
+                format!("It lacks the last version of a resource, which {other} has: it has lost data")
+            }
+            Reason::Data => {
+                format!("It answers a recent read with {status}, and {other} with {theirs}: it has lost data")
+            }
+            Reason::State => {
+                format!("Its health-check.state-url differs from that of {other}, with the same writes")
+            }
+            Reason::Lost if self.sequence.is_none() => {
+                "It was out of sync when Redis lost the end of the log".to_owned()
+            }
+            Reason::Lost => format!("It lacks write {write}, which another node has and Redis has lost"),
+            Reason::TableFull => format!("Its table of ids was full at write {write}"),
+        }
+    }
+
+    /// What an operator does about the node.
+    pub fn next_step(&self, node: &NodeId) -> String {
+        let path = format!("/nodes/{}/{}", node.host(), node.port());
+        let first = match self.reason {
+            Reason::DeadLetter => "Repair the node and retry its dead letters, or copy",
+            Reason::Ids => {
+                "If the service invents these ids, use --mode primary, with a translate.min-length that covers them. Then copy"
+            }
+            Reason::TableFull => "Raise translate.max-ids, then copy",
+            _ => "Copy",
+        };
+        format!(
+            "{first} the data of a node that is in sync: POST {path}/clone?from=HOST:PORT. If you know that its data is right: POST {path}/in-sync"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_without_the_newer_fields_opens_whole() {
+        let stored = r#"{"out_of_sync":{"finding":{"reason":"status","sequence":18,"status":404,"other":["h:1",201]},"found_ms":5,"first_wrong":18,"retried_before":null},"probation":true,"unchecked":true,"since":3,"primary":true}"#;
+        let again = serde_json::to_string(&serde_json::from_str::<Record>(stored).unwrap()).unwrap();
+        assert_eq!(again.replace(r#","left_at":null,"proof_until":null,"is_suspect":false"#, ""), stored);
+    }
+}

@@ -1,0 +1,309 @@
+//! Reduces an answer to the 64 bits that comparing needs, which the log keeps.
+
+use serde_json::Value;
+use smallvec::SmallVec;
+use translate::masking::{is_volatile, without_times};
+use translate::names::{is_among, is_id};
+
+/// The JSON fields of answers that are compared in another way than their names suggest.
+#[derive(Debug, Clone, Default)]
+pub struct ComparedFields {
+    /// As ids.
+    pub added: Vec<String>,
+    /// Not at all.
+    pub ignored: Vec<String>,
+}
+
+/// What an answer said, and how its write may be judged. The bits are stored, so their meaning must not change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Fingerprint(pub u64);
+
+/// Set in every fingerprint, so that none is 0.
+const PRESENT: u64 = 1;
+/// The body was small enough, and not compressed.
+const BODY_KNOWN: u64 = 1 << 1;
+/// It has an id, a location or a number, which would differ if the write were applied twice.
+const TELLING: u64 = 1 << 2;
+/// An id or the location has a part that looks random.
+const RANDOM_IDS: u64 = 1 << 3;
+const IDEMPOTENT: u64 = 1 << 4;
+const DELETE: u64 = 1 << 5;
+/// The higher bits have the layout below. Without it they are two hashes of 28 bits, as earlier versions stored them.
+const LAYOUT_2: u64 = 1 << 7;
+/// Every id ends in a number, and the hash of the ids grows with these numbers.
+const COUNTERS: u64 = 1 << 8;
+/// Parts of the body are hashed with the ids.
+const STRICT: u64 = 1 << 9;
+/// The answer had not ended when the write was counted as delivered.
+const ENDLESS: u64 = 1 << 10;
+/// Position and width of: the number of id fields, of other fields, the hash of the ids, and that of the rest.
+const ID_FIELDS: (u32, u32) = (11, 3);
+const FIELDS: (u32, u32) = (14, 4);
+const IDS: (u32, u32) = (18, 24);
+const BODY: (u32, u32) = (42, 22);
+
+/// The sums of the hashes of an answer's parts. They do not depend on the order of keys or items, which many
+/// services leave to chance.
+struct Sums<'a> {
+    fields: &'a ComparedFields,
+    ids: Sum,
+    body: Sum,
+    flags: u64,
+}
+
+#[derive(Default)]
+struct Sum {
+    hash: u32,
+    places: SmallVec<[u32; 16]>,
+}
+
+impl Sum {
+    fn count_places(&mut self) -> u32 {
+        self.places.sort_unstable();
+        self.places.dedup();
+        self.places.len() as u32
+    }
+}
+
+impl Fingerprint {
+    /// The fingerprint of an answer with this `Location` and body; `None` if the body cannot be compared.
+    pub fn of(location: Option<&[u8]>, body: Option<&[u8]>, fields: &ComparedFields) -> Self {
+        let mut sums =
+            Sums { fields, ids: Sum::default(), body: Sum::default(), flags: PRESENT | LAYOUT_2 | COUNTERS };
+        if let Some(location) = location.filter(|_| !is_among("location", &fields.ignored)) {
+            sums.add(0, true, translate::without_origin(location));
+        }
+        if let Some(body) = body.map(<[u8]>::trim_ascii) {
+            sums.flags |= BODY_KNOWN;
+            match matches!(body.first(), Some(b'{' | b'[')).then(|| serde_json::from_slice(body)) {
+                Some(Ok(json)) => sums.json(0, false, &json),
+                _ => sums.add(0, false, body),
+            }
+        }
+        // The counts wrap around, but that of the ids is 0 only without any.
+        let id_fields = sums.ids.count_places().checked_sub(1).map_or(0, |more| more % 7 + 1);
+        let own = Self(sums.flags).with(ID_FIELDS, id_fields).with(FIELDS, sums.body.count_places());
+        own.with(IDS, sums.ids.hash).with(BODY, sums.body.hash)
+    }
+
+    /// Adds what is known of the write.
+    #[must_use]
+    pub fn of_write(self, idempotent: bool, delete: bool) -> Self {
+        Self(self.0 | (u64::from(idempotent) * IDEMPOTENT) | (u64::from(delete) * DELETE))
+    }
+
+    /// Makes these parts of the body count as ids do.
+    #[must_use]
+    pub fn with_strict<'a>(self, parts: impl Iterator<Item = &'a [u8]>) -> Self {
+        Self(self.0 & !COUNTERS | STRICT).with(IDS, parts.fold(self.get(IDS), crc32c::crc32c_append))
+    }
+
+    /// Adds whether the answer was still coming.
+    #[must_use]
+    pub fn with_endless(self, is_endless: bool) -> Self {
+        Self(self.0 | (u64::from(is_endless) * ENDLESS))
+    }
+
+    /// See [`with_endless`](Self::with_endless).
+    pub fn is_endless(self) -> bool {
+        self.has(LAYOUT_2 | ENDLESS)
+    }
+
+    /// Whether the location and the ids are equal; `None` if they cannot be compared.
+    pub(crate) fn same_ids(self, other: Self) -> Option<bool> {
+        if (self.0 ^ other.0) & (LAYOUT_2 | BODY_KNOWN) != 0 || self.is_strict() != other.is_strict() {
+            return None;
+        }
+        match (self.get(ID_FIELDS), other.get(ID_FIELDS)) {
+            _ if !self.has(LAYOUT_2) => Some(self.0 >> 36 == other.0 >> 36),
+            (own, theirs) if own == theirs => Some(self.get(IDS) == other.get(IDS)),
+            // Something else instead of any id is a refusal. One more id is a new version of the service.
+            (0, _) | (_, 0) if self.get(BODY) != other.get(BODY) || self.get(FIELDS) == 0 => Some(false),
+            _ => None,
+        }
+    }
+
+    /// Whether the rest of the bodies is equal, without times; `None` if it is unknown, or the fields differ.
+    pub(crate) fn same_body(self, other: Self) -> Option<bool> {
+        let are_known = self.has(LAYOUT_2 | BODY_KNOWN) && other.has(LAYOUT_2 | BODY_KNOWN);
+        (are_known && self.get(FIELDS) == other.get(FIELDS)).then(|| self.get(BODY) == other.get(BODY))
+    }
+
+    pub(crate) fn contradicts(self, other: Self) -> bool {
+        self.same_ids(other) == Some(false) || self.same_body(other) == Some(false)
+    }
+
+    pub(crate) fn has_other_fields_than(self, other: Self) -> bool {
+        let fields =
+            |own: Self| own.has(LAYOUT_2 | BODY_KNOWN).then(|| (own.get(ID_FIELDS), own.get(FIELDS)));
+        fields(self).zip(fields(other)).is_some_and(|(own, theirs)| own != theirs)
+    }
+
+    /// Whether its ids are counters that stand lower than the other's, as they do after a loss of rows.
+    pub(crate) fn counts_less_than(self, other: Self) -> bool {
+        let distance = other.get(IDS).wrapping_sub(self.get(IDS)) % (1 << IDS.1);
+        [self, other].iter().all(|own| own.has_counters())
+            && self.get(ID_FIELDS) == other.get(ID_FIELDS)
+            && (1..1 << (IDS.1 - 4)).contains(&distance)
+    }
+
+    pub(crate) fn is_telling(self) -> bool {
+        self.has(TELLING)
+    }
+
+    pub(crate) fn has_random_ids(self) -> bool {
+        self.has(RANDOM_IDS)
+    }
+
+    pub(crate) fn is_idempotent(self) -> bool {
+        self.has(IDEMPOTENT)
+    }
+
+    pub(crate) fn is_delete(self) -> bool {
+        self.has(DELETE)
+    }
+
+    pub(crate) fn has_counters(self) -> bool {
+        self.has(LAYOUT_2 | COUNTERS) && self.get(ID_FIELDS) > 0
+    }
+
+    pub(crate) fn is_strict(self) -> bool {
+        self.has(LAYOUT_2 | STRICT)
+    }
+
+    fn has(self, flags: u64) -> bool {
+        self.0 & flags == flags
+    }
+
+    fn get(self, (at, width): (u32, u32)) -> u32 {
+        (self.0 >> at) as u32 % (1 << width)
+    }
+
+    fn with(self, field: (u32, u32), value: u32) -> Self {
+        Self(self.0 ^ u64::from(self.get(field) ^ (value % (1 << field.1))) << field.0)
+    }
+}
+
+/// Splits `7` or `/items/7` into the counter and what comes before it. A longer number may be a time.
+fn counter(id: &[u8]) -> Option<(&[u8], u32)> {
+    let id = id.strip_suffix(b"/").unwrap_or(id);
+    let last = id.rsplit(|byte| *byte == b'/').next().filter(|last| last.len() < 9)?;
+    Some((&id[..id.len() - last.len()], str::from_utf8(last).ok()?.parse().ok()?))
+}
+
+impl Sums<'_> {
+    fn add(&mut self, place: u32, is_id: bool, text: &[u8]) {
+        let counter = counter(text).filter(|_| is_id);
+        if is_id && counter.is_none() {
+            self.flags &= !COUNTERS;
+        }
+        let (mut hash, mut has_digit) = (place, counter.is_some());
+        let (rest, number) = counter.unwrap_or((text, 0));
+        without_times(rest, |part| {
+            hash = crc32c::crc32c_append(hash, part);
+            has_digit |= part.iter().any(u8::is_ascii_digit);
+        });
+        let is_random = |word: &[u8]| {
+            word.len() >= 8
+                && !word.iter().all(u8::is_ascii_digit)
+                && !word.iter().all(u8::is_ascii_lowercase)
+        };
+        if is_id && text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'-').any(is_random) {
+            self.flags |= RANDOM_IDS;
+        }
+        if has_digit || self.flags & RANDOM_IDS != 0 {
+            self.flags |= TELLING;
+        }
+        // A CRC is linear: without mixing, two values that change places could leave the sum as it is.
+        let mixed = (u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 17)
+            .wrapping_mul(0xbf58_476d_1ce4_e5b9)
+            >> 32;
+        let sum = if is_id { &mut self.ids } else { &mut self.body };
+        sum.hash = sum.hash.wrapping_add(mixed as u32).wrapping_add(number);
+        sum.places.push(place);
+    }
+
+    fn json(&mut self, place: u32, of_id: bool, json: &Value) {
+        match json {
+            Value::Object(fields) => {
+                for (name, value) in fields {
+                    let is_id = is_id(name) || is_among(name, &self.fields.added);
+                    if !is_among(name, &self.fields.ignored) && (is_id || !is_volatile(name)) {
+                        self.json(crc32c::crc32c_append(!place, name.as_bytes()), is_id, value);
+                    }
+                }
+            }
+            Value::Array(items) => items.iter().for_each(|item| self.json(place, of_id, item)),
+            Value::String(text) => self.add(place, of_id, text.as_bytes()),
+            other => self.add(place, of_id, other.to_string().as_bytes()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(location: &str, body: &str) -> Fingerprint {
+        let fields = ComparedFields { added: vec!["number".into()], ignored: vec!["node_id".into()] };
+        Fingerprint::of(
+            Some(location.as_bytes()).filter(|_| !location.is_empty()),
+            Some(body.as_bytes()),
+            &fields,
+        )
+    }
+
+    #[test]
+    fn equal_nodes_have_equal_fingerprints() {
+        let one = r#"{"id":7,"tags":["a","b"],"createdAt":"x","took":3,"request_id":"r1","node_id":1,"text":"in 3 ms"}"#;
+        let two = r#"{"tags":["b","a"],"id":7,"createdAt":"y","took":9,"request_id":"r2","node_id":2,"text":"in 4 ms"}"#;
+        assert_eq!(of("http://n1:80/a/7", one), of("/a/7", two));
+    }
+
+    #[test]
+    fn ids_and_the_rest_differ_apart() {
+        let differs = |one: Fingerprint, two: Fingerprint| {
+            (one.same_ids(two) == Some(false), one.same_body(two) == Some(false))
+        };
+        assert_eq!(differs(of("/a/7", ""), of("/a/8", "")), (true, false));
+        for field in ["id", "taskUid", "number"] {
+            let answer = |value| of("", &format!(r#"[{{"item":{{"{field}":{value}}}}}]"#));
+            assert_eq!(differs(answer(7), answer(8)), (true, false), "{field}");
+        }
+        assert_eq!(differs(of("", r#"{"a":1,"b":2}"#), of("", r#"{"a":2,"b":1}"#)), (false, true));
+        assert_eq!(differs(of("", "id 2"), of("", "id 3")), (false, true));
+        assert_eq!(differs(of("", r#"{"id":2"#), of("", r#"{"id":3"#)), (false, true), "it is not JSON");
+    }
+
+    #[test]
+    fn one_more_field_is_no_contradiction_and_a_refusal_is() {
+        let old = of("", r#"{"id":7,"state":"new"}"#);
+        for new in [r#"{"id":7,"state":"new","priority":3}"#, r#"{"id":7,"state":"new","tenant_id":3}"#] {
+            assert!(!old.contradicts(of("", new)) && old.has_other_fields_than(of("", new)), "{new}");
+        }
+        for other in [r#"{"id":8,"state":"new","priority":3}"#, r#"{"error":"log in"}"#] {
+            assert_eq!(old.same_ids(of("", other)), Some(false), "{other}");
+        }
+    }
+
+    #[test]
+    fn only_counters_are_lower_or_higher() {
+        let (low, high) = (of("/a/9", r#"{"id":9}"#), of("/a/1200", r#"{"id":1200}"#));
+        assert!(low.counts_less_than(high) && !high.counts_less_than(low) && !low.counts_less_than(low));
+        assert!((0..999).all(|n| !of("/a/x", "").counts_less_than(of(&format!("/a/x{n}"), ""))));
+    }
+
+    #[test]
+    fn a_fingerprint_of_the_first_layout_keeps_its_flags_and_contradicts_no_newer_one() {
+        let (old, other) = (Fingerprint(0x1234_5678_9abc_df17), Fingerprint(0x2234_5678_9abc_df17));
+        assert!(old.is_idempotent() && old.is_telling() && !old.is_endless() && !old.is_strict());
+        assert!(old.contradicts(other) && !old.contradicts(old) && !old.contradicts(of("/a/7", "")));
+    }
+
+    #[test]
+    fn an_answer_without_an_id_or_a_number_says_nothing() {
+        assert!(["", "ok", r#"{"ok":true,"took":3}"#].iter().all(|body| !of("", body).is_telling()));
+        assert!(of("", r#"{"value":3}"#).is_telling() && !of("/comments/3", "").has_random_ids());
+        assert!(of("", r#"{"id":"3f2a9c1e-77b0"}"#).has_random_ids());
+    }
+}

@@ -1,0 +1,179 @@
+//! Probes: the only requests that the proxy makes up. Each is a GET of something that is safe to read.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use common::node::NodeId;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::fingerprint::Fingerprint;
+
+/// Why a target may be read, and what is compared.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ProbeKind {
+    /// A write made it, so it must exist.
+    #[default]
+    Made,
+    /// A client has read it, so it must exist.
+    Read,
+    /// Nodes have answered a client's read of it differently. The fingerprint of its body counts too.
+    Verified,
+    /// It is the state page, of which every byte counts.
+    State,
+}
+
+/// A target that nodes are asked for. Its serialized form is stored.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Probe {
+    /// Path and query.
+    pub target: String,
+    /// The `Host` header.
+    pub host: Option<String>,
+    /// It existed after the write with this sequence.
+    pub sequence: u64,
+    /// The CRC-32C of the body that a PUT stored there, unless a later write may have changed it.
+    pub(crate) content: Option<u32>,
+    /// The client's other headers, in any encoding. They are never stored, because they hold its credentials.
+    #[serde(skip)]
+    pub headers: Vec<u8>,
+    /// Why it may be read.
+    #[serde(skip)]
+    pub kind: ProbeKind,
+    /// When it was last known to exist.
+    #[serde(skip)]
+    pub(crate) confirmed: Duration,
+    /// The nodes that got it late, and how late. It may expire that much later there.
+    pub(crate) delays: BTreeMap<String, Duration>,
+}
+
+/// A write, and the answer that its client gets.
+#[derive(Debug, Clone, Copy)]
+pub struct Exchange<'a> {
+    /// The write's method.
+    pub method: &'a str,
+    /// The write's path.
+    pub path: &'a str,
+    /// The write's body, unless it is large.
+    pub request: Option<&'a [u8]>,
+    /// The status of the answer.
+    pub status: u16,
+    /// Its `Location`.
+    pub location: Option<&'a [u8]>,
+    /// Its body, unless it is large.
+    pub answer: Option<&'a [u8]>,
+}
+
+impl Probe {
+    /// A probe without headers.
+    pub fn new(kind: ProbeKind, target: &str, sequence: u64) -> Self {
+        Self { kind, target: target.to_owned(), sequence, ..Self::default() }
+    }
+
+    /// The resource that a write has made, if there is one.
+    pub fn made_by(sequence: u64, exchange: Exchange<'_>) -> Option<Self> {
+        let location = exchange.location.and_then(|own| str::from_utf8(translate::without_origin(own)).ok());
+        // A redirect names the client's next step, which may be an action, and so may a query.
+        let is_resource = |own: &&str| own.starts_with('/') && !own.contains(['?', '#', ' ']);
+        let target = match (exchange.method, exchange.status, location.filter(is_resource)) {
+            (_, 201, Some(location)) => location.to_owned(),
+            ("PUT", 200..300, _) => exchange.path.to_owned(),
+            ("POST", 200 | 201, _) => match (exchange.path, new_id(exchange)?) {
+                (path, id) if path.len() > 1 && path.ends_with('/') => format!("{path}{id}/"),
+                (path, id) => format!("{}/{id}", path.trim_end_matches('/')),
+            },
+            _ => return None,
+        };
+        let content = exchange.request.filter(|_| exchange.method == "PUT").map(crc32c::crc32c);
+        Some(Self { target, sequence, content, ..Self::default() })
+    }
+
+    /// Whether both are the same version of one resource.
+    pub(crate) fn is(&self, other: &Self) -> bool {
+        self.sequence == other.sequence && self.target == other.target
+    }
+
+    pub(crate) fn delay_at(&self, node: &NodeId) -> Duration {
+        self.delays.get(node.as_str()).copied().unwrap_or_default()
+    }
+}
+
+/// The id of what a POST has created.
+fn new_id(exchange: Exchange<'_>) -> Option<String> {
+    let json: Value = serde_json::from_slice(exchange.answer?).ok()?;
+    let id = match ["id", "_id", "uuid", "uid", "pk"].iter().find_map(|name| json.get(name))? {
+        Value::String(text) => text.clone(),
+        number => number.as_u64()?.to_string(),
+    };
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
+    let names_it = |text: &[u8]| text.split(|byte| !is_plain(byte)).any(|word| word == id.as_bytes());
+    // An action on an existing item, such as `POST /delete`, repeats the id that it was given.
+    let is_new =
+        exchange.status == 201 || !names_it(exchange.request?) && !names_it(exchange.path.as_bytes());
+    (is_new && !id.is_empty() && id.as_bytes().iter().all(is_plain)).then_some(id)
+}
+
+/// Whether a read with this status may come from a node that has lost the target. With 401, 403 and 410, a service
+/// refuses on purpose.
+pub fn may_show_loss(status: u16) -> bool {
+    status == 404
+}
+
+/// A node's answer to a probe.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Seen {
+    /// Its status; 0 if there was no answer.
+    pub status: u16,
+    /// The CRC-32C of its body.
+    pub content: u32,
+    /// The fingerprint of its body, for [`ProbeKind::Verified`].
+    pub fingerprint: Fingerprint,
+}
+
+impl Seen {
+    pub(crate) fn exists(&self) -> bool {
+        (200..300).contains(&self.status)
+    }
+
+    pub(crate) fn is_unknown(&self) -> bool {
+        matches!(self.status, ..200 | 408 | 425 | 429 | 500..)
+    }
+
+    /// Whether the probe is of no use, as a rule because its credentials have ceased to work.
+    pub(crate) fn is_refusal(&self) -> bool {
+        !self.exists() && !self.is_unknown() && !may_show_loss(self.status)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_a_write_has_made_is_probed() {
+        for (method, path, request, status, location, answer, expected) in [
+            ("PUT", "/a", "", 204, "", "", Some("/a")),
+            ("PUT", "/uploads/1", "", 201, "http://node/blobs/7", "", Some("/blobs/7")),
+            ("POST", "/items", "7", 201, "", r#"{"id":7}"#, Some("/items/7")),
+            ("POST", "/items/", "", 200, "", r#"{"uuid":"a-b"}"#, Some("/items/a-b/")),
+            ("POST", "/delete", "id=7", 200, "", r#"{"id":7}"#, None),
+            ("POST", "/items", "", 201, "", r#"{"id":"../logout"}"#, None),
+            ("POST", "/orders", "", 303, "/orders/7/pay", "", None),
+            ("POST", "/orders", "", 201, "/orders?confirm=7", "", None),
+            ("PUT", "/a", "", 403, "", "", None),
+        ] {
+            let [request, location, answer] = [request, location, answer].map(|text| Some(text.as_bytes()));
+            let made = Probe::made_by(1, Exchange { method, path, request, status, location, answer });
+            assert_eq!(made.map(|probe| probe.target).as_deref(), expected, "{method} {path} {status}");
+        }
+    }
+
+    #[test]
+    fn the_stored_form_reads_back_and_has_no_credentials() {
+        let stored =
+            r#"{"target":"/a","host":"shop","sequence":7,"content":9,"delays":{"h:1":{"secs":2,"nanos":0}}}"#;
+        let probe = Probe { headers: b"cookie:secret".into(), ..serde_json::from_str(stored).unwrap() };
+        assert_eq!(serde_json::to_string(&probe).unwrap(), stored);
+    }
+}

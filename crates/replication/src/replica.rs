@@ -1,0 +1,176 @@
+//! The one record of an active node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use common::node::NodeId;
+use serde::Serialize;
+
+use crate::event::Observation;
+use crate::finding::{OutOfSync, Record};
+use crate::probe::Probe;
+use crate::role::Access;
+
+#[derive(Debug)]
+pub(crate) struct Replica {
+    pub(crate) id: NodeId,
+    pub(crate) observed: Observation,
+    /// The part that outlasts a restart.
+    pub(crate) record: Record,
+    /// The last effects, so that only changes are stored and published.
+    pub(crate) saved: Record,
+    pub(crate) published: Option<(Access, bool, Option<u64>)>,
+    pub(crate) writes: Writes,
+    pub(crate) checks: Checks,
+}
+
+/// What its answers to writes have shown.
+#[derive(Debug, Default)]
+pub(crate) struct Writes {
+    /// Pending writes that it may have applied already.
+    pub(crate) doubts: BTreeSet<u64>,
+    /// Pending writes that it has failed.
+    pub(crate) failures: BTreeMap<u64, Failure>,
+    /// Writes whose answers wait for a verdict.
+    pub(crate) open: BTreeMap<u64, OpenCase>,
+    /// For each path, the answers in a row in which it alone had a different body.
+    pub(crate) strikes: BTreeMap<Box<str>, u8>,
+    pub(crate) newest_answered: u64,
+    /// It refuses a write that another node has answered.
+    pub(crate) is_failing: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Failure {
+    pub(crate) since: Duration,
+    /// That of the last attempt; 0 if it had no answer.
+    pub(crate) status: u16,
+    pub(crate) unanswered: u32,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OpenCase {
+    pub(crate) since: Duration,
+    /// The node is in doubt, and not just contradicted so far.
+    pub(crate) in_doubt: bool,
+    /// Only an audit can decide it.
+    pub(crate) is_disputed: bool,
+}
+
+/// What audits need and have shown.
+#[derive(Debug, Default)]
+pub(crate) struct Checks {
+    /// The time and the floor of its last return; `None` while it is away.
+    pub(crate) returned: Option<(Duration, u64)>,
+    /// The last write that it had when it last left.
+    pub(crate) left_at: u64,
+    /// The probes in which it differs, and since when.
+    pub(crate) differences: Vec<(Probe, Duration)>,
+    /// The beginning of its last audit.
+    pub(crate) audited: Duration,
+    /// The beginning of its last audit that found nothing against the other nodes.
+    pub(crate) others_cleared: Duration,
+}
+
+/// Whether a node is known to have the same data as the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Status {
+    /// Nothing says that it differs.
+    InSync,
+    /// It serves, but nothing has shown that it kept its data while it was away.
+    Unchecked,
+    /// It was away, and serves nobody until it has been compared.
+    Probation,
+    /// It serves nobody until an answer of its own has been judged.
+    InDoubt,
+    /// It differs, and serves nobody.
+    OutOfSync,
+}
+
+/// What operators are shown of a node.
+#[derive(Debug, Clone)]
+pub struct NodeReport {
+    /// Whether it is known to have the same data as the others.
+    pub status: Status,
+    /// Why it is out of sync.
+    pub out_of_sync: Option<OutOfSync>,
+    /// The first write that it is in doubt about.
+    pub doubt: Option<u64>,
+}
+
+impl Replica {
+    pub(crate) fn is_out_of_sync(&self) -> bool {
+        self.record.out_of_sync.is_some()
+    }
+
+    pub(crate) fn is_present(&self) -> bool {
+        self.observed.is_up && !self.observed.in_maintenance
+    }
+
+    /// Whether it will be sent this write soon.
+    pub(crate) fn gets(&self, sequence: u64) -> bool {
+        self.is_present() && sequence <= self.observed.last
+    }
+
+    /// Whether it had the same data as the others before the writes that are being judged.
+    pub(crate) fn is_admitted(&self) -> bool {
+        !self.is_out_of_sync() && !self.record.probation
+    }
+
+    pub(crate) fn is_checked(&self) -> bool {
+        self.is_admitted() && !self.record.unchecked
+    }
+
+    pub(crate) fn is_available(&self) -> bool {
+        self.is_admitted() && self.is_present()
+    }
+
+    /// Whether it is available, and no write of its own is in question.
+    pub(crate) fn is_clear(&self) -> bool {
+        self.is_available() && self.first_doubt().is_none()
+    }
+
+    pub(crate) fn has_vote(&self) -> bool {
+        self.is_admitted()
+            && self.writes.doubts.is_empty()
+            && !self.writes.open.values().any(|case| case.in_doubt)
+    }
+
+    /// Whether it had the right data when it got this write, as far as is known.
+    pub(crate) fn was_right_at(&self, sequence: u64) -> bool {
+        let out = self.record.out_of_sync.as_ref();
+        sequence >= self.record.since && out.is_none_or(|out| Some(sequence) < out.finding.sequence)
+    }
+
+    /// Whether its answers still decide anything about it.
+    pub(crate) fn is_judged(&self) -> bool {
+        self.record.out_of_sync.as_ref().is_none_or(|out| out.first_wrong.is_none())
+    }
+
+    /// Whether it has been here ever since the probe's target was known to exist, so that it cannot have got the
+    /// target back from a backup.
+    pub(crate) fn is_witness(&self, probe: &Probe) -> bool {
+        self.checks.returned.is_some_and(|(at, _)| at <= probe.confirmed)
+    }
+
+    /// From now on, it is copied without a second node's support only if it has a resource this old.
+    pub(crate) fn require_proof(&mut self, sequence: u64) {
+        self.record.proof_until = Some(sequence.min(self.record.proof_until.unwrap_or(u64::MAX)));
+    }
+
+    pub(crate) fn first_doubt(&self) -> Option<u64> {
+        self.writes.doubts.first().into_iter().chain(self.writes.open.keys().next()).min().copied()
+    }
+
+    pub(crate) fn report(&self) -> NodeReport {
+        let status = match &self.record {
+            Record { out_of_sync: Some(_), .. } => Status::OutOfSync,
+            _ if self.first_doubt().is_some() => Status::InDoubt,
+            Record { probation: true, .. } => Status::Probation,
+            Record { unchecked: true, .. } => Status::Unchecked,
+            _ => Status::InSync,
+        };
+        NodeReport { status, out_of_sync: self.record.out_of_sync.clone(), doubt: self.first_doubt() }
+    }
+}

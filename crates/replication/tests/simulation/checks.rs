@@ -1,0 +1,203 @@
+//! The promises.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use common::delivery::DeliveryState;
+use replication::{Access, Status};
+
+use crate::faults::Weather;
+use crate::log::IDS;
+use crate::service::{Data, Response, Write};
+use crate::world::World;
+
+/// What clients have been told.
+#[derive(Debug, Default)]
+pub(crate) struct Facts {
+    /// The writes that were acknowledged or read.
+    pub(crate) seen: BTreeSet<u64>,
+    /// The acknowledged ones, each with its row.
+    pub(crate) acknowledged: BTreeMap<u64, Option<usize>>,
+    /// Those that a node has ended with 500, or given up, and those whose only copy was destroyed.
+    pub(crate) failed: BTreeSet<u64>,
+    /// Those whose answer was lost at some node.
+    pub(crate) unanswered: BTreeSet<u64>,
+    /// Those without a probe: a crash has lost it before it was stored, or their answer had to wait for a verdict.
+    pub(crate) unsampled: BTreeSet<u64>,
+    /// A source has lost its data between its check and the copy.
+    has_copied_loss: bool,
+    /// The start of the proxy in which the last healing began, and when its source was checked.
+    pub(crate) healing: Option<(u32, Duration)>,
+    /// A node that had lost data has served, because nothing could show the loss in time.
+    is_misled: bool,
+    pub(crate) counts: Counts,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Counts {
+    pub(crate) reads: u64,
+    pub(crate) taken_out: u64,
+    /// Those that had applied every acknowledged write so far, and none twice.
+    pub(crate) good_taken_out: u64,
+    pub(crate) healed: u64,
+    pub(crate) misled: u64,
+}
+
+impl World {
+    fn status(&self, node: usize) -> Option<Status> {
+        self.proxy.group.report(&IDS[node]).map(|report| report.status)
+    }
+
+    /// Whether the data lacks an acknowledged row or note from before this write, which nothing has replaced.
+    fn lacks(&self, data: &Data, before: u64) -> impl Iterator<Item = u64> {
+        let is_lost = |sequence: u64, row: Option<usize>| match (self.writes[&sequence].0, row) {
+            // A probe shows that a row exists, and only an answer with its id shows that it is a new one.
+            (_, Some(row)) => data.rows.get(row).is_none_or(|own| {
+                *own > sequence && data.applied.contains(own) && !self.facts.unanswered.contains(own)
+            }),
+            (Write::Put(key), _) => {
+                let mut later = self.writes.range(sequence + 1..).map(|(_, (write, _))| *write);
+                !data.applied.contains(&sequence)
+                    && !later.any(|own| own == Write::Put(key) || own == Write::Delete(key))
+            }
+            _ => false,
+        };
+        self.facts
+            .acknowledged
+            .range(..before)
+            .filter(move |(sequence, row)| {
+                is_lost(**sequence, **row) && !self.facts.unsampled.contains(sequence)
+            })
+            .map(|own| *own.0)
+    }
+
+    /// A node that has lost data in an outage is never called in sync, while there is another.
+    fn check_server(&mut self, node: usize) {
+        let data = &self.machines[node].data;
+        if data.is_damaged && !self.facts.is_misled {
+            let lacked = self.lacks(data, self.log.first_pending(node)).next();
+            let is_last = (0..self.machines.len())
+                .all(|other| other == node || self.status(other).is_none_or(|own| own == Status::OutOfSync));
+            let is_excused =
+                self.weather == Weather::UnseenLosses || is_last || self.status(node) != Some(Status::InSync);
+            assert!(
+                is_excused || lacked.is_none(),
+                "{} is called in sync, and has lost write {lacked:?}",
+                IDS[node]
+            );
+            (self.facts.is_misled, self.facts.counts.misled) = (true, 1);
+        }
+    }
+
+    pub(crate) fn check_answer(&mut self, node: usize, sequence: u64, response: &Response) {
+        self.trace(format_args!("the client of {sequence} gets {} from {}", response.status, IDS[node]));
+        self.check_server(node);
+        if response.is_stored {
+            self.facts.seen.insert(sequence);
+            // What a damaged node hands out may collide with what was acknowledged before.
+            if !self.machines[node].data.is_damaged {
+                self.facts.acknowledged.insert(sequence, response.row);
+            }
+        }
+    }
+
+    /// Writes have one order, so a history is linearizable if each read shows all that was seen before it began.
+    pub(crate) fn check_read(&mut self, node: usize, due: &BTreeSet<u64>) {
+        self.check_server(node);
+        let (data, facts) = (&self.machines[node].data, &mut self.facts);
+        // A write that was read before its answer may yet fail, if its node dies and the others fail it too.
+        let must_last = |own: &&u64| facts.acknowledged.contains_key(own) || !facts.failed.contains(own);
+        for sequence in due.iter().filter(must_last).filter(|_| !facts.is_misled) {
+            assert!(data.applied.contains(sequence), "write {sequence} was taken back at {}", IDS[node]);
+            let row = facts.acknowledged.get(sequence).copied().flatten();
+            assert!(
+                row.is_none_or(|row| data.rows.get(row) == Some(sequence)),
+                "the id of write {sequence} names another row at {}",
+                IDS[node]
+            );
+        }
+        // A form that only one node takes is lost with that node, unless it has answered.
+        facts.seen.extend(data.applied.iter().filter(|own| !matches!(self.writes[own].0, Write::Form(_))));
+        facts.counts.reads += 1;
+    }
+
+    pub(crate) fn check_access(&mut self, node: usize, access: Access) {
+        let role = &self.proxy.links[node].role;
+        let found = self.proxy.group.report(&IDS[node]).and_then(|report| report.out_of_sync);
+        if let Some(found) =
+            found.filter(|own| access != role.access() && u128::from(own.found_ms) == self.now.as_millis())
+        {
+            assert!(self.weather != Weather::Calm, "{} is taken out without a fault: {found:?}", IDS[node]);
+            let data = &self.machines[node].data;
+            let has_all = self
+                .facts
+                .seen
+                .range(..=found.finding.sequence.unwrap_or(0))
+                .all(|own| data.applied.contains(own));
+            self.facts.counts.taken_out += 1;
+            self.facts.counts.good_taken_out +=
+                u64::from(has_all && !data.is_damaged && data.rows.is_sorted_by(u64::lt));
+        }
+    }
+
+    pub(crate) fn check_healing(&mut self, from: usize, to: usize) {
+        let (source, target) = (&self.machines[from], &self.machines[to]);
+        let destroyed = self
+            .lacks(&source.data, self.log.first_pending(from))
+            .find(|own| target.data.applied.contains(own) && !source.data.applied.contains(own));
+        // A proxy that has restarted since takes the clone for an operator's.
+        let is_too_recent = self.facts.healing.is_some_and(|(starts, checked)| {
+            source.data.is_damaged && (starts != self.proxy.starts || source.lost_at >= checked)
+        });
+        self.facts.has_copied_loss |= is_too_recent;
+        assert!(
+            destroyed.is_none() || self.facts.has_copied_loss,
+            "healing {} from {} destroys write {destroyed:?}",
+            IDS[to],
+            IDS[from]
+        );
+        self.facts.counts.healed += 1;
+    }
+
+    /// Its data, in which the rows of writes that failed only take up their ids.
+    fn acknowledged_state(&self, node: usize) -> String {
+        let mut data = self.machines[node].data.clone();
+        data.rows
+            .iter_mut()
+            .enumerate()
+            .filter(|(row, own)| self.facts.acknowledged.get(own) != Some(&Some(*row)))
+            .for_each(|(_, own)| *own = 0);
+        data.state()
+    }
+
+    /// Once faults have ended, every node has a verdict, those in service are equal, and clients are served.
+    pub(crate) fn check_recovery(&mut self) {
+        self.after(0..1, |world| world.write(Write::Create));
+        self.run_for(90);
+        let reads = self.facts.counts.reads;
+        (0..4).for_each(|_| self.read());
+        self.serve_clients();
+        self.run_for(1);
+        assert!(
+            self.facts.seen.contains(&self.log.newest) && self.facts.counts.reads == reads + 4,
+            "clients are not served"
+        );
+        for node in (0..self.machines.len()).filter(|node| self.log.is_active(*node)) {
+            let status = self.status(node);
+            assert!(
+                !matches!(status, Some(Status::Probation | Status::InDoubt)),
+                "{} stays {status:?}",
+                IDS[node]
+            );
+            for (sequence, own) in &self.log.queues[node].writes {
+                assert!(own.state != DeliveryState::Pending, "{} never gets write {sequence}", IDS[node]);
+            }
+        }
+        let states: BTreeSet<_> = self.serving().map(|node| self.acknowledged_state(node)).collect();
+        let is_damaged = self.serving().any(|node| self.machines[node].data.is_damaged);
+        assert!(
+            states.len() == 1 || is_damaged && self.policy.state_page.is_none(),
+            "nodes in service differ: {states:?}"
+        );
+    }
+}

@@ -1,0 +1,80 @@
+//! Faults. They come at random times, so they overlap.
+
+use std::time::Duration;
+
+use rand::RngExt;
+use replication::{Command, Event};
+
+use crate::log::IDS;
+use crate::service::{Data, Write};
+use crate::world::World;
+
+/// The faults of one history. Each kind includes those before it, and its number is how many there are then.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd)]
+pub(crate) enum Weather {
+    /// Nothing that makes a node differ, or leaves doubt.
+    Calm = 5,
+    /// Crashes, lost answers, full disks, and requests that nodes handle differently.
+    Rough = 10,
+    /// One node returns from an outage empty, or from a backup.
+    Losses = 13,
+    /// That happens between two health checks too.
+    UnseenLosses = 17,
+}
+
+impl World {
+    pub(crate) fn random_fault(&mut self) {
+        let (node, kind) =
+            (self.rng.random_range(0..self.machines.len()), self.rng.random_range(0..self.weather as u8));
+        let millis = self.rng.random_range(20..8000);
+        self.trace(format_args!("fault {kind} at {} for {millis} ms", IDS[node]));
+        let (end, machine) = (self.now + Duration::from_millis(millis), &mut self.machines[node]);
+        match kind {
+            0 => {
+                machine.in_maintenance = true;
+                self.after(20..8000, move |world| world.machines[node].in_maintenance = false);
+            }
+            1 => machine.is_upgraded = true,
+            2 => machine.has_logged_out = true,
+            3 => machine.refusal = (429, end),
+            4 => _ = self.send(Event::Operator(&IDS[node], Command::MakePrimary)),
+            5 => machine.refusal = (500, end),
+            6 => machine.refusal = (503, end),
+            7 => machine.loses_next_answer = true,
+            8 => self.proxy.records_left = Some(self.rng.random_range(0..9)),
+            9 => self.outage(node, millis),
+            // No check can cover the time in which a copy is made.
+            _ if self.log.clone.is_some() || self.machines.iter().any(|own| own.data.is_damaged) => {}
+            10..13 => {
+                self.outage(node, millis);
+                self.check_health(node);
+                self.lose_data(node);
+            }
+            _ => self.lose_data(node),
+        }
+    }
+
+    fn outage(&mut self, node: usize, millis: u64) {
+        let until = &mut self.machines[node].down_until;
+        *until = (self.now + Duration::from_millis(millis)).max(*until);
+        for check in [0..1000, millis..millis + 1000] {
+            self.after(check, move |world| world.check_health(node));
+        }
+    }
+
+    fn lose_data(&mut self, node: usize) {
+        for form in
+            self.machines[node].data.applied.iter().filter(|own| matches!(self.writes[own].0, Write::Form(_)))
+        {
+            self.facts.acknowledged.remove(form);
+            self.facts.failed.insert(*form);
+        }
+        let machine = &mut self.machines[node];
+        let left = if self.rng.random() { Data::default() } else { machine.backup.clone() };
+        let is_damaged =
+            left.is_damaged || left.applied != machine.data.applied || left.rows != machine.data.rows;
+        (machine.data, machine.lost_at) = (left, self.now);
+        machine.data.is_damaged = is_damaged;
+        self.trace(format_args!("{} is left with {}", IDS[node], self.machines[node].data.state()));
+    }
+}

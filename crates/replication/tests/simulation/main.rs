@@ -1,0 +1,117 @@
+//! Runs the state machine through random histories of requests and overlapping faults, on a simulated clock.
+//!
+//! `MUSTER_HISTORIES` sets their number for each test. `SEED` runs one alone, and prints every event and effect.
+
+#![expect(clippy::print_stdout, reason = "the counts and the trace are its output")]
+#![expect(clippy::unwrap_used, reason = "a panic fails the history")]
+
+mod checks;
+mod clients;
+mod delivery;
+mod faults;
+mod log;
+mod service;
+mod world;
+
+use std::panic::catch_unwind;
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+use replication::{Policy, Probe, ProbeKind};
+
+use checks::Counts;
+use faults::Weather;
+use log::Log;
+use world::World;
+
+/// The time with requests and faults, in milliseconds.
+const BUSY: u64 = 30_000;
+
+fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let nodes = [2, 3, 3, 3, 4][rng.random_range(0..5)];
+    let policy = Policy {
+        has_primary: rng.random_bool(0.7),
+        is_one_order: true,
+        first_answers: rng.random_bool(0.8),
+        takes_out: true,
+        fails_writes: true,
+        heals: rng.random(),
+        write_timeout: Duration::from_secs(10),
+        grace: Duration::from_secs(2),
+        state_page: rng
+            .random_bool(0.25)
+            .then(|| (Probe::new(ProbeKind::State, "/state", 0), Duration::from_secs(5))),
+    };
+    let (agenda, writes, log, proxy, facts) = Default::default();
+    let (now, machines) = (Duration::from_secs(10_000), vec![Default::default(); nodes]);
+    let mut world =
+        World { rng, now, agenda, weather, policy, machines, writes, log, proxy, facts, is_traced };
+    world.trace(format_args!("{nodes} nodes, {:?}", world.policy));
+    world.start_proxy(Log { queues: vec![Default::default(); nodes], ..Log::default() });
+    // In bursts, so that requests meet each other and the faults.
+    for _ in 0..10 {
+        let at = world.rng.random_range(0..BUSY);
+        (0..8).for_each(|_| world.after(at..at + 200, World::random_request));
+        if world.rng.random_bool(0.7) {
+            world.after(at..at + 400, World::random_fault);
+        }
+    }
+    world.after(0..BUSY / 2, |world| world.machines.iter_mut().for_each(|own| own.backup = own.data.clone()));
+    world.run_for(BUSY / 1000 + 10);
+    world.proxy.records_left = None;
+    world.machines.iter_mut().for_each(|own| own.loses_next_answer = false);
+    world.run_for(120);
+    world.check_recovery();
+    world.facts.counts
+}
+
+fn simulate(weather: Weather) {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    if let Some(seed) = number("SEED") {
+        return println!("{:?}", history(seed, weather, true));
+    }
+    let (mut all, mut failed) = (Vec::new(), Vec::new());
+    for seed in 0..number("MUSTER_HISTORIES").unwrap_or(2000) {
+        match catch_unwind(|| history(seed, weather, false)) {
+            Ok(counts) => all.push(counts),
+            Err(_) => failed.push(seed),
+        }
+        if failed.len() == 16 {
+            break;
+        }
+    }
+    let sum = |count: fn(&Counts) -> u64| all.iter().map(count).sum::<u64>();
+    println!(
+        "{weather:?}: {} histories, {} reads; {} nodes taken out, {} of them good; {} healed; a damaged node served in {}",
+        all.len(),
+        sum(|own| own.reads),
+        sum(|own| own.taken_out),
+        sum(|own| own.good_taken_out),
+        sum(|own| own.healed),
+        sum(|own| own.misled),
+    );
+    assert!(failed.is_empty(), "run this test with one of these as SEED: {failed:?}");
+    assert!(weather == Weather::Calm || sum(|own| own.healed) > 0, "no history got as far as healing");
+}
+
+#[test]
+fn maintenance_upgrades_and_odd_requests_cost_no_node() {
+    simulate(Weather::Calm);
+}
+
+#[test]
+fn crashes_and_refusals_take_back_no_answer() {
+    simulate(Weather::Rough);
+}
+
+#[test]
+fn a_node_that_returns_without_its_data_is_found() {
+    simulate(Weather::Losses);
+}
+
+#[test]
+fn healing_destroys_nothing_after_a_loss_that_nobody_saw() {
+    simulate(Weather::UnseenLosses);
+}

@@ -1,0 +1,292 @@
+//! The clock, the machines, and the driver of the state machine.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use common::node::NodeId;
+use rand::RngExt;
+use rand::rngs::SmallRng;
+use replication::{Decision, Effect, Event, Floor, Group, Ledger, Observation, Policy, Probe, Role, Seen};
+
+use crate::checks::Facts;
+use crate::clients::Clients;
+use crate::delivery::Phase;
+use crate::faults::Weather;
+use crate::log::{IDS, Log, Queue, index};
+use crate::service::{ACTION, Data, Write};
+
+type Action = Box<dyn FnOnce(&mut World)>;
+
+pub(crate) struct World {
+    pub(crate) rng: SmallRng,
+    pub(crate) now: Duration,
+    pub(crate) agenda: BTreeMap<(Duration, u64), Action>,
+    pub(crate) weather: Weather,
+    pub(crate) policy: Policy,
+    pub(crate) machines: Vec<Machine>,
+    /// By sequence, with when it was received.
+    pub(crate) writes: BTreeMap<u64, (Write, Duration)>,
+    pub(crate) log: Log,
+    pub(crate) proxy: Proxy,
+    pub(crate) facts: Facts,
+    pub(crate) is_traced: bool,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Machine {
+    pub(crate) data: Data,
+    pub(crate) backup: Data,
+    pub(crate) down_until: Duration,
+    pub(crate) in_maintenance: bool,
+    /// The status with which it refuses writes, and until when.
+    pub(crate) refusal: (u16, Duration),
+    pub(crate) loses_next_answer: bool,
+    pub(crate) is_upgraded: bool,
+    pub(crate) has_logged_out: bool,
+    /// When it last lost data, and the last two times that it was probed.
+    pub(crate) lost_at: Duration,
+    pub(crate) probed_at: [Duration; 2],
+}
+
+/// All that a crash of the proxy loses.
+#[derive(Default)]
+pub(crate) struct Proxy {
+    pub(crate) starts: u32,
+    pub(crate) group: Group,
+    pub(crate) floor: Floor,
+    pub(crate) links: Vec<Link>,
+    pub(crate) clients: Clients,
+    observed: Vec<(NodeId, Observation)>,
+    wake_at: Duration,
+    /// It crashes after so many more records, and leaves this log behind.
+    pub(crate) records_left: Option<u32>,
+    last_log: Option<Log>,
+}
+
+/// The proxy's side of one node.
+#[derive(Default)]
+pub(crate) struct Link {
+    pub(crate) role: Arc<Role>,
+    pub(crate) is_unhealthy: bool,
+    pub(crate) phase: Phase,
+    /// It was told to wait, and no [`Effect::Resume`] has come since.
+    pub(crate) is_held: bool,
+}
+
+impl World {
+    /// Runs an action after a random time, in milliseconds.
+    pub(crate) fn after(&mut self, delay: Range<u64>, action: impl FnOnce(&mut Self) + 'static) {
+        let delay = Duration::from_micros(self.rng.random_range(delay.start * 1000..delay.end * 1000));
+        self.agenda.insert((self.now + delay, self.rng.random()), Box::new(action));
+    }
+
+    /// The same, unless the proxy crashes first.
+    pub(crate) fn in_proxy_after(&mut self, delay: Range<u64>, action: impl FnOnce(&mut Self) + 'static) {
+        let starts = self.proxy.starts;
+        self.after(delay, move |world| {
+            if world.proxy.starts == starts {
+                action(world);
+            }
+        });
+    }
+
+    pub(crate) fn run_for(&mut self, seconds: u64) {
+        let end = self.now + Duration::from_secs(seconds);
+        loop {
+            let next = self.agenda.keys().next().map_or(Duration::MAX, |(time, _)| *time);
+            self.now = next.min(self.proxy.wake_at).min(end);
+            if self.now == self.proxy.wake_at {
+                self.proxy.wake_at = Duration::MAX;
+                self.send(Event::Tick);
+            } else if self.now == next {
+                self.agenda.pop_first().unwrap().1(self);
+            } else {
+                return;
+            }
+            self.observe();
+            while (0..self.machines.len()).any(|node| self.proxy.last_log.is_none() && self.deliver(node)) {
+                self.observe();
+            }
+            match self.proxy.last_log.take() {
+                Some(log) => self.start_proxy(log),
+                None => self.serve_clients(),
+            }
+        }
+    }
+
+    pub(crate) fn trace(&self, text: std::fmt::Arguments<'_>) {
+        if self.is_traced {
+            println!("{:.3} {text}", self.now.as_secs_f64());
+        }
+    }
+
+    pub(crate) fn start_proxy(&mut self, log: Log) {
+        self.trace(format_args!("the proxy starts"));
+        self.log = log;
+        self.facts.unanswered.extend(self.log.queues.iter().filter_map(|queue| queue.in_flight));
+        let stored = self.log.stored(&IDS[0]).probes.last().map_or(0, |probe| probe.sequence);
+        self.facts.unsampled.extend(self.facts.acknowledged.range(stored + 1..).map(|own| *own.0));
+        self.log.reopen();
+        let links = self.machines.iter().map(|_| Link::default()).collect();
+        self.proxy =
+            Proxy { starts: self.proxy.starts + 1, links, wake_at: Duration::MAX, ..Proxy::default() };
+        self.step(Event::Configured(self.policy.clone()));
+        self.observe();
+        (0..self.machines.len()).for_each(|node| self.check_health(node));
+        self.in_proxy_after(0..1, Self::continue_clone);
+    }
+
+    pub(crate) fn is_down(&self, node: usize) -> bool {
+        self.now < self.machines[node].down_until
+    }
+
+    pub(crate) fn check_health(&mut self, node: usize) {
+        let (is_down, link) = (self.is_down(node), &mut self.proxy.links[node]);
+        if !std::mem::replace(&mut link.is_unhealthy, is_down) && is_down {
+            link.role.went_away();
+        }
+    }
+
+    pub(crate) fn is_usable(&self, node: usize) -> bool {
+        self.log.is_active(node)
+            && !self.proxy.links[node].is_unhealthy
+            && !self.machines[node].in_maintenance
+    }
+
+    pub(crate) fn serving(&self) -> impl Iterator<Item = usize> {
+        (0..self.machines.len())
+            .filter(|node| self.is_usable(*node) && self.proxy.links[*node].role.is_trusted())
+    }
+
+    pub(crate) fn is_late(&self, sequence: u64) -> bool {
+        self.writes.get(&sequence).is_some_and(|(_, received)| self.now > *received + Duration::from_secs(1))
+    }
+
+    fn observe(&mut self) {
+        let observe = |node: usize| {
+            let (link, applied_before) = (&self.proxy.links[node], self.log.first_pending(node));
+            link.role.applied_before.store(applied_before, SeqCst);
+            let held_from = self.log.clone.filter(|(from, ..)| *from == node).map(|(.., since)| since);
+            let observation = Observation {
+                is_up: !link.is_unhealthy,
+                in_maintenance: self.machines[node].in_maintenance,
+                absences: link.role.absences(),
+                is_copied: held_from.is_some(),
+                last: held_from.map_or(u64::MAX, |first| first - 1),
+                applied_before,
+                is_behind: self.is_late(applied_before),
+                ..Observation::default()
+            };
+            (IDS[node].clone(), observation)
+        };
+        let observed: Vec<_> =
+            (0..self.machines.len()).filter(|node| self.log.is_active(*node)).map(observe).collect();
+        if observed != self.proxy.observed {
+            self.step(Event::Nodes(&observed));
+            self.proxy.observed = observed;
+        }
+    }
+
+    pub(crate) fn send(&mut self, event: Event<'_>) -> Option<Decision> {
+        self.observe();
+        self.trace(format_args!("{event:?}"));
+        self.step(event)
+    }
+
+    fn step(&mut self, event: Event<'_>) -> Option<Decision> {
+        let mut decision = None;
+        for effect in self.proxy.group.step(self.now, event, &self.log) {
+            self.trace(format_args!("    {effect:?}"));
+            match effect {
+                Effect::Evidence(node, sequence, evidence) => {
+                    self.record().progress(index(&node), sequence).evidence = evidence
+                }
+                Effect::Record(node, record) => self.record().queues[index(&node)].record = *record,
+                Effect::Sample(probes) => self.record().probes = serde_json::to_string(&probes).unwrap(),
+                Effect::RaiseFloor(sequence) => self.proxy.floor.raise(sequence),
+                Effect::AddToFloor(..) => unreachable!("all writes are in one order"),
+                Effect::Publish(node, access, primary, absences) => {
+                    self.check_access(index(&node), access);
+                    self.proxy.links[index(&node)].role.set(access, primary, absences);
+                }
+                Effect::Probe(node, round, probes) => {
+                    self.in_proxy_after(1..9, move |world| world.probe(node, round, &probes))
+                }
+                Effect::Heal(from, to) => {
+                    self.in_proxy_after(0..1, move |world| world.begin_clone(index(&from), index(&to)))
+                }
+                Effect::Resume => self.proxy.links.iter_mut().for_each(|link| link.is_held = false),
+                Effect::WakeAt(time) => self.proxy.wake_at = time,
+                Effect::Reply(reply) => decision = Some(reply),
+                Effect::Conflict | Effect::Doubt => {}
+            }
+        }
+        self.proxy
+            .floor
+            .review(|role| self.serving().any(|node| Arc::ptr_eq(&self.proxy.links[node].role, role)));
+        decision
+    }
+
+    /// The log, for one record. The proxy may crash just before it.
+    pub(crate) fn record(&mut self) -> &mut Log {
+        if self.proxy.records_left == Some(0) {
+            self.proxy.last_log = Some(self.log.clone());
+        }
+        self.proxy.records_left = self.proxy.records_left.and_then(|left| left.checked_sub(1));
+        &mut self.log
+    }
+
+    fn probe(&mut self, node: NodeId, round: u64, probes: &[Probe]) {
+        let (is_down, machine) = (self.is_down(index(&node)), &mut self.machines[index(&node)]);
+        machine.probed_at = [machine.probed_at[1], self.now];
+        let ask = |probe: &Probe| {
+            assert_ne!(probe.target, ACTION, "the proxy invented a request with an effect");
+            let (status, body) = match machine.data.get(&probe.target, self.now) {
+                _ if is_down => (0, String::new()),
+                _ if machine.has_logged_out && probe.target.starts_with("/private") => (401, String::new()),
+                found => found.map_or((404, String::new()), |body| (200, body)),
+            };
+            Seen { status, content: crc32c::crc32c(body.as_bytes()), ..Seen::default() }
+        };
+        let seen = probes.iter().map(ask).collect();
+        self.in_proxy_after(1..9, move |world| _ = world.send(Event::Probed(&node, round, seen)));
+    }
+
+    fn begin_clone(&mut self, from: usize, to: usize) {
+        self.log.queues[to] = Queue { is_inactive: true, ..Queue::default() };
+        self.facts.healing = Some((
+            self.proxy.starts,
+            self.machines[from].probed_at[0].max(self.now - Duration::from_secs(3)),
+        ));
+        self.log.clone = Some((from, to, self.log.tail()));
+        self.proxy.clients.forget(to);
+        self.continue_clone();
+    }
+
+    fn continue_clone(&mut self) {
+        self.in_proxy_after(100..900, |world| {
+            let Some((from, to, since)) = world.log.clone else { return };
+            let may_copy = world.proxy.group.may_copy(&IDS[from], &IDS[to]);
+            if may_copy.is_none()
+                || world.log.first_pending(from) < since
+                || !matches!(world.proxy.links[to].phase, Phase::Idle)
+            {
+                return world.continue_clone();
+            }
+            if may_copy == Some(false) {
+                world.log.clone = None;
+                world.send(Event::Healed(true));
+                return;
+            }
+            world.check_healing(from, to);
+            world.log.queues[to].is_inactive = false;
+            world.machines[to].data = world.machines[from].data.clone();
+            world.log.queues[to].record = world.log.queues[from].record.clone();
+            (world.log.clone, world.proxy.links[to]) = (None, Link::default());
+            world.send(Event::Healed(false));
+        });
+    }
+}
