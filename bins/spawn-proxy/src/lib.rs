@@ -1,11 +1,14 @@
 //! A replicating HTTP proxy: reads go to one healthy node, writes reach every node in one order, and a node
 //! that was unavailable catches up.
 //!
-//! From the top down: [`app`] starts everything, and with a log in Redis `sharing` does;
-//! [`api`], [`proxy`] and [`watchers`] use [`nodes`], which
-//! runs [`delivery`]; all of them use [`shared`], [`peers`], [`driver`],
-//! [`upstream`] and [`config`]. No module imports one above
-//! it.
+//! From the top down, and no module imports one above it:
+//!
+//! - [`app`] starts everything. With a log in Redis, `shared_log` then leads or follows.
+//! - [`proxy`] serves clients, and [`api`] operators. Both can [`verify`] reads.
+//! - [`nodes`] keeps the list of nodes, and runs the [`delivery`] of writes to each.
+//! - [`state`] is what all threads share. It has the [`driver`] of the state machine that keeps the nodes equal, or
+//!   else the [`leader_client`] for the proxy that has it.
+//! - [`upstream`] connects to nodes, and [`config`] has the values of the [`settings`].
 
 pub mod api;
 pub mod app;
@@ -13,24 +16,13 @@ pub mod auth;
 pub mod config;
 pub mod delivery;
 pub mod driver;
+pub mod leader_client;
 pub mod metrics;
 pub mod nodes;
-pub mod ordering;
-pub mod panel;
-mod parse;
-pub mod peers;
 pub mod proxy;
 pub mod refusal;
-pub mod route;
-pub mod rules;
-mod scratch;
 pub mod settings;
-pub mod shared;
-mod sharing;
-mod storage;
-pub mod tls;
-pub mod trace;
+mod shared_log;
+pub mod state;
 pub mod upstream;
 pub mod verify;
-pub mod watchers;
-pub mod worker;

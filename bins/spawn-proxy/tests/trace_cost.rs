@@ -10,7 +10,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 // Included by path: linking the crate would bring in a second global allocator.
 #[expect(unreachable_pub, reason = "it is a part of a library")]
-#[path = "../src/trace.rs"]
+#[path = "../src/config/trace.rs"]
 mod trace;
 
 thread_local! {

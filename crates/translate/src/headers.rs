@@ -1,4 +1,4 @@
-//! Translates targets and headers.
+//! Translates targets, headers and whole texts.
 
 use std::borrow::Cow;
 
@@ -6,11 +6,26 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 
-use crate::{Content, Direction, Table};
+use crate::{Content, Direction, Rewriter, SHORTEST_TOKEN, Table};
 
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 impl Table {
+    /// Translates the values in a text, and escapes them as such content needs.
+    pub fn escaped<'a>(
+        &self,
+        direction: Direction,
+        content: Option<Content>,
+        text: &'a [u8],
+    ) -> Cow<'a, [u8]> {
+        if self.is_empty() || text.len() < SHORTEST_TOKEN {
+            return Cow::Borrowed(text);
+        }
+        let mut out = Vec::new();
+        Rewriter::new(direction, content).feed(self, text, true, &mut out);
+        if out == text { Cow::Borrowed(text) } else { Cow::Owned(out) }
+    }
+
     /// Translates a URL or a target: its tokens, and values of its query that were learnt whole.
     pub fn url<'a>(&self, direction: Direction, url: &'a [u8]) -> Cow<'a, [u8]> {
         let form = Some(Content::Form);

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use foldhash::HashMap;
 
 use crate::tokens::is_in_token;
-use crate::{Content, Rewriter, SHORTEST_TOKEN};
 
 /// The use of a cookie is stored at most once in this many seconds.
 const RENEWAL_INTERVAL: u64 = 600;
@@ -152,21 +151,6 @@ impl Table {
     /// Translates the values in a text without escapes.
     pub fn text<'a>(&self, direction: Direction, text: &'a [u8]) -> Cow<'a, [u8]> {
         self.escaped(direction, None, text)
-    }
-
-    /// Translates the values in a text, and escapes them as such content needs.
-    pub fn escaped<'a>(
-        &self,
-        direction: Direction,
-        content: Option<Content>,
-        text: &'a [u8],
-    ) -> Cow<'a, [u8]> {
-        if self.is_empty() || text.len() < SHORTEST_TOKEN {
-            return Cow::Borrowed(text);
-        }
-        let mut out = Vec::new();
-        Rewriter::new(direction, content).feed(self, text, true, &mut out);
-        if out == text { Cow::Borrowed(text) } else { Cow::Owned(out) }
     }
 
     pub(crate) fn whole_ids(&self, direction: Direction) -> &BTreeSet<Bytes> {

@@ -15,7 +15,7 @@ use update_log::{LogUsage, NodeQueue};
 
 use super::nodes_json::oldest_seconds;
 use super::timestamps::unix_ms;
-use crate::shared::Shared;
+use crate::state::Shared;
 use crate::upstream::state::RequestCounts;
 use crate::upstream::table::NodeEntry;
 

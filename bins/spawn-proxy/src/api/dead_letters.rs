@@ -15,7 +15,7 @@ use super::envelope::{Content, Reply, dropped, listed};
 use super::fault::Fault;
 use super::writes_json::DeadLetterView;
 use crate::nodes::Nodes;
-use crate::shared::Shared;
+use crate::state::Shared;
 
 /// Lists all dead letters, or those of one node.
 pub(super) async fn list(shared: &Shared, node: Option<&NodeId>) -> Result<Reply, Fault> {

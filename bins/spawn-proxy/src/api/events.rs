@@ -30,11 +30,11 @@ use super::verify::ReadDivergenceView;
 use super::writes_json::{DeadLetterView, DivergenceView, WriteView};
 use super::{Api, Backend, RequestContext};
 use crate::auth::Auth;
+use crate::leader_client::LeaderClient;
+use crate::leader_client::message::{Call, Message};
 use crate::nodes::Nodes;
-use crate::peers::Peers;
-use crate::peers::message::{Call, Message};
-use crate::shared::Shared;
-use crate::shared::comparisons::ReadDivergence;
+use crate::state::Shared;
+use crate::state::comparisons::ReadDivergence;
 use crate::upstream::state::{NodeState, RequestCounts};
 use crate::upstream::table::{NodeEntry, NodeTable};
 
@@ -93,7 +93,7 @@ async fn while_allowed(
 }
 
 /// Passes the leader's events on, until the client leaves or the leader changes.
-async fn relay(peers: &Peers, masked: bool, client: mpsc::Sender<Bytes>) {
+async fn relay(peers: &LeaderClient, masked: bool, client: mpsc::Sender<Bytes>) {
     let call = Message::new(Call::Api { method: "GET".to_owned(), target: "/events".to_owned(), masked }, "");
     let relay = async {
         let pipe = peers.call(&call, peers.patience(POLL_INTERVAL)).await.ok()?;

@@ -10,10 +10,10 @@ use super::envelope::{Content, Reply};
 use super::fault::Fault;
 use super::nodes_json::NodeView;
 use super::queues::{in_order, queues};
-use crate::peers::message::{self, Message};
-use crate::peers::{Leader, Peers, RETRY_DELAY};
+use crate::leader_client::message::{self, Message};
+use crate::leader_client::{Leader, LeaderClient, RETRY_DELAY};
 use crate::refusal::Refusal;
-use crate::shared::Shared;
+use crate::state::Shared;
 use crate::upstream::headers::SPAWN_STALE;
 
 /// Has the leader execute a call. Without one, the lists of nodes and queues come from the last view.
@@ -22,7 +22,7 @@ use crate::upstream::headers::SPAWN_STALE;
 /// 503 if no leader answers.
 pub(super) async fn ask_leader(
     shared: &Shared<()>,
-    peers: &Peers,
+    peers: &LeaderClient,
     call: &Call,
     head: &request::Parts,
     body: &[u8],

@@ -7,7 +7,7 @@ use super::call::Call;
 use super::envelope::{Content, Reply};
 use super::events;
 use super::handle::{Executor, execute};
-use crate::peers::pipes::Pipe;
+use crate::leader_client::pipes::Pipe;
 
 /// Executes a request that another proxy has authorized.
 pub async fn serve(

@@ -26,9 +26,9 @@ use super::{
     verify,
 };
 use crate::nodes::Nodes;
-use crate::shared::Shared;
+use crate::state::Shared;
+use crate::state::worker::Spawner;
 use crate::upstream::table::NodeEntry;
-use crate::worker::Spawner;
 
 /// How long a change to maintenance waits for the node. Callers, such as reception-agent, give up after 5 s.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(4);

@@ -22,6 +22,7 @@ mod help;
 mod info;
 mod logins;
 mod nodes_json;
+pub mod panel;
 mod patch;
 mod plan;
 mod query;
@@ -45,8 +46,8 @@ use hyper::body::Incoming;
 use tokio::sync::Semaphore;
 
 use crate::auth::Auth;
-use crate::peers::Peers;
-use crate::shared::Shared;
+use crate::leader_client::LeaderClient;
+use crate::state::Shared;
 
 use access::Caller;
 use call::Call;
@@ -74,7 +75,7 @@ pub enum Backend {
     /// This proxy, which has the log to itself.
     Own(Executor),
     /// The leader of the proxies that share the log.
-    Leader(Arc<Shared<()>>, Arc<Peers>),
+    Leader(Arc<Shared<()>>, Arc<LeaderClient>),
 }
 
 /// State shared by the API handlers.

@@ -10,7 +10,7 @@ use update_log::NodeQueue;
 
 use super::timestamps::time;
 use crate::nodes::Nodes;
-use crate::shared::Shared;
+use crate::state::Shared;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::NodeEntry;
 

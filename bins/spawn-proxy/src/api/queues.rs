@@ -6,7 +6,7 @@ use common::queue::QueueState;
 
 use super::nodes_json::{QueueView, SyncView};
 use super::timestamps::unix_ms;
-use crate::shared::Shared;
+use crate::state::Shared;
 use crate::upstream::table::{NodeEntry, NodeTable};
 
 /// The nodes in the order in which they are listed: as configured, or by priority if reads are routed by

@@ -11,10 +11,10 @@ use super::envelope::{Content, Reply, listed};
 use super::fault::Fault;
 use super::patch::{json, kind};
 use super::timestamps::{time, unix_ms};
-use crate::shared::Shared;
-use crate::shared::comparisons::{ReadDivergence, Summary};
+use crate::state::Shared;
+use crate::state::comparisons::{ReadDivergence, Summary};
+use crate::state::worker::Spawner;
 use crate::verify::on_demand::{self, ComparisonRow};
-use crate::worker::Spawner;
 
 /// Headers that a caller cannot set, because they concern the connection to the node or the body.
 const NOT_SENT: [HeaderName; 6] = [

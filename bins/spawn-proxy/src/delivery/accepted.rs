@@ -12,8 +12,8 @@ use super::attempt::{Attempt, AttemptResult, RECORD_RETRY_DELAY, is_lasting};
 use super::receive::{Ending, Receiver};
 use super::retry::AttemptOutcome;
 use crate::config::Mode;
+use crate::config::rules::{Class, path};
 use crate::driver::probes;
-use crate::rules::{Class, path};
 
 impl Attempt {
     /// `streamed` is the answer of a refusal that was too large to keep.

@@ -15,13 +15,13 @@ use super::dead_letters::SequenceList;
 use super::lockstep::Lockstep;
 use super::receive::{Ending, Receiver};
 use super::retry::{AttemptOutcome, is_final};
+use crate::config::ordering::Ordering;
+use crate::config::trace;
 use crate::config::{Mode, ReloadableConfig};
-use crate::ordering::Ordering;
-use crate::shared::Shared;
-use crate::trace;
+use crate::state::Shared;
+use crate::state::worker::Worker;
 use crate::upstream::pool::ExchangeError;
 use crate::upstream::state::{NodeState, RequestKind};
-use crate::worker::Worker;
 
 /// Pause before recording a result again, if the log failed.
 pub(super) const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use common::queue::Sequence;
 use smallvec::SmallVec;
 
-use crate::ordering::OrderingKey;
+use crate::config::ordering::OrderingKey;
 
 /// A list of sequences, usually empty.
 pub type SequenceList = SmallVec<[Sequence; 2]>;
@@ -37,7 +37,7 @@ mod tests {
     use update_log::Unanswered;
 
     use super::*;
-    use crate::ordering::{Ordering, OrderingRules};
+    use crate::config::ordering::{Ordering, OrderingRules};
 
     fn key(general: Ordering, target: &str) -> OrderingKey {
         OrderingRules { general, apart: Vec::new() }.key_of(target, Unanswered::NONE)

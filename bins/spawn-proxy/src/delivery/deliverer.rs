@@ -23,9 +23,9 @@ use super::lockstep::Lockstep;
 use super::schedule::Schedule;
 use super::window::{Window, WindowEntry};
 use crate::config::DeliveryPolicy;
-use crate::ordering::OrderingRules;
+use crate::config::ordering::OrderingRules;
+use crate::state::worker::Worker;
 use crate::upstream::state::{CheckResult, NodeState};
-use crate::worker::Worker;
 
 /// Maximum number of writes read ahead from the log, per node.
 const WINDOW: usize = 1024;

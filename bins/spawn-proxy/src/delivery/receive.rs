@@ -18,7 +18,7 @@ use translate::Direction;
 use update_log::{ResponseBody, WriteResponse};
 
 use super::relay::Relay;
-use crate::shared::Shared;
+use crate::state::Shared;
 use crate::upstream::headers::{self, SPAWN_NODE, SPAWN_REASON, SPAWN_TRAILER};
 use crate::upstream::pool::{NodeAnswer, NodeBody, is_malformed};
 use crate::upstream::state::NodeState;

@@ -15,8 +15,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::scratch;
-use crate::shared::Shared;
+use crate::state::Shared;
+use crate::upstream::scratch;
 
 /// Parts that wait in memory.
 const AHEAD: usize = 32;

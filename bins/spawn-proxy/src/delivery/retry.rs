@@ -19,7 +19,7 @@ use http1::Fields;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-use crate::ordering::Ordering;
+use crate::config::ordering::Ordering;
 use crate::upstream::pool::ExchangeError;
 use crate::upstream::state::OutcomeCounts;
 

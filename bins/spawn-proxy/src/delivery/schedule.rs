@@ -17,9 +17,9 @@ use rand::rngs::SmallRng;
 
 use super::retry::{AttemptOutcome, Attempts, NodeFailures};
 use crate::config::DeliveryPolicy;
-use crate::ordering::OrderingKey;
-use crate::ordering::groups::OrderingGroups;
-use crate::ordering::path::ConflictIndex;
+use crate::config::ordering::OrderingKey;
+use crate::config::ordering::groups::OrderingGroups;
+use crate::config::ordering::path::ConflictIndex;
 use crate::upstream::state::OutcomeCounts;
 
 /// What the deliverer should do next.

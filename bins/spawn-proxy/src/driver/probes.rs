@@ -9,8 +9,8 @@ use replication::{Fingerprint, Probe, ProbeKind, Seen};
 use tokio::time::{Instant, timeout_at};
 use translate::Direction;
 
+use crate::config::rules::{Class, path};
 use crate::config::{HealthConfig, ReloadableConfig};
-use crate::rules::{Class, path};
 use crate::upstream::pool::{NodeAnswer, NodeRequest, Pool};
 use crate::upstream::state::NodeState;
 use crate::upstream::translation::Translation;

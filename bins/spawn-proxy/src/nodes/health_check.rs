@@ -12,9 +12,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::config::HealthConfig;
+use crate::state::worker::Worker;
 use crate::upstream::pool::{NodeRequest, Pool};
 use crate::upstream::state::NodeState;
-use crate::worker::Worker;
 
 /// At most this much of the answer is read, and matched against the regexp.
 const MAX_MATCHED_BODY: usize = 1024 * 1024;

@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Nodes;
 use crate::driver::{Job, probes};
+use crate::state::worker::Worker;
 use crate::upstream::state::NodeState;
-use crate::worker::Worker;
 
 /// Probes in flight to one node. Small services drop connections beyond a backlog of 5.
 const AT_A_TIME: usize = 4;

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Nodes;
 use crate::config::WhenFull;
-use crate::shared::Shared;
+use crate::state::Shared;
 use crate::upstream::table::NodeEntry;
 
 /// Interval for checking whether there is space again.

@@ -11,9 +11,10 @@ mod idle;
 pub mod jobs;
 pub mod log_pressure;
 pub mod plan;
-
+pub(crate) mod storage;
 pub mod store;
 mod task_set;
+pub mod watchers;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -32,11 +33,11 @@ use plan::Step;
 use store::{ListStore, StoredNodes};
 use task_set::TaskSet;
 
-use crate::shared::Shared;
-use crate::tls::upstream::UpstreamTls;
+use crate::config::tls::upstream::UpstreamTls;
+use crate::state::Shared;
+use crate::state::worker::Spawner;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::{NodeEntry, NodeTable};
-use crate::worker::Spawner;
 
 /// Deliveries in flight get this long at shutdown, even if clients have used up `--drain-timeout`.
 const DELIVERY_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);

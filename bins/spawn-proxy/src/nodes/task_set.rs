@@ -9,9 +9,9 @@ use tokio::sync::{mpsc, watch};
 use super::health_check;
 use crate::delivery::deliverer::{Deliverer, DeliveryMode, IdleJob};
 
+use crate::state::worker::Spawner;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::{NodeEntry, NodeTable};
-use crate::worker::Spawner;
 
 /// The running tasks of all nodes.
 pub(super) struct TaskSet {

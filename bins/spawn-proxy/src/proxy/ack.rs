@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use update_log::{Report, Tracker};
 
 use crate::config::{Ack, Mode, ReloadableConfig};
-use crate::shared::Shared;
+use crate::state::Shared;
 use crate::upstream::table::NodeTable;
 
 /// Whose answers the client of one write waits for.

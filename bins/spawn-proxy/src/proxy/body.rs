@@ -12,7 +12,7 @@ use http1::chunks::Piece;
 use replication::Role;
 use tokio::sync::mpsc;
 
-use crate::peers::pipe_body::PipeBody;
+use crate::leader_client::pipe_body::PipeBody;
 use crate::upstream::pool::NodeBody;
 use crate::upstream::trailers::WithTrailers;
 use crate::upstream::translation::TranslatedBody;

@@ -16,13 +16,13 @@ use super::body::ClientBody;
 use super::reply::Answer;
 use super::writes;
 use crate::config::ReloadableConfig;
-use crate::peers::RETRY_DELAY;
-use crate::peers::message::{Call, Extent, Message, Part, WriteCall};
-use crate::peers::pipe_body::{PIECE, PipeBody};
-use crate::peers::pipes::Pipe;
+use crate::leader_client::RETRY_DELAY;
+use crate::leader_client::message::{Call, Extent, Message, Part, WriteCall};
+use crate::leader_client::pipe_body::{PIECE, PipeBody};
+use crate::leader_client::pipes::Pipe;
 use crate::refusal::Refusal;
-use crate::scratch;
-use crate::shared::Shared;
+use crate::state::Shared;
+use crate::upstream::scratch;
 
 /// The size of a string in Redis.
 const MAX_BODY: u64 = 512 << 20;

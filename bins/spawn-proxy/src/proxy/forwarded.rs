@@ -14,12 +14,12 @@ use tokio::time::sleep;
 use super::body::ClientBody;
 use super::reply::{self, Answer};
 use super::writes::{self, Forwarded};
+use crate::leader_client::RETRY_DELAY;
+use crate::leader_client::message::{Extent, Message, Part, WriteCall};
+use crate::leader_client::pipe_body::{PIECE, PipeBody};
+use crate::leader_client::pipes::Pipe;
 use crate::nodes::Nodes;
-use crate::peers::RETRY_DELAY;
-use crate::peers::message::{Extent, Message, Part, WriteCall};
-use crate::peers::pipe_body::{PIECE, PipeBody};
-use crate::peers::pipes::Pipe;
-use crate::shared::Shared;
+use crate::state::Shared;
 
 /// Maximum number of repeated calls that are remembered.
 const MAX_REMEMBERED: usize = 64 * 1024;

@@ -6,7 +6,7 @@ use http::StatusCode;
 use http1::Fields;
 
 use crate::refusal::Refusal;
-use crate::shared::Shared;
+use crate::state::Shared;
 use crate::upstream::headers::SPAWN_MIN_SEQUENCE;
 use crate::upstream::table::NodeEntry;
 

@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use super::min_sequence;
 use crate::config::{Mode, ReloadableConfig};
-use crate::peers::Peers;
+use crate::leader_client::LeaderClient;
 use crate::refusal::Refusal;
-use crate::route::{self, Choices};
-use crate::shared::Shared;
+use crate::state::Shared;
+use crate::upstream::route::{self, Choices};
 use crate::upstream::state::NodeState;
 use crate::upstream::table::{NodeEntry, NodeTable};
 
@@ -61,18 +61,18 @@ impl<'a, L> ReadChoice<'a, L> {
     }
 
     /// With several proxies: learns what clients have been shown at any of them. Call it before the read.
-    pub(super) async fn begin_with(&mut self, peers: &Peers) {
+    pub(super) async fn begin_with(&mut self, peers: &LeaderClient) {
         self.catch_up(peers, self.config.strong_reads).await;
         self.term = peers.view.load().term;
         self.level = self.level.map(|_| self.shared.floor.level());
     }
 
     /// With several proxies: learns which writes the node may have shown. Call it after the read.
-    pub(super) async fn end_with(&mut self, peers: &Peers) {
+    pub(super) async fn end_with(&mut self, peers: &LeaderClient) {
         self.catch_up(peers, self.level.is_some() && self.config.writes.ordering_rules.is_one_order()).await;
     }
 
-    async fn catch_up(&mut self, peers: &Peers, waits: bool) {
+    async fn catch_up(&mut self, peers: &LeaderClient, waits: bool) {
         self.is_stale |= !if waits { peers.catch_up().await } else { peers.is_current() };
         self.level.take_if(|_| self.is_stale);
     }

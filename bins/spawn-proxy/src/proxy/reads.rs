@@ -21,21 +21,21 @@ use super::read_choice::ReadChoice;
 use super::reply::Answer;
 use super::tunnel;
 use crate::config::ReloadableConfig;
+use crate::config::rules::path;
 use crate::delivery::retry::is_final;
 use crate::driver::probes;
 use crate::refusal::Refusal;
-use crate::route::Choice;
-use crate::rules::path;
-use crate::shared::Shared;
+use crate::state::Shared;
+use crate::state::worker::Worker;
 use crate::upstream::body::OutBody;
 use crate::upstream::body_relay::{RelayState, RelayedBody};
 use crate::upstream::headers::{self, SPAWN_LAG, SPAWN_NODE, SPAWN_STALE};
 use crate::upstream::pool::{ExchangeError, NodeAnswer, NodeBody, NodeRequest, Pool};
+use crate::upstream::route::Choice;
 use crate::upstream::state::{NodeState, RequestKind};
 use crate::upstream::table::NodeEntry;
 use crate::upstream::translation::{TranslatedBody, Translation};
 use crate::verify::sample::Sample;
-use crate::worker::Worker;
 
 /// Bodies up to this size are kept in memory, so that they can be sent to a second node.
 const REPLAYABLE: u64 = 64 * 1024;

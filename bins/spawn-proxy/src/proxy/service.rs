@@ -22,13 +22,13 @@ use super::run_to_completion::RunToCompletion;
 use super::target::normalize;
 use super::write_answer::StoredWrite;
 use super::{forward, min_sequence, reads, writes};
+use crate::config::rules::Class;
+use crate::config::trace;
 use crate::nodes::Nodes;
 use crate::refusal::Refusal;
-use crate::rules::Class;
-use crate::shared::Shared;
-use crate::trace;
+use crate::state::Shared;
+use crate::state::worker::Worker;
 use crate::upstream::headers;
-use crate::worker::Worker;
 
 /// Serves one client.
 pub struct Service<L> {

@@ -5,7 +5,7 @@ use http1::Fields;
 use http1::server::Upgrade;
 
 use crate::config::Mode;
-use crate::shared::Shared;
+use crate::state::Shared;
 use crate::upstream::pool::NodeAnswer;
 use crate::upstream::state::NodeState;
 

@@ -20,7 +20,7 @@ use super::body::ClientBody;
 use super::reply::{self, Answer, json_answer};
 use crate::config::{Ack, Mode, ReloadableConfig};
 use crate::refusal::Refusal;
-use crate::shared::Shared;
+use crate::state::Shared;
 use crate::upstream::headers::{SPAWN_NODE, SPAWN_REASON, SPAWN_SEQUENCE};
 use crate::upstream::trailers::{self, WithTrailers};
 

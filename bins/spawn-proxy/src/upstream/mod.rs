@@ -6,6 +6,8 @@ pub mod body_relay;
 pub mod dictionary;
 pub mod headers;
 pub mod pool;
+pub mod route;
+pub(crate) mod scratch;
 pub mod state;
 pub mod stream;
 pub mod table;

@@ -33,7 +33,7 @@ use super::body::OutBody;
 use super::headers;
 use super::state::NodeState;
 use super::stream::{self, Connected, NodeStream, is_out_of_files};
-use crate::tls::upstream::NodeTls;
+use crate::config::tls::upstream::NodeTls;
 
 /// Maximum number of idle connections to one node. Further ones are closed.
 const MAX_IDLE: usize = 256;

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, watch};
 use update_log::ReadCounter;
 
 use super::dictionary::Dictionary;
-use crate::tls::upstream::NodeTls;
+use crate::config::tls::upstream::NodeTls;
 
 /// Request counts by kind, as the legacy program counted them: `set` is POST, PUT, PATCH and so on.
 #[derive(Debug, Default)]

@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{CertificateError, Error as TlsError};
 use tokio_util::either::Either;
 
 use super::state::NodeState;
-use crate::tls::upstream::NodeTls;
+use crate::config::tls::upstream::NodeTls;
 
 /// The silence before the first keepalive probe, and between probes. A rebooted machine resets the connection at
 /// the next one.

@@ -17,8 +17,8 @@ use super::body::OutBody;
 use super::pool::NodeRequest;
 use super::state::NodeState;
 use crate::config::TranslateConfig;
-use crate::rules::Class;
-use crate::scratch;
+use crate::config::rules::Class;
+use crate::upstream::scratch;
 
 /// Parts of the names of headers which say that a body is encoded, partial, or covered by a checksum.
 const SEALS: [&str; 6] = ["content-encoding", "content-range", "digest", "md5", "sha256", "signature"];

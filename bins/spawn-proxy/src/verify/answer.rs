@@ -11,7 +11,7 @@ use http1::{AnswerHead, ClientError};
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;
 
-use crate::shared::comparisons::Summary;
+use crate::state::comparisons::Summary;
 use crate::upstream::pool::{NodeAnswer, NodeBody};
 use crate::upstream::translation::{TranslatedBody, Translator};
 

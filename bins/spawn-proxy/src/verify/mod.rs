@@ -7,7 +7,7 @@ pub mod sample;
 
 use common::queue::Sequence;
 
-use crate::shared::Shared;
+use crate::state::Shared;
 use crate::upstream::state::NodeState;
 
 /// A moment at which no write was pending for a set of nodes. If two such moments are equal, no write came

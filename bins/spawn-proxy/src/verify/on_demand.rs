@@ -15,12 +15,12 @@ use translate::Direction;
 use super::QuietPoint;
 use super::answer::summarize;
 use super::sample::LONGEST;
-use crate::shared::Shared;
-use crate::shared::comparisons::Summary;
+use crate::state::Shared;
+use crate::state::comparisons::Summary;
+use crate::state::worker::{Spawner, Worker};
 use crate::upstream::pool::NodeRequest;
 use crate::upstream::state::NodeState;
 use crate::upstream::translation::Translation;
-use crate::worker::{Spawner, Worker};
 
 /// Attempts to find a moment without writes before giving up.
 const TRIES: usize = 5;

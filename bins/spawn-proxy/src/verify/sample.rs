@@ -16,12 +16,12 @@ use super::QuietPoint;
 use super::answer::{SummarizedBody, summarize};
 use crate::config::{ReloadableConfig, VerifyConfig};
 use crate::driver::probes;
-use crate::route::Choice;
-use crate::shared::Shared;
-use crate::shared::comparisons::Summary;
+use crate::state::Shared;
+use crate::state::comparisons::Summary;
+use crate::state::worker::Worker;
 use crate::upstream::pool::{NodeBody, NodeRequest};
+use crate::upstream::route::Choice;
 use crate::upstream::state::NodeState;
-use crate::worker::Worker;
 
 /// Timeout of a comparison.
 pub(super) const LONGEST: Duration = Duration::from_secs(60);

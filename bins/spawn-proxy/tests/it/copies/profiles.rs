@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use daemon::settings::{Environment, Flags as CommandLine, Loaded};
 use http::Method;
+use spawn_proxy::config::rules::Class;
 use spawn_proxy::config::{Config, Mode};
-use spawn_proxy::rules::Class;
 use spawn_proxy::settings::{PROGRAM, profiles};
 use testkit::http::ask;
 use testkit::{TempDir, eventually};

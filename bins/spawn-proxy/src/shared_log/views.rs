@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use crate::peers::view::{NodeView, Position, View, WriteSettings};
-use crate::shared::Shared;
+use crate::leader_client::view::{NodeView, Position, View, WriteSettings};
+use crate::state::Shared;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::NodeEntry;
 

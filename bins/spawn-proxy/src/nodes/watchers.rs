@@ -9,9 +9,9 @@ use update_log::AppendError;
 use crate::nodes::Nodes;
 use crate::nodes::clone_command::run_clones;
 use crate::nodes::jobs;
-use crate::shared::Shared;
+use crate::state::Shared;
+use crate::state::worker::Spawner;
 use crate::upstream::table::NodeEntry;
-use crate::worker::Spawner;
 
 const READINESS_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_USAGE_INTERVAL: Duration = Duration::from_millis(100);

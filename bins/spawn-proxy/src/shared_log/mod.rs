@@ -26,12 +26,12 @@ use tokio::task::JoinHandle;
 use update_log::{RedisOptions, StoreError};
 
 use crate::config::Config;
-use crate::peers::{Leader, Peers};
-use crate::shared::Shared;
-use crate::storage;
-use crate::tls::upstream::UpstreamTls;
-use crate::watchers::watch_nodes;
-use crate::worker::Spawner;
+use crate::config::tls::upstream::UpstreamTls;
+use crate::leader_client::{Leader, LeaderClient};
+use crate::nodes::storage;
+use crate::nodes::watchers::watch_nodes;
+use crate::state::Shared;
+use crate::state::worker::Spawner;
 use configured::Configured;
 use follower::Follower;
 use lead::Candidate;
@@ -42,9 +42,9 @@ const START_RETRY_DELAY: Duration = Duration::from_millis(500);
 const READINESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// This proxy's part in a shared log.
-pub(crate) struct Sharing {
+pub(crate) struct SharedLog {
     shared: Arc<Shared<()>>,
-    peers: Arc<Peers>,
+    peers: Arc<LeaderClient>,
     configured: Arc<Configured>,
     upstream_tls: watch::Sender<Arc<UpstreamTls>>,
     /// When the shutdown began.
@@ -52,7 +52,7 @@ pub(crate) struct Sharing {
     terms: JoinHandle<()>,
 }
 
-impl Sharing {
+impl SharedLog {
     /// Connects, and waits a while for a leader to take this proxy's nodes, so that the first clients are served.
     ///
     /// # Errors
@@ -61,7 +61,7 @@ impl Sharing {
         config: &Config,
         options: RedisOptions,
         state: Arc<StateDir>,
-        (shared, peers): (Arc<Shared<()>>, Arc<Peers>),
+        (shared, peers): (Arc<Shared<()>>, Arc<LeaderClient>),
         spawner: Spawner<()>,
     ) -> anyhow::Result<Self> {
         let (options, begun) = (Arc::new(options), Instant::now());

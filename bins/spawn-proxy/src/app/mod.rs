@@ -1,5 +1,7 @@
 //! Starts the proxy, applies reloads, and shuts it down.
 
+mod parse;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,19 +20,19 @@ use hyper::service::service_fn;
 use tokio::runtime::Handle;
 use update_log::{FileLog, RedisOptions};
 
-use crate::api::{self, Api, Backend, Executor};
+use crate::api::{self, Api, Backend, Executor, panel};
 use crate::auth::{Auth, passwd};
+use crate::config::tls::ActiveTls;
 use crate::config::{Config, LogLocation, ReloadableConfig};
+use crate::leader_client::LeaderClient;
 use crate::nodes::Nodes;
 use crate::nodes::store::ListStore;
-use crate::peers::Peers;
+use crate::nodes::{storage, watchers};
 use crate::proxy::service::Service;
 use crate::settings::profiles;
-use crate::shared::Shared;
-use crate::sharing::Sharing;
-use crate::tls::ActiveTls;
-use crate::worker::{Spawner, Workers};
-use crate::{panel, storage, watchers};
+use crate::shared_log::SharedLog;
+use crate::state::Shared;
+use crate::state::worker::{Spawner, Workers};
 
 /// Timeout for API requests in flight, after deliveries have stopped.
 const API_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -60,7 +62,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             control.block_on(run_alone(Listeners::bind(&start, files)?, state, log))
         }
         LogLocation::Redis(options) => {
-            control.block_on(run_sharing(Listeners::bind(&start, files)?, state, options))
+            control.block_on(run_on_shared_log(Listeners::bind(&start, files)?, state, options))
         }
     }
 }
@@ -95,25 +97,25 @@ async fn run_alone(listeners: Listeners, state: Arc<StateDir>, log: Arc<FileLog>
 }
 
 /// Runs one of the proxies that share a log in Redis.
-async fn run_sharing(
+async fn run_on_shared_log(
     listeners: Listeners,
     state: Arc<StateDir>,
     options: &RedisOptions,
 ) -> anyhow::Result<()> {
-    let (config, peers) = (&listeners.config, Arc::new(Peers::new(options.takeover)));
+    let (config, peers) = (&listeners.config, Arc::new(LeaderClient::new(options.takeover)));
     let shared = Arc::new(Shared::new(config, listeners.api_url(), Some(peers.clone())));
     let (spawner, jobs) = Workers::prepare(config.workers);
     let workers = Workers::start(&spawner, jobs, &shared)?;
-    let sharing =
-        Sharing::start(config, options.clone(), state, (shared.clone(), peers.clone()), spawner.clone());
-    let sharing = Arc::new(sharing.await?);
-    sharing.keep_ready(&listeners.lifecycle.readiness);
-    let own = sharing.clone();
+    let shared_log =
+        SharedLog::start(config, options.clone(), state, (shared.clone(), peers.clone()), spawner.clone());
+    let shared_log = Arc::new(shared_log.await?);
+    shared_log.keep_ready(&listeners.lifecycle.readiness);
+    let own = shared_log.clone();
     let reload =
         async move |config: &Config| own.reload(config.nodes.clone(), config.upstream_tls.clone()).await;
     let (began, operators) =
         listeners.serve(&shared, &spawner, Backend::Leader(shared.clone(), peers), reload).await;
-    sharing.stop(began).await;
+    shared_log.stop(began).await;
     stop_api(&operators).await;
     workers.join();
     Ok(())

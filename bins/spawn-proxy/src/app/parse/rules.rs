@@ -6,8 +6,8 @@ use daemon::settings::{Key, Problems, Row, Values, key};
 use http::Method;
 use regex::bytes::Regex;
 
-use crate::ordering::{OrderRule, Ordering, OrderingRules};
-use crate::rules::{Class, Pattern, Patterns, RequestRule, Rules};
+use crate::config::ordering::{OrderRule, Ordering, OrderingRules};
+use crate::config::rules::{Class, Pattern, Patterns, RequestRule, Rules};
 
 pub(super) fn ordering(values: &Values, problems: &mut Problems) -> Option<OrderingRules> {
     let ordering = |values: &Values, key: Key| {

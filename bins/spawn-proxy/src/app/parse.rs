@@ -15,14 +15,14 @@ use daemon::settings::{Address, Config as DaemonConfig, Problems, Row, Values, k
 use update_log::{Durability, RedisOptions};
 
 use crate::auth::AuthConfig;
+use crate::config::tls::ListenersTls;
+use crate::config::tls::upstream::UpstreamTls;
+use crate::config::trace::NewTrace;
 use crate::config::{
     Ack, CloneConfig, Config, DeliveryPolicy, LogConfig, LogLocation, Mode, QueryMode, ReloadableConfig,
     TranslateConfig, WhenFull, WritesConfig,
 };
 use crate::delivery::retry::FIRST_PAUSE;
-use crate::tls::ListenersTls;
-use crate::tls::upstream::UpstreamTls;
-use crate::trace::NewTrace;
 
 impl DaemonConfig for Config {
     fn from_values(values: &Values, problems: &mut Problems) -> Option<Self> {

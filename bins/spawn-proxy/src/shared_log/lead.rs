@@ -16,18 +16,18 @@ use super::reports::{self, Rivals};
 use super::{configured, tables, views};
 use crate::api::{self, Executor};
 use crate::config::LogConfig;
+use crate::config::tls::upstream::UpstreamTls;
+use crate::leader_client::LeaderClient;
+use crate::leader_client::message::{Call, Message};
+use crate::leader_client::pipes::Pipe;
+use crate::leader_client::view::View;
 use crate::nodes::Nodes;
+use crate::nodes::storage;
 use crate::nodes::store::{ListStore, StoredNodes};
-use crate::peers::Peers;
-use crate::peers::message::{Call, Message};
-use crate::peers::pipes::Pipe;
-use crate::peers::view::View;
+use crate::nodes::watchers;
 use crate::proxy::forwarded::{self, Storing};
-use crate::shared::Shared;
-use crate::storage;
-use crate::tls::upstream::UpstreamTls;
-use crate::watchers;
-use crate::worker::Workers;
+use crate::state::Shared;
+use crate::state::worker::Workers;
 
 /// Time for other proxies to notice a new leader, and to repeat their writes.
 const REPEATS_WAIT: Duration = Duration::from_millis(100);
@@ -46,7 +46,7 @@ pub(super) struct Candidate {
     pub(super) log: LogConfig,
     pub(super) workers: usize,
     pub(super) front: Arc<Shared<()>>,
-    pub(super) peers: Arc<Peers>,
+    pub(super) peers: Arc<LeaderClient>,
     pub(super) upstream_tls: watch::Receiver<Arc<UpstreamTls>>,
     pub(super) stopping: watch::Receiver<Option<Instant>>,
 }
@@ -146,7 +146,7 @@ impl Candidate {
     async fn open(
         &self,
         term: &Arc<Term>,
-        spawner: crate::worker::Spawner,
+        spawner: crate::state::worker::Spawner,
     ) -> anyhow::Result<(Arc<Nodes>, u64)> {
         let lost_view = term.lost_view().map(|view| serde_json::from_slice::<View>(view).unwrap_or_default());
         let (options, own) = (storage::log_options(&self.options.dir, self.log), term.clone());

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use super::follower::Follower;
 use super::views;
-use crate::peers::RETRY_DELAY;
-use crate::peers::message::{Call, Message, pack, unpack};
-use crate::peers::pipes::Pipe;
-use crate::peers::view::Position;
-use crate::shared::Shared;
+use crate::leader_client::RETRY_DELAY;
+use crate::leader_client::message::{Call, Message, pack, unpack};
+use crate::leader_client::pipes::Pipe;
+use crate::leader_client::view::Position;
+use crate::state::Shared;
 use crate::upstream::dictionary::Version;
 use crate::upstream::state::NodeState;
 

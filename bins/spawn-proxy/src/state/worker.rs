@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::mpsc;
 
 use crate::config::ReloadableConfig;
-use crate::shared::{Log, Shared};
+use crate::state::{Log, Shared};
 use crate::upstream::pool::Pool;
 use crate::upstream::table::NodeTable;
 

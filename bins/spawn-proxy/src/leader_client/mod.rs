@@ -1,6 +1,6 @@
 //! What a proxy that shares a log in Redis knows of the leader, and how it reaches it.
 //!
-//! Requests use this module, and [`sharing`](crate::sharing) keeps it current.
+//! Requests use this module, and [`shared_log`](crate::shared_log) keeps it current.
 
 pub mod message;
 pub mod pipe_body;
@@ -41,8 +41,8 @@ pub enum Leader {
     },
 }
 
-/// The other proxies, as this one sees them.
-pub struct Peers {
+/// The leader, as this proxy sees and calls it.
+pub struct LeaderClient {
     /// The calls in progress.
     pub pipes: Arc<Pipes>,
     /// Who takes calls.
@@ -66,7 +66,7 @@ pub struct Peers {
     looked: watch::Sender<(u64, Option<Instant>)>,
 }
 
-impl Peers {
+impl LeaderClient {
     /// Before the first look.
     pub fn new(takeover: Duration) -> Self {
         Self {

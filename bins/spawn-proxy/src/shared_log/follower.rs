@@ -10,19 +10,19 @@ use common::node::NodeId;
 use replication::Access;
 use tokio::sync::{Notify, watch};
 
+use crate::config::tls::upstream::UpstreamTls;
+use crate::leader_client::LeaderClient;
+use crate::leader_client::view::{NodeView, Position, View, WriteSettings};
 use crate::nodes::health_check;
-use crate::peers::Peers;
-use crate::peers::view::{NodeView, Position, View, WriteSettings};
-use crate::shared::Shared;
-use crate::tls::upstream::UpstreamTls;
+use crate::state::Shared;
+use crate::state::worker::Spawner;
 use crate::upstream::dictionary::Version;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::{NodeEntry, NodeTable};
-use crate::worker::Spawner;
 
 pub(super) struct Follower {
     pub(super) shared: Arc<Shared<()>>,
-    pub(super) peers: Arc<Peers>,
+    pub(super) peers: Arc<LeaderClient>,
     /// Notified while a node's table of values is behind the view.
     pub(super) lacks_pairs: Notify,
     spawner: Spawner<()>,
@@ -66,7 +66,7 @@ impl Drop for ActiveNode {
 impl Follower {
     pub(super) fn new(
         shared: Arc<Shared<()>>,
-        peers: Arc<Peers>,
+        peers: Arc<LeaderClient>,
         spawner: Spawner<()>,
         upstream_tls: watch::Receiver<Arc<UpstreamTls>>,
     ) -> Self {

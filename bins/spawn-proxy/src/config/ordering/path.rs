@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use common::queue::Sequence;
 
-use crate::rules;
+use crate::config::rules;
 
 /// The path of a write, normalized to compare it with others.
 ///

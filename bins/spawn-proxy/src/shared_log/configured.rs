@@ -10,17 +10,17 @@ use common::node::Node;
 use daemon::state_dir::StateDir;
 use tokio::sync::{Mutex, watch};
 
+use crate::leader_client::message::{Call, Message};
+use crate::leader_client::pipes::Pipe;
+use crate::leader_client::{LeaderClient, RETRY_DELAY};
 use crate::nodes::Nodes;
 use crate::nodes::store::{self, StoredNodes};
-use crate::peers::message::{Call, Message};
-use crate::peers::pipes::Pipe;
-use crate::peers::{Peers, RETRY_DELAY};
-use crate::shared::Shared;
+use crate::state::Shared;
 
 const COPY_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct Configured {
-    peers: Arc<Peers>,
+    peers: Arc<LeaderClient>,
     state: Arc<StateDir>,
     /// The copy, and the nodes of the configuration in use.
     lists: Mutex<(Option<StoredNodes>, Vec<Node>)>,
@@ -33,7 +33,7 @@ fn text(stored: &StoredNodes) -> String {
 
 impl Configured {
     pub(super) fn new(
-        peers: Arc<Peers>,
+        peers: Arc<LeaderClient>,
         state: Arc<StateDir>,
         stored: Option<StoredNodes>,
         nodes: Vec<Node>,

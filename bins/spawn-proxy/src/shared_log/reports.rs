@@ -11,8 +11,8 @@ use replication::{Event, Probe, ProbeKind};
 
 use super::follower::{Follower, State};
 use crate::driver::probes;
-use crate::peers::message::{Call, Message, Report, pack, unpack};
-use crate::shared::Shared;
+use crate::leader_client::message::{Call, Message, Report, pack, unpack};
+use crate::state::Shared;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Marks a read that nodes answered differently.

@@ -8,7 +8,7 @@ use std::hash::BuildHasher;
 use common::queue::Sequence;
 use update_log::{Unanswered, Write};
 
-use crate::rules::{Class, Patterns};
+use crate::config::rules::{Class, Patterns};
 use path::ConflictPath;
 
 /// Which writes keep their order.
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_path_may_have_an_order_of_its_own() {
-        let pattern = crate::rules::Pattern::new("/repos/([^/]+)/.*").ok();
+        let pattern = crate::config::rules::Pattern::new("/repos/([^/]+)/.*").ok();
         let each = OrderRule {
             patterns: Patterns { path: pattern, ..Patterns::default() },
             ..OrderRule::below("/", Ordering::Global)

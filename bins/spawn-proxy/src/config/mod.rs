@@ -1,5 +1,10 @@
 //! The typed configuration. A reload changes what is in [`ReloadableConfig`]; the rest needs a restart.
 
+pub mod ordering;
+pub mod rules;
+pub mod tls;
+pub mod trace;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +19,11 @@ use replication::ComparedFields;
 use update_log::RedisOptions;
 
 use crate::auth::AuthConfig;
-use crate::ordering::OrderingRules;
-use crate::rules::{RequestRule, Rules};
-use crate::tls::ListenersTls;
-use crate::tls::upstream::UpstreamTls;
-use crate::trace::NewTrace;
+use crate::config::ordering::OrderingRules;
+use crate::config::rules::{RequestRule, Rules};
+use crate::config::tls::ListenersTls;
+use crate::config::tls::upstream::UpstreamTls;
+use crate::config::trace::NewTrace;
 
 /// The configuration from flags, environment and file.
 #[derive(Debug, Clone)]

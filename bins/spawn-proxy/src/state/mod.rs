@@ -1,6 +1,7 @@
 //! The state that all threads share.
 
 pub mod comparisons;
+pub mod worker;
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -19,9 +20,9 @@ use update_log::{FileLog, LogUsage, NodeQueue, Term};
 use crate::config::{Config, ReloadableConfig};
 use crate::driver::signals::Signals;
 use crate::driver::{Driver, probes};
+use crate::leader_client::LeaderClient;
+use crate::leader_client::view::View;
 use crate::metrics::Metrics;
-use crate::peers::Peers;
-use crate::peers::view::View;
 use crate::upstream::table::NodeTable;
 use comparisons::Comparisons;
 
@@ -46,7 +47,7 @@ pub struct Shared<L = Log> {
     /// Set if the log is in Redis, and here.
     pub term: Option<Arc<Term>>,
     /// Set if the log is with a leader.
-    pub peers: Option<Arc<Peers>>,
+    pub peers: Option<Arc<LeaderClient>>,
     /// Whether the log can be written.
     pub log_health: LogHealth,
     /// The memory budget for request bodies.
@@ -73,7 +74,7 @@ pub struct Shared<L = Log> {
 
 impl Shared<()> {
     /// Without nodes, and without a log.
-    pub fn new(config: &Config, api_url: String, peers: Option<Arc<Peers>>) -> Self {
+    pub fn new(config: &Config, api_url: String, peers: Option<Arc<LeaderClient>>) -> Self {
         Self {
             config: Arc::new(ArcSwap::from_pointee(config.reloadable.clone())),
             table: ArcSwap::default(),

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use update_log::{Contender, RedisConnection, RedisOptions, Sight, StoreError};
 
 use super::follower::Follower;
-use crate::peers::{Leader, Peers};
+use crate::leader_client::{Leader, LeaderClient};
 
 /// Interval between looks that no read asks for. They also keep Redis from closing the connection as idle.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -22,7 +22,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) async fn connect(
     options: &Arc<RedisOptions>,
-    peers: &Peers,
+    peers: &LeaderClient,
 ) -> Result<RedisConnection, StoreError> {
     let pipes = peers.pipes.clone();
     RedisConnection::open(options.clone(), move |message| pipes.receive(message)).await
@@ -72,7 +72,7 @@ pub(super) async fn run(
     }
 }
 
-async fn carry(peers: &Peers, connection: &RedisConnection) -> StoreError {
+async fn carry(peers: &LeaderClient, connection: &RedisConnection) -> StoreError {
     loop {
         let mut messages = peers.pipes.output().await;
         let own = messages.extract_if(.., |(to, _)| *to == connection.address());
@@ -134,7 +134,7 @@ impl Link<'_> {
     }
 }
 
-fn set_leader(peers: &Peers, found: Result<u64, String>) {
+fn set_leader(peers: &LeaderClient, found: Result<u64, String>) {
     peers.leader.send_if_modified(|leader| {
         let new = match (found, &*leader) {
             (Ok(address), _) => Leader::At(address),

@@ -8,8 +8,8 @@ use replication::Access;
 use serde::{Deserialize, Serialize};
 use update_log::{LogUsage, NodeQueue};
 
+use crate::config::ordering::Ordering;
 use crate::config::{Mode, ReloadableConfig};
-use crate::ordering::Ordering;
 use crate::upstream::dictionary::Version;
 
 /// The leader's state at one commit.
