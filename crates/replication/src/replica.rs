@@ -51,8 +51,6 @@ pub(crate) struct Failure {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OpenCase {
     pub(crate) since: Duration,
-    /// The node is in doubt, and not just contradicted so far.
-    pub(crate) in_doubt: bool,
     /// Only an audit can decide it.
     pub(crate) is_disputed: bool,
 }
@@ -131,10 +129,9 @@ impl Replica {
         self.is_available() && self.first_doubt().is_none()
     }
 
-    pub(crate) fn has_vote(&self) -> bool {
-        self.is_admitted()
-            && self.writes.doubts.is_empty()
-            && !self.writes.open.values().any(|case| case.in_doubt)
+    /// Whether others may be measured against its answer to this write.
+    pub(crate) fn has_vote(&self, sequence: u64) -> bool {
+        self.is_admitted() && self.first_doubt().is_none_or(|first| first >= sequence)
     }
 
     /// Whether it had the right data when it got this write, as far as is known.

@@ -103,7 +103,10 @@ impl Vote {
 
     /// Why two final answers show different states.
     fn difference(&self, other: &Self, compare_ids: bool) -> Option<Reason> {
-        if self.class() != other.class() {
+        let has_failed = self.status.max(other.status) >= Some(500);
+        if self.class() != other.class()
+            || has_failed && (self.found_it_deleted() || other.found_it_deleted())
+        {
             let is_repeat = (self.found_it_deleted() || other.found_it_deleted())
                 && self.may_have_applied()
                 && other.may_have_applied();

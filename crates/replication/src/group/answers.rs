@@ -96,11 +96,11 @@ impl Step<'_> {
         let (replica, before) = (&self.group.replicas[own.at], own.progress.evidence);
         let is_first = !outcomes.iter().any(Outcome::is_told);
         let broken = answer.broken && answer.status < 400;
-        let votes = !before.in_doubt && !broken && replica.has_vote();
+        let votes = !before.in_doubt && !broken && replica.has_vote(sequence);
         own.progress.evidence = Evidence {
             fingerprint: answer.fingerprint.0,
             votes,
-            told: votes && is_first && answer.is_for_client && replica.writes.open.is_empty(),
+            told: votes && is_first && answer.is_for_client && replica.first_doubt().is_none(),
             unchecked: replica.record.unchecked,
             broken,
             late: answer.age > LATE,
@@ -296,8 +296,9 @@ impl Step<'_> {
                 self.group.will_answer(sequence, own)
                     || own.is(DeliveryState::Delivered) && !replicas[own.at].is_out_of_sync()
             };
-            let is_fit =
-                |(own, vote): &(&Outcome, &mut Vote)| vote.status.is_some() && replicas[own.at].is_admitted();
+            let is_fit = |(own, vote): &(&Outcome, &mut Vote)| {
+                vote.status.is_some() && replicas[own.at].has_vote(sequence)
+            };
             if let Some((_, vote)) = heard.iter().zip(&mut votes).find(is_fit) {
                 (vote.evidence.votes, vote.evidence.told) = (true, true);
             } else if (is_overdue || !outcomes.iter().any(may_decide))
@@ -328,7 +329,7 @@ impl Step<'_> {
         let replica = &mut self.group.replicas[own.at];
         let open = matches!(verdict, Verdict::Undecided | Verdict::Disputed) && replica.is_judged();
         if open {
-            let case = OpenCase { since: self.now, in_doubt: !evidence.votes, is_disputed: false };
+            let case = OpenCase { since: self.now, is_disputed: false };
             replica.writes.open.entry(sequence).or_insert(case).is_disputed = verdict == Verdict::Disputed;
         } else {
             replica.writes.open.remove(&sequence);

@@ -346,6 +346,12 @@ impl Step<'_> {
                 checks.others_cleared = audit.began;
             }
         }
+        let is_unexplained = asked()
+            .map(|at| &self.group.replicas[at])
+            .all(|own| own.is_clear() && own.checks.differences.is_empty());
+        if is_unexplained && audit.rows.iter().any(|row| row.is_state() && row.differs()) {
+            self.advise("health-check.state-url differs between nodes with the same writes, and nothing shows which is right: compare them, and clone the right one by hand");
+        }
         self.prune_sample(audit);
         self.heal(audit);
     }

@@ -147,7 +147,7 @@ impl Step<'_> {
             // In primary mode, a node that has refused keeps its attempt open until the write is decided.
             let has_refused = self.group.policy.has_primary && self.group.failure(own.at, sequence).is_some();
             if own.in_flight && is_judged && !has_refused {
-                let case = OpenCase { since: self.now, in_doubt: true, is_disputed: false };
+                let case = OpenCase { since: self.now, is_disputed: false };
                 self.group.replicas[own.at].writes.open.insert(sequence, case);
                 self.set_evidence(sequence, own, Evidence { open: true, ..own.progress.evidence });
             } else if own.is_accepted() {

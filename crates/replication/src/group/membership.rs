@@ -99,9 +99,7 @@ impl Step<'_> {
             let doubt = Evidence { in_doubt: true, resent: evidence.resent, ..Evidence::default() };
             return self.set_evidence(sequence, outcome, doubt);
         }
-        own.writes
-            .open
-            .insert(sequence, OpenCase { since: self.now, in_doubt: !evidence.votes, is_disputed: false });
+        own.writes.open.insert(sequence, OpenCase { since: self.now, is_disputed: false });
         if outcome.is(DeliveryState::Rejected) {
             // The attempt that was in flight will never be answered.
             self.set_evidence(sequence, outcome, Evidence { in_doubt: true, ..evidence });

@@ -62,7 +62,13 @@ impl Group {
         }
         match self.leader(now, sequence, &outcomes) {
             Some(leader) if leader == at && self.serves(at) => Turn::Leads,
-            None if !pending().any(|own| self.replicas[own.at].record.primary) => Turn::Follows,
+            // The primary is done with it or will never get it, so no better node is to come.
+            leader
+                if leader.is_none_or(|leader| leader == at)
+                    && !pending().any(|own| self.replicas[own.at].record.primary) =>
+            {
+                Turn::Follows
+            }
             _ => Turn::Waits,
         }
     }

@@ -28,6 +28,8 @@ pub(crate) struct Facts {
     has_copied_loss: bool,
     /// The start of the proxy in which the last healing began, and when its source was checked.
     pub(crate) healing: Option<(u32, Duration)>,
+    /// A damaged node was probed after it had made a row, and before its answer could show that the id is an old one.
+    pub(crate) has_probed_mid_write: bool,
     /// A node that had lost data has served, because nothing could show the loss in time.
     is_misled: bool,
     pub(crate) counts: Counts,
@@ -78,8 +80,10 @@ impl World {
             let lacked = self.lacks(data, self.log.first_pending(node)).next();
             let is_last = (0..self.machines.len())
                 .all(|other| other == node || self.status(other).is_none_or(|own| own == Status::OutOfSync));
-            let is_excused =
-                self.weather == Weather::UnseenLosses || is_last || self.status(node) != Some(Status::InSync);
+            let is_excused = self.weather == Weather::UnseenLosses
+                || is_last
+                || self.facts.has_probed_mid_write
+                || self.status(node) != Some(Status::InSync);
             assert!(
                 is_excused || lacked.is_none(),
                 "{} is called in sync, and has lost write {lacked:?}",
@@ -194,9 +198,10 @@ impl World {
             }
         }
         let states: BTreeSet<_> = self.serving().map(|node| self.acknowledged_state(node)).collect();
+        let is_tie = self.serving().count() == 2 && !self.policy.has_primary;
         let is_damaged = self.serving().any(|node| self.machines[node].data.is_damaged);
         assert!(
-            states.len() == 1 || is_damaged && self.policy.state_page.is_none(),
+            states.len() == 1 || is_damaged && (self.policy.state_page.is_none() || is_tie),
             "nodes in service differ: {states:?}"
         );
     }

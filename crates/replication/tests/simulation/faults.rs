@@ -63,11 +63,24 @@ impl World {
     }
 
     fn lose_data(&mut self, node: usize) {
+        // A form that one node alone has taken is lost with its disk.
         for form in
             self.machines[node].data.applied.iter().filter(|own| matches!(self.writes[own].0, Write::Form(_)))
         {
             self.facts.acknowledged.remove(form);
             self.facts.failed.insert(*form);
+        }
+        // Nor can an id outlive the only node that has it, if the others count differently after a failed write.
+        for (sequence, row) in &mut self.facts.acknowledged {
+            let mut others = self
+                .machines
+                .iter()
+                .enumerate()
+                .filter(|(other, _)| *other != node && !self.proxy.links[*other].role.is_out_of_sync());
+            let has_failures = !self.facts.failed.is_empty() || !self.facts.unanswered.is_empty();
+            row.take_if(|row| {
+                has_failures && others.all(|(_, own)| own.data.rows.get(*row) != Some(sequence))
+            });
         }
         let machine = &mut self.machines[node];
         let left = if self.rng.random() { Data::default() } else { machine.backup.clone() };

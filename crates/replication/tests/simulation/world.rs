@@ -241,6 +241,9 @@ impl World {
 
     fn probe(&mut self, node: NodeId, round: u64, probes: &[Probe]) {
         let (is_down, machine) = (self.is_down(index(&node)), &mut self.machines[index(&node)]);
+        let in_flight = self.log.queues[index(&node)].in_flight;
+        self.facts.has_probed_mid_write |=
+            machine.data.is_damaged && in_flight.is_some_and(|own| machine.data.rows.contains(&own));
         machine.probed_at = [machine.probed_at[1], self.now];
         let ask = |probe: &Probe| {
             assert_ne!(probe.target, ACTION, "the proxy invented a request with an effect");
