@@ -134,7 +134,12 @@ impl Acks<'_> {
         let any = || self.find(|own| is_last_word && fits(own) && self.access(own) == Access::Trusted);
         match self.find(|own| is_first_choice(own) && fits(own)).or_else(any) {
             Some(at) => Ack::Answer(at),
-            None if self.nodes.iter().all(is_done) && self.find(is_answer).is_none() => Ack::Impossible,
+            None if self.nodes.iter().any(|own| own.is_up)
+                && self.nodes.iter().all(|own| is_done(own) || !own.is_up)
+                && self.find(is_answer).is_none() =>
+            {
+                Ack::Impossible
+            }
             None => Ack::Wait,
         }
     }

@@ -197,9 +197,9 @@ impl<'a> Comparison<'a> {
                 && self.rows.iter().all(is_explained)
     }
 
-    /// Whether a replica is known to have the acknowledged data, so that it may overwrite one that has differed
-    /// since the write after `agreed_until`. `target` is that one, unless it is inactive.
-    pub(crate) fn may_be_copied(&self, at: usize, agreed_until: u64, target: Option<usize>) -> bool {
+    /// Whether a replica is known to have the acknowledged data, so that it may overwrite the one of this
+    /// finding. `target` is that one, unless it is inactive.
+    pub(crate) fn may_be_copied(&self, at: usize, finding: &Finding, target: Option<usize>) -> bool {
         let is_alone =
             !self.peers(at).any(|other| self.replicas[other].is_clear() && self.replicas[other].is_checked());
         let would_destroy = |row: &Row| {
@@ -210,8 +210,22 @@ impl<'a> Comparison<'a> {
             row.is_lacked_by(at)
                 && (may_be_there || row.answered().any(|other| row.is_held_by(other) && !is_deleted(other)))
         };
-        let proof_until = self.replicas[at].record.proof_until.filter(|_| is_alone).unwrap_or(u64::MAX);
-        !self.rows.iter().any(would_destroy)
-            && (self.has_confirmed_state(at) || self.has_older(at, agreed_until.min(proof_until)))
+        let agreed_until = finding.sequence.map_or(u64::MAX, |first| first - 1);
+        // A backup may lack only changes. Unless the target is known to have lost data, either may be the old one.
+        let may_be_old = |row: &Row| {
+            let differs = |other: usize| {
+                row.is_held_by(other)
+                    && row.is_held_by(at)
+                    && row.seen[other].fingerprint.contradicts(row.seen[at].fingerprint)
+            };
+            row.is_current
+                && row.probe.sequence.max(row.probe.changed) <= agreed_until
+                && target.is_some_and(differs)
+        };
+        let needs_support = self.replicas[at].record.has_blind_spot
+            || finding.reason == Reason::State
+            || finding.reason != Reason::Data && self.rows.iter().any(may_be_old);
+        !(is_alone && needs_support || self.rows.iter().any(would_destroy))
+            && (self.has_confirmed_state(at) || self.has_older(at, agreed_until))
     }
 }

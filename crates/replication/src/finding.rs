@@ -18,8 +18,8 @@ pub struct Record {
     /// The last write that it had when it was last known to have its data. Later ones prove nothing, since an
     /// empty node gets them too.
     pub(crate) left_at: Option<u64>,
-    /// It is copied without a second node's support only if it has a resource from this write or before.
-    pub(crate) proof_until: Option<u64>,
+    /// Some of its data can no longer be probed, so it is not copied without a second node's support.
+    pub(crate) has_blind_spot: bool,
     /// There was a sign that it has lost data, though too weak for a verdict. Probes no longer vouch for it.
     pub(crate) is_suspect: bool,
 }
@@ -102,7 +102,7 @@ impl Finding {
             Reason::DeadLetter => format!("Write {write} is a dead letter here, and {other} accepted it"),
             Reason::Repeated if status == theirs => {
                 format!(
-                    "It may have applied write {write} twice: its answer has other content than that of {other}"
+                    "It may have applied write {write} twice: its answer has another id or other content than that of {other}"
                 )
             }
             Reason::Repeated => format!(
@@ -157,6 +157,6 @@ mod tests {
     fn a_record_without_the_newer_fields_opens_whole() {
         let stored = r#"{"out_of_sync":{"finding":{"reason":"status","sequence":18,"status":404,"other":["h:1",201]},"found_ms":5,"first_wrong":18,"retried_before":null},"probation":true,"unchecked":true,"since":3,"primary":true}"#;
         let again = serde_json::to_string(&serde_json::from_str::<Record>(stored).unwrap()).unwrap();
-        assert_eq!(again.replace(r#","left_at":null,"proof_until":null,"is_suspect":false"#, ""), stored);
+        assert_eq!(again.replace(r#","left_at":null,"has_blind_spot":false,"is_suspect":false"#, ""), stored);
     }
 }

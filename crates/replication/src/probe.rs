@@ -35,6 +35,9 @@ pub struct Probe {
     pub sequence: u64,
     /// The CRC-32C of the body that a PUT stored there, unless a later write may have changed it.
     pub(crate) content: Option<u32>,
+    /// The last write at or below it since.
+    #[serde(skip)]
+    pub(crate) changed: u64,
     /// The client's other headers, in any encoding. They are never stored, because they hold its credentials.
     #[serde(skip)]
     pub headers: Vec<u8>,
@@ -127,7 +130,7 @@ pub struct Seen {
     pub status: u16,
     /// The CRC-32C of its body.
     pub content: u32,
-    /// The fingerprint of its body, for [`ProbeKind::Verified`].
+    /// The fingerprint of its body.
     pub fingerprint: Fingerprint,
 }
 

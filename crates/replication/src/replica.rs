@@ -36,6 +36,8 @@ pub(crate) struct Writes {
     /// For each path, the answers in a row in which it alone had a different body.
     pub(crate) strikes: BTreeMap<Box<str>, u8>,
     pub(crate) newest_answered: u64,
+    /// The last write that it answered with the id of an earlier resource.
+    pub(crate) reused_id: u64,
     /// It refuses a write that another node has answered.
     pub(crate) is_failing: bool,
 }
@@ -149,11 +151,6 @@ impl Replica {
     /// target back from a backup.
     pub(crate) fn is_witness(&self, probe: &Probe) -> bool {
         self.checks.returned.is_some_and(|(at, _)| at <= probe.confirmed)
-    }
-
-    /// From now on, it is copied without a second node's support only if it has a resource this old.
-    pub(crate) fn require_proof(&mut self, sequence: u64) {
-        self.record.proof_until = Some(sequence.min(self.record.proof_until.unwrap_or(u64::MAX)));
     }
 
     pub(crate) fn first_doubt(&self) -> Option<u64> {

@@ -81,6 +81,7 @@ impl Sample {
         for probe in
             self.probes.iter_mut().filter(|probe| probe.sequence < sequence && is_below(path, &probe.target))
         {
+            probe.changed = probe.changed.max(sequence);
             self.has_changed |= probe.content.take().is_some();
         }
     }

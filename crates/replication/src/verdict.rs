@@ -20,6 +20,8 @@ pub(crate) struct Vote {
     /// Since this answer, an audit has found no loss at the other nodes.
     pub(crate) is_audited: bool,
     pub(crate) is_out_of_sync: bool,
+    /// The node has handed out the id of an earlier resource, with this answer or since.
+    pub(crate) reuses_id: bool,
 }
 
 /// The answers so far, and what else decides.
@@ -60,6 +62,8 @@ pub(crate) struct Ruling {
     /// One for each vote.
     pub(crate) verdicts: SmallVec<[Verdict; 4]>,
     pub(crate) bodies: Bodies,
+    /// Every node has other ids, so the service invents them.
+    pub(crate) invented: bool,
     /// What an operator should be told once.
     pub(crate) advice: Option<&'static str>,
 }
@@ -166,12 +170,19 @@ pub(crate) fn rule(case: &Case, policy: &Policy) -> Ruling {
     voters.retain(|at| all_agree && votes[*at].is_accepted() && !votes[*at].evidence.late);
     let advice = if invented {
         Some("every node answered a write with other ids: the service invents them, so use --mode primary")
+    } else if all_agree
+        && votes.len() > 1
+        && votes.iter().all(|vote| vote.status.is_none_or(|status| status >= 500))
+    {
+        Some(
+            "a write has failed on all nodes, and nothing shows whether it changed the same data on each: health-check.state-url would",
+        )
     } else {
         let differs =
             |pair: &[usize]| votes[pair[0]].fingerprint().has_other_fields_than(votes[pair[1]].fingerprint());
         voters.windows(2).any(differs).then_some("nodes answer a write with different fields, as they do during an upgrade: such answers are compared only in part")
     };
-    Ruling { verdicts, bodies: compare_bodies(votes, &voters), advice }
+    Ruling { verdicts, bodies: compare_bodies(votes, &voters), invented, advice }
 }
 
 /// Whether all nodes that accepted the write have different ids. Two counters that differ are no proof of it,
@@ -222,7 +233,10 @@ fn acknowledged(
         Vote { status: Some(500..), .. } => !case.is_built_on,
         // The answers themselves show that it lacks data.
         Vote { status: Some(404), evidence, .. } => evidence.unchecked && !case.is_built_on,
-        told => case.are_counters_aligned && told.counts_less_than(&votes[**rival]) && others.len() > 1,
+        told => {
+            told.counts_less_than(&votes[**rival])
+                && (told.reuses_id || case.are_counters_aligned && others.len() > 1)
+        }
     };
     Some(rival.filter(outvotes).map_or((at, Support::Alone), |rival| (*rival, Support::Confirmed)))
 }

@@ -102,7 +102,7 @@ pub async fn ask(
         seen.content = crc32c::crc32c_append(seen.content, &part);
         whole.extend(part.iter().filter(|_| !is_state));
         if data.is_none() {
-            let body = Some(&*whole).filter(|_| probe.kind == ProbeKind::Verified);
+            let body = Some(&*whole).filter(|_| !is_state);
             return Some(Seen { fingerprint: Fingerprint::of(None, body, &config.compared), ..seen });
         }
     }

@@ -89,7 +89,7 @@ impl StoredWrite {
         }
         let answer = match self.await_decision(shared, tracker).await {
             Ok(answer) => answer,
-            Err(reports) if self.takes_202 => {
+            Err(reports) if self.takes_202 && !is_given_up(&reports) => {
                 metrics.accepted.inc();
                 return self.accepted(shared, &reports);
             }
@@ -236,6 +236,15 @@ impl StoredWrite {
         );
         reply::refused(&Refusal::new(status, message, info))
     }
+}
+
+/// Whether attempts have failed, and each node that was tried has ended the write without an answer.
+fn is_given_up(reports: &[Report]) -> bool {
+    let is_last = |at: usize| reports[at + 1..].iter().all(|later| later.node != reports[at].node);
+    reports.iter().any(|own| !own.finished)
+        && (0..reports.len())
+            .filter(|at| is_last(*at))
+            .all(|at| reports[at].finished && reports[at].status == 0)
 }
 
 type Parts = mpsc::Receiver<io::Result<Piece>>;

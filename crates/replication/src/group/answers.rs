@@ -72,9 +72,13 @@ impl Step<'_> {
     /// Keeps the probes in step with an accepted write.
     fn note_resource(&mut self, at: usize, sequence: u64, answer: Answer<'_>, is_first: bool) {
         // A node that hands an id out again answers its probe whether or not it has the first resource.
-        self.group.replicas[at].record.is_suspect |= (answer.method, answer.status) == ("POST", 201)
+        if (answer.method, answer.status) == ("POST", 201)
             && answer.fingerprint.has_counters()
-            && answer.made.as_ref().is_some_and(|made| self.group.sample.has_earlier(made));
+            && answer.made.as_ref().is_some_and(|made| self.group.sample.has_earlier(made))
+        {
+            let own = &mut self.group.replicas[at];
+            (own.record.is_suspect, own.writes.reused_id) = (true, sequence);
+        }
         self.group.sample.written(answer.method, answer.path, sequence);
         if is_first {
             self.group.newest_acknowledged = self.group.newest_acknowledged.max(sequence);
@@ -214,6 +218,9 @@ impl Step<'_> {
                 .for_each(|own| own.record.is_suspect &= own.writes.newest_answered > sequence);
             self.group.unaligned_at.take_if(|failed| *failed < sequence);
         }
+        if ruling.invented {
+            self.group.sample.remove(|probe| probe.sequence == sequence);
+        }
         ruling.advice.into_iter().for_each(|advice| self.advise(advice));
     }
 
@@ -284,6 +291,7 @@ impl Step<'_> {
                     && !evidence.broken
                     && !replica.is_out_of_sync()
                     && replica.first_doubt().is_none_or(|first| first >= sequence),
+                reuses_id: replica.writes.reused_id >= sequence,
                 is_out_of_sync: replica.is_out_of_sync(),
                 is_audited: is_audited || is_overdue || replica.is_out_of_sync() || !policy.takes_out,
             }

@@ -389,9 +389,9 @@ impl Step<'_> {
     fn prune_sample(&mut self, audit: &Audit) {
         let group = &mut *self.group;
         for row in audit.rows.iter().filter(|row| row.is_current) {
-            // An emptied node refuses old sessions too, so it has to prove its data with something older.
+            // A node that has lost data refuses its lost sessions in just the same way.
             for at in row.answered().filter(|at| row.seen[*at].is_refusal()) {
-                group.replicas[at].require_proof(row.probe.sequence);
+                group.replicas[at].record.has_blind_spot = true;
             }
             if row.is_refused() || (0..row.seen.len()).all(|at| row.is_lacked_by(at)) {
                 group.sample.remove(|probe| probe.is(&row.probe));

@@ -9,7 +9,7 @@ use super::audit::Audit;
 use super::{Group, Step};
 use crate::comparison::Comparison;
 use crate::event::Effect;
-use crate::finding::Reason;
+use crate::finding::{Finding, Reason};
 
 /// The pause after each clone of one node. After these a person has to look, since copies do not help.
 const PAUSES: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
@@ -28,8 +28,7 @@ pub(super) struct Healing {
 struct Target {
     /// From when on it is to be cloned; `None` while it needs no clone, or cannot have one.
     due: Option<Duration>,
-    /// The last write before it was found to differ.
-    agreed_until: u64,
+    finding: Option<Finding>,
     clones: usize,
     last_ended: Duration,
     /// Its last clone failed, which left it inactive.
@@ -85,7 +84,7 @@ impl Step<'_> {
         target.is_incomplete &= replica.is_none();
         // A copy would have a full table too.
         match out.filter(|out| out.retried_before.is_none() && out.finding.reason != Reason::TableFull) {
-            Some(out) => target.agreed_until = out.finding.sequence.map_or(u64::MAX, |first| first - 1),
+            Some(out) => target.finding = Some(out.finding.clone()),
             None if target.is_incomplete => {}
             None => {
                 target.due = None;
@@ -120,6 +119,7 @@ impl Step<'_> {
         for (node, target) in
             targets.iter_mut().filter(|(_, own)| own.due.is_some_and(|due| due <= audit.began))
         {
+            let Some(finding) = &target.finding else { continue };
             let place = replicas.iter().position(|own| own.id == *node);
             if place.is_some_and(|at| !audit.has_reached(at)) {
                 continue;
@@ -135,11 +135,7 @@ impl Step<'_> {
                     && !own.observed.is_draining
                     && (!own.observed.is_behind || own.observed.applied_before > self.group.floor)
                     && audit.is_answered_by(*at)
-                    && Comparison { replicas, rows: &audit.rows }.may_be_copied(
-                        *at,
-                        target.agreed_until,
-                        place,
-                    )
+                    && Comparison { replicas, rows: &audit.rows }.may_be_copied(*at, finding, place)
             };
             let rank = |at: &usize| replicas[*at].record.primary;
             if let Some(from) = (0..replicas.len()).filter(is_source).min_by_key(rank).map(|at| &replicas[at])
@@ -150,7 +146,7 @@ impl Step<'_> {
                 return self.effects.push(Effect::Heal(from.id.clone(), node.clone()));
             }
             if !std::mem::replace(&mut target.has_warned, true) {
-                tracing::warn!(%node, "healing waits for a person, because nothing shows that a node in sync has all acknowledged data: clone by hand if you know one, and consider health-check.state-url");
+                tracing::warn!(%node, "healing waits for a person, because nothing shows that a node in sync has all acknowledged data: compare the nodes, since this one may have more, and then clone by hand");
             }
         }
     }

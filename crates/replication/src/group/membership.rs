@@ -75,7 +75,7 @@ impl Step<'_> {
         own.checks.returned = own.is_checked().then_some((Duration::ZERO, 0));
         if probes.is_empty() && newest > 0 {
             // Nothing will ever show that it still has the data from before this start.
-            own.require_proof(0);
+            own.record.has_blind_spot = true;
         }
         if !own.is_out_of_sync() {
             self.raise_floor(shown);
@@ -199,7 +199,7 @@ impl Step<'_> {
                     // What it lacks of the data so far is accepted, and must not take it out again.
                     self.group.sample.remove(|_| true);
                 }
-                (record.proof_until, record.is_suspect, checks.differences) = Default::default();
+                (record.has_blind_spot, record.is_suspect, checks.differences) = Default::default();
                 self.cancel_audit();
                 self.admit(at, true);
             }

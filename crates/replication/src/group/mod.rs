@@ -99,7 +99,12 @@ impl Group {
 
     /// The targets that should exist, and are safe to read.
     pub fn probed_targets(&self) -> impl Iterator<Item = &str> {
-        self.sample.probes.iter().map(|probe| &*probe.target)
+        // What all nodes but one got late may just have expired at that one.
+        self.sample
+            .probes
+            .iter()
+            .filter(|probe| probe.delays.len() + 1 < self.replicas.len())
+            .map(|probe| &*probe.target)
     }
 
     fn find(&self, node: &NodeId) -> Option<usize> {

@@ -20,6 +20,7 @@ fn vote(text: &str) -> Vote {
         status: words[0].parse().ok(),
         evidence,
         is_reliable: !has("doubt") && !has("broken"),
+        reuses_id: has("reused"),
         is_out_of_sync: false,
         is_audited: !has("unaudited"),
     }
@@ -66,6 +67,7 @@ fn the_answer_that_the_client_got_stands_unless_it_shows_lost_rows() {
         (&[TOLD_ONE, TWO, ONE], 0, ".x."),
         (&[TOLD_ONE, TWO, TWO], 0, "x.."),
         (&[TWO, TOLD_ONE], 0, "x."),
+        (&[TWO, r#"201 {"id":1} told reused"#], 0, ".x"),
         (&[TOLD_ONE, ONE, TWO], 2, "..x"),
         (&[r#"201 {"id":2} told"#, ONE, ONE], 0, ".xx"),
         (&["200 saved told", "302 - unaudited", "302 - unaudited"], 0, ".!!"),
@@ -110,7 +112,7 @@ fn invented_ids_take_no_node_out_in_broadcast_mode() {
     let random = [r#"201 {"id":"3f2a9c1e"} told"#, r#"201 {"id":"b81d44e0"} probation"#];
     for votes in [&three[..], &random] {
         let broadcast = ruling(votes, 0, false);
-        assert!(broadcast.advice.is_some() && !marks(&broadcast).contains('x'), "{votes:?}");
+        assert!(broadcast.invented && !marks(&broadcast).contains('x'), "{votes:?}");
         assert!(marks(&ruling(votes, 0, true)).starts_with(".x"), "{votes:?}");
     }
     check(&[(&[random[0], r#"201 {"id":"b81d44e0"}"#, "404 a"], 0, "..x")], false);

@@ -1,5 +1,6 @@
 //! The log: all that outlives a crash of the proxy.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -27,6 +28,8 @@ pub(crate) struct Log {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Queue {
     pub(crate) writes: BTreeMap<u64, Progress>,
+    /// No earlier write is pending.
+    pub(crate) cursor: Cell<u64>,
     pub(crate) in_flight: Option<u64>,
     pub(crate) record: Record,
     pub(crate) is_inactive: bool,
@@ -38,10 +41,13 @@ impl Log {
     }
 
     pub(crate) fn first_pending(&self, node: usize) -> u64 {
-        let mut writes = self.queues[node].writes.iter();
-        writes
+        let queue = &self.queues[node];
+        let mut writes = queue.writes.range(queue.cursor.get()..);
+        let first = writes
             .find(|(_, own)| own.state == DeliveryState::Pending)
-            .map_or(self.tail(), |(sequence, _)| *sequence)
+            .map_or(self.tail(), |(sequence, _)| *sequence);
+        queue.cursor.set(first);
+        first
     }
 
     pub(crate) fn is_active(&self, node: usize) -> bool {

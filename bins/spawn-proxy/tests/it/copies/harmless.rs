@@ -49,6 +49,31 @@ async fn a_primary_that_has_lost_data_is_outvoted_and_one_that_has_not_heals_the
 }
 
 #[tokio::test]
+async fn a_lone_primary_that_may_be_a_backup_heals_nobody() {
+    for has_lost_session in [true, false] {
+        let copies = three(false);
+        let mut proxy = primary_mode(&copies).and(&["--heal", "--clone-command", "true"]).spawn().await;
+        proxy.create("old").await;
+        proxy.all_serve().await;
+        let mut edited = copies[1].data();
+        if has_lost_session {
+            copies[0].refuse_items(401);
+            maintain(&proxy, &copies[2], || ()).await;
+            proxy.all_serve().await;
+            copies[0].refuse_items(200);
+            proxy.create("").await;
+            proxy.all_serve().await;
+        } else {
+            edited.items.values_mut().for_each(|(body, _)| *body = "edited".into());
+            copies[1..].iter().for_each(|copy| copy.set_data(edited.clone()));
+        }
+        copies[0].fail(Fault::Answers(409));
+        proxy.post("/counter", "").await;
+        proxy.process.logs("healing waits for a person").await;
+    }
+}
+
+#[tokio::test]
 async fn only_what_a_write_made_or_the_settings_declare_is_read_again() {
     let (copies, dir) = (three(false), TempDir::new());
     let proxy = primary_mode(&copies).settings(&dir, "[[reads.safe]]\npath = '/state'").start().await;
@@ -143,11 +168,11 @@ async fn a_primary_that_alone_fails_is_replaced() {
 
 #[tokio::test]
 async fn a_request_that_crashes_its_handler_is_sent_twice_and_fails_alone() {
-    for (mode, status) in [("primary", 504), ("broadcast", 202)] {
+    for mode in ["primary", "broadcast"] {
         let copies = three(false);
         copies.iter().chain(&copies).for_each(|copy| copy.fail(Fault::DiesAfter));
         let proxy = in_front_of(&copies).and(&["--mode", mode]).start().await;
-        assert_eq!(proxy.post("/counter", "").await.status, status);
+        assert_eq!(proxy.post("/counter", "").await.status, 504);
         assert_eq!(proxy.post("/counter", "").await.json()["value"], 3);
         proxy.all_serve().await;
     }
