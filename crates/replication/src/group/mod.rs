@@ -6,6 +6,7 @@ mod audit;
 mod election;
 mod failures;
 mod heal;
+mod judging;
 mod membership;
 mod turn;
 

@@ -152,6 +152,26 @@ async fn a_kill_of_the_proxy_repeats_at_most_one_write_of_a_backlog() {
     );
 }
 
+#[tokio::test]
+async fn many_writes_in_doubt_on_every_node_are_decided_in_any_order() {
+    for mode in ["broadcast", "primary"] {
+        let copies = three(false);
+        for copy in &copies {
+            copy.slow_down(Duration::from_millis(300));
+            (0..6).for_each(|_| copy.fail(Fault::DiesAfter));
+            copy.fail(Fault::Lingers(Duration::from_secs(1)));
+        }
+        let proxy = in_front_of(&copies)
+            .and(&["--mode", mode, "--ordering", "path", "--ack", "queued"])
+            .start()
+            .await;
+        futures_util::future::join_all((0..6).map(|n| ask("PUT", &format!("/items/{n}")).of(proxy.addr)))
+            .await;
+        proxy.caught_up().await;
+        assert_eq!(proxy.get("/items").await.json().as_array().unwrap().len(), 6, "{mode}");
+    }
+}
+
 /// The recipe of the guide, "A proxy beside each node".
 #[tokio::test]
 async fn with_a_proxy_beside_each_node_no_kill_applies_a_write_twice() {
