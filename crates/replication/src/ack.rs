@@ -126,6 +126,17 @@ impl Acks<'_> {
         if class.as_ref().map_or(0, support) < needed && is_undecided {
             return Ack::Wait;
         }
+        // An answer of the same class may still differ, so one without a verdict counts only if no other is to come.
+        let is_coming = |own: &Recipient<'_>| {
+            own.is_up && own.access == Access::Trusted && self.outcome(own.node).is_none()
+        };
+        let proven = counted
+            .clone()
+            .filter(|own| own.access == Access::Trusted && class_of(own.node) == class)
+            .count();
+        if proven < needed && counted.clone().any(is_coming) {
+            return Ack::Wait;
+        }
         let fits = |own: &Reply<'_>| is_answer(own) && class.is_none_or(|class| own.status / 100 == class);
         // Without a first choice, any answer of a node in service is used, once no better one will come.
         let is_done = |own: &Recipient<'_>| self.outcome(own.node).is_some();
@@ -215,6 +226,7 @@ mod tests {
     fn only_answers_of_one_class_from_nodes_in_sync_make_a_quorum() {
         assert_eq!(decide("", "---x", &["3 404", "0 404", "1 201"]), Answer(1));
         assert_eq!(decide("", "cccx", &["3 404", "0 404", "1 201"]), Wait);
+        assert_eq!(decide("", "cuc", &["0 201", "1 201"]), Wait);
         for rule in ["", "all"] {
             assert_eq!(decide(rule, "cccx", &["3 404", "0 404", "1 201", "2 200"]), Answer(2));
         }

@@ -47,6 +47,8 @@ pub struct Probe {
     /// When it was last known to exist.
     #[serde(skip)]
     pub(crate) confirmed: Duration,
+    /// When it was first known to exist.
+    pub(crate) since: Duration,
     /// The nodes that got it late, and how late. It may expire that much later there.
     pub(crate) delays: BTreeMap<String, Duration>,
 }
@@ -174,8 +176,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_reads_back_and_has_no_credentials() {
-        let stored =
-            r#"{"target":"/a","host":"shop","sequence":7,"content":9,"delays":{"h:1":{"secs":2,"nanos":0}}}"#;
+        let stored = r#"{"target":"/a","host":"shop","sequence":7,"content":9,"since":{"secs":5,"nanos":0},"delays":{"h:1":{"secs":2,"nanos":0}}}"#;
         let probe = Probe { headers: b"cookie:secret".into(), ..serde_json::from_str(stored).unwrap() };
         assert_eq!(serde_json::to_string(&probe).unwrap(), stored);
     }

@@ -26,7 +26,7 @@ impl Sample {
         if probe.target.len() > MAX_TARGET {
             return;
         }
-        probe.confirmed = now;
+        (probe.since, probe.confirmed) = (now, now);
         self.has_changed |= probe.kind == ProbeKind::Made;
         if let Some(at) = self.probes.iter().position(|known| known.target == probe.target) {
             let known = self.probes.remove(at);

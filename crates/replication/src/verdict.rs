@@ -266,7 +266,9 @@ fn objection(policy: &Policy, vote: &Vote, reference: &Vote, invented: bool) -> 
     if reference.status.is_none() {
         return vote.may_have_applied().then_some(Reason::Rejected);
     }
-    let is_in_doubt = vote.evidence.in_doubt && !vote.evidence.votes && !vote.is_harmless_repeat();
+    // A repeat that fails does not overwrite what the first attempt may have stored.
+    let is_harmless = vote.is_harmless_repeat() && vote.status < Some(500);
+    let is_in_doubt = vote.evidence.in_doubt && !vote.evidence.votes && !is_harmless;
     if let Some(reason) = vote.difference(reference, !invented || is_in_doubt) {
         return Some(if is_in_doubt { Reason::Repeated } else { reason });
     }

@@ -20,7 +20,6 @@ use crate::replica::Replica;
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
 /// The longest time for which an audit holds back writes that a node could take.
 const MAX_HOLD: Duration = Duration::from_secs(2);
-const UNKNOWN_DELAY: Duration = Duration::from_secs(86_400);
 /// Replaces the answer of a node that had not yet been sent the write of a probe.
 const NOT_DUE: Seen = Seen { status: 1, content: 0, fingerprint: Fingerprint(0) };
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -139,7 +138,7 @@ impl Step<'_> {
             // After a crash, it would not be known how late these nodes got what they lack now.
             for own in self.group.replicas.iter().filter(|own| own.observed.is_behind || !own.is_present()) {
                 for probe in probes.iter_mut().filter(|probe| probe.sequence >= own.observed.applied_before) {
-                    probe.delays.insert(own.id.to_string(), UNKNOWN_DELAY);
+                    probe.delays.insert(own.id.to_string(), Duration::MAX);
                 }
             }
             self.effects.push(Effect::Sample(probes));

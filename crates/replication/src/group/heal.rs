@@ -50,9 +50,11 @@ impl Group {
     pub fn may_copy(&self, from: &NodeId, to: &NodeId) -> Option<bool> {
         let source = &self.replicas[self.find(from)?];
         let healing = self.healing.running.as_ref().filter(|(target, _)| target == to);
-        let is_fit = healing.is_none_or(|(_, was_suspect)| {
-            source.is_checked() && (*was_suspect || !source.record.is_suspect)
-        });
+        // After a restart, it is no longer known which clone is a healing.
+        let is_fit = !(self.policy.heals && source.is_out_of_sync())
+            && healing.is_none_or(|(_, was_suspect)| {
+                source.is_checked() && (*was_suspect || !source.record.is_suspect)
+            });
         (!is_fit || source.first_doubt().is_none()).then_some(is_fit)
     }
 }

@@ -8,6 +8,7 @@ use common::node::NodeId;
 use super::Step;
 use crate::event::{Command, CommandError, Effect, LostNode, Observation, Stored};
 use crate::finding::{Finding, OutOfSync, Reason};
+use crate::probe::Probe;
 use crate::replica::{OpenCase, Replica};
 
 impl Step<'_> {
@@ -44,7 +45,7 @@ impl Step<'_> {
 
     /// Adds a replica with what the log knows of it.
     fn load(&mut self, id: &NodeId, observed: Observation, oldest_pending: u64) {
-        let Stored { record: saved, probes, unjudged, newest } = self.ledger.stored(id);
+        let Stored { record: saved, mut probes, unjudged, newest } = self.ledger.stored(id);
         let (at, at_start, mut record) = (self.group.replicas.len(), !self.group.has_started, saved.clone());
         // A clone has the record of its source, and a crash may have come between the records of two primaries.
         record.primary &= at_start
@@ -82,6 +83,13 @@ impl Step<'_> {
         }
         self.group.floor = self.group.floor.max(oldest_pending - 1);
         if self.group.sample.probes.is_empty() {
+            // No node has got a resource later than now.
+            for Probe { since, delays, .. } in &mut probes {
+                delays
+                    .values_mut()
+                    .filter(|delay| **delay == Duration::MAX)
+                    .for_each(|delay| *delay = self.now.saturating_sub(*since));
+            }
             self.group.sample.probes = probes;
         }
     }
@@ -111,9 +119,11 @@ impl Step<'_> {
         if !self.group.policy.takes_out {
             return;
         }
+        let has_begun = self.outcome(at, 1).is_some_and(|first| first.in_flight);
         let own = &mut self.group.replicas[at];
         // 0 says that it had nothing to lose.
-        let left_at = (self.ledger.cursor(&own.id) - 1).max(own.writes.newest_answered.min(1));
+        let left_at =
+            (self.ledger.cursor(&own.id) - 1).max((has_begun || own.writes.newest_answered > 0).into());
         if !own.record.probation && !own.record.unchecked || own.record.left_at == Some(0) {
             own.record.left_at = Some(left_at);
         }

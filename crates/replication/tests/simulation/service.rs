@@ -89,7 +89,7 @@ impl Data {
                 (response.status, response.row) = (201, Some(self.rows.len() - 1));
             }
             Write::Put(_) | Write::Private => drop(self.notes.insert(path, sequence)),
-            Write::Delete(_) if self.notes.remove(&path).is_none() => return Response::of(404),
+            Write::Delete(_) if self.notes.remove(&path).is_none() => response = Response::of(404),
             Write::Delete(_) => {}
             Write::Cache => drop(self.expiries.insert(path, now + LIFETIME)),
             Write::Form(issuer) if issuer != node => {
