@@ -145,7 +145,9 @@ impl Acks<'_> {
         let any = || self.find(|own| is_last_word && fits(own) && self.access(own) == Access::Trusted);
         match self.find(|own| is_first_choice(own) && fits(own)).or_else(any) {
             Some(at) => Ack::Answer(at),
-            None if self.nodes.iter().any(|own| own.is_up)
+            // Every node that is up has tried it and given up.
+            None if self.find(|own| matches!(own.stage, Stage::Failed(_))).is_some()
+                && self.nodes.iter().any(|own| own.is_up)
                 && self.nodes.iter().all(|own| is_done(own) || !own.is_up)
                 && self.find(is_answer).is_none() =>
             {
@@ -252,7 +254,8 @@ mod tests {
     fn what_cannot_come_is_not_waited_for_and_a_common_refusal_is_the_answer() {
         assert_eq!(decide("all", "ccc", &["0 000", "1 200"]), Impossible);
         assert_eq!(decide("", "ccc", &["0 000", "1 200"]), Wait);
-        assert_eq!(decide("", "--", &["0 000", "1 000"]), Impossible);
+        assert_eq!(decide("", "--", &["0 000 failed", "0 000", "1 000"]), Impossible);
+        assert_eq!(decide("", "--", &["0 000", "1 000"]), Wait, "a renamed node may take it over");
         assert_eq!(decide("", "---", &["0 200 behind", "1 200 behind"]), Wait);
         assert_eq!(decide("", "ccc", &["0 200 behind", "1 200 behind"]), Answer(0));
         assert_eq!(decide("all", "ccc", &["2 500 rejected"]), Answer(0));

@@ -61,10 +61,14 @@ fn the_reference_has_the_settings_of_the_programs_and_no_others() {
 }
 
 /// Other programs' flags that the pages mention, an old name of `--check-config`, and two placeholders.
-const OTHERS: [&str; 9] = [
+const OTHERS: [&str; 13] = [
     "--auto-compaction-retention",
+    "--checksum",
+    "--clean",
     "--data-urlencode",
+    "--delete",
     "--force-recreate",
+    "--if-exists",
     "--no-deps",
     "--path",
     "--release",

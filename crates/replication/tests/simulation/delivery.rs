@@ -101,6 +101,7 @@ impl World {
             own.first_status = response.status;
         }
         let attempts = own.attempts;
+        self.proxy.clients.report(node, sequence, Stage::Failed(attempts), response, false);
         let client_waits = self.proxy.clients.waits_for(sequence);
         let decision = self.send(Event::Failed(Delivery { node: &IDS[node], sequence }, client_waits));
         if decision == Some(Decision::Reject) {
