@@ -48,6 +48,15 @@ pub enum Change {
         /// The expected modify index.
         index: u64,
     },
+    /// Writes the value; fails unless the key was last changed at this index.
+    Cas {
+        /// The key.
+        key: String,
+        /// The value.
+        value: Vec<u8>,
+        /// The expected modify index; zero means that the key must not exist.
+        index: u64,
+    },
     /// Writes the value under the session's lock; fails while another session holds it, and during a lock
     /// delay.
     Lock {
@@ -298,6 +307,9 @@ impl<'a> Verb<'a> {
         match change {
             Change::CheckIndex { key, index } => {
                 Self { index: Some(*index), ..Self::new("check-index", key) }
+            }
+            Change::Cas { key, value, index } => {
+                Self { index: Some(*index), value: Some(STANDARD.encode(value)), ..Self::new("cas", key) }
             }
             Change::Lock { key, value, session } => Self::new("lock", key).by(session, value),
             Change::Unlock { key, value, session } => Self::new("unlock", key).by(session, value),

@@ -48,6 +48,8 @@ pub struct Etcd {
     first: Arc<AtomicUsize>,
     session: Option<Arc<Session>>,
     timeout: Duration,
+    /// The number of endpoints that one request tries.
+    attempts: usize,
 }
 
 impl fmt::Debug for Etcd {
@@ -111,6 +113,7 @@ impl Etcd {
         Ok(Self {
             fetch,
             config,
+            attempts: endpoints.len(),
             endpoints,
             first: Arc::default(),
             session: login.map(Session::new),
@@ -121,6 +124,16 @@ impl Etcd {
     /// A clone with a different request timeout.
     pub fn timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
+    }
+
+    /// A clone that sends each request to one endpoint only. After a failure, the next request goes to another.
+    pub fn without_retries(&self) -> Self {
+        Self { attempts: 1, ..self.clone() }
+    }
+
+    /// The index of the endpoint that the next request tries first.
+    pub fn preferred_endpoint(&self) -> usize {
+        self.first.load(Ordering::Relaxed)
     }
 
     /// A client with a fresh connection pool, which closes with its last clone. It shares the preferred
@@ -191,7 +204,8 @@ impl Etcd {
         }
         let password = session.login.password.read().map_err(login_failed)?;
         let body = json!({ "name": session.login.user, "password": password });
-        let patient = self.timeout(LEAST_LOGIN_TIME.max(self.timeout));
+        let patient =
+            Self { attempts: self.endpoints.len(), ..self.timeout(LEAST_LOGIN_TIME.max(self.timeout)) };
         let request = patient.call_as::<Authenticated>(LOGGING_IN, "/v3/auth/authenticate", &body, None);
         let token = match request.await {
             Ok((Authenticated { token }, _)) => {
@@ -278,11 +292,11 @@ impl<'a> EndpointRotation<'a> {
     /// The next endpoint and its timeout; `None` once all have been tried.
     fn next(&mut self) -> Option<(String, Duration)> {
         let endpoints = &self.etcd.endpoints;
-        if self.failures.len() == endpoints.len() {
+        if self.failures.len() == self.etcd.attempts {
             return None;
         }
         self.at = self.etcd.first.load(Ordering::Relaxed) % endpoints.len();
-        let share = self.etcd.timeout / u32::try_from(endpoints.len()).unwrap_or(u32::MAX);
+        let share = self.etcd.timeout / u32::try_from(self.etcd.attempts).unwrap_or(u32::MAX);
         self.asking = true;
         Some((endpoints[self.at].clone(), share))
     }

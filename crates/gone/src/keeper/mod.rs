@@ -112,6 +112,7 @@ pub struct Keeper {
     owner: String,
     once: bool,
     stop_grace: Duration,
+    floor: u64,
 }
 
 impl Keeper {
@@ -133,7 +134,7 @@ impl Keeper {
         // address.
         let owner = format!("{:032x}", rand::random::<u128>());
         let stop_grace = options.timing.grace;
-        Ok(Self { lock, id, options, owner, once: false, stop_grace })
+        Ok(Self { lock, id, options, owner, once: false, stop_grace, floor: 0 })
     }
 
     /// For a job that all hosts start at the same time, but that must run only once. Contending ends
@@ -151,13 +152,20 @@ impl Keeper {
         Self { stop_grace, ..self }
     }
 
+    /// Acquires only tokens greater than this one. A store that knows only lower ones has lost data, so the first
+    /// lease may come one expiry later.
+    #[must_use]
+    pub fn above(self, token: u64) -> Self {
+        Self { floor: self.floor.max(token), ..self }
+    }
+
     /// Starts contending, in a task on the current tokio runtime.
     ///
     /// # Errors
     /// [`KeeperError::Timer`].
     pub fn start(self) -> Result<Handle, KeeperError> {
         let timer = clock::Timer::new().map_err(KeeperError::Timer)?;
-        let Self { lock, id, options, owner, once, stop_grace } = self;
+        let Self { lock, id, options, owner, once, stop_grace, floor } = self;
         let from = Contender {
             owner: owner.clone(),
             address: options.address,
@@ -167,7 +175,7 @@ impl Keeper {
         let terms =
             Terms { timing: options.timing, owner, fresh: options.fresh, look_every: lock.look_every() };
         let now = clock::now();
-        let lease = Lease::new(terms, now).stop_within(stop_grace);
+        let lease = Lease::new(terms, now).stop_within(stop_grace).above(floor);
         let lease = if once { lease.once() } else { lease };
         let (state, states) = watch::channel(lease.state(now));
         let (inputs, received) = mpsc::unbounded_channel();
@@ -290,4 +298,18 @@ pub async fn look(lock: &dyn Lock, id: &Id, compat: bool, timeout: Duration) -> 
         Reply::Shown(view) => Ok(view),
         other => Err(LockError::Answer { lock: lock.address(), what: format!("{other:?}") }),
     }
+}
+
+/// Leaves a released lease if the store has no record of the id, so that the first contender acquires it at once.
+/// Only for a new id: in a store that has lost its data, this skips the wait for the last holder.
+///
+/// # Errors
+/// [`LockError`] when the store does not answer within `timeout`.
+pub async fn create_released(lock: &dyn Lock, id: &Id, timeout: Duration) -> Result<(), LockError> {
+    let owner = format!("{:032x}", rand::random::<u128>());
+    // The shortest expiry, because a contender that doubts the record waits for the longer of this and its own.
+    let from = Contender { owner, address: String::new(), expiry_ms: 1000, compat: false };
+    let create = async { lock.open(id, &from, timeout, Arc::new(|_| {})).await?.create_released().await };
+    let done = tokio::time::timeout(timeout, create).await;
+    done.map_err(|_| LockError::Silent { lock: lock.address(), within: timeout })?
 }

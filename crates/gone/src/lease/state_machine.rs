@@ -153,6 +153,11 @@ impl Lease {
         Self { stop_grace, ..self }
     }
 
+    /// Starts as if it had seen this fencing token.
+    pub(crate) fn above(self, floor: u64) -> Self {
+        Self { floor, ..self }
+    }
+
     /// Handles one input at `now`, with `chance` from 0 to 1 for jitter, and returns the commands to perform.
     pub fn handle(&mut self, now: Duration, input: Input, chance: f64) -> Vec<Command> {
         // Handle expired deadlines first, whatever the input.

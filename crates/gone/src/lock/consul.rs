@@ -3,6 +3,7 @@
 //! | key | what |
 //! | --- | --- |
 //! | `PREFIX/ID` | the record as JSON; locked by the holder's session. The id is percent-encoded, the prefix `gone` |
+//! | `PREFIX/ID-register` | the text of the register, if it is used. No encoded id has a hyphen |
 //!
 //! The session has the expiry as its TTL (Consul's shortest is 10 s, and it takes up to twice as long to end one),
 //! releases its key when it ends, and has no lock delay: a runner that takes over an unreleased lease has already
@@ -23,6 +24,7 @@ use crate::lease::rules::Contender;
 use crate::lease::{Failover, Timing, Unsafe};
 
 use super::cas_store::{CasSession, CasStore, LeaseRecord, StoredState, WriteMode, millis};
+use super::register::{Reconnecting, Register, RegisterStore, Versioned};
 use super::{Id, Listener, Lock, LockFuture, Session};
 
 /// Consul's minimum session TTL.
@@ -34,6 +36,7 @@ const WAIT: Duration = Duration::from_secs(10);
 const LONGEST_ANSWER: usize = 1 << 20;
 
 /// Leases in Consul, over TCP or TLS.
+#[derive(Clone)]
 pub struct ConsulLock {
     url: ConsulUrl,
 }
@@ -48,6 +51,16 @@ impl ConsulLock {
         lock.client(SHORTEST)
             .map_err(|error| url::UrlError { url: lock.address(), what: error.to_string() })?;
         Ok(lock)
+    }
+
+    fn store(&self, id: &Id, timeout: Duration) -> Result<ConsulStore, LockError> {
+        let lock = self.address();
+        let consul = self
+            .client(timeout)
+            .map_err(|error| LockError::Unreachable { lock: lock.clone(), what: error.to_string() })?;
+        let id = utf8_percent_encode(id.as_str(), NON_ALPHANUMERIC);
+        let key = format!("{}/{id}", self.url.prefix);
+        Ok(ConsulStore { consul, name: format!("gone {id}"), key, lock })
     }
 
     /// A client with its own connections, which close with the session.
@@ -102,15 +115,16 @@ impl Lock for ConsulLock {
         listener: Listener,
     ) -> LockFuture<'a, Box<dyn Session>> {
         Box::pin(async move {
-            let lock = self.address();
-            let consul = self
-                .client(timeout)
-                .map_err(|error| LockError::Unreachable { lock: lock.clone(), what: error.to_string() })?;
-            let id = utf8_percent_encode(id.as_str(), NON_ALPHANUMERIC);
-            let key = format!("{}/{id}", self.url.prefix);
-            let store = ConsulStore { consul, name: format!("gone {id}"), key, lock };
+            let store = self.store(id, timeout)?;
             CasSession::open(store, from.clone(), timeout, listener).await
         })
+    }
+
+    fn register(&self, id: &Id, timeout: Duration) -> Option<Box<dyn Register>> {
+        let (lock, id) = (self.clone(), id.clone());
+        Some(Reconnecting::boxed(self.address(), timeout, move || {
+            std::future::ready(lock.store(&id, timeout))
+        }))
     }
 
     fn descriptor(&self, _: &Id) -> Option<std::os::fd::OwnedFd> {
@@ -128,6 +142,10 @@ struct ConsulStore {
 }
 
 impl ConsulStore {
+    fn register_key(&self) -> String {
+        format!("{}-register", self.key)
+    }
+
     fn failed(&self, error: &ConsulError) -> LockError {
         let what = match error {
             ConsulError::NoAnswer { source, .. } => source.to_string(),
@@ -210,5 +228,24 @@ impl CasStore for ConsulStore {
 
     fn silent(&self, within: Duration) -> LockError {
         LockError::Silent { lock: self.lock.clone(), within }
+    }
+}
+
+impl RegisterStore for ConsulStore {
+    async fn get(&self) -> Result<Option<Versioned>, LockError> {
+        let key = self.register_key();
+        let reply =
+            self.consul.kv_get(&key, Query::consistent()).await.map_err(|error| self.failed(&error))?;
+        reply
+            .value
+            .map(|entry| Versioned::decode(&self.lock, &key, entry.value, entry.modify_index))
+            .transpose()
+    }
+
+    async fn set(&self, version: u64, text: &str) -> Result<Option<u64>, LockError> {
+        let change = Change::Cas { key: self.register_key(), value: text.into(), index: version };
+        let made = self.consul.change(&[change]).await.map_err(|error| self.failed(&error))?;
+        // Consul skips a write of the same value, and may then report the index as zero.
+        Ok(made.and_then(|entries| entries.last().map(|entry| entry.modify_index.max(version))))
     }
 }

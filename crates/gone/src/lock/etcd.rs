@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `PREFIX/ID/record` | the record as JSON, without a time to live. The id is percent-encoded, the prefix `gone` |
 //! | `PREFIX/ID/holder` | the holder's address; it is attached to an etcd lease with the expiry as TTL, and ends with it |
+//! | `PREFIX/ID/register` | the text of the register, if it is used |
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,12 +19,15 @@ use crate::lease::rules::Contender;
 use crate::lease::{Failover, Timing, Unsafe};
 
 use super::cas_store::{CasSession, CasStore, LeaseRecord, StoredState, WriteMode, millis};
+use super::register::{Reconnecting, Register, RegisterStore, Versioned};
 use super::{Id, Listener, Lock, LockFuture, Session};
 
 /// etcd's minimum lease TTL with its default election timeout.
 const SHORTEST: Duration = Duration::from_secs(2);
 /// Maximum response size; a record is far smaller.
 const LONGEST_ANSWER: usize = 1 << 20;
+/// Interval at which a watch checks that requests still go to its member.
+const MEMBER_CHECK: Duration = Duration::from_millis(250);
 /// How long contenders leave a full etcd alone: it stays full until an operator acts.
 const FULL_PAUSE: Duration = Duration::from_secs(5);
 const FULL: &str = "etcd is full (database space exceeded) and refuses writes: compact and defragment it, run \
@@ -33,6 +37,7 @@ const FULL: &str = "etcd is full (database space exceeded) and refuses writes: c
 type FullAt = Arc<Mutex<Option<Instant>>>;
 
 /// Leases in etcd, over TCP or TLS.
+#[derive(Clone)]
 pub struct EtcdLock {
     url: EtcdUrl,
     /// Shared by all sessions, so that an endpoint which failed is not tried first again.
@@ -50,6 +55,18 @@ impl EtcdLock {
         let etcd = Etcd::new(url.config(SHORTEST, limits))
             .map_err(|error| url::UrlError { url: url.to_string(), what: error.to_string() })?;
         Ok(Self { url, etcd, full_at: FullAt::default() })
+    }
+
+    /// The keys of one id, with their own connections.
+    fn store(&self, id: &Id, address: &str, timeout: Duration) -> Result<EtcdStore, LockError> {
+        let id = utf8_percent_encode(id.as_str(), NON_ALPHANUMERIC);
+        let (folder, lock) = (format!("{}/{id}/", self.url.prefix), self.address());
+        let etcd = self
+            .etcd
+            .reconnected()
+            .map_err(|error| LockError::Unreachable { lock: lock.clone(), what: error.to_string() })?
+            .timeout(timeout);
+        Ok(EtcdStore { etcd, folder, address: address.to_owned(), lock, full_at: self.full_at.clone() })
     }
 }
 
@@ -90,22 +107,20 @@ impl Lock for EtcdLock {
         listener: Listener,
     ) -> LockFuture<'a, Box<dyn Session>> {
         Box::pin(async move {
-            let id = utf8_percent_encode(id.as_str(), NON_ALPHANUMERIC);
-            let folder = format!("{}/{id}/", self.url.prefix);
-            let lock = self.address();
-            let full_at = self.full_at.clone();
-            let was_full = *full_at.lock().unwrap_or_else(PoisonError::into_inner);
+            let was_full = *self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
             if !from.owner.is_empty() && was_full.is_some_and(|at| at.elapsed() < FULL_PAUSE) {
-                return Err(LockError::unreachable(&lock, FULL));
+                return Err(LockError::unreachable(&self.address(), FULL));
             }
-            let etcd = self
-                .etcd
-                .reconnected()
-                .map_err(|error| LockError::Unreachable { lock: lock.clone(), what: error.to_string() })?
-                .timeout(timeout);
-            let store = EtcdStore { etcd, folder, address: from.address.clone(), lock, full_at };
+            let store = self.store(id, &from.address, timeout)?;
             CasSession::open(store, from.clone(), timeout, listener).await
         })
+    }
+
+    fn register(&self, id: &Id, timeout: Duration) -> Option<Box<dyn Register>> {
+        let (lock, id) = (self.clone(), id.clone());
+        Some(Reconnecting::boxed(self.address(), timeout, move || {
+            std::future::ready(lock.store(&id, "", timeout))
+        }))
     }
 
     fn descriptor(&self, _: &Id) -> Option<std::os::fd::OwnedFd> {
@@ -115,7 +130,7 @@ impl Lock for EtcdLock {
 
 struct EtcdStore {
     etcd: Etcd,
-    /// Prefix of both keys.
+    /// Prefix of all keys.
     folder: String,
     /// The value of the holder's key.
     address: String,
@@ -131,6 +146,10 @@ impl EtcdStore {
 
     fn holder_key(&self) -> Vec<u8> {
         format!("{}holder", self.folder).into_bytes()
+    }
+
+    fn register_key(&self) -> String {
+        format!("{}register", self.folder)
     }
 
     fn failed(&self, error: &EtcdError) -> LockError {
@@ -179,11 +198,7 @@ impl CasStore for EtcdStore {
         hold: WriteMode<'_>,
     ) -> Result<Option<u64>, LockError> {
         let key = self.record_key();
-        let condition = match i64::try_from(version) {
-            Ok(0) | Err(_) => Compare::Missing(key.clone()),
-            Ok(revision) => Compare::Unchanged(key.clone(), revision),
-        };
-        let mut txn = Txn { when: vec![condition], ..Txn::default() };
+        let mut txn = Txn { when: vec![has_version(&key, version)], ..Txn::default() };
         txn.put.push(Put { key, value: record.to_json(), lease: None });
         match hold {
             WriteMode::Held(ttl_session) => txn.put.push(Put {
@@ -215,21 +230,57 @@ impl CasStore for EtcdStore {
     }
 
     async fn follow(&self, index: u64, notify: &(dyn Fn() + Send + Sync)) -> LockError {
-        let from = i64::try_from(index).unwrap_or(i64::MAX).saturating_add(1);
-        let mut watch = match self.etcd.watch(self.folder.as_bytes(), from).await {
-            Ok(watch) => watch,
-            Err(error) => return self.failed(&error),
-        };
+        let mut from = i64::try_from(index).unwrap_or(i64::MAX).saturating_add(1);
         loop {
-            match watch.next().await {
-                Ok(events) if events.changes.is_empty() => {}
-                Ok(_) => notify(),
+            // A watch on a member that is cut off stays silent, so it moves when the requests have moved.
+            let member = self.etcd.preferred_endpoint();
+            let mut watch = match self.etcd.watch(self.folder.as_bytes(), from).await {
+                Ok(watch) => watch,
                 Err(error) => return self.failed(&error),
+            };
+            while self.etcd.preferred_endpoint() == member {
+                match tokio::time::timeout(MEMBER_CHECK, watch.next()).await {
+                    Ok(Ok(events)) => {
+                        if let Some(last) = events.changes.last() {
+                            from = last.revision() + 1;
+                            notify();
+                        }
+                    }
+                    Ok(Err(error)) => return self.failed(&error),
+                    Err(_) => {}
+                }
             }
         }
     }
 
     fn silent(&self, within: Duration) -> LockError {
         LockError::Silent { lock: self.lock.clone(), within }
+    }
+}
+
+impl RegisterStore for EtcdStore {
+    async fn get(&self) -> Result<Option<Versioned>, LockError> {
+        let key = self.register_key();
+        let found = self.etcd.range(key.as_bytes()).await.map_err(|error| self.failed(&error))?;
+        let Some(entry) = found.entries.into_iter().find(|entry| entry.key == key.as_bytes()) else {
+            return Ok(None);
+        };
+        Versioned::decode(&self.lock, &key, entry.value, entry.mod_revision.unsigned_abs()).map(Some)
+    }
+
+    async fn set(&self, version: u64, text: &str) -> Result<Option<u64>, LockError> {
+        let key = self.register_key().into_bytes();
+        let mut txn = Txn { when: vec![has_version(&key, version)], ..Txn::default() };
+        txn.put.push(Put { key, value: text.into(), lease: None });
+        // A retry at another member could conflict with the first attempt, and report that nothing was written.
+        let made = self.etcd.without_retries().commit(&txn).await.map_err(|error| self.failed(&error))?;
+        Ok(made.succeeded.then_some(made.revision.unsigned_abs()))
+    }
+}
+
+fn has_version(key: &[u8], version: u64) -> Compare {
+    match version {
+        0 => Compare::Missing(key.to_vec()),
+        _ => Compare::Unchanged(key.to_vec(), version.cast_signed()),
     }
 }

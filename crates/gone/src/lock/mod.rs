@@ -16,6 +16,7 @@ pub(crate) mod memory;
 mod postgres;
 #[cfg(feature = "redis")]
 mod redis;
+mod register;
 mod url;
 
 use std::fmt;
@@ -26,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::{LockError, UrlError};
-use crate::lease::rules::{Contender, Reply, Request};
+use crate::lease::rules::{Contender, Reply, Request, Standing};
 use crate::lease::{Failover, Timing, Unsafe};
 
 #[cfg(feature = "consul")]
@@ -47,6 +48,7 @@ pub use postgres::{PostgresLock, PostgresUrl};
 pub use redis::RedisLock;
 #[cfg(feature = "redis")]
 pub use redis_link::RedisUrl;
+pub use register::{Register, Versioned};
 
 /// Maximum length of an id, in bytes.
 const LONGEST_ID: usize = 200;
@@ -95,6 +97,12 @@ pub trait Lock: fmt::Debug + Send + Sync + 'static {
     /// The descriptor that holds this id's lease, if the lease is a kernel lock. Pass it to the guard, which
     /// exits last. While any copy is open the lease is held; `flock(LOCK_UN)` on one frees it for all.
     fn descriptor(&self, id: &Id) -> Option<OwnedFd>;
+
+    /// The register of this id, which is independent of its lease. `timeout` bounds each call on it; nothing is
+    /// connected yet. `None` if the store may forget a confirmed write, as Redis does.
+    fn register(&self, _id: &Id, _timeout: Duration) -> Option<Box<dyn Register>> {
+        None
+    }
 }
 
 /// A session with the store, for one id and one contender. After an error it is dropped.
@@ -104,6 +112,23 @@ pub trait Session: Send {
     /// # Errors
     /// [`LockError`]; the request may still have taken effect.
     fn ask<'a>(&'a mut self, request: &'a Request) -> LockFuture<'a, Reply>;
+
+    /// Leaves a released lease if there is no record. By default it acquires the lease and releases it.
+    ///
+    /// # Errors
+    /// [`LockError`]; the request may still have taken effect.
+    fn create_released(&mut self) -> LockFuture<'_, ()> {
+        Box::pin(async move {
+            let acquire = Request::Acquire { observed: None, floor: 0, fresh: true };
+            if let Reply::Shown(view) = self.ask(&Request::Read).await?
+                && view.standing == Standing::Unknown
+                && let Reply::Acquired { token, .. } = self.ask(&acquire).await?
+            {
+                self.ask(&Request::Release { token }).await?;
+            }
+            Ok(())
+        })
+    }
 }
 
 /// The id of a lease: 1 to 200 bytes without control characters.

@@ -285,6 +285,18 @@ impl<S: CasStore> Session for CasSession<S> {
             }
         })
     }
+
+    /// One write, so that no contender ever meets a holder with another expiry.
+    fn create_released(&mut self) -> LockFuture<'_, ()> {
+        Box::pin(async move {
+            let state = self.store.read().await?;
+            if state.record.is_none() {
+                let record = LeaseRecord::unowned(state.clock_ms, self.from.expiry_ms, rand::random());
+                self.store.write(0, &record.rewritten(true), WriteMode::Unowned).await?;
+            }
+            Ok(())
+        })
+    }
 }
 
 /// The `Date` of a server's response in Unix milliseconds, as a lower bound for tokens.

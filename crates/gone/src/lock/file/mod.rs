@@ -10,6 +10,7 @@
 
 mod holder_socket;
 mod record;
+mod register;
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -29,6 +30,8 @@ use crate::lease::rules::{Contender, Kept, Record, Reply, Request, Scene, decide
 use crate::lease::{Failover, Timing, Unsafe};
 
 use self::holder_socket::HolderSocket;
+use self::register::RegisterFiles;
+use super::register::{Reconnecting, Register};
 use super::{Id, Listener, Lock, LockFuture, Session};
 
 /// Interval at which a waiter tries the kernel's lock: well within the 100 ms of a hand-over.
@@ -65,6 +68,18 @@ impl FileLock {
     pub fn new(folder: impl Into<PathBuf>) -> Self {
         Self { folder: folder.into(), held: Arc::default() }
     }
+
+    /// The id's lock file and record, with these extensions.
+    fn files(&self, id: &Id, lock: &str, record: &str) -> LeaseFiles {
+        let name = utf8_percent_encode(id.as_str(), NON_ALPHANUMERIC).to_string();
+        LeaseFiles {
+            lock: self.folder.join(format!("{name}.{lock}")),
+            record: self.folder.join(format!("{name}.{record}")),
+            folder: self.folder.clone(),
+            id: id.clone(),
+            held: self.held.clone(),
+        }
+    }
 }
 
 impl Lock for FileLock {
@@ -92,20 +107,18 @@ impl Lock for FileLock {
         _: Listener,
     ) -> LockFuture<'a, Box<dyn Session>> {
         Box::pin(async move {
-            let name = utf8_percent_encode(id.as_str(), NON_ALPHANUMERIC).to_string();
-            let files = LeaseFiles {
-                lock: self.folder.join(format!("{name}.lock")),
-                record: self.folder.join(format!("{name}.lease")),
-                folder: self.folder.clone(),
-                id: id.clone(),
-                held: self.held.clone(),
-            };
+            let files = self.files(id, "lock", "lease");
             // A reader must not create the directory: it may run as a different user than the runners.
             if !from.owner.is_empty() {
                 files.make_folder()?;
             }
             Ok(Box::new(FileSession { files, from: from.clone() }) as Box<dyn Session>)
         })
+    }
+
+    fn register(&self, id: &Id, timeout: Duration) -> Option<Box<dyn Register>> {
+        let files = RegisterFiles(self.files(id, "register.lock", "register.json"));
+        Some(Reconnecting::boxed(self.address(), timeout, move || std::future::ready(Ok(files.clone()))))
     }
 
     fn descriptor(&self, id: &Id) -> Option<OwnedFd> {

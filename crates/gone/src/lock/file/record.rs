@@ -10,7 +10,7 @@ use crate::lease::rules::{Kept, Record};
 use super::{LeaseFiles, RUN, file_error};
 
 /// Format version of the record file; other versions are rejected.
-const FORMAT: u32 = 1;
+pub(super) const FORMAT: u32 = 1;
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct RecordFile {
@@ -38,23 +38,35 @@ impl RecordFile {
 
 impl LeaseFiles {
     pub(super) fn load(&self) -> Result<Option<Record>, LockError> {
+        Ok(self.read_json(|stored: &RecordFile| stored.format)?.map(RecordFile::into_record))
+    }
+
+    pub(super) fn read_json<T: serde::de::DeserializeOwned>(
+        &self,
+        format: fn(&T) -> u32,
+    ) -> Result<Option<T>, LockError> {
         let text = match fs::read(&self.record) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(file_error("reading", &self.record, error)),
         };
-        let stored: RecordFile = serde_json::from_slice(&text)
+        let stored = serde_json::from_slice(&text)
             .map_err(|error| file_error("reading", &self.record, io::Error::other(error)))?;
-        if stored.format != FORMAT {
-            let what = format!("unsupported format {}, expected {FORMAT}", stored.format);
+        if format(&stored) != FORMAT {
+            let what = format!("unsupported format {}, expected {FORMAT}", format(&stored));
             return Err(file_error("reading", &self.record, io::Error::other(what)));
         }
-        Ok(Some(stored.into_record()))
+        Ok(Some(stored))
     }
 
     pub(super) fn save(&self, kept: &Kept) -> Result<(), LockError> {
         let Some(record) = &kept.record else { return Ok(()) };
-        let text = serde_json::to_vec(&RecordFile::of(record))
+        self.write_json(&RecordFile::of(record))
+    }
+
+    /// Replaces the file atomically and durably. The caller holds the lock.
+    pub(super) fn write_json(&self, stored: &impl serde::Serialize) -> Result<(), LockError> {
+        let text = serde_json::to_vec(stored)
             .map_err(|error| file_error("writing", &self.record, io::Error::other(error)))?;
         let fresh = self.record.with_extension("new");
         let write = || -> io::Result<()> {

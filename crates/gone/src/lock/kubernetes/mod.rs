@@ -2,6 +2,7 @@
 
 mod api;
 mod object;
+mod register;
 mod url;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,8 +15,10 @@ use crate::lease::rules::Contender;
 use crate::lease::{Failover, Timing, Unsafe};
 
 use super::cas_store::{CasSession, CasStore, LeaseRecord, StoredState, WriteMode};
+use super::register::{Reconnecting, Register};
 use super::{Id, Listener, Lock, LockFuture, Session};
 use api::{Answer, Api, WATCH_TIME};
+use register::RegisterObject;
 
 pub use url::KubernetesUrl;
 
@@ -72,6 +75,12 @@ impl Lock for KubernetesLock {
             let store = LeaseObject { api, id: id.clone(), name: object::name(id), last };
             CasSession::open(store, from.clone(), timeout, listener).await
         })
+    }
+
+    fn register(&self, id: &Id, timeout: Duration) -> Option<Box<dyn Register>> {
+        let (url, id) = (self.url.clone(), id.clone());
+        let connect = move || std::future::ready(RegisterObject::new(&url, &id, timeout));
+        Some(Reconnecting::boxed(self.address(), timeout, connect))
     }
 
     fn descriptor(&self, _: &Id) -> Option<std::os::fd::OwnedFd> {

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use crate::lock::Id;
 use crate::lock::cas_store::{LeaseRecord, StoredState};
 
-const ID: &str = "gone-runner/id";
+pub(super) const ID: &str = "gone-runner/id";
 const RECORD: &str = "gone-runner/record";
 /// The server tells its time in whole seconds.
 const CLOCK_STEP_MS: u64 = 1000;
@@ -23,6 +23,10 @@ pub(super) fn name(id: &Id) -> String {
     let readable: String = id.as_str().chars().take(40).map(plain).collect();
     let hash: String = Sha256::digest(id.as_str())[..8].iter().map(|byte| format!("{byte:02x}")).collect();
     format!("gone-{readable}-{hash}")
+}
+
+pub(super) fn empty(name: &str) -> Value {
+    json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": { "name": name } })
 }
 
 /// A number for this state of the object, never zero. A `resourceVersion` need not be a number.
@@ -48,9 +52,7 @@ pub(super) fn state(object: &Value, name: &str, clock_ms: u64) -> Result<StoredS
 /// The object with this record. It keeps the rest of `old`, above all its `uid`: without that, a late write
 /// would create a deleted Lease again.
 pub(super) fn with_record(old: Option<Value>, id: &Id, record: &LeaseRecord, clock_ms: u64) -> Value {
-    let mut object = old.unwrap_or_else(|| {
-        json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": { "name": name(id) } })
-    });
+    let mut object = old.unwrap_or_else(|| empty(&name(id)));
     let annotations = &mut object["metadata"]["annotations"];
     annotations[ID] = id.as_str().into();
     annotations[RECORD] = String::from_utf8_lossy(&record.to_json()).into();

@@ -21,6 +21,7 @@ use super::PostgresUrl;
 use crate::error::LockError;
 use crate::lock::Id;
 use crate::lock::cas_store::{CasStore, LeaseRecord, StoredState, WriteMode};
+use crate::lock::register::{RegisterStore, Versioned};
 
 const COLUMNS: &str = "(id text PRIMARY KEY, version bigint NOT NULL, record text NOT NULL, \
     server bigint NOT NULL, written timestamptz NOT NULL)";
@@ -98,10 +99,32 @@ impl LeaseRow {
         }
     }
 
+    async fn select_on_primary(&self) -> Result<Row, LockError> {
+        let row = self.select().await.map_err(|error| self.failed(&error))?;
+        if row.try_get(0).map_err(|error| self.failed(&error))? {
+            let what = "the server is a standby, whose leases may be out of date; name the primary, or both";
+            return Err(LockError::unreachable(&self.lock, what));
+        }
+        Ok(row)
+    }
+
+    /// Writes the row if it has this version and the SQL `condition` holds. Returns the new version.
+    async fn replace(&self, version: u64, record: &str, condition: &str) -> Result<Option<u64>, LockError> {
+        let (old, new) = (version.cast_signed(), rand::random_range(1..i64::MAX));
+        let written = match self.put(old, new, record, condition).await {
+            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
+                self.create_table().await?;
+                self.put(old, new, record, condition).await
+            }
+            written => written,
+        };
+        Ok(written.map_err(|error| self.failed(&error))?.then_some(new.cast_unsigned()))
+    }
+
     /// Returns whether the row was written.
-    async fn put(&self, old: i64, new: i64, record: &str) -> Result<bool, Error> {
+    async fn put(&self, old: i64, new: i64, record: &str, condition: &str) -> Result<bool, Error> {
         let table = &self.table;
-        let guard = format!("{SERVER} = $4 AND (SELECT set_config('lock_timeout', $5, true)) IS NOT NULL");
+        let guard = format!("{condition} AND (SELECT set_config('lock_timeout', $5, true)) IS NOT NULL");
         let statement = if old == 0 {
             format!(
                 "INSERT INTO {table} (id, version, record, server, written) \
@@ -145,12 +168,8 @@ impl CasStore for LeaseRow {
     const HAS_TTL_SESSIONS: bool = false;
 
     async fn read(&self) -> Result<StoredState, LockError> {
-        let row = self.select().await.map_err(|error| self.failed(&error))?;
+        let row = self.select_on_primary().await?;
         let number = |column: usize| row.try_get::<_, i64>(column).map_err(|error| self.failed(&error));
-        if row.try_get(0).map_err(|error| self.failed(&error))? {
-            let what = "the server is a standby, whose leases may be out of date; name the primary, or both";
-            return Err(LockError::unreachable(&self.lock, what));
-        }
         let (server, clock_ms) = (number(1)?, number(2)?.unsigned_abs());
         self.server.store(server, Ordering::Relaxed);
         let Some(text) = row.try_get::<_, Option<&str>>(3).map_err(|error| self.failed(&error))? else {
@@ -170,16 +189,7 @@ impl CasStore for LeaseRow {
         record: &LeaseRecord,
         _: WriteMode<'_>,
     ) -> Result<Option<u64>, LockError> {
-        let (old, new) = (version.cast_signed(), rand::random_range(1..i64::MAX));
-        let record = String::from_utf8_lossy(&record.to_json()).into_owned();
-        let written = match self.put(old, new, &record).await {
-            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
-                self.create_table().await?;
-                self.put(old, new, &record).await
-            }
-            written => written,
-        };
-        Ok(written.map_err(|error| self.failed(&error))?.then_some(new.cast_unsigned()))
+        self.replace(version, &String::from_utf8_lossy(&record.to_json()), &format!("{SERVER} = $4")).await
     }
 
     async fn follow(&self, _: u64, _: &(dyn Fn() + Send + Sync)) -> LockError {
@@ -188,6 +198,38 @@ impl CasStore for LeaseRow {
 
     fn silent(&self, within: Duration) -> LockError {
         LockError::Silent { lock: self.lock.clone(), within }
+    }
+}
+
+/// The register of one id: another row of the same table, so that the grants for leases cover it.
+pub(super) struct RegisterRow(LeaseRow);
+
+impl RegisterRow {
+    pub(super) async fn open(
+        connection: Connection,
+        url: &PostgresUrl,
+        id: &Id,
+        timeout: Duration,
+    ) -> Result<Self, LockError> {
+        // No lease's id has a control character.
+        let row = LeaseRow { id: format!("{id}\tregister"), ..LeaseRow::new(connection, url, id, timeout) };
+        row.select_on_primary().await?;
+        Ok(Self(row))
+    }
+}
+
+impl RegisterStore for RegisterRow {
+    async fn get(&self) -> Result<Option<Versioned>, LockError> {
+        let row = self.0.select_on_primary().await?;
+        let Some(text) = row.try_get(3).map_err(|error| self.0.failed(&error))? else { return Ok(None) };
+        let version: i64 = row.try_get(4).map_err(|error| self.0.failed(&error))?;
+        Ok(Some(Versioned { text, version: version.cast_unsigned() }))
+    }
+
+    async fn set(&self, version: u64, text: &str) -> Result<Option<u64>, LockError> {
+        // Applies to this statement's transaction, whatever the default of the server or the role is.
+        let durably = "(SELECT set_config('synchronous_commit', 'on', true)) IS NOT NULL";
+        self.0.replace(version, text, durably).await
     }
 }
 
