@@ -9,6 +9,17 @@ use crate::protocol::StartStep;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
+    /// The child could not change its user, or drop its capabilities.
+    #[error(
+        "{program}: cannot drop privileges: {source}; to change the user, run as root or with CAP_SETUID, \
+         CAP_SETGID and CAP_KILL"
+    )]
+    Privileges {
+        /// The command.
+        program: String,
+        /// The underlying error.
+        source: io::Error,
+    },
     /// The program's `main` does not call [`crate::enter`] first.
     #[error("cannot start a child: this program's main does not begin with supervise::enter()")]
     NotEntered,
@@ -107,6 +118,7 @@ pub(crate) fn failed(step: StartStep, number: i32, program: &OsStr, directory: O
     match (step, source.kind()) {
         (StartStep::Deadline, _) => Error::TooLate { program },
         (StartStep::Setup, _) => Error::NoGuard { program, source },
+        (StartStep::Privileges, _) => Error::Privileges { program, source },
         (StartStep::Directory, _) => Error::Directory { program, directory, source },
         (StartStep::Exec, io::ErrorKind::NotFound) => Error::NotFound { program },
         (StartStep::Exec, io::ErrorKind::PermissionDenied) => Error::NotExecutable { program },

@@ -31,6 +31,19 @@ pub(crate) struct LaunchPlan {
     pub(crate) stop_grace: Duration,
     /// The child's soft limit of open files, if it differs from this process's.
     pub(crate) open_files: Option<u64>,
+    pub(crate) credentials: Option<Credentials>,
+    /// The child gets no ambient capabilities.
+    pub(crate) clear_ambient: bool,
+    /// The runner's process id, if it must be killed when the child outlives the deadline.
+    pub(crate) runner_to_kill: Option<u32>,
+}
+
+/// The ids that the child runs with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Credentials {
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+    pub(crate) groups: Vec<u32>,
 }
 
 impl LaunchPlan {
@@ -56,6 +69,15 @@ impl LaunchPlan {
         self.targets.iter().for_each(|target| number(&mut to, u64::from(target.unsigned_abs())));
         number(&mut to, self.locks_to_free);
         number(&mut to, u64::from(self.leave_descendants));
+        number(&mut to, u64::from(self.credentials.is_some()));
+        if let Some(Credentials { uid, gid, groups }) = &self.credentials {
+            number(&mut to, u64::from(*uid));
+            number(&mut to, u64::from(*gid));
+            number(&mut to, groups.len() as u64);
+            groups.iter().for_each(|group| number(&mut to, u64::from(*group)));
+        }
+        number(&mut to, u64::from(self.clear_ambient));
+        number(&mut to, self.runner_to_kill.map_or(0, u64::from));
         to
     }
 
@@ -73,6 +95,14 @@ impl LaunchPlan {
         let targets = take_list(&mut from, |from| i32::try_from(take_number(from)?).ok())?;
         let locks_to_free = take_number(&mut from)?;
         let leave_descendants = take_number(&mut from)? != 0;
+        let credentials = if take_number(&mut from)? == 0 {
+            None
+        } else {
+            let (uid, gid) = (take_id(&mut from)?, take_id(&mut from)?);
+            Some(Credentials { uid, gid, groups: take_list(&mut from, take_id)? })
+        };
+        let clear_ambient = take_number(&mut from)? != 0;
+        let runner_to_kill = Some(take_id(&mut from)?).filter(|pid| *pid != 0);
         let plan = Self {
             program,
             args,
@@ -85,6 +115,9 @@ impl LaunchPlan {
             grace,
             stop_grace,
             open_files,
+            credentials,
+            clear_ambient,
+            runner_to_kill,
         };
         from.is_empty().then_some(plan)
     }
@@ -103,6 +136,10 @@ fn take_number(from: &mut &[u8]) -> Option<u64> {
     let (bytes, rest) = from.split_first_chunk()?;
     *from = rest;
     Some(u64::from_le_bytes(*bytes))
+}
+
+fn take_id(from: &mut &[u8]) -> Option<u32> {
+    u32::try_from(take_number(from)?).ok()
 }
 
 fn take_text(from: &mut &[u8]) -> Option<OsString> {
@@ -135,6 +172,9 @@ mod tests {
             grace: Duration::from_millis(1500),
             stop_grace: Duration::from_secs(90),
             open_files: Some(1024),
+            credentials: Some(Credentials { uid: 1, gid: 2, groups: vec![2, 3] }),
+            clear_ambient: true,
+            runner_to_kill: Some(7),
         }
     }
 
@@ -146,6 +186,8 @@ mod tests {
             env: vec![],
             targets: vec![],
             open_files: None,
+            credentials: None,
+            runner_to_kill: None,
             ..plan()
         };
         for plan in [plan(), bare] {

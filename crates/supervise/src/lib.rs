@@ -46,6 +46,7 @@ mod shutdown;
 mod spec;
 #[expect(unsafe_code, reason = "system calls that nobody wraps; all of them are in this file")]
 mod sys;
+mod user;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -56,6 +57,7 @@ pub use exit::{Exit, Why};
 pub use protocol::Status;
 pub use reaper::reap_orphans;
 pub use spec::{Io, Spec};
+pub use user::User;
 
 /// Process name of a guard, as `ps` shows it. A process is a guard if it has this name and [`GUARD_VARIABLE`].
 const GUARD_NAME: &str = "supervise-guard";

@@ -32,7 +32,7 @@ pub(crate) fn processes() -> Vec<Process> {
 
 /// One process, while it exists.
 pub(crate) fn process(pid: i32) -> Option<Process> {
-    // The kernel takes no memory lock for this file, so a stuck process does not block the reader.
+    // The kernel takes no memory lock for this file, so only a process stuck inside exec blocks the reader.
     parse(pid, &fs::read(format!("/proc/{pid}/stat")).ok()?)
 }
 

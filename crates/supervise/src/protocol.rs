@@ -29,6 +29,8 @@ pub(crate) enum StartStep {
     Exec,
     /// The stop deadline had already passed. There is no errno.
     Deadline,
+    /// Changing the user, or dropping capabilities.
+    Privileges,
 }
 
 /// How the child itself ended.
@@ -149,7 +151,7 @@ impl GuardReport {
 }
 
 fn decode_start_step(number: i32) -> Option<StartStep> {
-    [StartStep::Setup, StartStep::Directory, StartStep::Exec, StartStep::Deadline]
+    [StartStep::Setup, StartStep::Directory, StartStep::Exec, StartStep::Deadline, StartStep::Privileges]
         .into_iter()
         .find(|step| *step as i32 == number)
 }

@@ -14,7 +14,8 @@ use std::time::Duration;
 use rustix::pipe::{PipeFlags, pipe_with};
 
 use crate::boottime::Boottime;
-use crate::launch_plan::{LaunchPlan, MAX_PLAN_BYTES};
+use crate::launch_plan::{Credentials, LaunchPlan, MAX_PLAN_BYTES};
+use crate::user::User;
 
 /// Marks a child and its descendants, so that they can be found when their guard was killed.
 pub(crate) const MARK_VARIABLE: &str = "SUPERVISE_CHILD";
@@ -56,6 +57,9 @@ pub struct Spec {
     pub(crate) grace: Duration,
     stop_grace: Option<Duration>,
     open_files: Option<u64>,
+    credentials: Option<Credentials>,
+    clear_ambient: bool,
+    kill_runner: bool,
 }
 
 impl Spec {
@@ -75,6 +79,9 @@ impl Spec {
             grace: Duration::ZERO,
             stop_grace: None,
             open_files: None,
+            credentials: None,
+            clear_ambient: false,
+            kill_runner: false,
         }
     }
 
@@ -180,6 +187,29 @@ impl Spec {
         self
     }
 
+    /// Runs the child, but not its guard, as this user and without capabilities. Sets `HOME`, `USER` and `LOGNAME`.
+    /// For another user than its own, this process needs `CAP_SETUID`, `CAP_SETGID` and `CAP_KILL`.
+    pub fn user(mut self, user: User) -> Self {
+        let User { uid, gid, groups, name, home } = user;
+        self.credentials = Some(Credentials { uid, gid, groups });
+        self.env("HOME", home).env("USER", &name).env("LOGNAME", name)
+    }
+
+    /// Does not pass on this process's ambient capabilities, such as those from systemd. Root keeps its own.
+    pub fn without_ambient_capabilities(mut self) -> Self {
+        self.clear_ambient = true;
+        self
+    }
+
+    /// The guard kills this process if the child or a descendant still exists one second after the deadline. For a
+    /// runner that serves a FUSE mount: while it is frozen, a child that waits for the mount cannot die.
+    ///
+    /// It has no effect on PID 1 of a container, which the kernel protects from its descendants.
+    pub fn kill_runner_if_stuck(mut self) -> Self {
+        self.kill_runner = true;
+        self
+    }
+
     pub(crate) fn program(&self) -> &OsStr {
         &self.program
     }
@@ -251,6 +281,9 @@ impl Spec {
             grace: self.grace,
             stop_grace: self.stop_grace.unwrap_or(self.grace),
             open_files: self.open_files,
+            credentials: self.credentials.clone(),
+            clear_ambient: self.clear_ambient,
+            runner_to_kill: self.kill_runner.then(std::process::id),
         };
         let bytes = plan.encode();
         if bytes.len() > MAX_PLAN_BYTES {

@@ -1,8 +1,10 @@
 //! System calls that neither std nor rustix wraps safely. The only unsafe code of the crate.
 //!
-//! All but [`register_readable`] are called by the guard alone, which has one thread.
+//! All but [`register_readable`] and the user lookups are called by the guard alone, while it has one thread.
 
+use std::ffi::{CStr, CString};
 use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
 use rustix::process::Pid;
@@ -70,6 +72,64 @@ pub(crate) fn register_readable(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: an `OwnedFd` names the same open descriptor as long as it lives, and is never swapped for another.
     let watched = unsafe { AsyncFd::register_with_interest(fd, Interest::READABLE) };
     watched.map_err(|error| error.into_parts().1)
+}
+
+/// Space for the strings of one account or group, which lists all its members.
+const ENTRY_BYTES: usize = 1 << 20;
+/// The kernel's limit of supplementary groups.
+const MAX_GROUPS: u16 = u16::MAX;
+
+/// An entry of the user database.
+pub(crate) struct Account {
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+    pub(crate) name: CString,
+    pub(crate) home: CString,
+}
+
+/// The account with this `uid`, or without one, with this name.
+pub(crate) fn account(name: &str, uid: Option<u32>) -> io::Result<Option<Account>> {
+    let (name, mut strings) = (CString::new(name)?, vec![0; ENTRY_BYTES]);
+    let (mut entry, mut found) = (MaybeUninit::uninit(), std::ptr::null_mut());
+    let (entry, strings) = (entry.as_mut_ptr(), strings.as_mut_ptr());
+    // SAFETY: both buffers outlive this block. `found` is null or the filled entry, whose strings end with NUL.
+    unsafe {
+        check_lookup(match uid {
+            Some(uid) => libc::getpwuid_r(uid, entry, strings, ENTRY_BYTES, &raw mut found),
+            None => libc::getpwnam_r(name.as_ptr(), entry, strings, ENTRY_BYTES, &raw mut found),
+        })?;
+        Ok(found.as_ref().map(|found| Account {
+            uid: found.pw_uid,
+            gid: found.pw_gid,
+            name: CStr::from_ptr(found.pw_name).into(),
+            home: CStr::from_ptr(found.pw_dir).into(),
+        }))
+    }
+}
+
+/// The id of the group with this name.
+pub(crate) fn group_id(name: &str) -> io::Result<Option<u32>> {
+    let (name, mut strings) = (CString::new(name)?, vec![0; ENTRY_BYTES]);
+    let (mut entry, mut found) = (MaybeUninit::uninit(), std::ptr::null_mut());
+    let (entry, strings) = (entry.as_mut_ptr(), strings.as_mut_ptr());
+    // SAFETY: both buffers outlive this block. `found` is null or the filled entry.
+    unsafe {
+        check_lookup(libc::getgrnam_r(name.as_ptr(), entry, strings, ENTRY_BYTES, &raw mut found))?;
+        Ok(found.as_ref().map(|found| found.gr_gid))
+    }
+}
+
+/// `gid`, and the groups that list this user as a member.
+pub(crate) fn groups(user: &CStr, gid: u32) -> io::Result<Vec<u32>> {
+    let (mut groups, mut count) = (vec![0; MAX_GROUPS.into()], i32::from(MAX_GROUPS));
+    // SAFETY: writes at most `count` ids.
+    check(unsafe { libc::getgrouplist(user.as_ptr(), gid, groups.as_mut_ptr(), &raw mut count) })?;
+    Ok(groups[..count.unsigned_abs() as usize].to_vec())
+}
+
+fn check_lookup(error: i32) -> io::Result<()> {
+    // A container may have no user database at all.
+    if matches!(error, 0 | libc::ENOENT) { Ok(()) } else { Err(io::Error::from_raw_os_error(error)) }
 }
 
 fn empty_set() -> libc::sigset_t {

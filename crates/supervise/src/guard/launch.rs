@@ -11,6 +11,7 @@ use std::process::Command;
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, Resource, Rlimit, Signal, getpid, getppid, getrlimit, setrlimit, setsid};
 
+use super::privileges;
 use crate::launch_plan::LaunchPlan;
 use crate::protocol::{StartStep, encode_start_failure};
 use crate::sys;
@@ -49,6 +50,10 @@ fn become_child(
     above: i32,
     guard: Pid,
 ) -> (StartStep, io::Error) {
+    // First, because a change of user clears the parent-death signal.
+    if let Err(error) = privileges::reduce(plan) {
+        return (StartStep::Privileges, error.into());
+    }
     if let Err(error) = prepare(plan, descriptors, above, guard) {
         return (StartStep::Setup, error);
     }

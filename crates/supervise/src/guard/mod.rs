@@ -1,7 +1,9 @@
-//! The guard process: one thread, no async runtime, one `poll`. Every operation takes a bounded time.
+//! The guard process: no async runtime, one `poll`, and one thread besides the optional [`watchdog`].
 
 mod kill_tree;
 mod launch;
+mod privileges;
+mod watchdog;
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -21,6 +23,7 @@ use crate::launch_plan::{LaunchPlan, MAX_PLAN_BYTES};
 use crate::protocol::{GuardCommand, GuardReport, StartStep, Status};
 use crate::shutdown::{ShutdownCause, ShutdownEscalation, ShutdownStep};
 use crate::{GUARD_NAME, channel, sys};
+use watchdog::Watchdog;
 
 /// Initial and maximum pause after a round of killing that left processes alive.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
@@ -71,6 +74,8 @@ fn run_guard() -> io::Result<()> {
             return Ok(());
         }
     };
+    // If this fails, the child dies with the guard.
+    let watchdog = plan.runner_to_kill.map_or(Ok(None), |runner| Watchdog::start(runner, plan.kill_at))?;
     let guard = Guard {
         control: Some(control),
         sigchld,
@@ -78,6 +83,7 @@ fn run_guard() -> io::Result<()> {
         starting: Some(launched.outcome),
         child: launched.pid,
         escalation,
+        watchdog,
         unconfirmed: false,
         leave_descendants: plan.leave_descendants,
         failed: false,
@@ -129,6 +135,7 @@ struct Guard {
     /// Must not get signals once `status` is known, because the id may then belong to another process.
     child: Pid,
     escalation: ShutdownEscalation,
+    watchdog: Option<Watchdog>,
     /// The last deadline is in force, but not confirmed to the runner yet.
     unconfirmed: bool,
     leave_descendants: bool,
@@ -229,6 +236,9 @@ impl Guard {
         let step = match command {
             GuardCommand::Rearm(at) => {
                 self.escalation.rearm(at);
+                if let Some(watchdog) = &self.watchdog {
+                    watchdog.rearm(at);
+                }
                 self.unconfirmed = true;
                 None
             }
