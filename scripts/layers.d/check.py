@@ -33,8 +33,9 @@ LAYERS = {
     "reception": 2,
     "cluster": 2,
     "update-log": 2,
+    "runner": 3,
 }
-BINS = 3
+BINS = 4
 # `common` is pure: none of these may be below it, however far.
 IO_CRATES = {
     "async-std", "hyper", "hyper-util", "mio", "redis", "reqwest", "rustix", "rustls", "smol",

@@ -1,24 +1,22 @@
 //! Parses the settings into the typed configuration, and reports all problems together.
 
-mod command;
-mod health_check;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daemon::http::Token;
 use daemon::settings::{Address, Config as DaemonConfig, Key, Problems, Values, key};
-use daemon::tls::{ClientAuth, ListenerTls, TlsKeys};
 use gone::lease::Timing;
-use gone::lock::{self, Id, Lock};
+use gone::lock::{Id, Lock};
 use gone::message::stdin::Form;
 use gone::message::{Encryption, HolderLimits};
+use runner::api::ApiConfig;
+use runner::health::HealthConfig;
+use runner::{command, lease};
 use zmq_link::{KeyPair, key_file};
 
 use crate::last_exit;
 
-pub use health_check::{HealthCheck, HttpUrl};
+const COMMAND_VARIABLE: &str = "GONE_RUNNER_COMMAND";
 
 /// The whole configuration, from flags, environment and file.
 #[derive(Clone, Debug)]
@@ -41,17 +39,6 @@ pub struct Config {
     pub run: Option<RunConfig>,
     /// Settings of `once`.
     pub once: Option<OnceConfig>,
-}
-
-/// The HTTP API of `run`.
-#[derive(Clone, Debug)]
-pub struct ApiConfig {
-    /// The listen address.
-    pub address: Address,
-    /// The bearer token that `/status` requires.
-    pub token: Option<Token>,
-    /// TLS settings; `None` for plain HTTP.
-    pub tls: Option<ListenerTls>,
 }
 
 /// Settings of `run`.
@@ -104,11 +91,15 @@ pub struct ReloadableConfig {
     /// What happens when the child exits or is unhealthy.
     pub policy: ChildPolicy,
     /// The health check of the child.
-    pub check: Option<HealthCheck>,
-    /// Interval between two checks, and the timeout of each.
-    pub check_interval: Duration,
+    pub health: HealthConfig,
     /// Timeout for releasing the lease at shutdown.
     pub release_timeout: Duration,
+}
+
+impl AsRef<HealthConfig> for ReloadableConfig {
+    fn as_ref(&self) -> &HealthConfig {
+        &self.health
+    }
 }
 
 /// What happens to the lease when the child exits on its own.
@@ -145,12 +136,12 @@ impl Config {
 
 impl DaemonConfig for Config {
     fn from_values(values: &Values, problems: &mut Problems) -> Option<Self> {
-        let lock = lock(values, problems);
+        let lock = lease::lock(values, problems);
         let id = id(values, problems);
         // Other subcommands do not need these secrets, and their user may not be allowed to read them.
         let (runs, sends) = (values.knows(key!("listen")), values.knows(key!("each-line")));
         let key = if runs || sends { key(values, problems) } else { Some(None) };
-        let api = if runs { api(values, problems) } else { Some(None) };
+        let api = if runs { ApiConfig::from_values(values, problems) } else { Some(None) };
         let compat = values.opt_choice(key!("compat")).is_some();
         if compat && key.as_ref().is_some_and(Option::is_some) {
             problems.report_combination(
@@ -197,7 +188,7 @@ impl DaemonConfig for Config {
 
     fn check(values: &Values, problems: &mut Problems) {
         if values.knows(key!("command")) {
-            command::check(values, problems);
+            command::check(values, problems, COMMAND_VARIABLE);
         }
     }
 }
@@ -218,16 +209,6 @@ fn id(values: &Values, problems: &mut Problems) -> Option<Option<Id>> {
     }
 }
 
-fn lock(values: &Values, problems: &mut Problems) -> Option<Arc<dyn Lock>> {
-    match lock::dial(&values.opt_text(key!("lock"))?) {
-        Ok(lock) => Some(lock),
-        Err(error) => {
-            problems.report(values, key!("lock"), error.to_string());
-            None
-        }
-    }
-}
-
 fn key(values: &Values, problems: &mut Problems) -> Option<Option<KeyPair>> {
     let Some(path) = values.opt_path(key!("key-file")) else { return Some(None) };
     match key_file::read(&path) {
@@ -239,24 +220,14 @@ fn key(values: &Values, problems: &mut Problems) -> Option<Option<KeyPair>> {
     }
 }
 
-fn api(values: &Values, problems: &mut Problems) -> Option<Option<ApiConfig>> {
-    let token = values.opt_path(key!("api.token-file")).map(|path| Token::read(&path)).transpose();
-    if let Err(error) = &token {
-        problems.report(values, key!("api.token-file"), error.clone());
-    }
-    let tls = ListenerTls::from_values(values, problems, TlsKeys::ONE, ClientAuth::Optional);
-    let Some(address) = values.opt_address(key!("api.address")) else { return Some(None) };
-    Some(Some(ApiConfig { address, token: token.ok()?, tls: tls? }))
-}
-
 fn run(
     values: &Values,
     problems: &mut Problems,
     lock: Option<&dyn Lock>,
     max_message: usize,
 ) -> Option<RunConfig> {
-    let command = command::words(values, problems);
-    let timing = timing(values, problems, lock)?;
+    let command = command::words(values, problems, COMMAND_VARIABLE);
+    let timing = lease::timing(values, problems, values.opt_duration(key!("expiry"))?, lock);
     let listen = listen(values, problems);
     let advertise = advertise(values, problems);
     if listen.flatten().is_some_and(|addr| addr.ip().is_unspecified()) && advertise == Some(None) {
@@ -288,8 +259,8 @@ fn once(
     lock: Option<&dyn Lock>,
     id: &Option<Option<Id>>,
 ) -> Option<OnceConfig> {
-    let command = command::words(values, problems);
-    let timing = timing(values, problems, lock)?;
+    let command = command::words(values, problems, COMMAND_VARIABLE);
+    let timing = lease::timing(values, problems, values.opt_duration(key!("expiry"))?, lock);
     let (at_least, timeout) = (values.opt_duration(key!("at-least"))?, values.opt_duration(key!("timeout"))?);
     if !at_least.is_zero() && at_least <= timeout {
         let what = format!(
@@ -322,48 +293,8 @@ fn once(
     Some(OnceConfig { timing, fresh, command: command?, at_least, at_most, wait, every })
 }
 
-fn timing(values: &Values, problems: &mut Problems, lock: Option<&dyn Lock>) -> Option<Timing> {
-    let mut timing = Timing::of(values.opt_duration(key!("expiry"))?);
-    if let Some(every) = values.opt_duration(key!("extend-every")) {
-        timing = timing.extend_every(every);
-    }
-    if let Some(grace) = values.opt_duration(key!("grace")) {
-        timing = timing.grace(grace);
-    }
-    let mut found = timing.problems();
-    found.extend(lock.map(|lock| lock.problems(&timing)).unwrap_or_default());
-    for problem in found {
-        use gone::lease::Unsafe;
-        let key = match problem {
-            Unsafe::Grace { .. } => key!("grace"),
-            Unsafe::ExtendEvery { .. } | Unsafe::NoPause => key!("extend-every"),
-            _ => key!("expiry"),
-        };
-        problems.report_combination(values, key, problem.to_string());
-    }
-    Some(timing)
-}
-
 fn reloadable(values: &Values, problems: &mut Problems, timing: Timing) -> Option<ReloadableConfig> {
-    let check = match (values.opt_text(key!("check.cmd")), values.opt_text(key!("check.url"))) {
-        (Some(_), Some(_)) => {
-            problems.report_combination(
-                values,
-                key!("check.url"),
-                "give --check-cmd or --check-url, not both",
-            );
-            return None;
-        }
-        (Some(line), None) => Some(HealthCheck::Command(line)),
-        (None, Some(url)) => match HttpUrl::parse(&url) {
-            Ok(url) => Some(HealthCheck::Url(url)),
-            Err(error) => {
-                problems.report(values, key!("check.url"), error);
-                return None;
-            }
-        },
-        (None, None) => None,
-    };
+    let health = HealthConfig::from_values(values, problems, timing.expiry)?;
     let on_exit = match values.opt_choice(key!("on-exit"))?.as_str() {
         "restart" => OnExit::Restart,
         "exit" => OnExit::Exit,
@@ -372,12 +303,11 @@ fn reloadable(values: &Values, problems: &mut Problems, timing: Timing) -> Optio
     Some(ReloadableConfig {
         policy: ChildPolicy {
             on_exit,
-            failures: values.opt_integer(key!("check.failures"))?,
-            check_start: values.opt_duration(key!("check.start"))?,
+            failures: health.failures,
+            check_start: health.start,
             at_least: Duration::ZERO,
         },
-        check,
-        check_interval: values.opt_duration(key!("check.interval")).unwrap_or(timing.expiry / 3),
+        health,
         release_timeout: values.opt_duration(key!("drain-timeout"))?,
     })
 }

@@ -13,6 +13,8 @@ use gone::lease::State;
 use gone::lease::rules::Standing;
 use gone::lock::Id;
 use gone::{Keeper, Options, keeper};
+use runner::health::HealthConfig;
+use runner::lease::check_expiry_conflict;
 use supervise::Io;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -20,7 +22,6 @@ use tokio::time::Instant;
 use crate::config::{ChildPolicy, Config, OnExit, OnceConfig, ReloadableConfig};
 use crate::last_exit::{LastExit, OtherRun};
 use crate::last_success::{self, LastSuccess};
-use crate::run::check_expiry_conflict;
 use crate::run::child::ChildCommand;
 use crate::run::event_loop::EventLoop;
 use crate::run::state_machine::{OVERRAN, StateMachine};
@@ -167,7 +168,7 @@ fn fixed_settings(once: &OnceConfig, release_timeout: Duration) -> ReloadableCon
         at_least: once.at_least,
     };
 
-    ReloadableConfig { policy, check: None, check_interval: once.timing.expiry, release_timeout }
+    ReloadableConfig { policy, health: HealthConfig::default(), release_timeout }
 }
 
 fn command(id: &Id, once: &OnceConfig) -> ChildCommand {

@@ -1,6 +1,9 @@
 //! The settings table: every flag, environment variable and file key of gone-runner.
 
 use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit};
+use runner::command::COMMAND;
+use runner::health::{CHECK_CMD, CHECK_FAILURES, CHECK_INTERVAL, CHECK_START, CHECK_URL};
+use runner::lease::{EXTEND_EVERY, GRACE};
 
 /// The command line of gone-runner.
 pub static PROGRAM: Program = Program {
@@ -11,6 +14,7 @@ pub static PROGRAM: Program = Program {
                gone-runner status --id nightly --lock redis://10.0.0.5 --json\n\
                (umask 077; gone-runner keygen > gone.key)",
     settings: SETTINGS,
+    shared: &[runner::api::SETTINGS],
     subcommands: &[RUN, ONCE, SEND, STATUS, KEYGEN],
     subcommand_required: true,
     api: Api::Address { address: "api.address", certificates: &["tls.cert"] },
@@ -38,9 +42,7 @@ pub static PROGRAM: Program = Program {
 
 const LEASE: &str = "Lease";
 const CHILD: &str = "Child";
-const HEALTH: &str = "Health of the child";
 const MESSAGES: &str = "Messages";
-const API: &str = "API";
 
 static SETTINGS: &[Setting] = &[
     Setting::new("id", Kind::Text, "Name of the job; required by run, once, send and status")
@@ -87,23 +89,6 @@ static SETTINGS: &[Setting] = &[
         .group(MESSAGES)
         .default("4MiB")
         .at_start(),
-    Setting::new("api.address", Kind::Address, "Address where run serves /status and the admin routes")
-        .flag("api")
-        .group(API)
-        .default_note("no API")
-        .at_start(),
-    Setting::new("api.token-file", Kind::Path, "File with the bearer token that /status requires")
-        .flag("api-token-file")
-        .warn_if_removed("the API no longer checks a token")
-        .group(API),
-    Setting::new("tls.cert", Kind::Path, "Certificate chain of the API, PEM; reread on reload")
-        .flag("tls-cert")
-        .group(API),
-    Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM").flag("tls-key").group(API),
-    Setting::new("tls.client-ca", Kind::Path, "Require a client certificate from these CAs, PEM")
-        .flag("tls-client-ca")
-        .warn_if_removed("the API no longer checks client certificates")
-        .group(API),
 ];
 
 const EXPIRY: Setting =
@@ -111,17 +96,6 @@ const EXPIRY: Setting =
         .flag("expiry")
         .group(LEASE)
         .default("30s")
-        .at_start();
-const EXTEND_EVERY: Setting = Setting::new("extend-every", Kind::WAIT, "Interval between lease renewals")
-    .flag("extend-every")
-    .group(LEASE)
-    .default_note("EXPIRY/3")
-    .at_start();
-const GRACE: Setting =
-    Setting::new("grace", Kind::DURATION, "Time between SIGTERM and SIGKILL for the child")
-        .flag("grace")
-        .group(LEASE)
-        .default_note("min(5s, EXPIRY/4)")
         .at_start();
 const FRESH: Setting = Setting::new(
     "fresh",
@@ -131,10 +105,6 @@ const FRESH: Setting = Setting::new(
 .flag("fresh")
 .group(LEASE)
 .at_start();
-const COMMAND: Setting =
-    Setting::new("command", Kind::Texts, "The command with its arguments, if none follows `--`")
-        .group(CHILD)
-        .at_start();
 const WAIT: Setting = Setting::new(
     "wait",
     Kind::Switch,
@@ -173,33 +143,11 @@ const RUN: Subcommand = Subcommand {
         .flag("on-exit")
         .group(CHILD)
         .default("release"),
-        Setting::new("check.cmd", Kind::Text, "The child is healthy when `sh -c LINE` exits with 0")
-            .flag("check-cmd")
-            .value_name("LINE")
-            .group(HEALTH),
-        Setting::new("check.url", Kind::Url, "The child is healthy when this http:// URL answers 2xx")
-            .flag("check-url")
-            .group(HEALTH),
-        Setting::new("check.interval", Kind::WAIT, "Interval between checks, and timeout of each")
-            .flag("check-interval")
-            .group(HEALTH)
-            .default_note("EXPIRY/3"),
-        Setting::new(
-            "check.failures",
-            Kind::Integer { min: 1, max: 1_000_000 },
-            "Release the lease after this many consecutive failed checks",
-        )
-        .flag("check-failures")
-        .group(HEALTH)
-        .default("3"),
-        Setting::new(
-            "check.start",
-            Kind::DURATION,
-            "Startup period in which failed checks are ignored, until one succeeds",
-        )
-        .flag("check-start")
-        .group(HEALTH)
-        .default("0s"),
+        CHECK_CMD,
+        CHECK_URL,
+        CHECK_INTERVAL,
+        CHECK_FAILURES,
+        CHECK_START,
         Setting::new("listen", Kind::Text, "Listen address for messages: tcp://IP:PORT, tcp://*:PORT")
             .flag("listen")
             .value_name("ENDPOINT")

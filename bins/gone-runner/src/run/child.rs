@@ -1,10 +1,8 @@
 //! Starts the command as a child under a guard.
 
-use std::ffi::OsString;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use rustix::process::{Resource, getrlimit};
 use supervise::{Child, Error, Io, Spec};
 
 use super::messages::MessagePipes;
@@ -48,22 +46,12 @@ impl ChildCommand {
 
     /// The specification of the child. `lock` is the descriptor that holds the lease, if there is one.
     pub fn spec(&self, token: u64, lock: Option<OwnedFd>) -> Spec {
-        let (program, args) = self
-            .words
-            .split_first()
-            .map_or((OsString::new(), &[][..]), |(program, args)| (OsString::from(program), args));
-        let mut spec =
-            Spec::new(program).args(args).stdin(self.stdin).grace(self.grace).stop_grace(self.stop_grace);
+        let mut spec = runner::command::spec(&self.words, LOCK_VARIABLE)
+            .stdin(self.stdin)
+            .grace(self.grace)
+            .stop_grace(self.stop_grace);
         if let Some(limit) = self.open_files {
             spec = spec.open_files(limit);
-        }
-        // The child must not talk to systemd in place of the runner.
-        for variable in ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"] {
-            spec = spec.env_remove(variable);
-        }
-        // Do not leak the store's password to the child.
-        if std::env::var(LOCK_VARIABLE).is_ok_and(|url| gone::lock::has_password(&url)) {
-            spec = spec.env_remove(LOCK_VARIABLE);
         }
         for (key, value) in self.environment(token) {
             spec = spec.env(key, value);
@@ -73,14 +61,6 @@ impl ChildCommand {
         }
         lock.map_or(spec.clone(), |lock| spec.unlock_last(lock))
     }
-}
-
-/// Raises the limit of open files, for one connection per sender. Returns the old limit for the child, because many
-/// programs loop over all descriptors up to the limit.
-pub fn raise_open_files() -> Option<u64> {
-    let given = getrlimit(Resource::Nofile).current;
-    daemon::files::raise_limit();
-    given
 }
 
 /// The pipes for messages. Only the first call returns them.

@@ -12,12 +12,12 @@ use gone::message::frame::Refusal;
 use gone::message::stdin::Form;
 use gone::message::{Held, Inbox, Turn};
 use gone::{Handle, Order, clock};
+use runner::health::HealthMonitor;
 use supervise::{Boottime, Child, Error, Exit, Status, Why};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::child::{self, ChildCommand};
-use super::health_check::HealthMonitor;
 use super::messages::MessageDelivery;
 use super::state_machine::{Action, Event, StateMachine};
 use super::status::RunnerStatus;

@@ -1,10 +1,8 @@
 //! `run`: contends for the lease, and runs the command while it holds the lease.
 
 pub mod address;
-pub mod api;
 pub mod child;
 pub mod event_loop;
-pub mod health_check;
 pub mod messages;
 pub mod state_machine;
 pub mod status;
@@ -22,14 +20,14 @@ use daemon::log::log_listening;
 use daemon::settings::Values;
 use daemon::signals::{Request, Signals};
 use daemon::{Failure, Start};
-use gone::lease::{End, State};
 use gone::message::{Inbox, InboxOptions};
 use gone::{Keeper, Options};
+use runner::api::{Api, BoundApi, Routes};
+use runner::lease::check_expiry_conflict;
 use supervise::Io;
 use tokio::sync::watch;
 
 use crate::config::{Config, ReloadableConfig, RunConfig};
-use api::{Api, BoundApi};
 use child::ChildCommand;
 use event_loop::{EventLoop, StdinMessages};
 use state_machine::StateMachine;
@@ -57,7 +55,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         expiry: run.timing.expiry,
         grace: run.timing.grace,
         stop_grace: run.stop_grace,
-        open_files: child::raise_open_files(),
+        open_files: runner::command::raise_open_files(),
         stdin: if run.form.is_some() { Io::Pipe } else { Io::Null },
         acknowledges: run.child_acknowledges && run.form.is_some(),
     };
@@ -131,7 +129,8 @@ impl RunSetup<'_> {
         tokio::spawn(status::watch_outages(runner_status.metrics.clone(), handle.outages()));
         let api_drain = Drain::new();
         let api = api.map(|api| {
-            api.serve(runner_status.clone(), inbox.clone(), lifecycle.admin.clone(), api_drain.clone())
+            let routes = StatusRoute { runner_status: runner_status.clone(), inbox: inbox.clone() };
+            api.serve(Arc::new(routes), lifecycle.admin.clone(), api_drain.clone())
         });
         let (runner, drain) = (StateMachine::new(run.reloadable.policy), lifecycle.drain.clone());
         let inbox_to_close = inbox.clone();
@@ -187,6 +186,17 @@ impl RunSetup<'_> {
     }
 }
 
+struct StatusRoute {
+    runner_status: RunnerStatus,
+    inbox: Arc<Inbox>,
+}
+
+impl Routes for StatusRoute {
+    fn status(&self) -> serde_json::Value {
+        self.runner_status.status(&self.inbox)
+    }
+}
+
 async fn another_signal(mut signals: Signals) {
     while signals.next().await == Request::Reload {
         tracing::info!("SIGHUP ignored: the runner is shutting down");
@@ -216,16 +226,4 @@ fn reload(
         changed
     });
     Ok(())
-}
-
-/// Fails if contending ended because other runners use a different expiry.
-pub(crate) fn check_expiry_conflict(states: &watch::Receiver<State>) -> anyhow::Result<()> {
-    match &*states.borrow() {
-        State::Ended(End::OtherExpiry { recorded }) => Err(Failure::configuration(format!(
-            "other runners use this id with an expiry of {recorded:?}: give all runners of an id the \
-             same --expiry"
-        ))
-        .into()),
-        _ => Ok(()),
-    }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use common::Backoff;
+use runner::health::FailureCount;
 use supervise::{Status, Why};
 
 use crate::config::{ChildPolicy, OnExit};
@@ -123,7 +124,7 @@ enum ChildPhase {
     /// The guard is starting it.
     Starting { stop: bool },
     /// It is running and may receive messages.
-    Running { since: Duration, failures: u32, was_healthy: bool },
+    Running { since: Duration, failures: FailureCount },
     /// It is being stopped.
     Ending,
     /// It has exited. Either a restart is pending, or the lease is kept for `--at-least`.
@@ -261,7 +262,7 @@ impl StateMachine {
         if stop || now >= self.stop_at {
             return self.end_child(now);
         }
-        self.phase = ChildPhase::Running { since: now, failures: 0, was_healthy: false };
+        self.phase = ChildPhase::Running { since: now, failures: FailureCount::default() };
         self.push(Action::Rearm { kill_at: self.kill_at });
         self.push(Action::Open { token: self.token });
     }
@@ -350,11 +351,8 @@ impl StateMachine {
     }
 
     fn checked(&mut self, now: Duration, chance: f64, healthy: bool) {
-        let ChildPhase::Running { since, failures, was_healthy } = self.phase else { return };
-        let was_healthy = healthy || was_healthy;
-        let starts = !was_healthy && now.saturating_sub(since) < self.policy.check_start;
-        let failures = if healthy || starts { 0 } else { failures + 1 };
-        self.phase = ChildPhase::Running { since, failures, was_healthy };
+        let ChildPhase::Running { since, ref mut failures } = self.phase else { return };
+        let failures = failures.record(healthy, now.saturating_sub(since), self.policy.check_start);
         if failures >= self.policy.failures && !self.releasing {
             self.push(Action::CountUnhealthy);
             self.give_up(now.saturating_sub(since), chance);

@@ -58,6 +58,11 @@ impl Listener {
     pub const fn addr(&self) -> SocketAddr {
         self.addr
     }
+
+    /// The socket, which is non-blocking, for a protocol other than HTTP.
+    pub fn into_std(self) -> TcpListener {
+        self.socket
+    }
 }
 
 /// Binds one socket.

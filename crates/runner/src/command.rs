@@ -1,15 +1,17 @@
-//! Reads and checks the child's command line.
+//! Reads and checks the child's command line, and prepares its start.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use daemon::settings::{Problems, Source, Values, key};
+use rustix::process::{Resource, getrlimit};
+use supervise::Spec;
 
-const VARIABLE: &str = "GONE_RUNNER_COMMAND";
+pub use crate::settings::COMMAND;
 
-/// The command with its arguments.
-pub(super) fn words(values: &Values, problems: &mut Problems) -> Option<Vec<String>> {
-    let Some(words) = given(values) else {
+/// The command with its arguments. `variable` is the environment variable of [`COMMAND`].
+pub fn words(values: &Values, problems: &mut Problems, variable: &str) -> Option<Vec<String>> {
+    let Some(words) = given(values, variable) else {
         let what =
             "has a quote that is not closed: close it, or write a JSON list such as [\"echo\", \"it's\"]";
         problems.report(values, key!("command"), what);
@@ -27,10 +29,10 @@ pub(super) fn words(values: &Values, problems: &mut Problems) -> Option<Vec<Stri
 }
 
 /// The words as they were meant: quotes in the variable count as in a shell. `None` if they do not match.
-fn given(values: &Values) -> Option<Vec<String>> {
+fn given(values: &Values, variable: &str) -> Option<Vec<String>> {
     let has_quotes =
         |text: &String| text.contains(['"', '\'']) && serde_json::from_str::<Vec<String>>(text).is_err();
-    match std::env::var(VARIABLE).ok().filter(has_quotes) {
+    match std::env::var(variable).ok().filter(has_quotes) {
         Some(text) if values.source(key!("command")) == Source::Env => shlex::split(&text),
         _ => Some(values.texts(key!("command"))),
     }
@@ -38,8 +40,9 @@ fn given(values: &Values) -> Option<Vec<String>> {
 
 /// Extra check for `--check-config`: warns if this host cannot run the command. Only a warning, because the
 /// service may run on another host.
-pub(super) fn check(values: &Values, problems: &mut Problems) {
-    if let Some(program) = given(values).unwrap_or_default().first().filter(|program| !is_executable(program))
+pub fn check(values: &Values, problems: &mut Problems, variable: &str) {
+    if let Some(program) =
+        given(values, variable).unwrap_or_default().first().filter(|program| !is_executable(program))
     {
         let what = format!(
             "there is no executable {program:?} on this host: correct its path or mode, unless the service runs elsewhere"
@@ -57,4 +60,26 @@ fn is_executable(program: &str) -> bool {
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|folder| is_program(&folder.join(program)))
+}
+
+/// Raises the limit of open files, for one connection per client. Returns the old limit for the child, because many
+/// programs loop over all descriptors up to the limit.
+pub fn raise_open_files() -> Option<u64> {
+    let given = getrlimit(Resource::Nofile).current;
+    daemon::files::raise_limit();
+    given
+}
+
+/// The specification of a child that runs `words`. `lock_variable` is the environment variable with the lock URL.
+pub fn spec(words: &[String], lock_variable: &str) -> Spec {
+    let mut spec = Spec::new(words.first().map_or("", String::as_str)).args(words.iter().skip(1));
+    // The child must not talk to systemd in place of the runner.
+    for variable in ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"] {
+        spec = spec.env_remove(variable);
+    }
+    // Do not leak the store's password to the child.
+    if std::env::var(lock_variable).is_ok_and(|url| gone::lock::has_password(&url)) {
+        spec = spec.env_remove(lock_variable);
+    }
+    spec
 }

@@ -1,4 +1,4 @@
-//! The read-only API of `run`: `/status` and the admin routes.
+//! The read-only API of `run`: `/status`, probes and the admin routes.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use daemon::admin::Admin;
 use daemon::drain::Drain;
 use daemon::http::{Limits, Listener, Peer, Refusal, Server, Token, bind, uncached};
 use daemon::log::log_listening;
-use daemon::tls::Tls;
-use gone::message::Inbox;
+use daemon::settings::{Address, Problems, Values, key};
+use daemon::tls::{ClientAuth, ListenerTls, Tls, TlsKeys};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -17,22 +17,57 @@ use hyper::service::service_fn;
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::status::RunnerStatus;
-use crate::config::ApiConfig;
+pub use crate::settings::SETTINGS;
 
 /// Maximum number of concurrent connections.
 const CONNECTIONS: usize = 256;
 
+/// The HTTP API of `run`.
+#[derive(Clone, Debug)]
+pub struct ApiConfig {
+    /// The listen address.
+    pub address: Address,
+    /// The bearer token that `/status` requires.
+    pub token: Option<Token>,
+    /// TLS settings; `None` for plain HTTP.
+    pub tls: Option<ListenerTls>,
+}
+
+impl ApiConfig {
+    /// Reads [`SETTINGS`]. `None` if a problem was reported, `Some(None)` without an API.
+    pub fn from_values(values: &Values, problems: &mut Problems) -> Option<Option<Self>> {
+        let token = values.opt_path(key!("api.token-file")).map(|path| Token::read(&path)).transpose();
+        if let Err(error) = &token {
+            problems.report(values, key!("api.token-file"), error.clone());
+        }
+        let tls = ListenerTls::from_values(values, problems, TlsKeys::ONE, ClientAuth::Optional);
+        let Some(address) = values.opt_address(key!("api.address")) else { return Some(None) };
+        Some(Some(Self { address, token: token.ok()?, tls: tls? }))
+    }
+}
+
+/// What a daemon serves besides the admin routes.
+pub trait Routes: Send + Sync + 'static {
+    /// The body of `/status`.
+    fn status(&self) -> serde_json::Value;
+
+    /// Whether the probe at this path passes (200) or fails (503); `None` if there is no such probe. Probes are for
+    /// load balancers, and need no credentials.
+    fn probe(&self, _path: &str) -> Option<bool> {
+        None
+    }
+}
+
 /// The credentials that `/status` requires.
 #[derive(Clone, Debug, Default)]
-pub struct ApiAccess {
+struct ApiAccess {
     token: Option<Token>,
     certificate: bool,
 }
 
 impl ApiAccess {
     /// Takes the token and the client certificate requirement from `config`.
-    pub fn new(config: &ApiConfig) -> Self {
+    fn new(config: &ApiConfig) -> Self {
         let certificate = config.tls.as_ref().is_some_and(|tls| tls.asks);
         Self { token: config.token.clone(), certificate }
     }
@@ -83,19 +118,21 @@ impl BoundApi {
     }
 
     /// Serves until `drain` has begun.
-    pub fn serve(self, runner_status: RunnerStatus, inbox: Arc<Inbox>, admin: Admin, drain: Drain) -> Api {
+    pub fn serve(self, routes: Arc<dyn Routes>, admin: Admin, drain: Drain) -> Api {
         let Self { listener, api, watched } = self;
         log_listening("api", listener.addr());
         let server = Server::new(listener, Limits::new(CONNECTIONS), drain).with_tls(api.tls.clone());
         let make = move |peer: &Peer| {
-            let (runner_status, inbox, admin, access) =
-                (runner_status.clone(), inbox.clone(), admin.clone(), watched.clone());
+            let (routes, admin, access) = (routes.clone(), admin.clone(), watched.clone());
             let has_certificate = peer.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
             service_fn(move |request: Request<Incoming>| {
                 let response = admin.respond(request.method(), request.uri().path()).unwrap_or_else(|| {
+                    if let Some(passes) = routes.probe(request.uri().path()) {
+                        return probe_answer(request.method(), passes);
+                    }
                     match access.borrow().check(&request, has_certificate) {
                         Ok(()) if request.method() == Method::HEAD => json_answer(String::new()),
-                        Ok(()) => json_answer(runner_status.status(&inbox).to_string()),
+                        Ok(()) => json_answer(routes.status().to_string()),
                         Err(refusal) => refused(&refusal),
                     }
                 });
@@ -124,6 +161,17 @@ impl Api {
         self.access.send_replace(ApiAccess::new(config));
         Ok(())
     }
+}
+
+fn probe_answer(method: &Method, passes: bool) -> Response<Bytes> {
+    // HAProxy checks with OPTIONS by default.
+    if !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS) {
+        let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "only GET, HEAD and OPTIONS are allowed");
+        return refused(&Refusal { allow: Some("GET, HEAD, OPTIONS"), ..refusal });
+    }
+    let mut response = uncached("text/plain", Bytes::new());
+    *response.status_mut() = if passes { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    response
 }
 
 fn refused(refusal: &Refusal) -> Response<Bytes> {

@@ -11,7 +11,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
-use crate::config::{HealthCheck, HttpUrl, ReloadableConfig};
+use super::check::{HealthCheck, HttpUrl};
+use super::config::HealthConfig;
 
 /// How long a check command may take to start.
 const STARTING: Duration = Duration::from_secs(10);
@@ -25,9 +26,19 @@ pub struct HealthMonitor {
 
 impl HealthMonitor {
     /// Starts; the first check comes after one interval. `environment` is that of the child.
-    pub fn start(reloadable: watch::Receiver<ReloadableConfig>, environment: Vec<(String, String)>) -> Self {
+    pub fn start(
+        reloadable: watch::Receiver<impl AsRef<HealthConfig> + Send + Sync + 'static>,
+        environment: Vec<(String, String)>,
+    ) -> Self {
+        Self::with_shell(reloadable, shell(environment))
+    }
+
+    pub(super) fn with_shell(
+        reloadable: watch::Receiver<impl AsRef<HealthConfig> + Send + Sync + 'static>,
+        shell: Spec,
+    ) -> Self {
         let (sender, results) = mpsc::channel(1);
-        Self { task: tokio::spawn(run_checks(reloadable, environment, sender)), results }
+        Self { task: tokio::spawn(run_checks(reloadable, shell, sender)), results }
     }
 
     /// The next result: whether the child is healthy.
@@ -45,34 +56,39 @@ impl Drop for HealthMonitor {
     }
 }
 
-/// Waits until the next check is due; `None` when the runner ends. Reloaded settings apply at once.
-async fn next_check(reloadable: &mut watch::Receiver<ReloadableConfig>) -> Option<(HealthCheck, Duration)> {
+/// The shell for check commands, which lacks only the command line.
+pub(super) fn shell(environment: Vec<(String, String)>) -> Spec {
+    let spec = Spec::new("/bin/sh").arg("-c").stdout(Io::Null).stderr(Io::Null);
+    environment.into_iter().fold(spec, |spec, (key, value)| spec.env(key, value))
+}
+
+/// Waits until the next check is due; `None` if none ever will be. Reloaded settings apply at once.
+async fn next_check(
+    reloadable: &mut watch::Receiver<impl AsRef<HealthConfig>>,
+) -> Option<(HealthCheck, Duration)> {
     let begin = Instant::now();
     loop {
-        let ReloadableConfig { check, check_interval, .. } = reloadable.borrow_and_update().clone();
-        let wait = async {
-            match &check {
-                Some(_) => tokio::time::sleep_until(begin + check_interval).await,
-                // A reload may add a check.
-                None => std::future::pending().await,
-            }
-        };
+        let HealthConfig { check, interval, .. } = reloadable.borrow_and_update().as_ref().clone();
         tokio::select! {
-            () = wait => return check.map(|check| (check, check_interval)),
-            changed = reloadable.changed() => changed.ok()?,
+            () = tokio::time::sleep_until(begin + interval), if check.is_some() => {
+                return check.map(|check| (check, interval));
+            }
+            // A reload may add a check.
+            Ok(()) = reloadable.changed() => {}
+            else => return None,
         }
     }
 }
 
 async fn run_checks(
-    mut reloadable: watch::Receiver<ReloadableConfig>,
-    environment: Vec<(String, String)>,
+    mut reloadable: watch::Receiver<impl AsRef<HealthConfig>>,
+    shell: Spec,
     results: mpsc::Sender<bool>,
 ) {
     let mut failing = false;
     loop {
         let Some((check, check_interval)) = next_check(&mut reloadable).await else { return };
-        let problem = problem(&check, check_interval, &environment).await;
+        let problem = problem(&check, check_interval, &shell).await;
         if let Some(problem) = &problem {
             tracing::warn!(problem, "the child's health check failed");
         } else if failing {
@@ -87,9 +103,9 @@ async fn run_checks(
 
 /// Why the check failed; `None` when the child is healthy. Takes at most `limit`, plus the time to kill a
 /// check command.
-async fn problem(check: &HealthCheck, limit: Duration, environment: &[(String, String)]) -> Option<String> {
+async fn problem(check: &HealthCheck, limit: Duration, shell: &Spec) -> Option<String> {
     match check {
-        HealthCheck::Command(line) => command(line, limit, environment).await.err(),
+        HealthCheck::Command(line) => command(line, limit, shell).await.err(),
         HealthCheck::Url(url) => match tokio::time::timeout(limit, get(url)).await {
             Ok(answered) => answered.err(),
             Err(_) => Some(format!("http://{} did not answer within {limit:?}", url.authority)),
@@ -98,9 +114,8 @@ async fn problem(check: &HealthCheck, limit: Duration, environment: &[(String, S
 }
 
 /// Runs the check under its own guard, so that it ends with the runner and leaves no process behind.
-async fn command(line: &str, limit: Duration, environment: &[(String, String)]) -> Result<(), String> {
-    let spec = Spec::new("/bin/sh").arg("-c").arg(line).stdout(Io::Null).stderr(Io::Null);
-    let spec = environment.iter().fold(spec, |spec, (key, value)| spec.env(key, value));
+async fn command(line: &str, limit: Duration, shell: &Spec) -> Result<(), String> {
+    let spec = shell.clone().arg(line);
     let check = spec.spawn(Boottime::now() + STARTING + limit).await.map_err(|error| error.to_string())?;
     // Start the timeout only now: on a busy host, spawning can take longer than `limit`.
     match check.rearm(Boottime::now() + limit) {
