@@ -20,6 +20,7 @@ mod node;
 mod once;
 mod postgres;
 mod redis;
+mod register;
 mod rules;
 mod sim;
 mod simulation;

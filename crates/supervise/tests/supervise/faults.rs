@@ -22,6 +22,7 @@ pub(crate) fn tests() -> Vec<Test> {
         ("a_frozen_guard_is_found_while_renewals_go_on", || run(guard_frozen_renewals_go_on())),
         ("a_flood_of_renewals_is_confirmed_to_the_last", renewals_flood),
         ("a_deaf_guard_is_reported_and_can_still_be_ended", || run(guard_deaf())),
+        ("a_frozen_runner_is_killed_only_if_its_child_is_stuck", || run(child_stuck())),
         ("a_runner_within_a_runner_leaves_nothing", || run(nested())),
     ]
 }
@@ -253,4 +254,22 @@ async fn nested() {
         end(&child).await;
         pair.both().into_iter().for_each(Beats::assert_dead);
     }
+}
+
+async fn child_stuck() {
+    let [mut spared, mut killed] = [(); 2].map(|()| Runner::killable("exec sleep 120", far()));
+    let ((ordinary, _), (stuck, _)) = (spared.started().await, killed.started().await);
+    // The guard cannot reap a traced child until its tracer has waited for it, which this one never does.
+    // SAFETY: this request reads and writes no memory.
+    assert_eq!(unsafe { libc::ptrace(libc::PTRACE_SEIZE, stuck, 0_usize, 0_usize) }, 0);
+    let deadline = within(Duration::from_secs(1));
+    for runner in [&mut spared, &mut killed] {
+        runner.tell(format!("rearm {}", deadline.as_nanos()));
+        runner.says("did rearm").await;
+        runner.signal(Signal::STOP);
+    }
+    eventually("the runner to die", LIMIT, async || (!alive(killed.pid())).then_some(())).await;
+    assert!(Boottime::now() >= deadline + Duration::from_secs(1));
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    assert!(alive(spared.pid()) && !alive(ordinary));
 }

@@ -4,6 +4,7 @@
 
 mod ending;
 mod faults;
+mod privileges;
 mod runner;
 mod schedules;
 mod starting;
@@ -21,9 +22,17 @@ fn main() {
     match role.as_str() {
         "role:beat" => support::beat(&std::env::args().nth(2).unwrap()),
         "role:runner" => runner::play(),
+        "role:privileged" => privileges::play(),
         "role:cycles" => runner::cycles(),
         _ => {
-            let tests = [starting::tests(), ending::tests(), faults::tests(), schedules::tests()].concat();
+            let tests = [
+                starting::tests(),
+                ending::tests(),
+                faults::tests(),
+                privileges::tests(),
+                schedules::tests(),
+            ]
+            .concat();
             let trials = tests.into_iter().map(|(name, test)| {
                 Trial::test(name, move || {
                     test();

@@ -25,7 +25,23 @@ impl Runner {
     /// Starts a runner whose child is this shell script. `lock` is a file that it locks and passes to the
     /// guard.
     pub(crate) fn start(script: &str, kill_at: Boottime, grace: Duration, lock: Option<&str>) -> Self {
+        Self::start_as(Command::new(exe()), script, kill_at, grace, lock)
+    }
+
+    /// Starts a runner with `Spec::kill_runner_if_stuck`.
+    pub(crate) fn killable(script: &str, kill_at: Boottime) -> Self {
         let mut command = Command::new(exe());
+        command.env("KILLABLE", "1");
+        Self::start_as(command, script, kill_at, Duration::ZERO, None)
+    }
+
+    fn start_as(
+        mut command: Command,
+        script: &str,
+        kill_at: Boottime,
+        grace: Duration,
+        lock: Option<&str>,
+    ) -> Self {
         command.arg("role:runner").env("SCRIPT", script).env("LOCK", lock.unwrap_or_default());
         command.env("KILL_AT", kill_at.as_nanos().to_string()).env("GRACE", grace.as_nanos().to_string());
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -90,6 +106,9 @@ fn say(line: &str) {
 pub(crate) fn play() {
     let number = |name: &str| std::env::var(name).unwrap().parse::<u64>().unwrap();
     let mut spec = shell(&std::env::var("SCRIPT").unwrap()).grace(Duration::from_nanos(number("GRACE")));
+    if std::env::var_os("KILLABLE").is_some() {
+        spec = spec.kill_runner_if_stuck();
+    }
     let lock = std::env::var("LOCK").unwrap();
     if !lock.is_empty() {
         let file = std::fs::File::options().read(true).append(true).create(true).open(lock).unwrap();
