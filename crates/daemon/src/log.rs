@@ -206,7 +206,7 @@ fn level_of(name: &str) -> LevelFilter {
 
 /// Noisy libraries, logged only at debug and trace level. Their lines help only their authors, and we log
 /// their errors ourselves.
-const CHATTY: [&str; 1] = ["zookeeper_client"];
+const CHATTY: [&str; 2] = ["fuser", "zookeeper_client"];
 
 fn is_of_interest(event: &Metadata<'_>) -> bool {
     is_shown(event.target(), LevelFilter::current())

@@ -1,0 +1,35 @@
+//! Mirrors a directory. It knows nothing of the network or of who leads.
+//!
+//! A service works on a [`Mount`]. Each of its calls that alters a file becomes a [`Change`], which the
+//! [`Source`] applies to the local directory and appends to the [`Journal`] in one step. Other copies apply
+//! the same changes with the same code, an [`Applier`]. A copy that the journal no longer reaches gets a
+//! [`refill`], and [`verify`] finds one that differs.
+//!
+//! `docs/design/standby.md` gives the reasons.
+
+#![forbid(unsafe_code)]
+
+mod apply;
+mod change;
+mod compare;
+mod copy;
+mod dirty;
+mod fuse;
+mod journal;
+mod path;
+mod refill;
+mod scan;
+mod source;
+mod tree;
+
+pub use apply::Applier;
+pub use change::{Attributes, Change, Edit, Operation, Time};
+pub use compare::verify;
+pub use copy::copy_tree;
+pub use fuse::{Mount, MountWatch, mounts, remove_stale_mount};
+pub use journal::{Journal, Reader};
+pub use path::RelativePath;
+pub use refill::{Target, refill};
+pub use scan::{Checksum, Checksums, Scan};
+pub use source::{Fault, Source};
+pub use tree::{Tree, is_full};

@@ -1,0 +1,84 @@
+//! Paths inside the data directory.
+
+use std::borrow::Borrow;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::{fmt, io};
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// A path of plain names: not absolute, and without `.` or `..`. The empty one is the directory itself.
+///
+/// Paths sort name by name, so that a directory is followed by everything in it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RelativePath(Box<Path>);
+
+impl RelativePath {
+    /// The data directory itself.
+    pub fn root() -> Self {
+        Self(Path::new("").into())
+    }
+
+    /// `None` unless it consists of plain names.
+    pub fn new(bytes: &[u8]) -> Option<Self> {
+        let is_plain = |name: &[u8]| !matches!(name, b"" | b"." | b"..") && !name.contains(&0);
+        let valid = bytes.is_empty() || bytes.split(|byte| *byte == b'/').all(is_plain);
+        valid.then(|| Self(Path::new(OsStr::from_bytes(bytes)).into()))
+    }
+
+    /// `name` comes from the kernel, which passes only plain names.
+    pub(crate) fn join(&self, name: &OsStr) -> Self {
+        Self(self.0.join(name).into())
+    }
+
+    /// The parent and the last name. The root has neither.
+    pub(crate) fn split(&self) -> io::Result<(Self, &OsStr)> {
+        let (parent, name) = self.0.parent().zip(self.0.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+        Ok((Self(parent.into()), name))
+    }
+
+    /// Whether this is `other` or lies below it.
+    pub(crate) fn is_within(&self, other: &Self) -> bool {
+        let rest = self.as_bytes().strip_prefix(other.as_bytes());
+        other.as_bytes().is_empty() || matches!(rest, Some([] | [b'/', ..]))
+    }
+
+    pub(crate) fn ancestors(&self) -> impl Iterator<Item = &Path> {
+        self.0.ancestors()
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        self.0.as_os_str().as_bytes()
+    }
+
+    /// Adds this path to an error's message.
+    pub(crate) fn blame(&self, error: io::Error) -> io::Error {
+        io::Error::new(error.kind(), format!("{self}: {error}"))
+    }
+}
+
+impl Borrow<Path> for RelativePath {
+    fn borrow(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl fmt::Display for RelativePath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "./{}", self.0.display())
+    }
+}
+
+impl Serialize for RelativePath {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.as_bytes())
+    }
+}
+
+impl<'de> Deserialize<'de> for RelativePath {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::new(<&[u8]>::deserialize(deserializer)?)
+            .ok_or_else(|| serde::de::Error::custom("a path leaves the data directory"))
+    }
+}

@@ -1,0 +1,135 @@
+//! Describes a tree by checksums, in an order that lets two descriptions be merged as they arrive.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
+
+use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_128;
+
+use crate::path::RelativePath;
+use crate::tree::{Inode, InodeId, Tree, Walk, next_data, read_at};
+
+/// The unit in which content is compared.
+pub(crate) const BLOCK: u64 = 64 << 10;
+/// What looking at an inode costs, in bytes read.
+pub(crate) const INODE_COST: u64 = 4 << 10;
+
+/// The known names of the files that have several.
+pub(crate) type Links = HashMap<InodeId, Vec<RelativePath>>;
+
+/// Another copy's [`Scan`].
+pub type Checksums = Box<dyn Iterator<Item = io::Result<Checksum>>>;
+
+/// Describes an inode, or one block of its content.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checksum {
+    pub(crate) path: RelativePath,
+    pub(crate) block: Option<u64>,
+    /// Of the block, or of the attributes. Zero for a block of zeros, which equals a hole.
+    pub(crate) value: u128,
+    /// Of what no edit can change: the type, a link's target, a device's number.
+    pub(crate) shape: u128,
+    /// An earlier path of the same inode.
+    pub(crate) same_as: Option<RelativePath>,
+}
+
+/// The checksums of a tree, sorted by path and block.
+#[derive(Debug)]
+pub struct Scan {
+    walk: Walk,
+    after: Option<RelativePath>,
+    reading: Option<Reading>,
+    pub(crate) links: Links,
+}
+
+#[derive(Debug)]
+struct Reading {
+    path: RelativePath,
+    id: InodeId,
+    file: File,
+    unread: Range<u64>,
+    /// There is no hole before this offset.
+    data_until: u64,
+}
+
+impl Scan {
+    /// Scans the whole tree, or the paths that come after one.
+    pub fn new(tree: &Tree, after: Option<RelativePath>) -> Self {
+        Self { walk: tree.walk(RelativePath::root()), after, reading: None, links: Links::new() }
+    }
+
+    /// Leaves out the content of the file or directory that was described last.
+    pub(crate) fn skip_content(&mut self, path: &RelativePath) {
+        self.reading = None;
+        self.walk.skip(path);
+    }
+
+    pub(crate) fn advance(&mut self) -> io::Result<Option<(Checksum, InodeId)>> {
+        if let Some(reading) = &mut self.reading
+            && let Some(block) = reading.next_block().map_err(|error| reading.path.blame(error))?
+        {
+            return Ok(Some((block, reading.id)));
+        }
+        self.reading = None;
+        while let Some((path, inode)) = self.walk.next()? {
+            match self.after.as_ref().filter(|after| path <= **after) {
+                Some(after) if after.is_within(&path) => {}
+                Some(_) => self.walk.skip(&path),
+                None => {
+                    let checksum = self.describe(&path, &inode).map_err(|error| path.blame(error))?;
+                    return Ok(Some((checksum, inode.id)));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn describe(&mut self, path: &RelativePath, inode: &Inode) -> io::Result<Checksum> {
+        let (found, mut same_as) = (inode.metadata()?, None);
+        if !found.is_dir() && found.nlink() > 1 {
+            let names = self.links.entry(inode.id).or_default();
+            same_as = names.first().cloned();
+            names.push(path.clone());
+        }
+        let size = if found.is_file() { found.len() } else { 0 };
+        if size > 0 && same_as.is_none() {
+            let file = inode.open(false)?;
+            self.reading =
+                Some(Reading { path: path.clone(), id: inode.id, file, unread: 0..size, data_until: 0 });
+        }
+        let value = hash(&(found.mode(), found.uid(), found.gid(), inode.mtime()?, size, inode.xattrs()?));
+        let shape = hash(&(inode.kind().as_raw_mode(), found.rdev(), inode.target()?));
+        Ok(Checksum { path: path.clone(), block: None, value, shape, same_as })
+    }
+}
+
+impl Reading {
+    fn next_block(&mut self) -> io::Result<Option<Checksum>> {
+        if self.unread.start >= self.data_until {
+            let Some(data) = next_data(&self.file, self.unread.clone())? else { return Ok(None) };
+            (self.unread.start, self.data_until) = (data.start, data.end);
+        }
+        let block = self.unread.start / BLOCK;
+        self.unread.start = (block + 1) * BLOCK;
+        let data = read_at(&self.file, block * BLOCK, BLOCK as usize)?;
+        // Without the zeros at its end, a block stays the same when the file grows past it.
+        let value =
+            data.iter().rposition(|byte| *byte != 0).map_or(0, |last| XxHash3_128::oneshot(&data[..=last]));
+        Ok(Some(Checksum { path: self.path.clone(), block: Some(block), value, shape: 0, same_as: None }))
+    }
+}
+
+impl Iterator for Scan {
+    type Item = io::Result<Checksum>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.advance().map(|next| next.map(|(checksum, _)| checksum)).transpose()
+    }
+}
+
+fn hash(value: &impl Serialize) -> u128 {
+    XxHash3_128::oneshot(&postcard::to_stdvec(value).expect("numbers and bytes can be encoded"))
+}

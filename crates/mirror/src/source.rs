@@ -1,0 +1,182 @@
+//! The primary's copy: each change is applied, numbered and queued as one step.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use parking_lot::{Mutex, MutexGuard};
+use rustix::io::Errno;
+
+use crate::apply::{self, Applier, Failure};
+use crate::change::{Change, Edit, Operation};
+use crate::dirty::Dirty;
+use crate::journal::Journal;
+use crate::path::RelativePath;
+use crate::tree::{Inode, Tree};
+
+/// Why a source takes no more changes.
+#[derive(Debug)]
+pub enum Fault {
+    /// A change failed halfway, so the journal no longer describes the files.
+    Untracked(io::Error),
+    /// The disk failed, and may have lost earlier changes.
+    Disk(io::Error),
+}
+
+/// The directory of a primary during one epoch.
+pub struct Source {
+    pub(crate) tree: Tree,
+    pub(crate) journal: Arc<Journal>,
+    epoch: u64,
+    writer: Mutex<Writer>,
+    /// Microseconds by which each change is delayed, so that a refill can catch up.
+    brake: AtomicU64,
+    on_fault: Box<dyn Fn(Fault) + Send + Sync>,
+}
+
+/// While this is locked, the files are exactly those of the journal's head.
+pub(crate) struct Writer {
+    /// `None` once the source is closed.
+    applier: Option<Applier>,
+    trackers: BTreeMap<u64, Dirty>,
+}
+
+impl Source {
+    /// `on_fault` is called before the service learns of the error.
+    pub fn new(
+        tree: Tree,
+        journal: Arc<Journal>,
+        epoch: u64,
+        on_fault: impl Fn(Fault) + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let writer =
+            Mutex::new(Writer { applier: Some(Applier::new(tree.clone())), trackers: BTreeMap::new() });
+        Arc::new(Self {
+            tree,
+            journal,
+            epoch,
+            writer,
+            brake: AtomicU64::new(0),
+            on_fault: Box::new(on_fault),
+        })
+    }
+
+    /// Refuses all further access, also by a process that still has a file of the mount open.
+    pub fn close(&self) {
+        self.writer.lock().applier = None;
+    }
+
+    pub(crate) fn inode(&self, path: &RelativePath) -> io::Result<Arc<Inode>> {
+        self.writer.lock().applier.as_mut().ok_or(Errno::NOTCONN)?.inode(path)
+    }
+
+    /// Delays a writer that is ahead of the other copies. Call it without locks, so that reads go on.
+    pub(crate) fn pace(&self) {
+        self.journal.wait_for_readers();
+        std::thread::sleep(Duration::from_micros(self.brake.load(Ordering::Relaxed)));
+    }
+
+    /// Applies a change, and records as much of it as took effect.
+    pub(crate) fn change(&self, path: RelativePath, operation: Operation<'_>) -> Result<(), Failure> {
+        let Writer { applier: open, trackers } = &mut *self.writer.lock();
+        let applier = open.as_mut().ok_or(Errno::NOTCONN)?;
+        let mut change = Change { path, time: Some(SystemTime::now().into()), operation };
+        let result = applier.attempt(&change);
+        let fault = match (&result, &mut change.operation) {
+            (Err(Failure::Refused(error) | Failure::Short(_, error)), _) if is_disk_fault(error) => {
+                Some(Fault::Disk(describe(&change.path, error)))
+            }
+            (Err(Failure::Refused(_)), _) => return result,
+            (Err(Failure::Halfway(error)), _) => Some(Fault::Untracked(describe(&change.path, error))),
+            (Err(Failure::Short(written, _)), Operation::Edit(Edit::Write { data, .. })) => {
+                *data = &data[..*written];
+                None
+            }
+            _ => None,
+        };
+        if let Some(fault) = fault {
+            *open = None;
+            (self.on_fault)(fault);
+            return result;
+        }
+        for dirty in trackers.values_mut() {
+            dirty.note(&change, applier);
+        }
+        self.journal.append(self.epoch, change.encode());
+        result
+    }
+
+    /// Tells the other copies to sync a file, and returns the call that syncs it here. So the disks work at the
+    /// same time, and the caller can drop its locks first.
+    pub(crate) fn sync(
+        &self,
+        path: RelativePath,
+        data_only: bool,
+    ) -> io::Result<impl FnOnce() -> io::Result<()>> {
+        let mut writer = self.writer.lock();
+        let inode = writer.applier.as_mut().ok_or(Errno::NOTCONN)?.inode(&path)?;
+        inode.file()?;
+        let change = Change { path, time: None, operation: Operation::Sync { data_only } };
+        self.journal.append(self.epoch, change.encode());
+        self.journal.hurry();
+        Ok(move || {
+            apply::sync(&inode, data_only).inspect_err(|error| {
+                self.close();
+                (self.on_fault)(Fault::Disk(describe(&change.path, error)));
+            })
+        })
+    }
+
+    /// Begins to note what changes.
+    pub(crate) fn track(&self) -> Tracker<'_> {
+        let trackers = &mut self.writer.lock().trackers;
+        let id = trackers.last_key_value().map_or(0, |(last, _)| last + 1);
+        trackers.insert(id, Dirty::default());
+        Tracker { source: self, id, brake: 0 }
+    }
+}
+
+fn is_disk_fault(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::ROFS | Errno::UCLEAN))
+}
+
+fn describe(path: &RelativePath, error: &io::Error) -> io::Error {
+    io::Error::other(format!("{path}: {error}"))
+}
+
+/// Notes what changes in a source, until it is dropped.
+pub(crate) struct Tracker<'a> {
+    source: &'a Source,
+    id: u64,
+    brake: u64,
+}
+
+/// What has changed. No further change happens while this is held.
+pub(crate) type Frozen<'a> = parking_lot::MappedMutexGuard<'a, Dirty>;
+
+impl<'a> Tracker<'a> {
+    pub(crate) fn freeze(&self) -> io::Result<Frozen<'a>> {
+        let writer = self.source.writer.lock();
+        // After the close, the files may change without a note.
+        MutexGuard::try_map(writer, |writer| writer.applier.as_ref().and(writer.trackers.get_mut(&self.id)))
+            .map_err(|_| io::Error::other("this machine is no longer the primary"))
+    }
+
+    /// Doubles the delay of each change, from 0.1 to about 100 ms.
+    pub(crate) fn slow_writers(&mut self) {
+        if self.brake < 100_000 {
+            let more = self.brake.max(100);
+            self.brake += more;
+            self.source.brake.fetch_add(more, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Tracker<'_> {
+    fn drop(&mut self) {
+        self.source.writer.lock().trackers.remove(&self.id);
+        self.source.brake.fetch_sub(self.brake, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,273 @@
+//! Access to a directory tree that can never leave it.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{File, Metadata, OpenOptions};
+use std::io;
+use std::ops::Range;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::ReentrantMutex;
+use rustix::buffer::spare_capacity;
+use rustix::fs::{self, FileType, Mode, OFlags, ResolveFlags, SeekFrom};
+use rustix::io::Errno;
+
+use crate::change::Time;
+use crate::path::RelativePath;
+
+/// The kernel's limits for a path, and for an extended attribute or a list of their names.
+const LONGEST_PATH: usize = 4095;
+const LONGEST_XATTR: usize = 1 << 16;
+/// A disk with less than this free, and less than 2 %, counts as full.
+const RESERVE: u64 = 16 << 20;
+
+/// Held while a mode is changed, so that [`Inode::as_owner`] does not undo the service's `chmod`.
+static MODES: ReentrantMutex<()> = ReentrantMutex::new(());
+
+/// Whether an error means that the disk or the quota is used up.
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// An open directory. No path given to it follows a symbolic link.
+#[derive(Clone, Debug)]
+pub struct Tree(Arc<File>);
+
+impl Tree {
+    /// Opens a directory.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        Ok(Self(Arc::new(fs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?.into())))
+    }
+
+    /// Writes everything on its file system to disk.
+    pub fn sync(&self) -> io::Result<()> {
+        Ok(fs::syncfs(&self.0)?)
+    }
+
+    /// Whether its file system has space and inodes left.
+    pub fn has_room(&self) -> bool {
+        self.space().is_ok_and(|disk| {
+            let reserve = (RESERVE / disk.f_frsize.max(1)).min(disk.f_blocks / 50);
+            disk.f_bavail >= reserve && (disk.f_files == 0 || disk.f_favail > 0)
+        })
+    }
+
+    pub(crate) fn space(&self) -> io::Result<fs::StatVfs> {
+        Ok(fs::fstatvfs(&self.0)?)
+    }
+
+    pub(crate) fn inode(&self, path: &RelativePath) -> io::Result<Inode> {
+        let handle = resolve(self.0.as_fd(), path.as_bytes())?;
+        let found = handle.metadata()?;
+        let id = InodeId { device: found.dev(), number: found.ino(), kind: found.mode() & !0o7777 };
+        Ok(Inode { id, handle, opened: OnceLock::new() })
+    }
+
+    /// Like [`Tree::inode`], for a path that the service may just have removed.
+    pub(crate) fn find(&self, path: &RelativePath) -> io::Result<Option<Inode>> {
+        match self.inode(path) {
+            Ok(inode) => Ok(Some(inode)),
+            Err(error) => match Errno::from_io_error(&error) {
+                Some(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),
+                _ => Err(path.blame(error)),
+            },
+        }
+    }
+
+    /// Visits `top` and everything below it, in the order of their paths.
+    pub(crate) fn walk(&self, top: RelativePath) -> Walk {
+        Walk { tree: self.clone(), pending: vec![top] }
+    }
+}
+
+fn resolve(from: BorrowedFd<'_>, path: &[u8]) -> io::Result<File> {
+    if path.len() > LONGEST_PATH {
+        let slash = path[..LONGEST_PATH].iter().rposition(|byte| *byte == b'/').ok_or(Errno::NAMETOOLONG)?;
+        return resolve(resolve(from, &path[..slash])?.as_fd(), &path[slash + 1..]);
+    }
+    let path = if path.is_empty() { b"." } else { path };
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    Ok(fs::openat2(from, path, flags, Mode::empty(), ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS)?
+        .into())
+}
+
+/// See [`Tree::walk`]. What vanishes meanwhile is left out.
+#[derive(Debug)]
+pub(crate) struct Walk {
+    tree: Tree,
+    pending: Vec<RelativePath>,
+}
+
+impl Walk {
+    pub(crate) fn next(&mut self) -> io::Result<Option<(RelativePath, Inode)>> {
+        while let Some(path) = self.pending.pop() {
+            let Some(inode) = self.tree.find(&path)? else { continue };
+            if inode.kind().is_dir() {
+                let names = inode.names().map_err(|error| path.blame(error))?;
+                self.pending.extend(names.into_iter().rev().map(|name| path.join(&name)));
+            }
+            return Ok(Some((path, inode)));
+        }
+        Ok(None)
+    }
+
+    /// Leaves out the content of the directory that was visited last.
+    pub(crate) fn skip(&mut self, directory: &RelativePath) {
+        while self.pending.pop_if(|path| path.is_within(directory)).is_some() {}
+    }
+}
+
+/// Identifies an inode on this machine. Numbers are reused, so the type is part of it: what is meant for a
+/// file never reaches a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct InodeId {
+    device: u64,
+    pub(crate) number: u64,
+    kind: u32,
+}
+
+/// A file of any type, which stays the same one whatever happens to its names.
+#[derive(Debug)]
+pub(crate) struct Inode {
+    pub(crate) id: InodeId,
+    /// Opened with `O_PATH`.
+    pub(crate) handle: File,
+    opened: OnceLock<File>,
+}
+
+impl Inode {
+    pub(crate) fn kind(&self) -> FileType {
+        FileType::from_raw_mode(self.id.kind)
+    }
+
+    pub(crate) fn metadata(&self) -> io::Result<Metadata> {
+        self.handle.metadata()
+    }
+
+    pub(crate) fn mtime(&self) -> io::Result<Time> {
+        self.metadata().map(|found| Time(found.mtime(), found.mtime_nsec()))
+    }
+
+    /// A name for calls that take no `O_PATH` descriptor. It leads to a symbolic link itself, not beyond.
+    pub(crate) fn alias(&self) -> String {
+        format!("/proc/self/fd/{}", self.handle.as_raw_fd())
+    }
+
+    /// A descriptor to read, write and sync with.
+    pub(crate) fn file(&self) -> io::Result<&File> {
+        if let Some(file) = self.opened.get() {
+            return Ok(file);
+        }
+        let file = self.open(self.kind().is_file())?;
+        Ok(self.opened.get_or_init(|| file))
+    }
+
+    /// A new descriptor. Devices and pipes are never opened: they lead out of the directory.
+    pub(crate) fn open(&self, write: bool) -> io::Result<File> {
+        if !self.kind().is_file() && !self.kind().is_dir() {
+            return Err(Errno::INVAL.into());
+        }
+        self.as_owner(|| OpenOptions::new().read(true).write(write).open(self.alias()))
+    }
+
+    pub(crate) fn set_mode(&self, mode: u32) -> io::Result<()> {
+        let _alone = MODES.lock();
+        if !self.kind().is_symlink() {
+            fs::chmod(self.alias(), Mode::from_raw_mode(mode))?;
+        }
+        Ok(())
+    }
+
+    /// Runs `call`, if need be with the owner's rights granted for that moment. Without privileges, this is
+    /// the only way to fill a file that was created read-only, as Git does it.
+    pub(crate) fn as_owner<T, E: Into<io::Error>>(
+        &self,
+        mut call: impl FnMut() -> Result<T, E>,
+    ) -> io::Result<T> {
+        match call().map_err(Into::into) {
+            Err(denied) if Errno::from_io_error(&denied) == Some(Errno::ACCESS) => {
+                let _alone = MODES.lock();
+                let mode = self.metadata()?.mode();
+                self.set_mode(mode | 0o700).map_err(|_| denied)?;
+                let result = call().map_err(Into::into);
+                self.set_mode(mode)?;
+                result
+            }
+            result => result,
+        }
+    }
+
+    /// The names in a directory, sorted.
+    pub(crate) fn names(&self) -> io::Result<Vec<OsString>> {
+        let entries = self.as_owner(|| std::fs::read_dir(self.alias()))?;
+        let mut names = entries.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// Where a symbolic link points; empty for other files.
+    pub(crate) fn target(&self) -> io::Result<Vec<u8>> {
+        if !self.kind().is_symlink() {
+            return Ok(Vec::new());
+        }
+        Ok(fs::readlinkat(&self.handle, OsStr::new(""), Vec::new())?.into_bytes())
+    }
+
+    pub(crate) fn xattr(&self, name: &[u8]) -> io::Result<Vec<u8>> {
+        let mut value = Vec::new();
+        // Asks for the size first, because most do not exist and the kernel would clear a whole buffer.
+        if self.as_owner(|| fs::getxattr(self.alias(), name, &mut [0_u8; 0]))? > 0 {
+            value.reserve(LONGEST_XATTR);
+            self.as_owner(|| fs::getxattr(self.alias(), name, spare_capacity(&mut value)))?;
+            value.shrink_to_fit();
+        }
+        Ok(value)
+    }
+
+    /// The extended attributes, sorted by name. SELinux labels belong to the machine and are left out.
+    pub(crate) fn xattrs(&self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        let mut names = Vec::with_capacity(LONGEST_XATTR);
+        match fs::listxattr(self.alias(), spare_capacity(&mut names)) {
+            Ok(_) | Err(Errno::NOTSUP) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let mut all = Vec::new();
+        for name in names.split(|byte| *byte == 0).filter(|name| !matches!(*name, b"" | b"security.selinux"))
+        {
+            match self.xattr(name) {
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::NODATA) => {}
+                value => all.push((name.to_vec(), value?)),
+            }
+        }
+        all.sort_unstable();
+        Ok(all)
+    }
+}
+
+/// The first part of `within` that is not a hole.
+pub(crate) fn next_data(file: &File, within: Range<u64>) -> io::Result<Option<Range<u64>>> {
+    if within.is_empty() {
+        return Ok(None);
+    }
+    let start = fs::seek(file, SeekFrom::Data(within.start));
+    match start.and_then(|start| Ok(start..fs::seek(file, SeekFrom::Hole(start))?.min(within.end))) {
+        Ok(data) => Ok((data.start < within.end).then_some(data)),
+        Err(Errno::NXIO) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Reads `length` bytes, or up to the end of the file.
+pub(crate) fn read_at(file: &File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    let mut data = Vec::with_capacity(length);
+    while data.len() < length {
+        let at = offset + data.len() as u64;
+        if rustix::io::pread(file, spare_capacity(&mut data), at)? == 0 {
+            break;
+        }
+    }
+    data.truncate(length);
+    Ok(data)
+}

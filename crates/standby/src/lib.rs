@@ -1,0 +1,19 @@
+//! Who may lead a group of mirrored copies, and when an answer may leave. No I/O and no clock.
+//!
+//! **Every intact copy in the in-sync set has every change that the gate has let a client see.** Only such a
+//! copy becomes the primary. The rules that the comments cite by number are in `docs/design/standby.md`, and
+//! `tests/simulation` runs them under faults.
+
+#![forbid(unsafe_code)]
+
+mod copy;
+mod machine;
+mod record;
+mod ring;
+mod term;
+
+pub use copy::{Halt, Integrity, Local, Marks};
+pub use machine::{Gate, Machine, Plan, Report, Resignation};
+pub use record::{Id, Record};
+pub use ring::{Entry, Position, Ring};
+pub use term::{Duty, Hello, LinkId, SILENCE};

@@ -1,0 +1,209 @@
+//! The decisions of the machine that holds the lease: the gate, and when to give up.
+
+use std::time::Duration;
+
+use super::{Lease, Machine};
+use crate::record::{Id, Record};
+use crate::ring::Position;
+use crate::term::{Duty, Hello, LinkId, Term};
+
+/// Whether bytes from the service may go to a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gate {
+    /// Now.
+    Open,
+    /// Not yet.
+    Wait,
+    /// Never.
+    Closed,
+}
+
+/// Why a machine gives up the lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resignation {
+    /// The runner is shutting down.
+    Leaving,
+    /// Another machine was asked for.
+    Switchover,
+    /// Its disk is full, and those of enough standbys are not.
+    DiskFull,
+    /// The service exited, or failed its check.
+    ServiceFailed,
+    /// The standbys reach each other, and not this machine.
+    Isolated,
+    /// The lease could not be renewed.
+    LeaseLost,
+    /// The record no longer lets this copy lead.
+    NotEligible,
+    /// The copy lost track of its files.
+    DiskFailed,
+}
+
+impl Machine {
+    /// The copy has noted the epoch of [`Plan::lead`](super::Plan::lead), is marked intact, and has a position.
+    pub fn begin_term(&mut self) {
+        if let (Some(lease), Some(record)) = (&mut self.lease, &self.record)
+            && record.epoch == lease.epoch
+        {
+            lease.term = Some(Term::new(record, self.now));
+        }
+    }
+
+    /// The lease has another deadline.
+    pub fn renewed(&mut self, deadline: Duration) {
+        if let Some(lease) = &mut self.lease {
+            lease.deadline = deadline;
+        }
+    }
+
+    /// Begins to give up the lease. The gate and the links work on while the service stops.
+    pub fn resign(&mut self, why: Resignation) {
+        if let Some(lease) = &mut self.lease {
+            lease.resigned.get_or_insert(why);
+        }
+    }
+
+    /// The service has stopped, and the lease is about to be released.
+    pub fn end_term(&mut self) {
+        let Some(lease) = self.lease.take() else { return };
+        if !matches!(lease.resigned, Some(Resignation::LeaseLost | Resignation::NotEligible)) {
+            self.yields_until = Some(self.now + self.expiry);
+        }
+        if lease.claimed {
+            self.alone_since = Some(self.now);
+            // A copy that was refilled a moment ago must not count as partial for rule 5.
+            self.peers.clear();
+        }
+    }
+
+    /// The service exited, failed its check or did not start. Another machine tries, or this one again (rule 7).
+    pub fn service_failed(&mut self) {
+        self.service.failed(self.now);
+        if self.successors().next().is_some() && !self.is_refilling() {
+            self.resign(Resignation::ServiceFailed);
+        }
+    }
+
+    /// Hands over to one of the [successors](Self::successors), once the record says so.
+    pub fn switch_over(&mut self, to: Id) {
+        if let Some(lease) = &mut self.lease {
+            lease.successor = Some(to);
+        }
+    }
+
+    /// The standbys that are in the set and follow.
+    pub fn in_sync(&self) -> impl Iterator<Item = Id> {
+        let both = self.term().zip(self.record.as_ref()).into_iter();
+        both.flat_map(|(term, record)| term.fit(record).filter(|copy| record.in_sync.contains(copy)))
+    }
+
+    /// The standbys that would take over at once.
+    pub fn successors(&self) -> impl Iterator<Item = Id> {
+        self.in_sync().filter(|copy| self.peer(*copy).is_some_and(|peer| peer.contends))
+    }
+
+    /// Whether a client may see the changes of this epoch up to this number.
+    pub fn gate(&mut self, now: Duration, epoch: u64, number: u64) -> Gate {
+        let (Some(lease), Some(record)) = (&mut self.lease, &self.record) else { return Gate::Closed };
+        let leads = lease.epoch == epoch && record.epoch == epoch && now < lease.deadline;
+        let term = lease.term.as_mut().filter(|_| leads && self.local.position.is_some());
+        term.map_or(Gate::Closed, |term| if term.release(number, record) { Gate::Open } else { Gate::Wait })
+    }
+
+    /// A standby has connected.
+    ///
+    /// # Errors
+    /// Why it is refused.
+    pub fn attach(&mut self, hello: Hello) -> Result<LinkId, &'static str> {
+        let lease = self.lease.as_mut().filter(|lease| lease.epoch == hello.epoch);
+        let term = lease.and_then(|lease| lease.term.as_mut()).ok_or("it is not the primary")?;
+        self.last_link += 1;
+        term.attach(self.last_link, hello, self.now).map(|()| self.last_link)
+    }
+
+    /// A standby has sent a heartbeat, with the number of its last change once it follows this history.
+    pub fn heartbeat(&mut self, now: Duration, link: LinkId, applied: Option<u64>) {
+        let Some(term) = self.term_mut() else { return };
+        term.links.entry(link).and_modify(|link| link.heard = now);
+        if let Some(number) = applied {
+            term.acknowledged(link, number);
+        }
+    }
+
+    /// [`Duty::Fetch`] is done.
+    pub fn fetched(&mut self, link: LinkId) {
+        if let Some(term) = self.term_mut() {
+            term.fetched(link);
+        }
+    }
+
+    /// A link has ended.
+    pub fn detach(&mut self, link: LinkId) {
+        if let Some(term) = self.term_mut() {
+            term.links.remove(&link);
+        }
+    }
+
+    fn term_mut(&mut self) -> Option<&mut Term> {
+        self.lease.as_mut()?.term.as_mut()
+    }
+
+    fn is_refilling(&self) -> bool {
+        self.term().is_some_and(|term| term.is_doing(Duty::Refill))
+    }
+
+    pub(super) fn direct(&mut self, reaches: &dyn Fn(Position) -> bool) {
+        let (Some(Lease { term: Some(term), .. }), Some(head)) = (&mut self.lease, self.local.position)
+        else {
+            return;
+        };
+        term.watch(self.now, head.number, self.expiry);
+        term.gather(self.now, head, |copy| self.peers.contains_key(&copy));
+        if term.gathering.is_none() {
+            term.assign(reaches);
+        }
+    }
+
+    fn has_quorum(&self) -> bool {
+        self.record.as_ref().is_some_and(|record| self.in_sync().count() + 1 >= record.min_copies)
+    }
+
+    pub(super) fn may_serve(&self) -> bool {
+        self.term().is_some_and(|term| term.gathering.is_none())
+            && self.has_quorum()
+            && self.now >= self.service.at
+    }
+
+    pub(super) fn reason_to_resign(&self) -> Option<Resignation> {
+        let (lease, record) = (self.lease.as_ref()?, self.record.as_ref()?);
+        if self.is_leaving {
+            Some(Resignation::Leaving)
+        } else if self.now >= lease.deadline {
+            Some(Resignation::LeaseLost)
+        } else if !lease.claimed {
+            self.reason_to_decline(lease, record)
+        } else if record.epoch != lease.epoch {
+            Some(Resignation::NotEligible)
+        } else if lease.term.is_some() && self.local.position.is_none() {
+            Some(Resignation::DiskFailed)
+        } else if lease.successor.is_some() && lease.successor == record.successor {
+            Some(Resignation::Switchover)
+        } else if lease.term.as_ref()?.gathering.is_some() || self.is_refilling() {
+            None
+        } else if record.successor.is_some() && !self.has_quorum() {
+            Some(Resignation::Isolated)
+        } else {
+            // If all disks are full, the service stays: only it can delete something.
+            let others_can = !self.local.has_room && self.successors().count() >= record.min_copies;
+            others_can.then_some(Resignation::DiskFull)
+        }
+    }
+
+    pub(super) fn revision(&self, lease: &Lease, record: &Record) -> Option<Record> {
+        let term =
+            lease.term.as_ref().filter(|term| term.gathering.is_none() && record.epoch == lease.epoch)?;
+        let complaint = record.successor.filter(|_| !self.has_quorum());
+        let new = Record { successor: lease.successor.or(complaint), ..term.revise(record) };
+        (self.local.position.is_some() && (lease.unsettled || new != *record)).then_some(new)
+    }
+}

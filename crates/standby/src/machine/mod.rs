@@ -1,0 +1,234 @@
+//! The state machine of one runner.
+//!
+//! Its driver reports what happens, calls [`Machine::step`] after that and as time passes, and works towards
+//! the [`Plan`] that comes back.
+
+mod contend;
+mod lead;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use common::Backoff;
+use serde::{Deserialize, Serialize};
+
+use crate::copy::Local;
+use crate::record::{Id, Record};
+use crate::ring::Position;
+use crate::term::{Duty, LinkId, Term};
+
+pub use lead::{Gate, Resignation};
+
+/// How long another machine's report counts.
+const REPORT_AGE: Duration = Duration::from_millis(1500);
+
+/// What should be going on.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// Contend for the lease.
+    pub contend: bool,
+    /// Follow the primary of this epoch.
+    pub follow: Option<u64>,
+    /// The record names this machine as the primary of this epoch.
+    pub lead: Option<u64>,
+    /// The service may start.
+    pub serve: bool,
+    /// Stop the service, and then release the lease.
+    pub resign: Option<Resignation>,
+    /// Any link that is not here is to be closed.
+    pub links: BTreeMap<LinkId, Duty>,
+    /// [`Machine::propose`] has a record to write.
+    pub write: bool,
+}
+
+/// What machines tell each other of themselves.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Report {
+    /// Its copy.
+    pub copy: Id,
+    /// The state of that copy.
+    pub local: Local,
+    /// The epoch of the last record that it read.
+    pub epoch: u64,
+    /// It is the primary.
+    pub leads: bool,
+    /// It contends for the lease.
+    pub contends: bool,
+    /// It could follow a primary, and has reached none for a while.
+    pub stranded: bool,
+}
+
+/// A lease that this machine holds.
+#[derive(Debug)]
+struct Lease {
+    epoch: u64,
+    deadline: Duration,
+    /// The record has this epoch.
+    claimed: bool,
+    term: Option<Term>,
+    /// The last write of the record had an unknown result.
+    unsettled: bool,
+    successor: Option<Id>,
+    resigned: Option<Resignation>,
+}
+
+/// The decisions of one runner. Time is that of a clock that never goes back.
+#[derive(Debug)]
+pub struct Machine {
+    me: Id,
+    address: String,
+    expiry: Duration,
+    now: Duration,
+    local: Local,
+    record: Option<Record>,
+    peers: BTreeMap<Id, (Report, Duration)>,
+    lease: Option<Lease>,
+    last_link: LinkId,
+    is_leaving: bool,
+    /// Since when it has been without a primary.
+    alone_since: Option<Duration>,
+    /// Until when it leaves the lease to others. Ends with the epoch.
+    yields_until: Option<Duration>,
+    service: Retry,
+    disk: Retry,
+}
+
+/// Growing pauses after something has failed.
+#[derive(Debug)]
+struct Retry {
+    backoff: Backoff,
+    at: Duration,
+}
+
+impl Retry {
+    fn failed(&mut self, now: Duration) {
+        self.at = now + self.backoff.after(now.saturating_sub(self.at), 1.0);
+    }
+}
+
+impl Machine {
+    /// A runner that has just started.
+    pub fn new(me: Id, address: String, expiry: Duration, local: Local, now: Duration) -> Self {
+        let retry = || Retry { backoff: Backoff::up_to(Duration::from_secs(20)), at: now };
+        Self {
+            me,
+            address,
+            expiry,
+            now,
+            local,
+            record: None,
+            peers: BTreeMap::new(),
+            lease: None,
+            last_link: 0,
+            is_leaving: false,
+            alone_since: Some(now),
+            yields_until: None,
+            service: retry(),
+            disk: retry(),
+        }
+    }
+
+    /// Decides. `reaches` says whether the copy's ring has every change after a position.
+    pub fn step(&mut self, now: Duration, local: Local, reaches: &dyn Fn(Position) -> bool) -> Plan {
+        (self.now, self.local) = (now, local);
+        self.peers.retain(|_, (_, heard)| now < *heard + REPORT_AGE);
+        self.direct(reaches);
+        if let Some(why) = self.reason_to_resign() {
+            self.resign(why);
+        }
+        let links =
+            self.term().iter().flat_map(|term| &term.links).map(|(id, link)| (*id, link.duty)).collect();
+        Plan {
+            contend: self.contends(),
+            follow: self.primary_to_follow(),
+            lead: self.lease.as_ref().filter(|lease| lease.claimed).map(|lease| lease.epoch),
+            serve: self.may_serve(),
+            resign: self.lease.as_ref().and_then(|lease| lease.resigned),
+            links,
+            write: self.proposal().is_some(),
+        }
+    }
+
+    /// The record as last read or written.
+    pub fn record(&self) -> Option<&Record> {
+        self.record.as_ref()
+    }
+
+    /// The store has this record, and the copy's marks do not object to it. That settles no write with an
+    /// unknown result, which may still be on its way.
+    pub fn read(&mut self, record: Record) {
+        if self.record.as_ref().is_some_and(|old| old.epoch != record.epoch) {
+            (self.yields_until, self.alone_since) = (None, Some(self.now));
+        }
+        self.record = Some(record);
+    }
+
+    /// The record to write in the place of the last one. Unless that succeeds, read before the next call.
+    pub fn propose(&mut self) -> Option<Record> {
+        let record = self.proposal()?.next();
+        if let Some(Lease { term: Some(term), unsettled, .. }) = &mut self.lease {
+            term.recorded.extend(&record.in_sync);
+            *unsettled = true;
+        }
+        Some(record)
+    }
+
+    /// The store has confirmed a proposal, so no earlier one can land any more.
+    pub fn written(&mut self, record: Record) {
+        if let Some(lease) = &mut self.lease
+            && (record.epoch, record.primary) == (lease.epoch, self.me)
+        {
+            (lease.claimed, lease.unsettled) = (true, false);
+            if let Some(term) = &mut lease.term {
+                term.recorded.clone_from(&record.in_sync);
+            }
+        }
+        self.read(record);
+    }
+
+    fn proposal(&self) -> Option<Record> {
+        let record = self.record.as_ref()?;
+        match &self.lease {
+            None => self.complaint(record),
+            Some(lease) if lease.claimed => self.revision(lease, record),
+            Some(lease) => self.claim(lease, record),
+        }
+    }
+
+    /// What this machine tells the others.
+    pub fn report(&self) -> Report {
+        Report {
+            copy: self.me,
+            local: self.local,
+            epoch: self.record.as_ref().map_or(0, |record| record.epoch),
+            leads: self.term().is_some(),
+            contends: self.contends(),
+            stranded: self.is_stranded(),
+        }
+    }
+
+    /// Another machine has reported.
+    pub fn heard(&mut self, report: Report) {
+        if report.copy != self.me {
+            self.peers.insert(report.copy, (report, self.now));
+        }
+    }
+
+    /// Another machine could not be asked.
+    pub fn unreachable(&mut self, copy: Id) {
+        self.peers.remove(&copy);
+    }
+
+    /// The runner is shutting down: it hands over, and contends no more.
+    pub fn leave(&mut self) {
+        self.is_leaving = true;
+    }
+
+    fn peer(&self, copy: Id) -> Option<&Report> {
+        self.peers.get(&copy).map(|(report, _)| report)
+    }
+
+    fn term(&self) -> Option<&Term> {
+        self.lease.as_ref()?.term.as_ref()
+    }
+}

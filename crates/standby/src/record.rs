@@ -1,0 +1,55 @@
+//! The group's record in the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// The random id of a group or of a copy. It has 53 bits, so that every JSON tool keeps it exact.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Id(pub u64);
+
+impl Id {
+    /// Makes an id of a random number.
+    pub fn of(random: u64) -> Self {
+        Self(random >> 11)
+    }
+}
+
+/// Changed only by compare-and-set.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// Tells this group from an earlier one of the same name.
+    pub group: Id,
+    /// Every write raises it, so a store that was restored from a backup is noticed.
+    pub counter: u64,
+    /// The fencing token of the last primary.
+    pub epoch: u64,
+    /// The last copy that led. It may be gone.
+    pub primary: Id,
+    /// How many copies must have a change before a client may see it.
+    pub min_copies: usize,
+    /// The address of each known copy.
+    pub copies: BTreeMap<Id, String>,
+    /// The copies that the gate waits for, with the primary.
+    pub in_sync: BTreeSet<Id>,
+    /// The copy that should lead next: the target of a switchover, or a standby that cannot reach the primary.
+    pub successor: Option<Id>,
+}
+
+impl Record {
+    /// A group whose data is on one copy.
+    pub fn new(group: Id, first: Id, min_copies: usize) -> Self {
+        let (copies, in_sync) = (BTreeMap::new(), BTreeSet::from([first]));
+        Self { group, counter: 0, epoch: 0, primary: first, min_copies, copies, in_sync, successor: None }
+    }
+
+    /// Unknown until the first primary has run.
+    pub fn primary_address(&self) -> Option<&str> {
+        self.copies.get(&self.primary).map(String::as_str)
+    }
+
+    /// A copy of this record, to be changed and written in its place.
+    pub fn next(&self) -> Self {
+        Self { counter: self.counter + 1, ..self.clone() }
+    }
+}

@@ -1,0 +1,197 @@
+//! A primary's decisions about its standbys during one epoch: who is sent what, and whom the gate waits for.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::record::{Id, Record};
+use crate::ring::Position;
+
+/// A standby that says nothing for this long is given up.
+pub const SILENCE: Duration = Duration::from_secs(1);
+const MOST_STANDBYS: usize = 8;
+
+/// Identifies one connection of a standby. Never reused by a machine.
+pub type LinkId = u64;
+
+/// What a standby says when it connects.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Hello {
+    /// The epoch that it has accepted.
+    pub epoch: u64,
+    /// Its copy.
+    pub copy: Id,
+    /// Where other machines reach it.
+    pub address: String,
+    /// Without one it needs a refill.
+    pub position: Option<Position>,
+}
+
+/// What the primary does on a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Duty {
+    /// Nothing yet.
+    Wait,
+    /// Take the changes that the standby has and the primary lacks.
+    Fetch,
+    /// Refill it, and go on with the changes after that.
+    Refill,
+    /// Send it the changes after its position.
+    Stream,
+}
+
+#[derive(Debug)]
+pub(crate) struct Link {
+    pub(crate) hello: Hello,
+    pub(crate) duty: Duty,
+    pub(crate) heard: Duration,
+    fetched: bool,
+    /// A change that it has not acknowledged, and since when.
+    owed: Option<(u64, Duration)>,
+    /// It has been close behind the primary, so the gate waits for it.
+    caught_up: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Term {
+    me: Id,
+    pub(crate) links: BTreeMap<LinkId, Link>,
+    /// The time limit for members to show their positions, until they have (rule 2).
+    pub(crate) gathering: Option<Duration>,
+    /// The last change that each standby has acknowledged in this epoch.
+    confirmed: BTreeMap<Id, u64>,
+    /// The last change that a client may have seen.
+    released: u64,
+    /// The members of every set that the store has, or may yet get from a write with an unknown result.
+    pub(crate) recorded: BTreeSet<Id>,
+}
+
+impl Term {
+    pub(crate) fn new(record: &Record, now: Duration) -> Self {
+        Self {
+            me: record.primary,
+            links: BTreeMap::new(),
+            gathering: Some(now + SILENCE),
+            confirmed: BTreeMap::new(),
+            released: 0,
+            recorded: record.in_sync.clone(),
+        }
+    }
+
+    pub(crate) fn attach(&mut self, id: LinkId, hello: Hello, now: Duration) -> Result<(), &'static str> {
+        if hello.copy == self.me || self.links.values().any(|link| link.hello.copy == hello.copy) {
+            return Err("this copy is connected already; if its disk is a clone, empty its state directory");
+        }
+        if self.links.len() >= MOST_STANDBYS {
+            return Err("the group has nine machines already");
+        }
+        self.confirmed.remove(&hello.copy);
+        let link = Link { hello, duty: Duty::Wait, heard: now, fetched: false, owed: None, caught_up: false };
+        self.links.insert(id, link);
+        Ok(())
+    }
+
+    pub(crate) fn fetched(&mut self, id: LinkId) {
+        if let Some(link) = self.links.get_mut(&id) {
+            (link.duty, link.fetched) = (Duty::Wait, true);
+        }
+    }
+
+    pub(crate) fn acknowledged(&mut self, id: LinkId, number: u64) {
+        if let Some(link) = self.links.get_mut(&id) {
+            link.duty = Duty::Stream;
+            self.confirmed.insert(link.hello.copy, number);
+        }
+    }
+
+    /// Whether a client may see the changes up to this number. If so, it counts as having seen them.
+    pub(crate) fn release(&mut self, number: u64, record: &Record) -> bool {
+        let joining = self.links.values().filter(|link| link.caught_up).map(|link| &link.hello.copy);
+        let is_open = self.gathering.is_none()
+            && record.in_sync.len() >= record.min_copies
+            && self.recorded.iter().chain(joining).all(|copy| self.has(*copy, number));
+        if is_open {
+            self.released = self.released.max(number);
+        }
+        is_open
+    }
+
+    fn has(&self, copy: Id, number: u64) -> bool {
+        copy == self.me || self.confirmed.get(&copy).is_some_and(|confirmed| *confirmed >= number)
+    }
+
+    /// Rule 3: gives up standbys that are silent, or hold the gate for an expiry.
+    pub(crate) fn watch(&mut self, now: Duration, head: u64, expiry: Duration) {
+        self.links.retain(|_, link| {
+            if link.duty == Duty::Stream {
+                let has = |number| self.confirmed.get(&link.hello.copy).is_some_and(|at| *at >= number);
+                link.caught_up |= link.owed.take_if(|(number, _)| has(*number)).is_some() || has(head);
+                link.owed = link.owed.or((!has(head)).then_some((head, now)));
+            }
+            let is_slow = link.owed.is_some_and(|(_, since)| now > since + expiry);
+            // A fetch writes to our files, so it must end by itself before anything else begins.
+            link.duty == Duty::Fetch || !(is_slow || now > link.heard + SILENCE)
+        });
+    }
+
+    /// Rule 2: takes the tail of each member that is ahead, so that a failover needs no refill.
+    pub(crate) fn gather(&mut self, now: Duration, head: Position, is_alive: impl Fn(Id) -> bool) {
+        let Some(until) = self.gathering.filter(|_| !self.is_doing(Duty::Fetch)) else { return };
+        let is_ahead = |link: &&mut Link| !link.fetched && link.hello.position > Some(head);
+        let mut members = self.links.values_mut().filter(|link| self.recorded.contains(&link.hello.copy));
+        if let Some(link) = members.find(is_ahead).filter(|_| now < until) {
+            link.duty = Duty::Fetch;
+        } else if now >= until || self.recorded.iter().all(|copy| self.is_linked(*copy) || !is_alive(*copy)) {
+            // Clients of earlier primaries may have seen any of it.
+            (self.gathering, self.released) = (None, head.number);
+        }
+    }
+
+    /// Rule 6: a refill spoils a copy until it is done, so there is one at a time, and members come last.
+    pub(crate) fn assign(&mut self, reaches: &dyn Fn(Position) -> bool) {
+        let is_refilling = self.is_doing(Duty::Refill);
+        let waiting = self.links.values_mut().filter(|link| link.duty == Duty::Wait);
+        let (near, far): (Vec<_>, Vec<_>) =
+            waiting.partition(|link| link.hello.position.is_some_and(reaches));
+        near.into_iter().for_each(|link| link.duty = Duty::Stream);
+        let next = far.into_iter().min_by_key(|link| self.recorded.contains(&link.hello.copy));
+        if let Some(link) = next.filter(|_| !is_refilling) {
+            link.duty = Duty::Refill;
+        }
+    }
+
+    pub(crate) fn is_doing(&self, duty: Duty) -> bool {
+        self.links.values().any(|link| link.duty == duty)
+    }
+
+    fn is_linked(&self, copy: Id) -> bool {
+        copy == self.me || self.links.values().any(|link| link.hello.copy == copy)
+    }
+
+    /// The standbys that belong in the set: members that follow, and others once the gate waits for them and
+    /// they have all that it let through before.
+    pub(crate) fn fit(&self, record: &Record) -> impl Iterator<Item = Id> {
+        self.links.values().filter(|link| link.duty == Duty::Stream).filter_map(|link| {
+            let copy = link.hello.copy;
+            (record.in_sync.contains(&copy) || link.caught_up && self.has(copy, self.released))
+                .then_some(copy)
+        })
+    }
+
+    /// The set and the addresses as they should be.
+    pub(crate) fn revise(&self, record: &Record) -> Record {
+        let mut new = record.clone();
+        let fit: BTreeSet<Id> = self.fit(record).chain([self.me]).collect();
+        // Rule 4: a smaller set would not open the gate, and would only keep a missing copy from leading.
+        if fit.len() >= record.min_copies {
+            new.in_sync = fit;
+        }
+        for Link { hello, .. } in self.links.values() {
+            let stays = |copy: &Id| self.is_linked(*copy) || new.in_sync.contains(copy);
+            new.copies.retain(|copy, address| *address != hello.address || stays(copy));
+            new.copies.insert(hello.copy, hello.address.clone());
+        }
+        new
+    }
+}

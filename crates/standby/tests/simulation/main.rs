@@ -1,0 +1,83 @@
+//! Three machines under random faults, with time, syncs and a store whose writes may land late or never.
+//!
+//! `MUSTER_HISTORIES` sets the number of histories of each test, and `SEED` runs one and prints it.
+
+mod faults;
+mod links;
+mod runner;
+mod world;
+
+use faults::Fault;
+use world::{EXPIRY, World};
+
+fn histories(run: fn(&mut World)) {
+    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let all = 0..number("MUSTER_HISTORIES").unwrap_or(500);
+    for seed in number("SEED").map_or(all, |seed| seed..seed + 1) {
+        let mut world = World::new(seed, number("SEED").is_some());
+        world.expect("three copies at the start", 20, World::is_whole);
+        run(&mut world);
+    }
+}
+
+#[test]
+fn the_service_outlives_the_loss_of_any_one_machine() {
+    histories(|world| {
+        for _ in 0..4 {
+            world.run_for_up_to(3);
+            let (machine, fault) = (world.any_machine(), world.pick(&Fault::OF_ONE_MACHINE));
+            world.inject(machine, fault);
+            world.expect_answer(EXPIRY.as_secs() + 6);
+            world.run_for_up_to(8);
+            world.repair(machine);
+            world.expect("three copies again", 60, World::is_whole);
+        }
+        assert_eq!(world.resumptions, 0);
+    });
+}
+
+#[test]
+fn a_switchover_reaches_its_target() {
+    histories(|world| {
+        for _ in 0..4 {
+            world.run_for_up_to(3);
+            let (old, new) = (world.primary(), (world.primary() + world.pick(&[1, 2])) % 3);
+            let copy = world.hosts[new].marks.copy;
+            world.runner(old).machine.switch_over(copy);
+            world.expect("the target to lead", 5, |world| world.primary() == new);
+            world.expect("three copies again", 20, World::is_whole);
+        }
+    });
+}
+
+#[test]
+fn after_a_power_cut_on_all_the_synced_changes_are_served() {
+    histories(|world| {
+        world.run_for_up_to(10);
+        (0..3).for_each(|machine| world.inject(machine, Fault::PowerCut));
+        for machine in 0..3 {
+            world.run_for_up_to(8);
+            world.repair(machine);
+        }
+        world.expect("three copies again", 40, World::is_whole);
+        assert_eq!(world.resumptions, 1);
+    });
+}
+
+#[test]
+fn any_faults_that_spare_the_disks_heal_without_a_person() {
+    histories(|world| {
+        world.storm(&Fault::ALL[2..]);
+        world.expect("three copies again", 90, World::is_whole);
+        assert_eq!(world.resumptions, 0);
+    });
+}
+
+#[test]
+fn no_faults_break_the_invariant_even_if_the_lease_fails() {
+    histories(|world| {
+        world.lease_works = world.pick(&[true, false]);
+        world.storm(&Fault::ALL);
+        world.run_for_up_to(20);
+    });
+}

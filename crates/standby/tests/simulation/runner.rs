@@ -1,0 +1,219 @@
+//! A model of the daemon around the real state machine: the store, the lease, the service and the gate.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use standby::{Entry, Gate, Integrity, Local, Machine, Plan, Position, Record, Ring};
+
+use crate::faults::Fault;
+use crate::world::{EXPIRY, Files, Host, World};
+
+/// About fifteen changes.
+pub(crate) const RING: u64 = 2000;
+
+pub(crate) struct Runner {
+    /// Tells it from an earlier process on its machine.
+    pub(crate) process: u64,
+    pub(crate) machine: Machine,
+    pub(crate) plan: Plan,
+    pub(crate) ring: Option<Ring>,
+    pub(crate) serves: bool,
+    token: Option<u64>,
+    began: bool,
+    leaves: bool,
+    /// A write that the store has confirmed, with the answer still on its way.
+    confirmed: Option<Record>,
+    must_read: bool,
+    /// Answers at the gate: the epoch, the number of the last change, and what they show.
+    answers: VecDeque<(u64, u64, Files)>,
+}
+
+impl Runner {
+    pub(crate) fn new(number: usize, host: &mut Host, now: Duration, process: u64) -> Self {
+        let position = host.marks.start(&host.boot.to_string());
+        let local = Local { integrity: host.marks.integrity, position, has_room: true };
+        Self {
+            process,
+            machine: Machine::new(host.marks.copy, number.to_string(), EXPIRY, local, now),
+            plan: Plan::default(),
+            ring: position.map(|position| Ring::new(position, RING)),
+            serves: false,
+            token: None,
+            began: false,
+            leaves: false,
+            confirmed: None,
+            must_read: true,
+            answers: VecDeque::new(),
+        }
+    }
+}
+
+impl Host {
+    pub(crate) fn apply(&mut self, entry: Entry) {
+        let write = u64::from_le_bytes(entry.change[..].try_into().expect("a number"));
+        self.files.push(write);
+        if write % 2 == 0 {
+            self.synced = self.files.len();
+        }
+        self.runner.as_mut().and_then(|runner| runner.ring.as_mut()).expect("a position").push(entry);
+    }
+}
+
+impl World {
+    pub(crate) fn step(&mut self, at: usize) {
+        let (has_room, integrity) = (!self.suffers(at, &[Fault::DiskFull]), self.hosts[at].marks.integrity);
+        let (now, Runner { machine, ring, plan, .. }) = (self.now, self.runner(at));
+        let local = Local { integrity, position: ring.as_ref().map(Ring::head), has_room };
+        let new =
+            machine.step(now, local, &|position| ring.as_ref().is_some_and(|ring| ring.reaches(position)));
+        if *plan != new {
+            plan.clone_from(&new);
+            self.say(format_args!("{at}: {local:?} {new:?}"));
+        }
+    }
+
+    pub(crate) fn run_machine(&mut self, at: usize) {
+        if !self.is_awake(at) {
+            return;
+        }
+        // The gate comes first: it must be right even before a machine that was frozen has looked at the clock.
+        self.answer(at);
+        self.step(at);
+        for activity in [Self::use_store, Self::use_lease, Self::exchange_reports, Self::lead, Self::connect]
+        {
+            if self.chance(70) {
+                activity(self, at);
+                self.step(at);
+            }
+        }
+        self.shut_down(at);
+    }
+
+    fn use_store(&mut self, at: usize) {
+        if let Some(record) = self.runner(at).confirmed.take() {
+            self.runner(at).machine.written(record);
+        } else if !self.runner(at).must_read
+            && let Some(record) = self.runner(at).machine.propose()
+        {
+            if !self.reaches_store(at) || self.suffers(at, &[Fault::StoreFlaky]) && self.chance(50) {
+                self.late.push(record);
+            } else if self.compare_and_set(&record) {
+                return self.runner(at).confirmed = Some(record);
+            }
+            self.runner(at).must_read = true;
+        } else if self.reaches_store(at) && self.chance(60) {
+            let record = self.record.clone();
+            self.require(
+                self.hosts[at].marks.objection(Some(&record)).is_none(),
+                "no objection to the record",
+            );
+            self.runner(at).machine.read(record);
+            self.runner(at).must_read = false;
+        }
+    }
+
+    fn use_lease(&mut self, at: usize) {
+        let ((token, until), deadline) = (self.lease, self.now + EXPIRY);
+        let is_free = self.now >= until || !self.lease_works && self.chance(1);
+        let held = self.runner(at).token;
+        match held {
+            _ if !self.reaches_store(at) => {}
+            Some(held) if held == token && self.now < until => {
+                self.lease.1 = deadline;
+                self.runner(at).machine.renewed(deadline);
+            }
+            None if is_free && self.runner(at).plan.contend => {
+                self.lease = (token + 1, deadline);
+                self.runner(at).token = Some(token + 1);
+                self.runner(at).machine.won(token + 1, deadline);
+            }
+            _ => {}
+        }
+    }
+
+    fn exchange_reports(&mut self, at: usize) {
+        let other = self.any_machine();
+        if self.delivers(at, other) && self.delivers(other, at) {
+            let (ours, theirs) = (self.runner(at).machine.report(), self.runner(other).machine.report());
+            self.runner(at).machine.heard(theirs);
+            self.runner(other).machine.heard(ours);
+        }
+    }
+
+    fn lead(&mut self, at: usize) {
+        let Plan { lead, serve, resign, .. } = self.runner(at).plan;
+        if resign.is_some() && (!self.runner(at).serves || self.chance(60)) {
+            if self.runner(at).token.take() == Some(self.lease.0) && self.reaches_store(at) {
+                self.lease.1 = self.now;
+            }
+            let runner = self.runner(at);
+            (runner.serves, runner.began) = (false, false);
+            return runner.machine.end_term();
+        }
+        let Some(epoch) = lead else { return };
+        if !self.runner(at).began {
+            self.begin_term(at, epoch);
+        } else if !self.runner(at).serves {
+            self.runner(at).serves = serve;
+        } else if self.suffers(at, &[Fault::ServiceFails]) {
+            self.runner(at).serves = false;
+            self.runner(at).machine.service_failed();
+        } else if self.chance(50) && self.runner(at).answers.len() < 4 {
+            self.handle_request(at, epoch);
+        }
+    }
+
+    fn begin_term(&mut self, at: usize, epoch: u64) {
+        if self.hosts[at].marks.integrity != Integrity::Intact {
+            // Rule 5 may lose what was not synced, and nothing else.
+            self.resumptions += 1;
+            self.seen.truncate(self.seen.iter().rposition(|write| write % 2 == 0).map_or(0, |last| last + 1));
+            self.hosts[at].marks.integrity = Integrity::Intact;
+        }
+        let runner = self.runner(at);
+        runner.ring.get_or_insert(Ring::new(Position { epoch, number: 0 }, RING));
+        runner.began = true;
+        runner.machine.begin_term();
+    }
+
+    fn handle_request(&mut self, at: usize, epoch: u64) {
+        if self.chance(80) && !self.suffers(at, &[Fault::DiskFull]) {
+            self.writes += 1;
+            self.hosts[at].apply(Entry { epoch, change: self.writes.to_le_bytes().to_vec().into() });
+        }
+        let (files, runner) = (self.hosts[at].files.clone(), self.runner(at));
+        runner.answers.push_back((epoch, runner.ring.as_ref().expect("a position").head().number, files));
+    }
+
+    fn answer(&mut self, at: usize) {
+        let now = self.now;
+        while let Some((epoch, number, files)) = self.runner(at).answers.pop_front() {
+            match self.runner(at).machine.gate(now, epoch, number) {
+                Gate::Wait => return self.runner(at).answers.push_front((epoch, number, files)),
+                Gate::Closed => {}
+                Gate::Open if files.starts_with(&self.seen) => {
+                    self.require(self.record.in_sync.len() >= 2, "two members behind an answer");
+                    self.seen = files;
+                }
+                Gate::Open => {
+                    self.require(!self.lease_works && self.seen.starts_with(&files), "no stale answer")
+                }
+            }
+        }
+    }
+
+    fn shut_down(&mut self, at: usize) {
+        if self.suffers(at, &[Fault::Stopped]) {
+            self.runner(at).leaves = true;
+            self.runner(at).machine.leave();
+        }
+        let host = &mut self.hosts[at];
+        if let Some(runner) = host.runner.take_if(|runner| runner.leaves && runner.token.is_none()) {
+            host.marks.stop(runner.ring.map(|ring| ring.head()));
+            (host.synced, host.boot) = (host.files.len(), host.boot + 1);
+            if !self.suffers(at, &[Fault::Stopped]) {
+                self.start(at);
+            }
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The machines, the store and the clients, and what must hold between them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
+use standby::{Id, Integrity, Marks, Position, Record};
+
+use crate::faults::Fault;
+use crate::links::Link;
+use crate::runner::Runner;
+
+pub(crate) const EXPIRY: Duration = Duration::from_secs(5);
+const TICK: Duration = Duration::from_millis(40);
+
+/// The writes in a copy, by number. The service syncs after each even one.
+pub(crate) type Files = Vec<u64>;
+
+pub(crate) struct Host {
+    pub(crate) marks: Marks,
+    pub(crate) boot: u64,
+    pub(crate) files: Files,
+    /// How many of them a power cut would leave at least.
+    pub(crate) synced: usize,
+    pub(crate) runner: Option<Runner>,
+    pub(crate) faults: BTreeSet<Fault>,
+}
+
+pub(crate) struct World {
+    seed: u64,
+    trace: bool,
+    pub(crate) rng: SmallRng,
+    pub(crate) now: Duration,
+    pub(crate) hosts: Vec<Host>,
+    pub(crate) links: Vec<Link>,
+    pub(crate) record: Record,
+    /// Writes of the record whose senders have stopped waiting.
+    pub(crate) late: Vec<Record>,
+    /// The last token, and until when it is held.
+    pub(crate) lease: (u64, Duration),
+    pub(crate) lease_works: bool,
+    pub(crate) writes: u64,
+    /// The most that any client has seen.
+    pub(crate) seen: Files,
+    pub(crate) resumptions: u32,
+}
+
+impl World {
+    pub(crate) fn new(seed: u64, trace: bool) -> Self {
+        let host = |n| Host {
+            marks: Marks::new(Id(n)),
+            boot: 0,
+            files: vec![],
+            synced: 0,
+            runner: None,
+            faults: [].into(),
+        };
+        let mut world = Self {
+            seed,
+            trace,
+            rng: SmallRng::seed_from_u64(seed),
+            now: Duration::ZERO,
+            hosts: (0..3).map(host).collect(),
+            links: Vec::new(),
+            record: Record::new(Id(9), Id(0), 2),
+            late: Vec::new(),
+            lease: (0, Duration::ZERO),
+            lease_works: true,
+            writes: 0,
+            seen: Files::new(),
+            resumptions: 0,
+        };
+        world.hosts[0].marks.integrity = Integrity::Intact;
+        world.hosts[0].marks.stop(Some(Position { epoch: 0, number: 0 }));
+        (0..3).for_each(|machine| world.repair(machine));
+        world
+    }
+
+    fn tick(&mut self) {
+        self.now += TICK;
+        let first = self.any_machine();
+        (0..3).for_each(|n| self.run_machine((first + n) % 3));
+        self.run_links();
+        if self.chance(5) && !self.late.is_empty() {
+            let record = self.late.swap_remove(self.rng.random_range(0..self.late.len()));
+            self.compare_and_set(&record);
+        }
+        for host in self.hosts.iter().filter(|host| self.record.in_sync.contains(&host.marks.copy)) {
+            let mut marks = host.marks.clone();
+            marks.start(&host.boot.to_string());
+            let is_right = marks.integrity != Integrity::Intact || host.files.starts_with(&self.seen);
+            self.require(is_right, "every intact member to have what clients saw");
+        }
+    }
+
+    pub(crate) fn compare_and_set(&mut self, record: &Record) -> bool {
+        let lands = record.counter == self.record.counter + 1;
+        if lands {
+            self.say(format_args!("{record:?}"));
+            self.record = record.clone();
+            self.late.clear();
+        }
+        lands
+    }
+
+    pub(crate) fn run_for_up_to(&mut self, seconds: u64) {
+        (0..self.rng.random_range(0..seconds * 25)).for_each(|_| self.tick());
+    }
+
+    pub(crate) fn expect(&mut self, what: &str, seconds: u64, is_done: impl Fn(&Self) -> bool) {
+        let end = self.now + Duration::from_secs(seconds);
+        while !is_done(self) {
+            self.require(self.now < end, what);
+            self.tick();
+        }
+    }
+
+    pub(crate) fn expect_answer(&mut self, seconds: u64) {
+        let before = self.writes;
+        self.expect("a new write to be answered", seconds, |world| world.seen.last() > Some(&before));
+    }
+
+    pub(crate) fn is_whole(&self) -> bool {
+        let runners = self.hosts.iter().flat_map(|host| &host.runner);
+        runners
+            .filter(|runner| runner.serves && runner.plan.resign.is_none())
+            .any(|runner| runner.machine.successors().count() == 2)
+            && self.links.len() == 2
+            && self.seen.last() == Some(&self.writes)
+    }
+
+    pub(crate) fn primary(&self) -> usize {
+        self.record.primary.0 as usize % 3
+    }
+
+    pub(crate) fn runner(&mut self, machine: usize) -> &mut Runner {
+        self.hosts[machine].runner.as_mut().expect("it runs")
+    }
+
+    pub(crate) fn require(&self, holds: bool, what: &str) {
+        assert!(holds, "SEED={} at {:?}: expected {what}", self.seed, self.now);
+    }
+
+    #[expect(clippy::print_stdout, reason = "the trace of one history")]
+    pub(crate) fn say(&self, what: std::fmt::Arguments<'_>) {
+        if self.trace {
+            println!("{:?} {what}", self.now);
+        }
+    }
+
+    pub(crate) fn chance(&mut self, percent: u32) -> bool {
+        self.rng.random_ratio(percent, 100)
+    }
+
+    pub(crate) fn pick<T: Copy>(&mut self, among: &[T]) -> T {
+        among[self.rng.random_range(0..among.len())]
+    }
+
+    pub(crate) fn any_machine(&mut self) -> usize {
+        self.pick(&[0, 1, 2])
+    }
+}
