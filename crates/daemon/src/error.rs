@@ -47,6 +47,11 @@ impl Failure {
         Self { code, message: message.into() }
     }
 
+    /// An exit code alone, for a command that has printed its result.
+    pub fn silent(code: u8) -> Self {
+        Self::code(code, "")
+    }
+
     /// The exit code.
     pub const fn exit_code(&self) -> u8 {
         self.code

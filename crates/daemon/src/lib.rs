@@ -1,4 +1,4 @@
-//! The framework that all five daemons share: settings, command line, lifecycle, logging and listeners.
+//! The framework that all daemons share: settings, command line, lifecycle, logging and listeners.
 //!
 //! | module | concern |
 //! | --- | --- |
@@ -14,6 +14,7 @@
 //! | [`state_dir`] | the locked state directory |
 //! | [`private`] | the modes of files and directories with state |
 pub mod admin;
+mod allocator;
 pub mod cli;
 pub mod drain;
 pub mod error;
@@ -33,11 +34,6 @@ pub mod signals;
 pub mod state_dir;
 pub mod systemd;
 pub mod tls;
-
-/// Multi-threaded daemons constantly pass memory between threads. With the system allocator that costs lock
-/// contention, and pages that are released and faulted in again (docs/adr/0018).
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 pub use cli::{Start, main};
 pub use error::Failure;

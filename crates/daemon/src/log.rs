@@ -60,8 +60,7 @@ pub(crate) fn open(
     let writer = Writer::start(to)?;
     let (filter, handle) = reload::Layer::new(level_of(&values.choice(key!("log-level"))));
     let layer = lines(values.choice(key!("log-format")) == "json", colour, writer);
-    let layer = layer.with_filter(filter_fn(is_of_interest));
-    let log = tracing_subscriber::registry().with(filter.and_then(layer));
+    let log = tracing_subscriber::registry().with(filter.and_then(layer)).with(filter_fn(is_of_interest));
     Ok((log.into(), LogControl { level: Some(handle) }))
 }
 

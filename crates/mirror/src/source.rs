@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 
 use crate::apply::{self, Applier, Failure};
-use crate::change::{Change, Edit, Operation};
+use crate::change::{Attributes, Change, Edit, Operation};
 use crate::dirty::Dirty;
 use crate::journal::Journal;
 use crate::path::RelativePath;
@@ -66,6 +66,15 @@ impl Source {
     /// Refuses all further access, also by a process that still has a file of the mount open.
     pub fn close(&self) {
         self.writer.lock().applier = None;
+    }
+
+    /// Gives the directory to a user if it is empty, so that a new service can write to it.
+    pub fn give_if_empty(&self, uid: u32, gid: u32) -> io::Result<()> {
+        if !self.inode(&RelativePath::root())?.names()?.is_empty() {
+            return Ok(());
+        }
+        let owner = Attributes { uid: Some(uid), gid: Some(gid), ..Attributes::default() };
+        self.change(RelativePath::root(), Operation::Edit(Edit::Set(owner))).map_err(Failure::cause)
     }
 
     pub(crate) fn inode(&self, path: &RelativePath) -> io::Result<Arc<Inode>> {

@@ -12,6 +12,12 @@ impl Machine {
         self.alone_since = (!connected).then(|| self.alone_since.unwrap_or(self.now));
     }
 
+    /// Whether this copy follows a primary, and is in the set.
+    pub fn is_following_member(&self) -> bool {
+        let is_member = self.record.as_ref().is_some_and(|record| record.in_sync.contains(&self.me));
+        is_member && self.alone_since.is_none() && self.local.position.is_some()
+    }
+
     /// The copy could not apply a change. It is tried again after a growing pause (rule 7).
     pub fn write_failed(&mut self) {
         self.disk.failed(self.now);

@@ -144,6 +144,11 @@ impl Machine {
         }
     }
 
+    /// Whether this machine may still take changes from a standby.
+    pub fn is_gathering(&self) -> bool {
+        self.term().is_some_and(|term| term.gathering.is_some())
+    }
+
     fn term_mut(&mut self) -> Option<&mut Term> {
         self.lease.as_mut()?.term.as_mut()
     }

@@ -27,6 +27,8 @@ const REPORT_AGE: Duration = Duration::from_millis(1500);
 pub struct Plan {
     /// Contend for the lease.
     pub contend: bool,
+    /// Pass clients to the primary of this epoch.
+    pub primary: Option<u64>,
     /// Follow the primary of this epoch.
     pub follow: Option<u64>,
     /// The record names this machine as the primary of this epoch.
@@ -50,6 +52,8 @@ pub struct Report {
     pub local: Local,
     /// The epoch of the last record that it read.
     pub epoch: u64,
+    /// The counter of that record.
+    pub counter: u64,
     /// It is the primary.
     pub leads: bool,
     /// It contends for the lease.
@@ -140,6 +144,7 @@ impl Machine {
             self.term().iter().flat_map(|term| &term.links).map(|(id, link)| (*id, link.duty)).collect();
         Plan {
             contend: self.contends(),
+            primary: self.record.as_ref().map(|record| record.epoch),
             follow: self.primary_to_follow(),
             lead: self.lease.as_ref().filter(|lease| lease.claimed).map(|lease| lease.epoch),
             serve: self.may_serve(),
@@ -201,6 +206,7 @@ impl Machine {
             copy: self.me,
             local: self.local,
             epoch: self.record.as_ref().map_or(0, |record| record.epoch),
+            counter: self.record.as_ref().map_or(0, |record| record.counter),
             leads: self.term().is_some(),
             contends: self.contends(),
             stranded: self.is_stranded(),

@@ -1,0 +1,105 @@
+//! Answers "can I lose a machine now?", and if not, says in one sentence what to do.
+
+use standby::Integrity;
+
+use super::group::Survey;
+use crate::protocol::Details;
+
+/// `Ok` if any one machine can be lost.
+pub(super) fn advice(survey: &Survey) -> Result<String, String> {
+    let primary = survey.primary().ok_or_else(|| without_primary(survey))?;
+    if let Some(sentence) = difference(primary) {
+        return Err(sentence);
+    }
+    let (needed, in_sync) =
+        (survey.record.min_copies, survey.answering().filter(|one| survey.is_in_sync(one)).count());
+    let hindrances: Vec<_> = survey
+        .machines
+        .iter()
+        .filter_map(|(address, answer)| match answer {
+            Ok(machine) => hindrance(survey, machine),
+            Err(_) => {
+                Some(format!("start the runner on {address}, or `standby-runner remove` it if it is gone"))
+            }
+        })
+        .collect();
+    let step = hindrances.first().map_or("start `standby-runner run` on one more machine", String::as_str);
+    if in_sync < needed {
+        Err(format!("Clients wait, because {needed} machines must be in sync: {step}."))
+    } else if !primary.service_runs {
+        Err(format!("The service is not running: if that lasts, read the log of {}.", primary.address))
+    } else if survey.machines.len() - hindrances.len() <= needed {
+        Err(format!("The service runs, but no machine can be lost now: {step}."))
+    } else if !hindrances.is_empty() {
+        Ok(format!("Any one machine can be lost now; still, {step}."))
+    } else if !primary.problems.is_empty() {
+        Ok(format!("Any one machine can be lost now; still, see to what {} reports.", primary.address))
+    } else {
+        Ok("Any one machine can be lost now: there is nothing to do.".to_owned())
+    }
+}
+
+/// What to do about a machine that could not carry the service on.
+fn hindrance(survey: &Survey, machine: &Details) -> Option<String> {
+    let address = &machine.address;
+    if !machine.report.local.has_room {
+        Some(format!("make room on the disk of {address}"))
+    } else if survey.is_in_sync(machine)
+        && machine.reaches_store
+        && (machine.report.contends || machine.report.leads)
+    {
+        None
+    } else if machine.problems.is_empty() {
+        Some(format!("wait until {address} has caught up"))
+    } else {
+        Some(format!("see to what {address} reports"))
+    }
+}
+
+/// What to do if the last comparison found a difference.
+pub(super) fn difference(primary: &Details) -> Option<String> {
+    let (standby, path) = primary.standbys.iter().find_map(|one| Some((&one.address, one.differs_at()?)))?;
+    let has_witness =
+        primary.standbys.iter().any(|one| one.comparison.is_some() && one.differs_at().is_none());
+    Some(if has_witness {
+        format!("The copy of {standby} differed at {path}, and is being refilled: check its disk.")
+    } else {
+        format!(
+            "No standby agrees with the primary, so all copies are kept: look at {path} on each machine, stop the \
+             runner where it is wrong, move its state directory away, and start it again."
+        )
+    })
+}
+
+fn without_primary(survey: &Survey) -> String {
+    let record = &survey.record;
+    let answers = |copy| survey.answering().find(|machine| machine.report.copy == copy);
+    let missing = record.in_sync.iter().filter(|copy| answers(**copy).is_none());
+    let missing: Vec<_> = missing.filter_map(|copy| record.copies.get(copy).cloned()).collect();
+    let last_resort = "run `standby-runner promote --accept-loss` on the machine with the best copy";
+    if record.primary_address().is_none() {
+        "No machine leads yet: start `standby-runner run` on the one that has the data.".to_owned()
+    } else if survey.answering().next().is_none() {
+        "No machine answers: start the runners, or correct what is named above.".to_owned()
+    } else if let Some(machine) = candidate(survey) {
+        format!(
+            "No machine leads, but {} can: wait for the failover, and read its log if none comes.",
+            machine.address
+        )
+    } else if missing.is_empty() {
+        format!("No machine leads, because no copy is intact: {last_resort}.")
+    } else {
+        format!(
+            "No machine leads: bring back {}, where the latest data may be; if it is lost, {last_resort}.",
+            missing.join(" and ")
+        )
+    }
+}
+
+/// A machine that can lead without a person.
+pub(super) fn candidate(survey: &Survey) -> Option<&Details> {
+    survey.answering().find(|Details { report, .. }| {
+        survey.record.in_sync.contains(&report.copy)
+            && (report.contends || report.local.integrity == Integrity::Intact)
+    })
+}

@@ -1,0 +1,58 @@
+//! `backup`: has the primary refill a new directory, which so holds the files of one moment.
+
+use std::path::Path;
+use std::{fs, io};
+
+use anyhow::{Context, ensure};
+use mirror::{Change, Tree};
+
+use super::group::{Group, say};
+use crate::config::Config;
+use crate::protocol::{self, Call, Order, Reply};
+use crate::replica::{Replica, unexpected};
+use crate::run::mount_name;
+
+pub(crate) async fn run(config: &Config, dir: &Path) -> anyhow::Result<()> {
+    let (group, dir) = (Group::find(config).await?, crate::copy::real_path(dir)?);
+    let shown = dir.display();
+    ensure!(
+        !dir.exists() || dir.read_dir().is_ok_and(|mut all| all.next().is_none()),
+        "{shown} is not an empty directory: name a new one"
+    );
+    for (name, at) in mirror::mounts()? {
+        ensure!(at != dir, "{shown} is a mount point: name a new directory inside it");
+        let is_mirrored = name == *mount_name(&group.record) && dir.starts_with(at);
+        ensure!(!is_mirrored, "{shown} lies inside the service's own files: name a directory outside");
+    }
+    let is_in_copy =
+        config.state_dir().is_ok_and(|state| state.canonicalize().is_ok_and(|state| dir.starts_with(state)));
+    ensure!(!is_in_copy, "{shown} lies inside the state directory: name a directory outside");
+    let ((), stream) = group.call_primary(&Call::Backup).await?;
+    // It gets its name last, so that half a backup is never taken for a whole one.
+    let partial = dir.with_added_extension(format!("partial-{:08x}", rand::random::<u32>()));
+    let written = async {
+        fs::create_dir_all(&partial)?;
+        let tree = Tree::open(&partial)?;
+        Replica::run(tree.clone(), stream, receive).await?;
+        tree.sync()?;
+        fs::rename(&partial, &dir)?;
+        tree.sync()
+    };
+    let written = written.await.inspect_err(|_| drop(fs::remove_dir_all(&partial)));
+    written.with_context(|| format!("no backup was made in {shown}"))?;
+    say(format!("{shown} holds the backup. `standby-runner init --from` restores it."))
+}
+
+fn receive(mut replica: Replica) -> io::Result<()> {
+    loop {
+        match protocol::decode(&replica.frame()?)? {
+            Order::Refill => {}
+            Order::Scan(after) => replica.begin_scan(after),
+            Order::Checksums => replica.send_checksums(),
+            Order::Change { change, .. } => replica.applier.apply(&Change::decode(change)?)?,
+            Order::Flush => replica.reply(&Reply::Done)?,
+            Order::Follow(_) => return Ok(()),
+            Order::Tail(_) | Order::Discard(_) => return Err(unexpected()),
+        }
+    }
+}

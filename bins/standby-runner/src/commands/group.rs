@@ -1,0 +1,90 @@
+//! A command's view of the group: its record, and what each machine says.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::Context;
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use standby::Record;
+
+use crate::config::Config;
+use crate::peer::{Keys, Peer, Stream, within};
+use crate::protocol::{Answer, Call, Details, StandbyDetails};
+use crate::store::{COMMAND_TIMEOUT, Store};
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) fn say(line: impl Display) -> anyhow::Result<()> {
+    Ok(writeln!(io::stdout(), "{line}")?)
+}
+
+pub(super) struct Group {
+    pub(super) store: Store,
+    pub(super) record: Record,
+    pub(super) keys: Keys,
+}
+
+impl Group {
+    pub(super) async fn find(config: &Config) -> anyhow::Result<Self> {
+        let (keys, mut store) = (config.keys()?, Store::new(config, COMMAND_TIMEOUT)?);
+        Ok(Self { record: store.existing().await?, store, keys })
+    }
+
+    pub(super) fn primary(&self) -> anyhow::Result<&str> {
+        self.record.primary_address().context("the group has no primary yet: start `standby-runner run`")
+    }
+
+    pub(super) async fn call_primary<T: DeserializeOwned>(&self, call: &Call) -> anyhow::Result<(T, Stream)> {
+        let primary = self.primary()?;
+        let peer = Peer::connect_for_mirror(&self.keys, primary).await;
+        let peer = peer.with_context(|| format!("cannot reach the primary {primary}"))?;
+        peer.call(call).await.with_context(|| format!("the primary {primary} cannot do that"))
+    }
+
+    pub(super) async fn survey(&self) -> Survey {
+        Survey::take(&self.keys, self.record.clone()).await
+    }
+}
+
+pub(super) struct Survey {
+    pub(super) record: Record,
+    /// By address.
+    pub(super) machines: Vec<(String, Answer<Details>)>,
+}
+
+impl Survey {
+    pub(super) async fn take(keys: &Keys, record: Record) -> Self {
+        let ask = async |address: &String| {
+            let answer = within(ANSWER_TIMEOUT, async {
+                Peer::connect(keys, address).await?.call(&Call::Status).await
+            });
+            (address.clone(), answer.await.map(|(details, _)| details).map_err(|error| error.to_string()))
+        };
+        let addresses: BTreeSet<_> = record.copies.values().collect();
+        Self { machines: join_all(addresses.into_iter().map(ask)).await, record }
+    }
+
+    pub(super) fn answering(&self) -> impl Iterator<Item = &Details> {
+        self.machines.iter().filter_map(|(_, answer)| answer.as_ref().ok())
+    }
+
+    pub(super) fn primary(&self) -> Option<&Details> {
+        self.answering().find(|machine| machine.report.leads && machine.report.epoch >= self.record.epoch)
+    }
+
+    /// A machine as the primary sees it.
+    pub(super) fn standby(&self, machine: &Details) -> Option<&StandbyDetails> {
+        self.primary()?.standbys.iter().find(|standby| standby.copy == machine.report.copy)
+    }
+
+    pub(super) fn is_primary(&self, machine: &Details) -> bool {
+        self.primary().is_some_and(|primary| primary.report.copy == machine.report.copy)
+    }
+
+    pub(super) fn is_in_sync(&self, machine: &Details) -> bool {
+        self.is_primary(machine) || self.standby(machine).is_some_and(|standby| standby.in_sync)
+    }
+}

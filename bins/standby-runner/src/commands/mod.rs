@@ -1,0 +1,10 @@
+//! The subcommands other than `run`.
+
+mod advice;
+pub(crate) mod backup;
+pub(crate) mod exec;
+mod group;
+pub(crate) mod init;
+pub(crate) mod primary;
+pub(crate) mod record;
+pub(crate) mod status;

@@ -1,0 +1,68 @@
+//! The commands that the primary carries out: `switchover`, `verify` and `reload`.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use daemon::Failure;
+use daemon::settings::{Values, key};
+use rustix::process::Signal;
+
+use super::advice::difference;
+use super::group::{Group, say};
+use crate::config::Config;
+use crate::protocol::{Call, Details};
+
+const LONGEST_SWITCHOVER: Duration = Duration::from_secs(300);
+
+pub(crate) async fn switchover(config: &Config, values: &Values) -> anyhow::Result<()> {
+    let mut group = Group::find(config).await?;
+    let (epoch, to) = (group.record.epoch, values.opt_address(key!("to")).map(|to| to.to_string()));
+    if to.as_deref() == Some(group.primary()?)
+        && group.call_primary::<Details>(&Call::Status).await?.0.report.leads
+    {
+        return say(format!("{} is the primary already.", group.primary()?));
+    }
+    group.call_primary::<String>(&Call::Switchover { to: to.clone() }).await?;
+    let taken_over = async {
+        let serves = |(primary, _): (Details, _)| primary.service_runs;
+        while group.record.epoch == epoch || !group.call_primary(&Call::Status).await.is_ok_and(serves) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            group.record = group.store.existing().await?;
+        }
+        anyhow::Ok(())
+    };
+    let taken_over = tokio::time::timeout(LONGEST_SWITCHOVER, taken_over).await;
+    taken_over.ok().context("the service has not started again: see `standby-runner status`")??;
+    let primary = group.primary()?;
+    ensure!(to.is_none_or(|to| to == primary), "{primary} took over instead: see `standby-runner status`");
+    say(format!("{primary} is the primary now."))
+}
+
+pub(crate) async fn verify(config: &Config) -> anyhow::Result<()> {
+    let group = Group::find(config).await?;
+    let (primary, _): (Details, _) = group.call_primary(&Call::Verify).await?;
+    let mut compared = 0;
+    for (copy, address) in group.record.copies.iter().filter(|(copy, _)| **copy != primary.report.copy) {
+        let standby =
+            primary.standbys.iter().find(|standby| standby.copy == *copy && standby.comparison.is_some());
+        compared += usize::from(standby.is_some());
+        say(match standby.map(|standby| standby.differs_at()) {
+            Some(None) => format!("{address} equals the primary."),
+            Some(Some(path)) => format!("{address} differs at {path}."),
+            None => format!("{address} is not in sync, and was not compared."),
+        })?;
+    }
+    ensure!(compared > 0, "there is no standby to compare: see `standby-runner status`");
+    difference(&primary).map_or(Ok(()), |advice| say(advice).and(Err(Failure::silent(1).into())))
+}
+
+pub(crate) async fn reload(config: &Config, values: &Values) -> anyhow::Result<()> {
+    let (group, name) = (Group::find(config).await?, values.choice(key!("signal")));
+    let signal = match name.as_str() {
+        "USR1" => Signal::USR1,
+        "USR2" => Signal::USR2,
+        _ => Signal::HUP,
+    };
+    group.call_primary::<()>(&Call::Signal(signal.as_raw())).await?;
+    say(format!("Sent SIG{name} to the service on {}.", group.primary()?))
+}

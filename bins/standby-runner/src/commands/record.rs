@@ -1,0 +1,107 @@
+//! The commands that change the group's record: `remove`, `min-copies` and `promote`.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, bail, ensure};
+use daemon::Failure;
+use daemon::settings::{Values, key};
+use daemon::state_dir::StateDirError;
+use standby::{Halt, Integrity, Marks, Record};
+
+use super::advice::candidate;
+use super::group::{Group, Survey, say};
+use crate::config::Config;
+use crate::copy::LocalCopy;
+use crate::protocol::unix_time;
+use crate::store::{COMMAND_TIMEOUT, Store};
+
+pub(super) const RISK_OF_ONE_COPY: &str =
+    "With min-copies 1, a primary without a standby answers alone, and those writes are lost with its disk.";
+
+async fn write(store: &mut Store, record: &Record) -> anyhow::Result<()> {
+    ensure!(
+        store.write(&record.next()).await?,
+        "the group has changed just now, and nothing was done: try again"
+    );
+    Ok(())
+}
+
+pub(crate) async fn remove(config: &Config, address: &str) -> anyhow::Result<()> {
+    let mut group = Group::find(config).await?;
+    match group.survey().await.machines.iter().find(|(known, _)| known == address) {
+        None => bail!("the group has no machine {address}: `standby-runner status` lists them"),
+        Some((_, Ok(_))) => bail!("{address} is running, and would join again: stop its runner first"),
+        Some(_) => group.record.copies.retain(|_, known| known != address),
+    }
+    ensure!(
+        group.record.in_sync.iter().all(|copy| group.record.copies.contains_key(copy)),
+        "{address} is one of the last machines with the latest data: add another one first, or lower min-copies"
+    );
+    write(&mut group.store, &group.record).await?;
+    say(format!("Removed {address}."))
+}
+
+pub(crate) async fn set_min_copies(config: &Config, number: &str) -> anyhow::Result<()> {
+    let min_copies = number.parse().ok().filter(|number| (1..=9).contains(number));
+    let min_copies = min_copies.ok_or(Failure::usage(format!("'{number}' is not a number from 1 to 9")))?;
+    let mut store = Store::new(config, COMMAND_TIMEOUT)?;
+    let record = store.existing().await?;
+    ensure!(
+        min_copies <= record.in_sync.len().max(record.min_copies),
+        "fewer than {min_copies} machines are in sync, so clients would wait: add machines first"
+    );
+    write(&mut store, &Record { min_copies, ..record }).await?;
+    if min_copies == 1 {
+        say(RISK_OF_ONE_COPY)
+    } else {
+        say(format!("Answers now wait for {min_copies} copies."))
+    }
+}
+
+/// Makes this copy the last primary and the only member. By the usual rules it then leads, intact or not.
+pub(crate) async fn promote(config: &Config, values: &Values) -> anyhow::Result<()> {
+    let dir = config.state_dir()?.display();
+    let marks = present_marks(config)?.filter(|marks| marks.integrity != Integrity::Partial);
+    let unusable = || {
+        format!("the copy in {dir} is empty or half refilled: promote another machine, or restore a backup")
+    };
+    let (group, marks) = marks.and_then(|marks| Some((marks.group?, marks))).with_context(unusable)?;
+    let mut store = Store::new(config, COMMAND_TIMEOUT)?;
+    let stored = store.read().await?;
+    let objection = marks.objection(stored.as_ref());
+    ensure!(
+        objection != Some(Halt::OtherGroup),
+        "{dir} belongs to another group: check --id, --lock and --state-dir"
+    );
+    if let Some(record) = stored.clone().filter(|_| objection.is_none())
+        && let Some(machine) = candidate(&Survey::take(&config.keys()?, record).await)
+    {
+        bail!("{} has the latest data and needs no promotion: see `standby-runner status`", machine.address);
+    }
+    let warning = "all other copies will be overwritten with this one, and what only they have is lost: save \
+                   their `data` directories if you can, and add --accept-loss";
+    ensure!(values.switch(key!("accept-loss")), Failure::usage(warning));
+    let old = stored.unwrap_or(Record::new(group, marks.copy, 2));
+    // Other copies may have seen later records than this one has. The clock is ahead of them all.
+    let now = (unix_time() + 1) * 1000;
+    let (epoch, counter) = (now.max(old.epoch.max(marks.epoch) + 1), now.max(old.counter.max(marks.counter)));
+    let in_sync = BTreeSet::from([marks.copy]);
+    write(&mut store, &Record { epoch, counter, primary: marks.copy, in_sync, successor: None, ..old })
+        .await?;
+    say(format!(
+        "The copy in {dir} leads next, with min-copies {}. Start the runners that are not running.",
+        old.min_copies
+    ))
+}
+
+/// A directory that was restored gets its new id only when it is opened.
+fn present_marks(config: &Config) -> anyhow::Result<Option<Marks>> {
+    let dir = config.state_dir()?;
+    if LocalCopy::peek(dir)?.is_some() {
+        match LocalCopy::open(dir) {
+            Err(error) if matches!(error.downcast_ref(), Some(StateDirError::Locked { .. })) => {}
+            opened => opened?.close()?,
+        }
+    }
+    LocalCopy::peek(dir)
+}

@@ -1,0 +1,111 @@
+//! `status`: a row for each machine, and one sentence on what to do.
+
+use anyhow::anyhow;
+use daemon::settings::{Values, key};
+use serde::Serialize;
+use serde_json::json;
+use standby::{Integrity, Local};
+
+use super::advice::advice;
+use super::group::{Group, Survey, say};
+use crate::config::Config;
+use crate::protocol::{Answer, Comparison, Details, Progress, unix_time};
+
+#[derive(Default, Serialize)]
+struct Row<'a> {
+    address: &'a str,
+    role: &'static str,
+    in_sync: bool,
+    lag: Option<u64>,
+    refill: Option<Progress>,
+    comparison: Option<&'a Comparison>,
+    copy: Option<Local>,
+    problems: &'a [String],
+}
+
+pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> {
+    let (id, store, as_json) = (config.id.as_str(), config.lock.address(), values.switch(key!("json")));
+    let survey = match Group::find(config).await {
+        Ok(group) => group.survey().await,
+        Err(error) if as_json => {
+            say(
+                json!({ "id": id, "store": store, "primary": null, "machines": [], "advice": format!("{error:#}") }),
+            )?;
+            return Err(error);
+        }
+        Err(error) => return Err(error),
+    };
+    let rows: Vec<_> =
+        survey.machines.iter().map(|(address, answer)| row(&survey, address, answer)).collect();
+    let (advice, epoch, min_copies) = (advice(&survey), survey.record.epoch, survey.record.min_copies);
+    let (Ok(sentence) | Err(sentence)) = &advice;
+    if as_json {
+        let primary = survey.primary().map(|primary| &primary.address);
+        say(json!({
+            "id": id, "store": store, "epoch": epoch, "min_copies": min_copies,
+            "primary": primary, "machines": rows, "advice": sentence,
+        }))?;
+    } else {
+        say(format!(
+            "{id} in {store}: epoch {epoch}, min-copies {min_copies}\n\n{}\n{sentence}",
+            table(&rows)
+        ))?;
+    }
+    advice.map(drop).map_err(|_| anyhow!(daemon::Failure::silent(1)))
+}
+
+fn row<'a>(survey: &'a Survey, address: &'a str, answer: &'a Answer<Details>) -> Row<'a> {
+    let machine = match answer {
+        Ok(machine) => machine,
+        Err(why) => {
+            return Row {
+                address,
+                role: "unreachable",
+                problems: std::slice::from_ref(why),
+                ..Row::default()
+            };
+        }
+    };
+    let (lag, refill, comparison) =
+        survey.standby(machine).map(|one| (one.lag, one.refill, one.comparison.as_ref())).unwrap_or_default();
+    let role = match (lag, refill) {
+        _ if survey.is_primary(machine) => "primary",
+        (Some(_), _) => "standby",
+        (_, Some(_)) => "refilling",
+        _ => "waiting",
+    };
+    let (in_sync, copy) = (survey.is_in_sync(machine), Some(machine.report.local));
+    Row { address, role, in_sync, lag, refill, comparison, copy, problems: &machine.problems }
+}
+
+fn table(rows: &[Row<'_>]) -> String {
+    let width = rows.iter().map(|row| row.address.len()).fold(7, usize::max);
+    let line = |[machine, role, in_sync, lag, copy]: [&str; 5]| {
+        format!("{machine:width$}  {role:11}  {in_sync:7}  {lag:5}  {copy}\n")
+    };
+    let mut text = line(["MACHINE", "ROLE", "IN SYNC", "LAG", "COPY"]);
+    for row in rows {
+        let lag = row.lag.map_or("-".to_owned(), |lag| lag.to_string());
+        text +=
+            &line([row.address, row.role, if row.in_sync { "yes" } else { "no" }, &lag, &state_of_copy(row)]);
+        text.extend(row.problems.iter().map(|problem| format!("  {problem}\n")));
+    }
+    text
+}
+
+fn state_of_copy(row: &Row<'_>) -> String {
+    if let Some(Progress { compared_bytes, sent_bytes }) = row.refill {
+        return format!("{} MiB compared, {} MiB sent", compared_bytes >> 20, sent_bytes >> 20);
+    }
+    if let Some(Comparison { time, differs_at }) = row.comparison {
+        let result = differs_at.as_ref().map_or("equal".to_owned(), |path| format!("differs at {path}"));
+        return format!("compared {} min ago: {result}", unix_time().saturating_sub(*time) / 60);
+    }
+    match row.copy.map(|copy| (copy.integrity, copy.position)) {
+        Some((_, Some(at))) if !row.in_sync => format!("at epoch {}, change {}", at.epoch, at.number),
+        Some((Integrity::Intact, _)) => "intact".to_owned(),
+        Some((Integrity::Doubtful, _)) => "may lack changes".to_owned(),
+        Some((Integrity::Partial, _)) => "empty or half refilled".to_owned(),
+        None => "-".to_owned(),
+    }
+}

@@ -1,0 +1,215 @@
+//! Parses the settings into the typed configuration, and reports all problems together.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use daemon::Failure;
+use daemon::settings::{Address, Key, Problems, Values, key};
+use gone::lease::Timing;
+use gone::lock::{Id, Lock};
+use runner::api::ApiConfig;
+use runner::health::HealthConfig;
+use supervise::User;
+
+use crate::peer::Keys;
+
+const COMMAND_VARIABLE: &str = "STANDBY_RUNNER_COMMAND";
+pub(crate) const LOCK_VARIABLE: &str = "STANDBY_RUNNER_LOCK";
+
+/// The whole configuration, from flags, environment and file.
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub(crate) id: Id,
+    pub(crate) lock: Arc<dyn Lock>,
+    secret_file: Option<PathBuf>,
+    state_dir: Option<PathBuf>,
+    pub(crate) advertise: Option<String>,
+    pub(crate) user: Option<User>,
+    pub(crate) run: Option<RunConfig>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct RunConfig {
+    pub(crate) address: String,
+    pub(crate) listen: Address,
+    pub(crate) mount: PathBuf,
+    pub(crate) ports: Vec<Port>,
+    pub(crate) max_connections: usize,
+    pub(crate) timing: Timing,
+    pub(crate) stop_grace: Duration,
+    pub(crate) command: Vec<String>,
+    pub(crate) api: Option<ApiConfig>,
+    pub(crate) health: HealthConfig,
+    pub(crate) tuning: Tuning,
+}
+
+/// What a reload changes, beside the health check and the API.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tuning {
+    pub(crate) proxy_protocol: bool,
+    pub(crate) client_wait: Duration,
+    pub(crate) drain_timeout: Duration,
+    pub(crate) verify_every: Duration,
+    pub(crate) verify_rate: u64,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Port {
+    pub(crate) public: Address,
+    pub(crate) service: Address,
+}
+
+impl Config {
+    pub(crate) fn keys(&self) -> Result<Keys, Failure> {
+        let file =
+            self.secret_file.as_ref().ok_or(Failure::usage("--secret-file is required, as for run"))?;
+        Keys::read(file, &self.id).map_err(|error| Failure::configuration(error.to_string()))
+    }
+
+    pub(crate) fn state_dir(&self) -> Result<&Path, Failure> {
+        self.state_dir
+            .as_deref()
+            .ok_or(Failure::usage("--state-dir is required: the directory of this machine's copy"))
+    }
+}
+
+impl daemon::settings::Config for Config {
+    fn from_values(values: &Values, problems: &mut Problems) -> Option<Self> {
+        let mut reader = Reader { values, problems };
+        reader.require(key!("id"), "give the group a name, the same on all machines");
+        reader.require(key!("lock"), "name the store, such as etcd://HOST1,HOST2,HOST3");
+        let (id, lock) = (reader.parse(key!("id"), Id::new), reader.lock());
+        let user = values.knows(key!("user")).then(|| reader.parse(key!("user"), User::find)).flatten();
+        let run = if values.knows(key!("mount")) { Some(reader.run(lock.as_deref())?) } else { None };
+        Some(Self {
+            id: id?,
+            lock: lock?,
+            secret_file: values.opt_path(key!("secret-file")),
+            state_dir: values.opt_path(key!("state-dir")),
+            advertise: values.opt_address(key!("advertise")).map(|address| address.to_string()),
+            user,
+            run,
+        })
+    }
+
+    fn report(&self) -> String {
+        self.run.as_ref().map_or(String::new(), |run| self.lock.failover(&run.timing).table(&run.timing))
+    }
+
+    fn check(values: &Values, problems: &mut Problems) {
+        if values.knows(key!("command")) {
+            runner::command::check(values, problems, COMMAND_VARIABLE);
+        }
+        if let Some(Err(error)) = values.opt_path(key!("secret-file")).map(|file| Keys::secrets(&file)) {
+            problems.report(values, key!("secret-file"), error.to_string());
+        }
+    }
+}
+
+struct Reader<'a> {
+    values: &'a Values,
+    problems: &'a mut Problems,
+}
+
+impl Reader<'_> {
+    fn require(&mut self, key: Key, advice: &str) {
+        if !self.values.is_set(key) {
+            self.problems.report(self.values, key, format!("is required: {advice}"));
+        }
+    }
+
+    fn accept<T>(&mut self, key: Key, result: Result<T, impl Into<String>>) -> Option<T> {
+        result.map_err(|problem| self.problems.report(self.values, key, problem)).ok()
+    }
+
+    fn parse<T>(&mut self, key: Key, parse: fn(&str) -> Result<T, String>) -> Option<T> {
+        self.accept(key, parse(&self.values.opt_text(key)?))
+    }
+
+    fn lock(&mut self) -> Option<Arc<dyn Lock>> {
+        if self.values.opt_text(key!("lock"))?.starts_with("redis") {
+            let why = "Redis can forget a confirmed write in a failover, and then a copy without the latest data \
+                       could lead: use etcd, Consul, Kubernetes or PostgreSQL";
+            return self.accept(key!("lock"), Err(why));
+        }
+        runner::lease::lock(self.values, self.problems)
+    }
+
+    fn run(&mut self, lock: Option<&dyn Lock>) -> Option<RunConfig> {
+        let values = self.values;
+        self.require(
+            key!("secret-file"),
+            "make one with `(umask 077; openssl rand -hex 32 >secret)`, and copy it to all machines",
+        );
+        self.require(key!("state-dir"), "name a directory for this machine's copy");
+        self.require(key!("advertise"), "give the HOST:PORT at which the other machines reach this one");
+        self.require(key!("mount"), "name the directory in which the service keeps its data");
+        self.require(
+            key!("ports"),
+            "only answers that pass the runner are safe; write --port 0.0.0.0:80=127.0.0.1:8080",
+        );
+        let ports =
+            self.accept(key!("ports"), values.texts(key!("ports")).iter().map(|text| port(text)).collect());
+        // Consul's sessions last at least ten seconds.
+        let seconds = if lock.is_some_and(|lock| lock.address().starts_with("consul")) { 10 } else { 5 };
+        let expiry = values.opt_duration(key!("expiry")).unwrap_or(Duration::from_secs(seconds));
+        let timing = runner::lease::timing(values, self.problems, expiry, lock);
+        let command = runner::command::words(values, self.problems, COMMAND_VARIABLE);
+        let health = HealthConfig::from_values(values, self.problems, expiry);
+        let api = ApiConfig::from_values(values, self.problems);
+        let advertise = values.opt_address(key!("advertise"))?;
+        let listen = self.accept(key!("advertise"), default_listen(&advertise))?;
+        Some(RunConfig {
+            address: advertise.to_string(),
+            listen: values.opt_address(key!("listen")).unwrap_or(listen),
+            mount: values.opt_path(key!("mount"))?,
+            ports: ports?,
+            max_connections: values.opt_integer(key!("max-connections"))?,
+            timing,
+            stop_grace: values.opt_duration(key!("stop-grace"))?,
+            command: command?,
+            api: api?,
+            health: health?,
+            tuning: Tuning {
+                proxy_protocol: values.switch(key!("proxy-protocol")),
+                client_wait: values.opt_duration(key!("client-wait"))?,
+                drain_timeout: values.opt_duration(key!("drain-timeout"))?,
+                verify_every: values.opt_duration(key!("verify-every"))?,
+                verify_rate: values.opt_size(key!("verify-rate"))?,
+            },
+        })
+    }
+}
+
+fn is_wildcard(address: &Address) -> bool {
+    matches!(address.host(), None | Some("0.0.0.0" | "::"))
+}
+
+fn default_listen(advertise: &Address) -> Result<Address, &'static str> {
+    if is_wildcard(advertise) || advertise.port() == 0 {
+        return Err("other machines cannot connect to that: give this machine's own address and a port");
+    }
+    // On the machine itself, its name often means a loopback address.
+    let is_name =
+        advertise.host().is_some_and(|host| host != "localhost" && host.parse::<std::net::IpAddr>().is_err());
+    Ok(if is_name { Address::new("", advertise.port()) } else { advertise.clone() })
+}
+
+fn port(text: &str) -> Result<Port, String> {
+    let sides = text
+        .split_once('=')
+        .map(|(public, service)| [public, service].map(|side| side.trim().parse::<Address>()));
+    let Some([Ok(public), Ok(service)]) = sides else {
+        return Err(format!(
+            "'{text}' is not PUBLIC=SERVICE: write two addresses, as in 0.0.0.0:80=127.0.0.1:8080"
+        ));
+    };
+    let service = if is_wildcard(&service) { Address::new("127.0.0.1", service.port()) } else { service };
+    if public.port() == service.port() && (is_wildcard(&public) || public.host() == service.host()) {
+        return Err(format!(
+            "in '{text}', the runner and the service would share a port: move the service to another one"
+        ));
+    }
+    Ok(Port { public, service })
+}

@@ -1,0 +1,239 @@
+//! This machine's copy: the state directory with the files and their marks.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::{Context, ensure};
+use daemon::Failure;
+use daemon::state_dir::StateDir;
+use mirror::{Change, Journal, Operation, Time, Tree};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use standby::{Halt, Id, Integrity, Local, Marks, Position, Record};
+
+const FORMAT: u32 = 1;
+pub(crate) const DATA: &str = "data";
+const MARKS: &str = "copy.json";
+/// The marks fill one sector and are overwritten in place, which works on a full disk too.
+const SECTOR: usize = 512;
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    #[serde(flatten)]
+    marks: Marks,
+    /// The inode and the birth time of the data directory that the marks are about.
+    directory: (u64, Option<Time>),
+}
+
+impl Stored {
+    fn read(state_dir: &Path) -> anyhow::Result<Option<Self>> {
+        let path = state_dir.join(MARKS);
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.with_context(|| format!("cannot read {}", path.display()))?,
+        };
+        let damaged = |error| {
+            format!(
+                "{} is damaged ({error}): move the state directory away, and this machine is refilled",
+                path.display()
+            )
+        };
+        Ok(Some(serde_json::from_slice(&bytes).map_err(|error| Failure::configuration(damaged(error)))?))
+    }
+
+    fn sector(&self) -> io::Result<Vec<u8>> {
+        Ok(format!("{:1$}\n", serde_json::to_string(self)?, SECTOR - 1).into_bytes())
+    }
+}
+
+pub(crate) struct LocalCopy {
+    pub(crate) id: Id,
+    pub(crate) tree: Tree,
+    /// Held by a thread that applies another machine's changes, which goes on for a moment after its task ends.
+    pub(crate) applying: Arc<tokio::sync::Mutex<()>>,
+    dir: StateDir,
+    stored: Mutex<Stored>,
+    /// The file of the marks, and what it holds.
+    file: Mutex<(File, Vec<u8>)>,
+    /// Its head is the copy's position.
+    journal: Mutex<Option<Arc<Journal>>>,
+    has_room: AtomicBool,
+}
+
+impl LocalCopy {
+    /// Locks the state directory. Until [`Self::close`], a power cut makes the copy doubtful.
+    pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
+        let (dir, data) = (StateDir::open(path)?, path.join(DATA));
+        dir.check_format("standby-runner", FORMAT)?;
+        // A service that found the plain files could change them behind the mirror's back.
+        dir.restrict(|name| name == DATA || name == MARKS);
+        fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
+        let (found, is_empty) = (data.metadata()?, is_empty(&data)?);
+        let directory = (found.ino(), found.created().ok().map(Time::from));
+        let new = Marks::new(Id::of(rand::random()));
+        let mut stored = match Stored::read(path)? {
+            Some(stored) if stored.directory == directory && stored.marks.group.is_some() => stored,
+            Some(Stored { mut marks, .. }) if !is_empty && marks.group.is_some() => {
+                tracing::warn!("{} was moved or restored: it counts as a new copy", data.display());
+                marks.doubt();
+                Stored { marks: Marks { copy: new.copy, ..marks }, directory }
+            }
+            _ => {
+                let why = "has files that belong to no group, and they would be overwritten: move them away, and \
+                           use `standby-runner init --from` if they are the service's data";
+                ensure!(is_empty, Failure::configuration(format!("{} {why}", data.display())));
+                let stored = Stored { marks: new, directory };
+                dir.write_atomic(MARKS, &stored.sector()?)
+                    .with_context(|| format!("cannot write to {}", path.display()))?;
+                stored
+            }
+        };
+        let position = stored.marks.start(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim());
+        let copy = Self {
+            id: stored.marks.copy,
+            tree: Tree::open(&data)?,
+            applying: Arc::default(),
+            stored: Mutex::new(stored),
+            file: Mutex::new((File::options().write(true).open(dir.file(MARKS))?, Vec::new())),
+            journal: Mutex::new(position.map(Journal::new)),
+            has_room: AtomicBool::new(true),
+            dir,
+        };
+        copy.mark(|_| {})?;
+        Ok(copy)
+    }
+
+    /// The marks of a directory that a runner may be using.
+    pub(crate) fn peek(path: &Path) -> anyhow::Result<Option<Marks>> {
+        Ok(Stored::read(path)?.map(|stored| stored.marks))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.dir.path()
+    }
+
+    pub(crate) fn marks(&self) -> Marks {
+        self.stored.lock().marks.clone()
+    }
+
+    pub(crate) fn journal(&self) -> Option<Arc<Journal>> {
+        self.journal.lock().clone()
+    }
+
+    pub(crate) fn local(&self) -> Local {
+        let position = self.journal().map(|journal| journal.head());
+        Local {
+            integrity: self.stored.lock().marks.integrity,
+            position,
+            has_room: self.has_room.load(Ordering::Relaxed),
+        }
+    }
+
+    pub(crate) fn measure_room(&self) {
+        let has_room = self.tree.has_room();
+        if self.has_room.swap(has_room, Ordering::Relaxed) && !has_room {
+            tracing::error!("the disk of {} is full: make room on it", self.path().display());
+        }
+    }
+
+    /// Checks what the store has. The next write of the marks remembers it.
+    pub(crate) fn check(&self, record: Option<&Record>) -> Option<Halt> {
+        let marks = &mut self.stored.lock().marks;
+        let objection = marks.objection(record);
+        if let Some(record) = record.filter(|_| objection.is_none() && marks.group.is_some()) {
+            marks.accept(record);
+        }
+        objection
+    }
+
+    /// Changes the marks, and waits for the disk.
+    pub(crate) fn mark(&self, change: impl FnOnce(&mut Marks)) -> io::Result<()> {
+        change(&mut self.stored.lock().marks);
+        let (file, written) = &mut *self.file.lock();
+        let sector = self.stored.lock().sector()?;
+        if sector != std::mem::take(written) {
+            file.write_all_at(&sector, 0)
+                .and_then(|()| file.sync_data())
+                .map_err(|error| self.blame(&error))?;
+        }
+        *written = sector;
+        Ok(())
+    }
+
+    pub(crate) fn forget_position(&self) {
+        *self.journal.lock() = None;
+    }
+
+    /// Changes may have been lost, so this copy must not lead.
+    pub(crate) fn doubt(&self) {
+        self.forget_position();
+        if let Err(error) = self.mark(Marks::doubt) {
+            tracing::error!(%error, "cannot note that this copy is damaged: empty it before the runner starts again");
+        }
+    }
+
+    /// A change from another machine has failed. If only space was lacking, all earlier ones are still there.
+    pub(crate) fn failed(&self, change: &Change<'_>, error: &io::Error) {
+        let is_sync = matches!(change.operation, Operation::Sync { .. });
+        if mirror::is_full(error) && !is_sync { self.forget_position() } else { self.doubt() }
+    }
+
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.tree.sync().inspect_err(|_| self.doubt()).map_err(|error| self.blame(&error))
+    }
+
+    /// Declares the files to be those of this position.
+    pub(crate) fn complete(&self, position: Position) -> io::Result<Arc<Journal>> {
+        self.sync()?;
+        self.mark(|marks| marks.integrity = Integrity::Intact)?;
+        Ok(self.journal.lock().insert(Journal::new(position)).clone())
+    }
+
+    /// A clean stop: the copy stays intact through a reboot, and keeps its position.
+    pub(crate) fn close(&self) -> io::Result<()> {
+        self.sync()?;
+        let position = self.local().position;
+        self.mark(|marks| marks.stop(position))
+    }
+
+    fn blame(&self, error: &io::Error) -> io::Error {
+        io::Error::new(error.kind(), format!("cannot write to {}: {error}", self.path().display()))
+    }
+}
+
+/// Makes a path absolute, and resolves symbolic links in the part that exists.
+pub(crate) fn real_path(path: &Path) -> io::Result<PathBuf> {
+    let path = std::path::absolute(path)?;
+    match (path.canonicalize(), path.parent().zip(path.file_name())) {
+        (Err(_), Some((parent, name))) => Ok(real_path(parent)?.join(name)),
+        (found, _) => found,
+    }
+}
+
+pub(crate) fn is_empty(directory: &Path) -> anyhow::Result<bool> {
+    let mut entries = directory.read_dir().with_context(|| format!("cannot read {}", directory.display()))?;
+    Ok(entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_read_and_a_restored_directory_is_a_new_doubtful_copy() {
+        let dir = testkit::TempDir::new();
+        fs::create_dir(dir.join(DATA)).unwrap();
+        dir.write("data/note", "kept");
+        let sample = r#"{"copy":5,"group":7,"epoch":12,"counter":3,"integrity":"intact","boot":null,
+            "position":{"epoch":12,"number":40},"directory":[2,[1700000000,5]]}"#;
+        dir.write(MARKS, sample);
+        let copy = LocalCopy::open(&dir).unwrap();
+        assert_ne!(copy.id, Id(5));
+        assert_eq!((copy.marks().group, copy.marks().epoch), (Some(Id(7)), 12));
+        assert_eq!((copy.local().integrity, copy.local().position), (Integrity::Doubtful, None));
+    }
+}

@@ -1,0 +1,27 @@
+//! standby-runner: runs one copy of any service, and keeps its files on several machines.
+//!
+//! The crate `standby` decides who leads, and `mirror` handles the files. This one connects them to the store,
+//! the other machines, the service and its clients.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | [`settings`], `config` | the table of settings; the typed, validated configuration |
+//! | [`app`] | chooses the subcommand |
+//! | `run` | the daemon |
+//! | `commands` | all other subcommands |
+//! | `copy`, `store` | the state directory; the group's record |
+//! | [`protocol`], `peer` | what machines say to each other; how it travels |
+//! | `replica` | the receiving end of a mirror, for a standby or a backup |
+
+#![forbid(unsafe_code)]
+
+pub mod app;
+mod commands;
+mod config;
+mod copy;
+mod peer;
+pub mod protocol;
+mod replica;
+mod run;
+pub mod settings;
+mod store;

@@ -1,0 +1,127 @@
+//! Connections between machines: HTTP/2 in TLS, with one stream for each call.
+
+mod keys;
+mod stream;
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::client::SendRequest;
+use http::{Request, Response, StatusCode};
+use serde::de::DeserializeOwned;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use crate::protocol::{Call, PATH};
+pub(crate) use keys::Keys;
+pub(crate) use stream::{Receiver, Sender, Stream};
+
+const HANDSHAKE: Duration = Duration::from_secs(2);
+const PING_EVERY: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
+/// What one stream may have on its way. The connection's window is unlimited, so that a client that does not
+/// read holds up no other.
+const WINDOW: u32 = 256 << 10;
+const MIRROR_WINDOW: u32 = 4 << 20;
+const UNLIMITED: u32 = i32::MAX as u32;
+
+/// A connection to another machine. It ends with its last clone and stream, or when the other is silent.
+#[derive(Clone)]
+pub(crate) struct Peer(SendRequest<Bytes>);
+
+impl Peer {
+    pub(crate) async fn connect(keys: &Keys, address: &str) -> io::Result<Self> {
+        Self::with_window(keys, address, WINDOW).await
+    }
+
+    pub(crate) async fn connect_for_mirror(keys: &Keys, address: &str) -> io::Result<Self> {
+        Self::with_window(keys, address, MIRROR_WINDOW).await
+    }
+
+    async fn with_window(keys: &Keys, address: &str, window: u32) -> io::Result<Self> {
+        let (requests, mut connection) = within(HANDSHAKE, async {
+            let tls = keys.connect(TcpStream::connect(address).await?).await?;
+            let mut http = h2::client::Builder::new();
+            http.initial_window_size(window).initial_connection_window_size(UNLIMITED).max_frame_size(WINDOW);
+            http.max_local_error_reset_streams(None).handshake(tls).await.map_err(stream::broken)
+        })
+        .await?;
+        let silent = until_silent(connection.ping_pong());
+        tokio::spawn(async {
+            tokio::select! {
+                _ = connection => {}
+                () = silent => {}
+            }
+        });
+        Ok(Self(requests))
+    }
+
+    pub(crate) async fn is_open(&self) -> bool {
+        self.0.clone().ready().await.is_ok()
+    }
+
+    /// Returns the answer, and the stream for what follows it.
+    pub(crate) async fn call<T: DeserializeOwned>(&self, call: &Call) -> io::Result<(T, Stream)> {
+        let request = Request::post(format!("https://standby{PATH}")).body(()).map_err(io::Error::other)?;
+        let mut requests = self.0.clone().ready().await.map_err(stream::broken)?;
+        let (response, body) = requests.send_request(request, false).map_err(stream::broken)?;
+        let mut sender = Sender(body);
+        sender.json(call).await?;
+        let response = response.await.map_err(stream::broken)?;
+        if response.status() != StatusCode::OK {
+            return Err(io::Error::other(
+                "it speaks another version of the protocol: run the same version everywhere",
+            ));
+        }
+        let mut receiver = Receiver::new(response.into_body());
+        Ok((receiver.answer().await?, Stream { sender, receiver }))
+    }
+}
+
+/// A connection from a machine that has proved to know the secret.
+pub(crate) struct Incoming(h2::server::Connection<tokio_rustls::server::TlsStream<TcpStream>, Bytes>);
+
+impl Incoming {
+    pub(crate) async fn accept(keys: &Keys, socket: TcpStream) -> io::Result<Self> {
+        let mut http = h2::server::Builder::new();
+        http.initial_window_size(WINDOW).initial_connection_window_size(UNLIMITED).max_frame_size(WINDOW);
+        // Resets are those of clients that hang up, and must not end the connection that all others share.
+        http.max_pending_accept_reset_streams(usize::MAX).max_local_error_reset_streams(None);
+        within(HANDSHAKE, async {
+            http.handshake(keys.accept(socket).await?).await.map(Self).map_err(stream::broken)
+        })
+        .await
+    }
+
+    /// Passes each call's stream to `start`, until the connection ends.
+    pub(crate) async fn serve(mut self, start: impl Fn(Stream)) {
+        let silent = until_silent(self.0.ping_pong());
+        let accepting = async {
+            while let Some(Ok((request, mut respond))) = self.0.accept().await {
+                let (mut response, is_known) = (Response::new(()), request.uri().path() == PATH);
+                *response.status_mut() = if is_known { StatusCode::OK } else { StatusCode::NOT_FOUND };
+                if let (Ok(body), true) = (respond.send_response(response, !is_known), is_known) {
+                    start(Stream { sender: Sender(body), receiver: Receiver::new(request.into_body()) });
+                }
+            }
+        };
+        tokio::select! {
+            () = accepting => {}
+            () = silent => {}
+        }
+    }
+}
+
+async fn until_silent(pings: Option<h2::PingPong>) {
+    let mut pings = pings.expect("they are taken once");
+    loop {
+        sleep(PING_EVERY).await;
+        let Ok(Ok(_)) = timeout(PING_TIMEOUT, pings.ping(h2::Ping::opaque())).await else { return };
+    }
+}
+
+pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}"));
+    timeout(limit, work).await.map_err(late)?
+}

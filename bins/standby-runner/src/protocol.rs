@@ -1,0 +1,179 @@
+//! What machines and commands say to each other. Each message is one frame: its length in four bytes, and then
+//! its content.
+//!
+//! Calls and their answers are JSON, so that a later version can add fields. The messages of a mirror are in
+//! postcard's encoding, which follows the order of variants and fields.
+
+#![expect(missing_docs, reason = "a comment on each message says what its fields mean")]
+
+use std::io;
+use std::net::SocketAddr;
+
+use bytes::{Buf, Bytes, BytesMut};
+use mirror::{Checksum, RelativePath};
+use serde::{Deserialize, Serialize};
+use standby::{Hello, Id, Position, Report};
+
+/// The path of every call, with the version of this protocol.
+pub const PATH: &str = "/standby/1";
+const LARGEST_FRAME: usize = 2 << 20;
+
+/// The first frame of a request. The first frame of the response is an [`Answer`].
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Call {
+    /// Another machine's report, answered with this one's.
+    Report { group: Id, report: Report },
+    /// Answered with [`Details`].
+    Status,
+    /// A standby connects. [`Order`]s and [`Reply`]s follow.
+    Follow { group: Id, hello: Hello },
+    /// Like `Follow`, up to the end of one refill.
+    Backup,
+    /// Answered once the service has accepted the client. Its bytes follow, without frames.
+    Relay(Client),
+    /// A command begins on the mount of this epoch. One more frame says that it has ended, and is answered when
+    /// the standbys have its changes.
+    Exec { epoch: u64 },
+    /// Answered with the successor's address.
+    Switchover { to: Option<String> },
+    /// Answered with [`Details`], once all copies are compared.
+    Verify,
+    /// Sends the service a signal.
+    Signal(i32),
+}
+
+/// A value, or why the call was refused.
+pub type Answer<T> = Result<T, String>;
+
+/// A client's connection, and the `--port` at which it arrived: its place among so many, and its service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Client {
+    pub from: SocketAddr,
+    pub to: SocketAddr,
+    pub port: usize,
+    pub ports: usize,
+    pub service: String,
+}
+
+/// From the primary to a standby.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Order<'a> {
+    /// Apply this change.
+    Change {
+        epoch: u64,
+        #[serde(with = "serde_bytes")]
+        change: &'a [u8],
+    },
+    /// The copy is at this position now, and each further change is to be acknowledged.
+    Follow(Position),
+    /// A refill begins.
+    Refill,
+    /// Write everything to disk. Answered with `Done`.
+    Flush,
+    /// Begin a scan, of all paths or of those after this one.
+    Scan(Option<RelativePath>),
+    /// Send the next checksums of the scan.
+    Checksums,
+    /// Send the changes after this position, and then `Done`.
+    Tail(Position),
+    /// The copy differs from the others at this path.
+    Discard(RelativePath),
+}
+
+/// From a standby to the primary.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Reply {
+    Heartbeat,
+    /// The number of the last change that it has applied.
+    Applied(u64),
+    Done,
+    /// Empty at the end of the scan.
+    Checksums(Answer<Vec<Checksum>>),
+    Change {
+        epoch: u64,
+        #[serde(with = "serde_bytes")]
+        change: Vec<u8>,
+    },
+}
+
+/// What a runner shows of itself. Only the primary has a service and standbys.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Details {
+    pub address: String,
+    #[serde(flatten)]
+    pub report: Report,
+    pub service_runs: bool,
+    pub reaches_store: bool,
+    pub problems: Vec<String>,
+    pub standbys: Vec<StandbyDetails>,
+}
+
+/// A standby as the primary sees it. The lag is a number of changes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StandbyDetails {
+    pub copy: Id,
+    pub address: String,
+    pub in_sync: bool,
+    pub lag: Option<u64>,
+    pub refill: Option<Progress>,
+    pub comparison: Option<Comparison>,
+}
+
+impl StandbyDetails {
+    pub(crate) fn differs_at(&self) -> Option<&str> {
+        self.comparison.as_ref()?.differs_at.as_deref()
+    }
+}
+
+/// How far a refill has come.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Progress {
+    pub compared_bytes: u64,
+    pub sent_bytes: u64,
+}
+
+/// The last comparison with the primary, and when it ended, in seconds since 1970.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Comparison {
+    pub time: u64,
+    pub differs_at: Option<String>,
+}
+
+/// Appends a message of a mirror as one frame.
+pub fn put(frames: &mut Vec<u8>, message: &impl Serialize) {
+    let start = frames.len();
+    frames.extend([0; 4]);
+    postcard::to_io(message, &mut *frames).expect("a vector takes any bytes");
+    let length = (frames.len() - start - 4) as u32;
+    frames[start..start + 4].copy_from_slice(&length.to_be_bytes());
+}
+
+/// Takes the first frame off what was received, once it is whole.
+///
+/// # Errors
+/// If it is too large.
+pub fn take(received: &mut BytesMut) -> io::Result<Option<Bytes>> {
+    let Some(length) = received.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) else {
+        return Ok(None);
+    };
+    if length > LARGEST_FRAME {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame is too large"));
+    }
+    Ok((received.len() >= 4 + length).then(|| {
+        received.advance(4);
+        received.split_to(length).freeze()
+    }))
+}
+
+/// Reads a message of a mirror.
+///
+/// # Errors
+/// If the frame is no such message.
+pub fn decode<'a, T: Deserialize<'a>>(frame: &'a [u8]) -> io::Result<T> {
+    postcard::from_bytes(frame).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+/// Seconds since 1970.
+pub(crate) fn unix_time() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}

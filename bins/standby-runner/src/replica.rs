@@ -1,0 +1,91 @@
+//! The receiving end of a mirror, on a thread that may wait for the disk.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mirror::{Applier, RelativePath, Scan, Tree};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+use crate::peer::{Receiver, Sender, Stream};
+use crate::protocol::Reply;
+
+const HEARTBEAT: Duration = Duration::from_millis(200);
+const CHECKSUMS_AT_ONCE: usize = 128;
+
+pub(crate) struct Replica {
+    pub(crate) applier: Applier,
+    tree: Tree,
+    scan: Arc<Mutex<Scan>>,
+    receiver: Receiver,
+    sender: Arc<tokio::sync::Mutex<Sender>>,
+    ended: CancellationToken,
+}
+
+impl Replica {
+    /// Runs `work` on its own thread, and sends heartbeats, which so do not wait for the disk. Once this future
+    /// is dropped, `work` gets no more frames.
+    pub(crate) async fn run(
+        tree: Tree,
+        Stream { sender, receiver }: Stream,
+        work: impl FnOnce(Self) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let (sender, ended) = (Arc::new(tokio::sync::Mutex::new(sender)), CancellationToken::new());
+        let _end = ended.clone().drop_guard();
+        let (applier, scan) = (Applier::new(tree.clone()), Arc::new(Mutex::new(Scan::new(&tree, None))));
+        let replica = Self { applier, tree, scan, receiver, sender: sender.clone(), ended };
+        let heartbeats = async {
+            while sender.lock().await.message(&Reply::Heartbeat).await.is_ok() {
+                tokio::time::sleep(HEARTBEAT).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            done = threads::blocking(|| work(replica)) => done,
+            never = heartbeats => never,
+        }
+    }
+
+    /// The next order, if it came together with the last one.
+    pub(crate) fn buffered_frame(&mut self) -> io::Result<Option<Bytes>> {
+        self.receiver.buffered_frame()
+    }
+
+    pub(crate) fn frame(&mut self) -> io::Result<Bytes> {
+        block_on(&self.ended, self.receiver.frame())
+    }
+
+    pub(crate) fn reply(&self, reply: &Reply) -> io::Result<()> {
+        block_on(&self.ended, async { self.sender.lock().await.message(reply).await })
+    }
+
+    pub(crate) fn begin_scan(&mut self, after: Option<RelativePath>) {
+        self.scan = Arc::new(Mutex::new(Scan::new(&self.tree, after)));
+    }
+
+    /// Reads on another thread, so that changes do not wait for a comparison.
+    pub(crate) fn send_checksums(&self) {
+        let (scan, sender, ended) = (self.scan.clone(), self.sender.clone(), self.ended.clone());
+        tokio::task::spawn_blocking(move || {
+            let checksums = scan.lock().by_ref().take(CHECKSUMS_AT_ONCE).collect::<io::Result<_>>();
+            let reply = Reply::Checksums(checksums.map_err(|error| error.to_string()));
+            block_on(&ended, async { sender.lock().await.message(&reply).await })
+        });
+    }
+}
+
+/// Lets a blocking thread wait for the network, until its connection has ended.
+pub(crate) fn block_on<T>(
+    ended: &CancellationToken,
+    work: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let done = Handle::current().block_on(ended.run_until_cancelled(work));
+    done.unwrap_or_else(|| Err(io::ErrorKind::ConnectionAborted.into()))
+}
+
+pub(crate) fn unexpected() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "the other machine sent a message out of turn")
+}

@@ -1,0 +1,108 @@
+//! Answers the calls of other machines and of commands.
+
+use std::io;
+use std::sync::Arc;
+
+use standby::Machine;
+use tokio::net::TcpListener;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::task::JoinSet;
+
+use super::node::Node;
+use super::term::Term;
+use super::{feed, gate, observe};
+use crate::peer::{Incoming, Stream};
+use crate::protocol::{Answer, Call, Details};
+
+/// Limits the connections that have not yet proved to know the secret.
+const HANDSHAKES: usize = 512;
+const NO_SERVICE: &str = "the service is not running: see `standby-runner status`";
+
+pub(super) async fn listen(node: Arc<Node>, listener: TcpListener) {
+    let (handshakes, mut connections) = (Arc::new(Semaphore::new(HANDSHAKES)), JoinSet::new());
+    loop {
+        let (node, (socket, from, permit)) = (node.clone(), gate::accept(&listener, &handshakes).await);
+        while connections.try_join_next().is_some() {}
+        connections.spawn(async move {
+            let accepted = Incoming::accept(&node.keys, socket).await;
+            drop(permit);
+            match accepted {
+                Ok(connection) => {
+                    connection.serve(|stream| drop(tokio::spawn(answer(node.clone(), stream)))).await
+                }
+                Err(error) => tracing::debug!(%from, %error, "refused a connection without the secret"),
+            }
+        });
+    }
+}
+
+async fn answer(node: Arc<Node>, mut stream: Stream) -> io::Result<()> {
+    let (call, sender) = (stream.receiver.json().await?, &mut stream.sender);
+    let ours = node.ask(|machine| machine.record().map(|record| record.group));
+    match (call, node.term()) {
+        (Call::Report { group, .. } | Call::Follow { group, .. }, _) if Some(group) != ours => {
+            sender.refuse("it does not know this group").await
+        }
+        (Call::Report { report, .. }, _) => {
+            observe::heard(&node, report);
+            sender.answer(Ok(node.ask(Machine::report))).await
+        }
+        (Call::Status, _) => sender.answer(Ok(node.details())).await,
+        (Call::Follow { hello, .. }, _) => feed::standby(&node, hello, stream).await,
+        (Call::Relay(client), _) => gate::relayed(&node, &client, stream).await,
+        (_, None) => sender.refuse("it is not the primary now: see `standby-runner status`").await,
+        (Call::Backup, Some(term)) => feed::backup(&node, &term, stream).await,
+        (Call::Exec { epoch }, Some(term)) => attend(&node, &term, epoch, stream).await,
+        (Call::Switchover { to }, _) => {
+            sender.answer(node.update(|machine| switch_over(machine, to.as_ref()))).await
+        }
+        (Call::Verify, Some(term)) => {
+            sender.answer(verify(&term).await.unwrap_or(Err("the primary has changed".into()))).await
+        }
+        (Call::Signal(signal), _) => {
+            let sent = node.service().and_then(|service| service.child.signal(signal).ok());
+            sender.answer(sent.ok_or(NO_SERVICE.to_owned())).await
+        }
+    }
+}
+
+fn switch_over(machine: &mut Machine, to: Option<&String>) -> Answer<String> {
+    let address = |copy| Some((copy, machine.record()?.copies.get(&copy)?.clone()));
+    let found =
+        machine.successors().filter_map(address).find(|(_, address)| to.is_none_or(|to| to == address));
+    let (copy, address) = found.ok_or_else(|| {
+        let who = to.map_or("no standby is".to_owned(), |to| format!("{to} is not"));
+        format!("{who} in sync and ready to take over: see `standby-runner status`")
+    })?;
+    machine.switch_over(copy);
+    Ok(address)
+}
+
+async fn verify(term: &Term) -> Option<Answer<Details>> {
+    let (request, result) = oneshot::channel();
+    term.verify.send(request).await.ok()?;
+    result.await.ok()
+}
+
+/// A command of `exec` counts as a request under way, and its exit code passes the gate like an answer.
+async fn attend(
+    node: &Node,
+    term: &Term,
+    epoch: u64,
+    Stream { mut sender, mut receiver }: Stream,
+) -> io::Result<()> {
+    let Some(service) = node.service().filter(|_| term.epoch == epoch) else {
+        return sender.refuse(NO_SERVICE).await;
+    };
+    let connection = service.traffic.open();
+    connection.asked();
+    sender.accept().await?;
+    let done = service.over.run_until_cancelled(async {
+        receiver.frame().await?;
+        node.replicated(term).await
+    });
+    let done = done.await.unwrap_or(Err(io::Error::other("the service has stopped on this machine")));
+    sender.answer(done.map_err(|error| error.to_string())).await?;
+    // The mount stays until the command is dead, which the caller shows by hanging up.
+    receiver.frame().await.map(drop)
+}

@@ -1,0 +1,129 @@
+//! The primary's work for one standby or one backup.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gone::clock;
+use mirror::{Applier, Change, Reader};
+use standby::{Duty, Hello, LinkId, SILENCE};
+use tokio::time::{sleep, timeout};
+
+use super::link::Link;
+use super::node::Node;
+use super::term::Term;
+use crate::peer::{Stream, within};
+use crate::protocol::{Comparison, Order, Progress, Reply, unix_time};
+use crate::replica::unexpected;
+
+const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+
+pub(super) async fn standby(node: &Arc<Node>, hello: Hello, mut stream: Stream) -> io::Result<()> {
+    // A standby can read the record before the primary that wrote it is ready.
+    let _ = timeout(SILENCE, node.term.subscribe().wait_for(Option::is_some)).await;
+    let Some(term) = node.term() else { return stream.sender.refuse("it is not the primary").await };
+    let id = match node.update(|machine| machine.attach(hello.clone())) {
+        Ok(id) => id,
+        Err(why) => return stream.sender.refuse(why).await,
+    };
+    let serve = async {
+        stream.sender.accept().await?;
+        let (link, listening) =
+            Link::new(stream, |applied| node.update(|machine| machine.heartbeat(clock::now(), id, applied)));
+        term.standbys.lock().insert(id, (hello.clone(), link.clone()));
+        tokio::try_join!(listening, do_duties(node, &term, id, &hello, &link))
+    };
+    let ended = node.unless(|plan| !plan.links.contains_key(&id), serve).await;
+    term.standbys.lock().remove(&id);
+    if node.plan().links.get(&id) == Some(&Duty::Fetch) {
+        drop(node.copy.applying.lock().await);
+    }
+    node.update(|machine| machine.detach(id));
+    if node.plan().lead == Some(term.epoch) {
+        let why = ended
+            .and_then(Result::err)
+            .map_or("it is silent or too slow".to_owned(), |error| error.to_string());
+        tracing::warn!(standby = hello.address, "lost a standby: {why}");
+    }
+    Ok(())
+}
+
+async fn do_duties(
+    node: &Arc<Node>,
+    term: &Term,
+    id: LinkId,
+    hello: &Hello,
+    link: &Arc<Link>,
+) -> io::Result<()> {
+    let reader = loop {
+        let plan = node.until(|plan| plan.links.get(&id).is_some_and(|duty| *duty != Duty::Wait)).await;
+        match (plan.links[&id], hello.position) {
+            (Duty::Fetch, _) => {
+                fetch(node, term, link).await?;
+                node.update(|machine| machine.fetched(id));
+            }
+            (Duty::Stream, Some(position)) => break term.journal.reader(position),
+            _ => break refill(node, term, &hello.address, link).await?,
+        }
+    };
+    link.stream(reader).await
+}
+
+/// Applies the changes of the last primary that reached this standby and not us.
+async fn fetch(node: &Arc<Node>, term: &Term, link: &Link) -> io::Result<()> {
+    let (journal, mut tail) = (term.journal.clone(), Vec::new());
+    within(node.run.timing.expiry, async {
+        link.order(&Order::Tail(journal.head())).await?;
+        loop {
+            match link.reply().await? {
+                Reply::Change { epoch, change } => tail.push((epoch, change)),
+                Reply::Done => return Ok(()),
+                _ => return Err(unexpected()),
+            }
+        }
+    })
+    .await?;
+    let applying = node.copy.applying.clone().lock_owned().await;
+    node.on_disk(move |copy| {
+        let (_applying, mut applier) = (applying, Applier::new(copy.tree.clone()));
+        for (epoch, encoded) in tail {
+            let change = Change::decode(&encoded)?;
+            applier.apply(&change).inspect_err(|error| copy.failed(&change, error))?;
+            journal.append(epoch, encoded.into());
+        }
+        Ok(())
+    })
+    .await
+}
+
+async fn refill(node: &Node, term: &Term, standby: &str, link: &Arc<Link>) -> io::Result<Reader> {
+    node.counters.refills.inc();
+    let show_progress = async {
+        loop {
+            let Progress { compared_bytes, sent_bytes } = link.refill.lock().unwrap_or_default();
+            tracing::info!(standby, compared_bytes, sent_bytes, "refilling a standby");
+            sleep(PROGRESS_EVERY).await;
+        }
+    };
+    let (reader, Progress { compared_bytes, sent_bytes }) = tokio::select! {
+        done = link.refill(term.source.clone()) => done?,
+        never = show_progress => never,
+    };
+    tracing::info!(standby, compared_bytes, sent_bytes, "refilled a standby");
+    *link.comparison.lock() = Some(Comparison { time: unix_time(), differs_at: None });
+    Ok(reader)
+}
+
+pub(super) async fn backup(node: &Node, term: &Term, mut stream: Stream) -> io::Result<()> {
+    // Until then, a tail may still be fetched, which a refill would not notice.
+    while node.ask(standby::Machine::is_gathering) {
+        sleep(Duration::from_millis(50)).await;
+    }
+    stream.sender.accept().await?;
+    let (link, listening) = Link::new(stream, drop);
+    let send = async {
+        let position = link.refill(term.source.clone()).await?.0.position();
+        link.order(&Order::Follow(position)).await
+    };
+    tokio::try_join!(listening, send).map(drop)
+}

@@ -1,0 +1,182 @@
+//! A standby: connects to the primary, and applies what it sends.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mirror::{Change, Journal, Operation};
+use standby::{Hello, Integrity, Machine, Position, Record};
+
+use super::node::{Node, Topic};
+use crate::peer::Peer;
+use crate::protocol::{self, Call, Order, Reply};
+use crate::replica::{Replica, unexpected};
+
+const RETRY: Duration = Duration::from_millis(200);
+
+pub(super) async fn follow(node: &Arc<Node>) -> Infallible {
+    loop {
+        let epoch = node.until(|plan| plan.follow.is_some()).await.follow;
+        let attempt = async {
+            if let Some(record) = node.record().filter(|record| Some(record.epoch) == epoch) {
+                let Some(primary) = record.primary_address() else {
+                    node.problem(
+                        Topic::Primary,
+                        "waiting for `standby-runner run` on the machine that ran init".into(),
+                    );
+                    return tokio::time::sleep(RETRY).await;
+                };
+                if let Err(error) = session(node, &record, primary).await {
+                    node.problem(
+                        Topic::Primary,
+                        format!("cannot follow the primary {primary}, retrying: {error}"),
+                    );
+                }
+            }
+            tokio::time::sleep(RETRY).await;
+        };
+        node.unless(|plan| plan.follow != epoch, attempt).await;
+        node.reread.notify_one();
+    }
+}
+
+async fn session(node: &Arc<Node>, record: &Record, primary: &str) -> io::Result<()> {
+    let applying = node.copy.applying.clone().lock_owned().await;
+    let peer = Peer::connect_for_mirror(&node.keys, primary).await?;
+    let joined = record.clone();
+    node.on_disk(move |copy| {
+        copy.mark(|marks| {
+            if marks.group.is_none() {
+                marks.accept(&joined)
+            }
+        })
+    })
+    .await?;
+    let (address, position) = (node.run.address.clone(), node.copy.local().position);
+    let hello = Hello { epoch: record.epoch, copy: node.copy.id, address, position };
+    let ((), stream) = peer.call(&Call::Follow { group: record.group, hello }).await?;
+    tracing::info!(primary, epoch = record.epoch, "this machine is a standby");
+    node.solved(Topic::Primary);
+    let node = node.clone();
+    Replica::run(node.copy.tree.clone(), stream, move |replica| {
+        let _applying = applying;
+        node.update(|machine| machine.following(true));
+        let ended = Standby { node: &node, replica, stage: Stage::Waiting, acknowledged: None }.run();
+        node.update(|machine| machine.following(false));
+        ended
+    })
+    .await
+}
+
+enum Stage {
+    Waiting,
+    Refilling,
+    Following(Arc<Journal>),
+}
+
+struct Standby<'a> {
+    node: &'a Node,
+    replica: Replica,
+    stage: Stage,
+    acknowledged: Option<u64>,
+}
+
+impl Standby<'_> {
+    fn run(mut self) -> io::Result<()> {
+        loop {
+            let mut next = Some(self.replica.frame()?);
+            while let Some(frame) = next {
+                self.obey(protocol::decode(&frame)?)?;
+                next = self.replica.buffered_frame()?;
+            }
+            self.acknowledge()?;
+        }
+    }
+
+    fn acknowledge(&mut self) -> io::Result<()> {
+        let Stage::Following(journal) = &self.stage else { return Ok(()) };
+        let number = journal.head().number;
+        if self.acknowledged.replace(number) == Some(number) {
+            Ok(())
+        } else {
+            self.replica.reply(&Reply::Applied(number))
+        }
+    }
+
+    fn obey(&mut self, order: Order<'_>) -> io::Result<()> {
+        let copy = &self.node.copy;
+        match order {
+            Order::Change { epoch, change } => self.apply(epoch, change)?,
+            Order::Follow(position) => self.begin_following(position)?,
+            Order::Refill => {
+                tracing::info!("this copy is being refilled");
+                copy.forget_position();
+                self.written(copy.mark(|marks| marks.integrity = Integrity::Partial))?;
+                self.stage = Stage::Refilling;
+            }
+            Order::Flush => self.written(copy.sync()).and_then(|()| self.replica.reply(&Reply::Done))?,
+            Order::Scan(after) => self.replica.begin_scan(after),
+            Order::Checksums => self.replica.send_checksums(),
+            Order::Tail(after) => {
+                for entry in copy.journal().map(|journal| journal.tail(after)).unwrap_or_default() {
+                    self.replica.reply(&Reply::Change { epoch: entry.epoch, change: entry.change.into() })?;
+                }
+                self.replica.reply(&Reply::Done)?;
+            }
+            Order::Discard(path) => {
+                copy.doubt();
+                return Err(io::Error::other(format!("this copy differs from the others at {path}")));
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, epoch: u64, encoded: &[u8]) -> io::Result<()> {
+        if matches!(self.stage, Stage::Waiting) {
+            return Err(unexpected());
+        }
+        let change = Change::decode(encoded)?;
+        let is_sync = matches!(change.operation, Operation::Sync { .. });
+        if is_sync {
+            // Answers that came before a sync need not wait for it.
+            self.acknowledge()?;
+        }
+        let applied = self.replica.applier.apply(&change);
+        self.written(applied.inspect_err(|error| self.node.copy.failed(&change, error)))?;
+        if let Stage::Following(journal) = &self.stage {
+            journal.append(epoch, Bytes::copy_from_slice(encoded));
+        }
+        Ok(())
+    }
+
+    fn begin_following(&mut self, position: Position) -> io::Result<()> {
+        let copy = &self.node.copy;
+        if matches!(self.stage, Stage::Refilling) {
+            self.written(copy.complete(position))?;
+            tracing::info!("this copy is refilled");
+        }
+        self.stage = Stage::Following(
+            copy.journal().filter(|journal| journal.head() == position).ok_or_else(unexpected)?,
+        );
+        self.node.solved(Topic::Disk);
+        Ok(())
+    }
+
+    fn written<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        result.inspect_err(|error| {
+            let advice = if mirror::is_full(error) {
+                "make room on the disk"
+            } else {
+                "check the disk and the rights"
+            };
+            let dir = self.node.copy.path().display();
+            self.node.problem(
+                Topic::Disk,
+                format!("a change failed ({error}): {advice} of {dir}; this copy is then refilled"),
+            );
+            self.node.update(Machine::write_failed);
+        })
+    }
+}

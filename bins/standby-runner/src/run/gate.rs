@@ -1,0 +1,201 @@
+//! Accepts clients, and connects each to the service, here or on the primary.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daemon::drain::{Drain, Guard};
+use futures_util::FutureExt;
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::node::{Node, Topic};
+use super::relay::{self, Input, Output};
+use super::term::{Service, Term};
+use super::traffic::Connection;
+use crate::config::Port;
+use crate::peer::{Peer, Stream};
+use crate::protocol::{Call, Client};
+
+const RETRY: Duration = Duration::from_millis(100);
+
+/// The connection that carries one port's clients to the primary of an epoch.
+type Uplink = Mutex<Option<(u64, Peer)>>;
+
+/// Beyond the limit, connections wait in the kernel's queue.
+pub(super) async fn accept(
+    listener: &TcpListener,
+    limit: &Arc<Semaphore>,
+) -> (TcpStream, SocketAddr, OwnedSemaphorePermit) {
+    let permit = limit.clone().acquire_owned().await.expect("it is never closed");
+    loop {
+        match listener.accept().await {
+            Ok((socket, from)) => return (socket, from, permit),
+            Err(error) => tracing::warn!(%error, "cannot accept a connection, retrying"),
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// `waiting` counts the clients that are not yet connected to the service, and ends the listener.
+pub(super) async fn listen(node: Arc<Node>, port: usize, listener: TcpListener, waiting: Drain) {
+    let (limit, uplink, _open) =
+        (Arc::new(Semaphore::new(node.run.max_connections)), Arc::<Uplink>::default(), waiting.guard());
+    loop {
+        let (socket, from, permit) = tokio::select! {
+            biased;
+            accepted = accept(&listener, &limit) => accepted,
+            () = waiting.draining() => return,
+        };
+        let Ok(to) = socket.local_addr() else { continue };
+        let ports = &node.run.ports;
+        let client = Client { from, to, port, ports: ports.len(), service: ports[port].service.to_string() };
+        node.counters.connections.inc();
+        tokio::spawn(
+            serve(node.clone(), uplink.clone(), client, socket, waiting.guard()).map(|_| drop(permit)),
+        );
+    }
+}
+
+enum Route {
+    Here(Admitted),
+    Primary(Stream),
+}
+
+async fn serve(
+    node: Arc<Node>,
+    uplink: Arc<Uplink>,
+    client: Client,
+    mut socket: TcpStream,
+    waiting: Guard,
+) -> io::Result<()> {
+    relay::prepare_client(&socket)?;
+    let route = timeout(node.tuning().client_wait, find_route(&node, &uplink, &client)).await;
+    let route = route.inspect_err(|_| _ = node.counters.timeouts.inc())?;
+    match route {
+        Route::Here(admitted) => {
+            drop(waiting);
+            admitted.relay(&node, socket.split()).await
+        }
+        Route::Primary(Stream { sender, receiver }) => {
+            let connection = node.relayed.open();
+            drop(waiting);
+            relay::relay(socket.split(), (receiver, sender), &connection, || async { Ok(()) }).await
+        }
+    }
+}
+
+/// None of the client's bytes is read until the service has accepted it, so trying again repeats nothing.
+async fn find_route(node: &Node, uplink: &Uplink, client: &Client) -> Route {
+    loop {
+        let plan = node.until(|plan| plan.primary.is_some()).await;
+        let attempt = async {
+            let route = match plan.lead {
+                Some(_) => admit(node, client).await.map(Route::Here),
+                None => call_primary(node, uplink, client).await.map(Route::Primary),
+            };
+            if route.is_none() {
+                sleep(RETRY).await;
+            }
+            route
+        };
+        if let Some(Some(route)) =
+            node.unless(|new| (new.primary, new.lead) != (plan.primary, plan.lead), attempt).await
+        {
+            return route;
+        }
+    }
+}
+
+async fn call_primary(node: &Node, uplink: &Uplink, client: &Client) -> Option<Stream> {
+    let (mut uplink, record) = (uplink.lock().await, node.record()?);
+    let peer = match &*uplink {
+        Some((epoch, peer)) if *epoch == record.epoch && peer.is_open().await => peer.clone(),
+        _ => Peer::connect(&node.keys, record.primary_address()?).await.ok()?,
+    };
+    *uplink = Some((record.epoch, peer.clone()));
+    drop(uplink);
+    peer.call(&Call::Relay(client.clone())).await.ok().map(|((), stream)| stream)
+}
+
+/// Serves a client of another machine.
+pub(super) async fn relayed(
+    node: &Node,
+    client: &Client,
+    Stream { mut sender, receiver }: Stream,
+) -> io::Result<()> {
+    let admitted = tokio::select! {
+        admitted = node.unless(|plan| plan.lead.is_none(), admit(node, client)) => admitted.flatten(),
+        () = sender.abandoned() => return Ok(()),
+    };
+    let Some(admitted) = admitted else { return sender.refuse("the service is not here").await };
+    sender.accept().await?;
+    admitted.relay(node, (receiver, sender)).await
+}
+
+/// A connection to the service on this machine.
+struct Admitted {
+    socket: TcpStream,
+    term: Arc<Term>,
+    service: Arc<Service>,
+    connection: Connection,
+}
+
+impl Admitted {
+    async fn relay(mut self, node: &Node, client: (impl Input, impl Output)) -> io::Result<()> {
+        let relay =
+            relay::relay(client, self.socket.split(), &self.connection, || node.replicated(&self.term));
+        self.service.over.run_until_cancelled(relay).await.unwrap_or(Ok(()))
+    }
+}
+
+/// Waits until the service listens, and enough standbys are there for it to answer.
+async fn admit(node: &Node, client: &Client) -> Option<Admitted> {
+    let Some(port) = matching_port(&node.run.ports, client) else {
+        let text = format!(
+            "another machine has a --port for {}, and this one has not: give all the same",
+            client.service
+        );
+        node.problem(Topic::Ports, text);
+        return None;
+    };
+    let header = if node.tuning().proxy_protocol { proxy_header(client) } else { String::new() };
+    let began = Instant::now();
+    loop {
+        node.until(|plan| plan.serve).await;
+        if let Some((term, service)) = node.term().zip(node.service()) {
+            let connection = service.traffic.open();
+            if let Ok(socket) = connect(port, &header).await {
+                return Some(Admitted { socket, term, service, connection });
+            }
+        }
+        sleep((began.elapsed() / 32).clamp(RETRY / 20, RETRY)).await;
+    }
+}
+
+/// Runners that share a host give their services different addresses. Then the order of the ports counts.
+fn matching_port<'a>(ports: &'a [Port], client: &Client) -> Option<&'a Port> {
+    let same = ports.iter().find(|port| port.service.to_string() == client.service);
+    same.or(ports.get(client.port).filter(|_| ports.len() == client.ports))
+}
+
+async fn connect(port: &Port, header: &str) -> io::Result<TcpStream> {
+    let mut socket = TcpStream::connect(port.service.to_string()).await?;
+    // While nothing listens, the kernel may pick that very port for our end, which then talks to itself.
+    if socket.local_addr()? == socket.peer_addr()? {
+        socket.set_zero_linger()?;
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
+    socket.set_nodelay(true)?;
+    socket.write_all(header.as_bytes()).await?;
+    Ok(socket)
+}
+
+fn proxy_header(Client { from, to, .. }: &Client) -> String {
+    let (source, destination) = (from.ip().to_canonical(), to.ip().to_canonical());
+    let family = if source.is_ipv4() { "TCP4" } else { "TCP6" };
+    format!("PROXY {family} {source} {destination} {} {}\r\n", from.port(), to.port())
+}

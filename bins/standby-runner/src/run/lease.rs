@@ -1,0 +1,185 @@
+//! A machine's two roles in turn: it follows until it wins the lease, and leads until it gives it up.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::bail;
+use gone::lease::State;
+use gone::{Handle, Keeper, Options, Order};
+use mirror::{Fault, Source};
+use parking_lot::Mutex;
+use standby::{Integrity, Machine, Position, Resignation, SILENCE};
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+use super::node::{Node, Topic};
+use super::service::{self, Fence};
+use super::term::{Term, VerifyRequest};
+use super::{follow, verify};
+
+struct Won {
+    keeper: Handle,
+    epoch: u64,
+    deadline: Duration,
+}
+
+pub(super) async fn take_turns(node: Arc<Node>) {
+    loop {
+        let won = tokio::select! {
+            won = win(&node) => won,
+            never = follow::follow(&node) => match never {},
+        };
+        match won {
+            Ok(won) => hold(&node, won).await,
+            Err(error) => return node.fail(error),
+        }
+    }
+}
+
+async fn win(node: &Node) -> anyhow::Result<Won> {
+    loop {
+        node.until(|plan| plan.contend).await;
+        if let Some(won) = node.unless(|plan| !plan.contend, contend(node)).await {
+            return won;
+        }
+    }
+}
+
+async fn contend(node: &Node) -> anyhow::Result<Won> {
+    let options =
+        Options { timing: node.run.timing, address: node.run.address.clone(), ..Options::default() };
+    let keeper = Keeper::new(node.config.lock.clone(), node.config.id.as_str(), options)?;
+    let (mut keeper, mut deadline) = (keeper.above(node.ask(Machine::report).epoch).start()?, Duration::ZERO);
+    while let Some(order) = keeper.order().await {
+        match order {
+            Order::Arm { kill_at, .. } => deadline = kill_at,
+            Order::Start { token } => return Ok(Won { keeper, epoch: token, deadline }),
+        }
+    }
+    runner::lease::check_expiry_conflict(&keeper.watch())?;
+    bail!("contending for the lease has ended")
+}
+
+async fn hold(node: &Arc<Node>, Won { mut keeper, epoch, deadline }: Won) {
+    let _holding = node.holding.lock().await;
+    // A machine whose disk hangs must not keep the lease from the others.
+    if timeout(node.run.timing.expiry, node.copy.applying.lock()).await.is_err() {
+        return node.update(Machine::write_failed);
+    }
+    node.update(|machine| machine.won(epoch, deadline));
+    let fence = Fence { deadline: watch::Sender::new(deadline), lock: keeper.descriptor() };
+    let mut states = keeper.watch();
+    let renew = async {
+        while let Some(Order::Arm { kill_at, .. }) = keeper.order().await {
+            node.update(|machine| machine.renewed(kill_at));
+            fence.deadline.send_replace(kill_at);
+        }
+    };
+    let notice_loss = async {
+        let _ = states.wait_for(|state| !matches!(state, State::Held { .. })).await;
+        node.update(|machine| machine.resign(Resignation::LeaseLost));
+    };
+    tokio::select! {
+        () = lead(node, &fence) => {}
+        _ = async { tokio::join!(renew, notice_loss, std::future::pending::<()>()) } => {}
+    }
+    node.update(Machine::end_term);
+    drop((fence, keeper));
+    let _ = timeout(SILENCE, states.wait_for(|state| matches!(state, State::Ended(_)))).await;
+}
+
+async fn lead(node: &Arc<Node>, fence: &Fence) {
+    let Some(epoch) = node.until(|plan| plan.lead.is_some() || plan.resign.is_some()).await.lead else {
+        return;
+    };
+    let (verify, requests) = mpsc::channel(1);
+    let term = match begin(node, epoch, verify).await {
+        Ok(term) => Arc::new(term),
+        Err(error) => {
+            node.problem(Topic::Disk, format!("cannot become the primary: {error}"));
+            return node.update(Machine::write_failed);
+        }
+    };
+    tracing::info!(epoch, "this machine is the primary");
+    node.counters.terms.inc();
+    node.solved(Topic::Primary);
+    node.solved(Topic::Disk);
+    node.update(Machine::begin_term);
+    node.term.send_replace(Some(term.clone()));
+    tokio::select! {
+        () = service::keep_running(node, &term, fence) => {}
+        () = verify::keep_comparing(node, &term, requests) => {}
+        () = report_quorum(node) => {}
+    }
+    node.term.send_replace(None);
+    threads::blocking(move || term.source.close()).await;
+    node.solved(Topic::Quorum);
+    tracing::info!(epoch, "this machine is no longer the primary: {}", node.plan().resign.map_or("", reason));
+}
+
+async fn begin(node: &Arc<Node>, epoch: u64, verify: mpsc::Sender<VerifyRequest>) -> io::Result<Term> {
+    if node.copy.local().integrity != Integrity::Intact {
+        tracing::warn!(
+            "no copy is intact, as after a power cut on all machines: resuming from this disk; changes that the \
+             service had not synced may be lost"
+        );
+    }
+    let journal = node.on_disk(move |copy| {
+        copy.mark(|_| {})?;
+        copy.journal().map_or_else(|| copy.complete(Position { epoch, number: 0 }), Ok)
+    });
+    let (journal, owner) = (journal.await?, node.clone());
+    let source = Source::new(node.copy.tree.clone(), journal.clone(), epoch, move |fault| {
+        // Without a position the gate is closed.
+        owner.copy.forget_position();
+        owner.update(Machine::write_failed);
+        let (Fault::Untracked(error) | Fault::Disk(error)) = &fault;
+        owner.problem(
+            Topic::Disk,
+            format!("cannot write {error}; check the disk of {}", owner.copy.path().display()),
+        );
+        if matches!(fault, Fault::Disk(_)) {
+            owner.copy.doubt();
+        }
+    });
+    Ok(Term {
+        epoch,
+        source,
+        journal,
+        verify,
+        mount: OnceLock::new(),
+        standbys: Mutex::default(),
+        service: Mutex::default(),
+    })
+}
+
+async fn report_quorum(node: &Node) {
+    loop {
+        tokio::time::sleep(SILENCE).await;
+        let (has, needs) = (
+            node.ask(|machine| machine.in_sync().count()) + 1,
+            node.record().map_or(0, |record| record.min_copies),
+        );
+        if has >= needs {
+            node.solved(Topic::Quorum);
+        } else {
+            let which = if has == 1 { "a second" } else { "another" };
+            let advice = "clients wait until then; start `standby-runner run` there";
+            node.problem(Topic::Quorum, format!("waiting for {which} machine to be in sync: {advice}"));
+        }
+    }
+}
+
+fn reason(why: Resignation) -> &'static str {
+    match why {
+        Resignation::Leaving => "the runner is shutting down",
+        Resignation::Switchover => "a switchover was requested",
+        Resignation::DiskFull => "its disk is full",
+        Resignation::ServiceFailed => "the service failed here",
+        Resignation::Isolated => "the standbys reach each other, but not this machine",
+        Resignation::LeaseLost => "the lease could not be renewed in time",
+        Resignation::NotEligible => "the record names another primary",
+        Resignation::DiskFailed => "its disk or its mount failed",
+    }
+}

@@ -1,0 +1,93 @@
+//! What the API shows: `/status`, `/primary` and the metrics.
+
+use std::fmt;
+use std::sync::Arc;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+
+use super::node::Node;
+use crate::protocol::{Details, StandbyDetails};
+
+impl runner::api::Routes for Node {
+    fn status(&self) -> serde_json::Value {
+        serde_json::json!(self.details())
+    }
+
+    fn probe(&self, path: &str) -> Option<bool> {
+        (path == "/primary").then(|| self.plan().serve && self.service().is_some())
+    }
+}
+
+pub(super) fn register(node: &Arc<Node>, metrics: &daemon::metrics::Metrics) {
+    metrics.register(|registry| {
+        let (registry, all) = (registry.sub_registry_with_prefix("standby_runner"), &node.counters);
+        for (name, help, counter) in [
+            ("terms", "Times this machine became the primary", &all.terms),
+            (
+                "service_failures",
+                "Times the service exited, failed its check or did not start",
+                &all.service_failures,
+            ),
+            ("refills", "Refills of a standby that this machine began", &all.refills),
+            ("differences", "Comparisons that found a standby to differ", &all.differences),
+            ("connections", "Clients accepted", &all.connections),
+            ("client_timeouts", "Connections reset after waiting for client-wait", &all.timeouts),
+        ] {
+            registry.register(name, help, counter.clone());
+        }
+        registry.register_collector(Box::new(Gauges(node.clone())));
+    });
+}
+
+struct Gauges(Arc<Node>);
+
+impl fmt::Debug for Gauges {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Gauges")
+    }
+}
+
+impl Collector for Gauges {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let (node, Details { report, service_runs, reaches_store, standbys, .. }) =
+            (&self.0, self.0.details());
+        let count = |which: fn(&&StandbyDetails) -> bool| standbys.iter().filter(which).count() as u64;
+        let lag = standbys.iter().filter_map(|standby| standby.lag).max().unwrap_or(0);
+        for (name, help, value) in [
+            ("primary", "Whether this machine is the primary.", report.leads.into()),
+            ("service_running", "Whether the service runs here.", service_runs.into()),
+            ("in_sync", "Whether this copy is in sync.", node.is_in_sync().into()),
+            ("epoch", "The epoch of the last primary.", report.epoch),
+            (
+                "min_copies",
+                "Copies that an answer needs.",
+                node.record().map_or(0, |record| record.min_copies as u64),
+            ),
+            ("store_reachable", "Whether the group's record can be read.", reaches_store.into()),
+            ("disk_full", "Whether the disk of this copy is full.", (!report.local.has_room).into()),
+            ("standbys_in_sync", "On the primary: standbys in sync.", count(|standby| standby.in_sync)),
+            (
+                "standbys_refilling",
+                "On the primary: standbys being refilled.",
+                count(|standby| standby.refill.is_some()),
+            ),
+            (
+                "standbys_differing",
+                "On the primary: standbys that differ.",
+                count(|standby| standby.differs_at().is_some()),
+            ),
+            ("lag_changes", "On the primary: changes that the slowest standby lacks.", lag),
+        ] {
+            ConstGauge::new(value.cast_signed()).encode(encoder.encode_descriptor(
+                name,
+                help,
+                None,
+                MetricType::Gauge,
+            )?)?;
+        }
+        Ok(())
+    }
+}

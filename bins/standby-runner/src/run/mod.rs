@@ -1,0 +1,112 @@
+//! `run`: the tasks around one [`Node`], from the start to a clean stop.
+
+mod calls;
+mod feed;
+mod follow;
+mod gate;
+mod hazards;
+mod lease;
+mod link;
+mod metrics;
+mod mount_point;
+mod node;
+mod observe;
+mod relay;
+mod service;
+mod term;
+mod traffic;
+mod verify;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use daemon::Start;
+use daemon::drain::Drain;
+use daemon::forward::Forwarded;
+use daemon::lifecycle::Lifecycle;
+use daemon::settings::{Address, Values};
+use runner::api::BoundApi;
+use standby::Machine;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+use crate::config::Config;
+use crate::copy::LocalCopy;
+use crate::store::Store;
+pub(crate) use mount_point::mount_name;
+use node::Node;
+
+/// How long the last sync may take before the shutdown is reported as late.
+const LAST_SYNC: Duration = Duration::from_secs(60);
+
+pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
+    let config = &start.config;
+    let mut run = config.run.clone().context("the settings of run are missing")?;
+    let mut lifecycle = Lifecycle::new(start)?;
+    let (keys, store) = (config.keys()?, Store::new(config, run.timing.expiry / 5)?);
+    run.mount = mount_point::prepare(&run.mount, config.state_dir()?)?;
+    let peers = listen("peers", &run.listen)?;
+    let ports =
+        run.ports.iter().map(|port| listen("clients", &port.public)).collect::<Result<Vec<_>, _>>()?;
+    let api = run.api.as_ref().map(BoundApi::new).transpose()?;
+    let forwarded = Forwarded::install()?;
+    supervise::reap_orphans()?;
+    lifecycle.own_end = run.stop_grace + run.tuning.drain_timeout + LAST_SYNC;
+
+    // Last of all that can fail, because only a clean stop gives the copy its position back.
+    let copy = LocalCopy::open(config.state_dir()?)?;
+    let node = Node::new(config.clone(), run, keys, copy, lifecycle.drain.clone());
+    metrics::register(&node, &lifecycle.metrics);
+    let api = api.map(|api| api.serve(node.clone(), lifecycle.admin.clone(), Drain::new()));
+    let (mut tasks, clients) = (JoinSet::new(), Drain::new());
+    tasks.spawn(observe::tick(node.clone(), lifecycle.readiness.condition("in-sync", true)));
+    tasks.spawn(observe::keep_record(node.clone(), store));
+    tasks.spawn(observe::exchange_reports(node.clone()));
+    tasks.spawn(lease::take_turns(node.clone()));
+    tasks.spawn(calls::listen(node.clone(), peers));
+    tasks.spawn(service::forward_signals(node.clone(), forwarded));
+    for (port, listener) in ports.into_iter().enumerate() {
+        tasks.spawn(gate::listen(node.clone(), port, listener, clients.clone()));
+    }
+    let stopped = tokio::spawn(shut_down(node.clone(), tasks, clients, lifecycle.drain.guard()));
+    let reload = |new: Config, _: &Values| {
+        let Some(run) = new.run else { return Ok(()) };
+        if let (Some(api), Some(config)) = (&api, &run.api) {
+            api.reload(config)?;
+        }
+        node.health.send_replace(run.health);
+        node.tuning.send_replace(run.tuning);
+        Ok(())
+    };
+    lifecycle.run(reload).await;
+    stopped.await?
+}
+
+fn listen(role: &str, address: &Address) -> anyhow::Result<TcpListener> {
+    let listener = daemon::http::bind(address)?;
+    daemon::log::log_listening(role, listener.addr());
+    Ok(TcpListener::from_std(listener.into_std())?)
+}
+
+/// A primary hands over first, and then passes the clients that waited meanwhile to its successor.
+async fn shut_down(
+    node: Arc<Node>,
+    mut tasks: JoinSet<()>,
+    clients: Drain,
+    _running: daemon::drain::Guard,
+) -> anyhow::Result<()> {
+    node.drain.draining().await;
+    node.update(Machine::leave);
+    let _no_lease = node.holding.lock().await;
+    clients.begin();
+    let answered = async {
+        clients.wait_idle(node.tuning().drain_timeout).await;
+        node.relayed.settle().await;
+    };
+    let _ = tokio::time::timeout(node.tuning().drain_timeout, answered).await;
+    tasks.shutdown().await;
+    let _no_changes = node.copy.applying.lock().await;
+    node.on_disk(LocalCopy::close).await?;
+    node.fatal.lock().take().map_or(Ok(()), Err)
+}

@@ -1,0 +1,76 @@
+//! Checks the directory of `--mount`, and mounts there.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use daemon::Failure;
+use mirror::{Journal, Mount, Source, Tree};
+use standby::{Position, Record};
+use supervise::User;
+
+use crate::copy::{is_empty, real_path};
+
+const NAME: &str = "standby-runner";
+
+/// The name of the present primary's mount, by which `exec` finds it.
+pub(crate) fn mount_name(record: &Record) -> String {
+    format!("{NAME}:{}:{}", record.group.0, record.epoch)
+}
+
+/// Returns the real path. Every machine tries a mount at its start, so that none finds out in a failover that it
+/// cannot.
+pub(super) fn prepare(path: &Path, state_dir: &Path) -> anyhow::Result<PathBuf> {
+    let shown = path.display();
+    let refused = |why: &str| Failure::configuration(format!("--mount {shown} {why}"));
+    if mirror::remove_stale_mount(path)
+        .with_context(|| format!("{shown} is a stale mount: run `umount -l {shown}`"))?
+    {
+        tracing::warn!("removed the stale mount that a killed runner left at {shown}");
+    }
+    let (path, state_dir) = (real_path(path)?, real_path(state_dir)?);
+    let is_apart = !path.starts_with(&state_dir) && !state_dir.starts_with(&path);
+    ensure!(is_apart, refused("and the state directory lie inside one another: choose separate directories"));
+    std::fs::create_dir_all(&path).with_context(|| format!("cannot create the directory {shown}"))?;
+    let is_taken =
+        mirror::mounts()?.iter().any(|(name, at)| *at == path && name.to_string_lossy().starts_with(NAME));
+    ensure!(!is_taken, refused("is in use by another runner: stop that one, or choose another directory"));
+    let hidden = "is not empty, and the mount would hide its files: move them away; if they are the service's \
+                  data, `standby-runner init --from` copies them into the group";
+    ensure!(is_empty(&path)?, refused(hidden));
+    let nothing = Source::new(Tree::open(&path)?, Journal::new(Position { epoch: 0, number: 0 }), 0, drop);
+    nothing.close();
+    mount(nothing, &path, NAME, None)?;
+    Ok(path)
+}
+
+pub(super) fn mount(
+    source: Arc<Source>,
+    path: &Path,
+    name: &str,
+    user: Option<&User>,
+) -> anyhow::Result<Mount> {
+    if !is_empty(path)? {
+        tracing::warn!(
+            "something wrote to {} while it was not mounted: those files are hidden now, and in no copy",
+            path.display()
+        );
+    }
+    if let Some(user) = user {
+        source.give_if_empty(user.uid, user.gid).context("cannot give the empty data directory to --user")?;
+    }
+    Mount::new(source, path, name).map_err(|error| {
+        let advice = match std::fs::File::options().read(true).write(true).open("/dev/fuse") {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                "there is no /dev/fuse: run `modprobe fuse`, or give the container `--device /dev/fuse`"
+            }
+            Err(_) => "this process may not open /dev/fuse: run it as root, or give the container `--device /dev/fuse`",
+            Ok(_) => {
+                "it takes the right to mount: run as root, give the container `--cap-add SYS_ADMIN`, or install \
+                 fusermount3 (the package fuse3)"
+            }
+        };
+        Failure::configuration(format!("cannot mount {} ({}); {advice}", path.display(), error.to_string().trim())).into()
+    })
+}

@@ -1,0 +1,226 @@
+//! What the tasks of a runner share: the state machine, and the plan that it makes for them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use daemon::drain::Drain;
+use gone::clock;
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use runner::health::HealthConfig;
+use standby::{Gate, Machine, Plan, Record};
+use tokio::sync::{Notify, watch};
+
+use super::term::{Service, Term};
+use super::traffic::Traffic;
+use crate::config::{Config, RunConfig, Tuning};
+use crate::copy::LocalCopy;
+use crate::peer::{Keys, within};
+use crate::protocol::Details;
+
+/// What a problem is about. Each has at most one at a time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Topic {
+    Store,
+    Disk,
+    Service,
+    Primary,
+    Quorum,
+    Ports,
+}
+
+#[derive(Default)]
+pub(super) struct Counters {
+    pub(super) terms: Counter,
+    pub(super) service_failures: Counter,
+    pub(super) refills: Counter,
+    pub(super) differences: Counter,
+    pub(super) connections: Counter,
+    pub(super) timeouts: Counter,
+}
+
+pub(super) struct Node {
+    pub(super) config: Config,
+    pub(super) run: RunConfig,
+    pub(super) health: watch::Sender<HealthConfig>,
+    pub(super) tuning: watch::Sender<Tuning>,
+    /// The limit that the runner was started with, for the service.
+    pub(super) open_files: Option<u64>,
+    pub(super) keys: Keys,
+    pub(super) copy: LocalCopy,
+    machine: Mutex<Machine>,
+    plan: watch::Sender<Plan>,
+    stepped: Notify,
+    /// Asks for the record to be read now.
+    pub(super) reread: Notify,
+    pub(super) term: watch::Sender<Option<Arc<Term>>>,
+    /// Locked while this machine has the lease.
+    pub(super) holding: tokio::sync::Mutex<()>,
+    /// The clients that are passed to another machine.
+    pub(super) relayed: Traffic,
+    problems: Mutex<BTreeMap<Topic, String>>,
+    pub(super) counters: Counters,
+    pub(super) drain: Drain,
+    pub(super) fatal: Mutex<Option<anyhow::Error>>,
+}
+
+impl Node {
+    pub(super) fn new(
+        config: Config,
+        run: RunConfig,
+        keys: Keys,
+        copy: LocalCopy,
+        drain: Drain,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            machine: Mutex::new(Machine::new(
+                copy.id,
+                run.address.clone(),
+                run.timing.expiry,
+                copy.local(),
+                clock::now(),
+            )),
+            health: watch::Sender::new(run.health.clone()),
+            tuning: watch::Sender::new(run.tuning),
+            open_files: runner::command::raise_open_files(),
+            config,
+            run,
+            keys,
+            copy,
+            drain,
+            plan: watch::Sender::default(),
+            stepped: Notify::new(),
+            reread: Notify::new(),
+            term: watch::Sender::default(),
+            holding: tokio::sync::Mutex::default(),
+            relayed: Traffic::default(),
+            problems: Mutex::default(),
+            counters: Counters::default(),
+            fatal: Mutex::default(),
+        })
+    }
+
+    /// Tells the state machine something, and publishes its new plan.
+    pub(super) fn update<T>(&self, tell: impl FnOnce(&mut Machine) -> T) -> T {
+        let mut machine = self.machine.lock();
+        let result = tell(&mut machine);
+        let reaches = |position| self.copy.journal().is_some_and(|journal| journal.reaches(position));
+        let new = machine.step(clock::now(), self.copy.local(), &reaches);
+        self.plan.send_if_modified(|plan| std::mem::replace(plan, new) != *plan);
+        drop(machine);
+        self.stepped.notify_waiters();
+        result
+    }
+
+    pub(super) fn ask<T>(&self, question: impl FnOnce(&Machine) -> T) -> T {
+        question(&self.machine.lock())
+    }
+
+    pub(super) fn record(&self) -> Option<Record> {
+        self.ask(|machine| machine.record().cloned())
+    }
+
+    pub(super) fn plan(&self) -> Plan {
+        self.plan.borrow().clone()
+    }
+
+    /// Waits for a plan that meets a condition.
+    pub(super) async fn until(&self, condition: impl FnMut(&Plan) -> bool) -> Plan {
+        self.plan.subscribe().wait_for(condition).await.expect("the sender is ours").clone()
+    }
+
+    /// Runs `work`, unless a plan that meets the condition comes first.
+    pub(super) async fn unless<T>(
+        &self,
+        condition: impl FnMut(&Plan) -> bool,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        tokio::select! {
+            biased;
+            _ = self.until(condition) => None,
+            done = work => Some(done),
+        }
+    }
+
+    /// The gate: waits until the standbys have every change that was made so far.
+    pub(super) async fn replicated(&self, term: &Term) -> io::Result<()> {
+        let number = term.journal.hurry();
+        let opened = within(self.tuning().client_wait, async {
+            loop {
+                let stepped = self.stepped.notified();
+                let gate = self.machine.lock().gate(clock::now(), term.epoch, number);
+                match gate {
+                    Gate::Wait => stepped.await,
+                    Gate::Open if term.is_mounted() => return Ok(()),
+                    _ => return Err(io::Error::other("this machine is no longer the primary")),
+                }
+            }
+        });
+        opened.await.inspect_err(|error| {
+            _ = self.counters.timeouts.inc_by((error.kind() == io::ErrorKind::TimedOut).into())
+        })
+    }
+
+    pub(super) fn term(&self) -> Option<Arc<Term>> {
+        self.term.borrow().clone()
+    }
+
+    pub(super) fn service(&self) -> Option<Arc<Service>> {
+        self.term()?.service.lock().clone()
+    }
+
+    pub(super) fn tuning(&self) -> Tuning {
+        *self.tuning.borrow()
+    }
+
+    pub(super) async fn on_disk<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&LocalCopy) -> T + Send + 'static,
+    ) -> T {
+        let node = self.clone();
+        threads::blocking(move || work(&node.copy)).await
+    }
+
+    /// Logs a problem unless it is known, and shows it in `status` until it is [solved](Self::solved).
+    pub(super) fn problem(&self, topic: Topic, text: String) {
+        if self.problems.lock().insert(topic, text.clone()).as_ref() != Some(&text) {
+            tracing::warn!("{text}");
+        }
+    }
+
+    /// Returns whether there was a problem.
+    pub(super) fn solved(&self, topic: Topic) -> bool {
+        self.problems.lock().remove(&topic).is_some()
+    }
+
+    fn has_problem(&self, topic: Topic) -> bool {
+        self.problems.lock().contains_key(&topic)
+    }
+
+    /// Shuts the runner down in order, and has it exit with this error.
+    pub(super) fn fail(&self, error: anyhow::Error) {
+        self.fatal.lock().get_or_insert(error);
+        self.update(Machine::leave);
+        self.drain.begin();
+    }
+
+    /// Whether this copy is in the set, and is the primary of a running service or follows one.
+    pub(super) fn is_in_sync(&self) -> bool {
+        self.ask(Machine::is_following_member) || self.plan().serve && self.service().is_some()
+    }
+
+    pub(super) fn details(&self) -> Details {
+        let (report, in_sync) = self.ask(|machine| (machine.report(), machine.in_sync().collect::<Vec<_>>()));
+        let problems = self.problems.lock().values().cloned().collect();
+        let standbys = self.term().map(|term| term.details(&in_sync)).unwrap_or_default();
+        Details {
+            address: self.run.address.clone(),
+            report,
+            service_runs: self.service().is_some(),
+            reaches_store: !self.has_problem(Topic::Store),
+            problems,
+            standbys,
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Keeps the state machine informed: of the time, of the record and of the other machines.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daemon::Failure;
+use daemon::readiness::ConditionHandle;
+use standby::{Halt, Id, Machine, Record, Report, SILENCE};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::node::{Node, Topic};
+use crate::peer::{Peer, within};
+use crate::protocol::Call;
+use crate::store::Store;
+
+const TICK: Duration = Duration::from_millis(100);
+/// A new primary announces itself by its reports, so the record need not be read often.
+const READ_EVERY: Duration = Duration::from_secs(1);
+const REPORT_EVERY: Duration = Duration::from_millis(400);
+
+pub(super) async fn tick(node: Arc<Node>, ready: ConditionHandle) {
+    loop {
+        node.copy.measure_room();
+        node.update(|_| {});
+        let in_sync = node.is_in_sync();
+        ready.set(
+            in_sync,
+            if in_sync { "" } else { "`standby-runner status` says what this machine waits for" },
+        );
+        sleep(TICK).await;
+    }
+}
+
+/// The only task that reads and writes the record, so the state machine sees its versions in order.
+pub(super) async fn keep_record(node: Arc<Node>, mut store: Store) {
+    loop {
+        match use_store(&node, &mut store).await {
+            Ok(()) => {}
+            Err(halt) if halt.is::<Failure>() => return node.fail(halt),
+            Err(error) => {
+                node.problem(Topic::Store, format!("{error:#}"));
+                sleep(TICK).await;
+            }
+        }
+    }
+}
+
+/// Reads the record, and writes what is proposed until it is time to read again.
+async fn use_store(node: &Node, store: &mut Store) -> anyhow::Result<()> {
+    let record = store.read().await?;
+    if let Some(halt) = node.copy.check(record.as_ref()) {
+        return Err(explain(node, halt).into());
+    }
+    let record = record.ok_or_else(|| store.missing())?;
+    node.update(|machine| machine.read(record));
+    loop {
+        while let Some(record) = node.update(Machine::propose) {
+            if !store.write(&record).await? {
+                return Ok(());
+            }
+            if node.record().is_some_and(|old| old.in_sync != record.in_sync) {
+                let members = record.in_sync.iter().filter_map(|copy| record.copies.get(copy).cloned());
+                tracing::info!(
+                    machines = members.collect::<Vec<_>>().join(","),
+                    "the in-sync set has changed"
+                );
+            }
+            node.copy.check(Some(&record));
+            node.update(|machine| machine.written(record));
+        }
+        if node.solved(Topic::Store) {
+            tracing::info!("the group's record is available");
+        }
+        if node.unless(|plan| plan.write, timeout(READ_EVERY, node.reread.notified())).await.is_some() {
+            return Ok(());
+        }
+    }
+}
+
+fn explain(node: &Node, halt: Halt) -> Failure {
+    let (id, store, dir) = (&node.config.id, node.config.lock.address(), node.copy.path().display());
+    let (marks, position) = (node.copy.marks(), node.copy.local().position);
+    let change = position.map_or("unknown".to_owned(), |position| position.number.to_string());
+    let way_back = format!(
+        "run `standby-runner promote --accept-loss` on the machine that was the primary, and start all runners \
+         again; this copy is untouched, at epoch {} and change {change}",
+        marks.epoch
+    );
+    Failure::configuration(match halt {
+        Halt::OtherGroup => format!(
+            "{dir} belongs to another group than '{id}' in {store}, and is untouched: check --id, --lock and \
+             --state-dir, or move the directory away to join this group"
+        ),
+        Halt::RecordMissing => format!(
+            "{store} has no record of the group '{id}', though {dir} has data: check --id and --lock; if the \
+             store has lost it, {way_back}"
+        ),
+        Halt::RecordOlder => {
+            format!("{store} has an older record of '{id}' than before, as after a restore: {way_back}")
+        }
+    })
+}
+
+/// Keeps one task for each other machine of the record.
+pub(super) async fn exchange_reports(node: Arc<Node>) {
+    let (mut known, mut tasks) = (BTreeMap::new(), JoinSet::new());
+    loop {
+        if let Some(Record { group, copies, .. }) = node.record().filter(|record| record.copies != known) {
+            tasks.shutdown().await;
+            for (copy, address) in copies.iter().filter(|(_, address)| **address != node.run.address) {
+                tasks.spawn(exchange_with(node.clone(), group, *copy, address.clone()));
+            }
+            known = copies;
+        }
+        sleep(TICK).await;
+    }
+}
+
+async fn exchange_with(node: Arc<Node>, group: Id, copy: Id, address: String) {
+    let mut connection = None;
+    loop {
+        let before = node.plan();
+        let exchange = async {
+            let peer = match connection.take() {
+                Some(peer) => peer,
+                None => Peer::connect(&node.keys, &address).await?,
+            };
+            let call = Call::Report { group, report: node.ask(Machine::report) };
+            heard(&node, within(SILENCE, peer.call(&call)).await?.0);
+            io::Result::Ok(peer)
+        };
+        connection = exchange.await.inspect_err(|_| node.update(|machine| machine.unreachable(copy))).ok();
+        node.unless(|plan| (plan.lead, plan.contend) != (before.lead, before.contend), sleep(REPORT_EVERY))
+            .await;
+    }
+}
+
+pub(super) fn heard(node: &Node, report: Report) {
+    node.update(|machine| machine.heard(report));
+    if report.counter > node.ask(Machine::report).counter {
+        node.reread.notify_one();
+    }
+}

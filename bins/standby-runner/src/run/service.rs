@@ -1,0 +1,182 @@
+//! Mounts the files and runs the service, while this machine is the primary.
+
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use daemon::forward::Forwarded;
+use mirror::Mount;
+use standby::{Machine, Plan, Resignation, SILENCE};
+use supervise::{Boottime, Why};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::node::{Node, Topic};
+use super::term::{Service, Term};
+use super::traffic::Traffic;
+use super::{hazards, mount_point};
+use crate::config::LOCK_VARIABLE;
+
+/// What ties the service to the lease.
+pub(super) struct Fence {
+    /// When the guard kills it.
+    pub(super) deadline: watch::Sender<Duration>,
+    /// The lease itself, if it is a kernel lock.
+    pub(super) lock: Option<OwnedFd>,
+}
+
+fn resigns(plan: &Plan) -> bool {
+    plan.resign.is_some()
+}
+
+/// Returns when the machine has resigned, the service is dead and the mount is gone.
+pub(super) async fn keep_running(node: &Arc<Node>, term: &Arc<Term>, fence: &Fence) {
+    let may_start = async || node.unless(resigns, node.until(|plan| plan.serve)).await.is_some();
+    if !may_start().await {
+        return;
+    }
+    let mount = match mount(node, term).await {
+        Ok(mount) => mount,
+        Err(error) => return node.fail(error),
+    };
+    while may_start().await {
+        if let Err(error) = run_once(node, term, fence).await {
+            node.counters.service_failures.inc();
+            node.problem(Topic::Service, format!("{error:#}"));
+            node.update(Machine::service_failed);
+        }
+    }
+    // What the service wrote as it stopped spares its successor a recovery, and this copy a refill.
+    if node.plan().serve {
+        let _ = timeout(node.run.timing.expiry, node.replicated(term)).await;
+    }
+    threads::blocking(|| drop(mount)).await;
+}
+
+async fn mount(node: &Node, term: &Term) -> anyhow::Result<Mount> {
+    let (source, path, user) = (term.source.clone(), node.run.mount.clone(), node.config.user.clone());
+    let name = mount_point::mount_name(&node.record().context("the record is unknown")?);
+    let mount = threads::blocking(move || mount_point::mount(source, &path, &name, user.as_ref())).await?;
+    term.mount.get_or_init(|| mount.watch());
+    Ok(mount)
+}
+
+async fn run_once(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<()> {
+    let Some(free) = node.unless(resigns, hazards::ports_are_free(&node.run)).await else { return Ok(()) };
+    free?;
+    let mut deadlines = fence.deadline.subscribe();
+    let service = Arc::new(start(node, term, fence).await?);
+    tracing::info!(pid = service.child.pid(), "the service has started");
+    let rearm = async {
+        while deadlines.changed().await.is_ok() {
+            // If the guard is gone, so is the service.
+            let _ = service.child.rearm(Boottime::BOOT + *deadlines.borrow_and_update());
+        }
+    };
+    let run = async {
+        *term.service.lock() = Some(service.clone());
+        let ended = node.unless(resigns, until_failure(node, term, &service)).await;
+        *term.service.lock() = None;
+        stop(node, &service).await;
+        ended.unwrap_or(Ok(()))
+    };
+    tokio::select! {
+        ended = run => ended,
+        () = rearm => Ok(()),
+    }
+}
+
+fn environment(node: &Node, term: &Term) -> Vec<(String, String)> {
+    vec![("STANDBY_ID".into(), node.config.id.to_string()), ("STANDBY_EPOCH".into(), term.epoch.to_string())]
+}
+
+async fn start(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<Service> {
+    let mut spec = runner::command::spec(&node.run.command, LOCK_VARIABLE)
+        .grace(node.run.timing.grace)
+        .stop_grace(node.run.stop_grace)
+        .without_ambient_capabilities()
+        .kill_runner_if_stuck();
+    for (key, value) in environment(node, term) {
+        spec = spec.env(key, value);
+    }
+    // A working directory that was entered before the mount would still be the bare one below it.
+    if std::env::current_dir().is_ok_and(|directory| directory == node.run.mount) {
+        spec = spec.directory(&node.run.mount);
+    }
+    if let Some(user) = &node.config.user {
+        spec = spec.user(user.clone());
+    }
+    if let Some(limit) = node.open_files {
+        spec = spec.open_files(limit);
+    }
+    if let Some(lock) = &fence.lock {
+        spec = spec.unlock_last(lock.try_clone()?);
+    }
+    let deadline = Boottime::BOOT + *fence.deadline.borrow();
+    let child = spec.spawn(deadline).await.map_err(|error| anyhow!("the service did not start: {error}"))?;
+    Ok(Service { child, traffic: Traffic::default(), over: CancellationToken::new() })
+}
+
+async fn until_failure(node: &Node, term: &Term, service: &Service) -> anyhow::Result<()> {
+    let checks = runner::health::until_unhealthy(
+        node.health.subscribe(),
+        environment(node, term),
+        node.config.user.clone(),
+    );
+    let unmounted = async {
+        while term.is_mounted() {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        exit = service.child.wait() => {
+            if exit.why == Why::DeadlineReached {
+                node.update(|machine| machine.resign(Resignation::LeaseLost));
+                return Ok(());
+            }
+            Err(match exit.succeeded(Duration::ZERO) {
+                Ok(()) => anyhow!("the service exited with code 0: it must stay in the foreground"),
+                Err(how) => anyhow!("the service {how}: its output is in the runner's log"),
+            })
+        }
+        () = checks => Err(anyhow!("the service failed its health check: the runner's log says how")),
+        () = unmounted => {
+            node.update(|machine| machine.resign(Resignation::DiskFailed));
+            Err(anyhow!("{} was unmounted under the service: stop the runner instead", node.run.mount.display()))
+        }
+        never = hazards::watch(node) => match never {},
+    }
+}
+
+async fn stop(node: &Node, Service { child, traffic, over }: &Service) {
+    let plan = node.plan();
+    if plan.serve && matches!(plan.resign, Some(Resignation::Leaving | Resignation::Switchover)) {
+        let _ = timeout(node.tuning().drain_timeout, traffic.settle()).await;
+    }
+    // Nothing that it writes from now on would reach a standby.
+    let is_cut_off = matches!(
+        plan.resign,
+        Some(Resignation::DiskFailed | Resignation::NotEligible | Resignation::Isolated)
+    );
+    let _ = if is_cut_off { child.kill() } else { child.stop() };
+    // Its last answers may be at the gate. But some services do not exit until their clients have gone.
+    let _ = timeout(node.run.timing.grace, async {
+        child.wait().await;
+        traffic.settle().await;
+    })
+    .await;
+    over.cancel();
+    child.wait().await;
+    let _ = timeout(SILENCE, traffic.ended()).await;
+}
+
+pub(super) async fn forward_signals(node: Arc<Node>, mut signals: Forwarded) {
+    loop {
+        let signal = signals.next().await;
+        if let Some(service) = node.service() {
+            let _ = service.child.signal(signal);
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! What exists only while this machine is the primary.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use mirror::{Journal, MountWatch, Source};
+use parking_lot::Mutex;
+use standby::{Hello, Id, LinkId};
+use supervise::Child;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::link::Link;
+use super::traffic::Traffic;
+use crate::protocol::{Answer, Details, StandbyDetails};
+
+/// A request to compare the copies now.
+pub(super) type VerifyRequest = oneshot::Sender<Answer<Details>>;
+
+pub(super) struct Term {
+    pub(super) epoch: u64,
+    pub(super) source: Arc<Source>,
+    pub(super) journal: Arc<Journal>,
+    pub(super) mount: OnceLock<Arc<MountWatch>>,
+    pub(super) standbys: Mutex<BTreeMap<LinkId, (Hello, Arc<Link>)>>,
+    /// Present while it takes new clients.
+    pub(super) service: Mutex<Option<Arc<Service>>>,
+    pub(super) verify: mpsc::Sender<VerifyRequest>,
+}
+
+/// One run of the service.
+pub(super) struct Service {
+    pub(super) child: Child,
+    pub(super) traffic: Traffic,
+    /// Ends its connections, and the commands of `exec`.
+    pub(super) over: CancellationToken,
+}
+
+impl Term {
+    pub(super) fn is_mounted(&self) -> bool {
+        self.mount.get().is_some_and(|mount| mount.is_alive())
+    }
+
+    pub(super) fn details(&self, in_sync: &[Id]) -> Vec<StandbyDetails> {
+        let head = self.journal.head().number;
+        let describe = |(hello, link): &(Hello, Arc<Link>)| StandbyDetails {
+            copy: hello.copy,
+            address: hello.address.clone(),
+            in_sync: in_sync.contains(&hello.copy),
+            lag: link.applied.borrow().map(|applied| head.saturating_sub(applied)),
+            refill: *link.refill.lock(),
+            comparison: link.comparison.lock().clone(),
+        };
+        self.standbys.lock().values().map(describe).collect()
+    }
+}

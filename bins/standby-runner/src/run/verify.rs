@@ -1,0 +1,82 @@
+//! Compares the standbys with the primary. A standby never runs the service, so nothing else would show damage.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mirror::RelativePath;
+use tokio::sync::mpsc;
+
+use super::link::Link;
+use super::node::Node;
+use super::term::{Term, VerifyRequest};
+use crate::protocol::{Answer, Comparison, Details, Order, unix_time};
+
+/// The first comparison of a term comes no later than this.
+const FIRST: Duration = Duration::from_secs(60);
+
+pub(super) async fn keep_comparing(
+    node: &Node,
+    term: &Arc<Term>,
+    mut requests: mpsc::Receiver<VerifyRequest>,
+) {
+    let (mut longest, mut tuning) = (FIRST, node.tuning.subscribe());
+    loop {
+        let request = tokio::select! {
+            request = requests.recv() => request,
+            () = tokio::time::sleep(node.tuning().verify_every.min(longest)) => None,
+            _ = tuning.changed() => continue,
+        };
+        let result = compare_all(node, term, request.is_none().then(|| node.tuning().verify_rate)).await;
+        longest = if result.is_ok() { Duration::MAX } else { FIRST };
+        match (request, result) {
+            (Some(request), result) => drop(request.send(result)),
+            (None, Err(why)) if requests.is_empty() => tracing::warn!("{why}"),
+            (None, _) => {}
+        }
+    }
+}
+
+async fn compare_all(node: &Node, term: &Arc<Term>, rate: Option<u64>) -> Answer<Details> {
+    let mut standbys: Vec<_> = term.standbys.lock().values().cloned().collect();
+    standbys.retain(|(_, link)| link.applied.borrow().is_some());
+    let mut differing = Vec::new();
+    for (hello, link) in &standbys {
+        let compared = threads::blocking({
+            let (term, link) = (term.clone(), link.clone());
+            move || compare(&term, &link, rate)
+        });
+        let path = compared
+            .await
+            .map_err(|error| format!("cannot compare the copy of {}: {error}", hello.address))?;
+        *link.comparison.lock() =
+            Some(Comparison { time: unix_time(), differs_at: path.as_ref().map(ToString::to_string) });
+        differing.extend(path.map(|path| (&hello.address, link, path)));
+    }
+    // It may be the primary's disk that is damaged. So a copy is overwritten only if two others agree.
+    let (is_confirmed, details) = (differing.len() < standbys.len(), node.details());
+    for (standby, link, path) in differing {
+        node.counters.differences.inc();
+        if is_confirmed {
+            tracing::error!(standby, %path, "a copy differs from the others: refilling it; check its disk");
+            let _ = link.order(&Order::Discard(path)).await;
+        } else {
+            tracing::error!(standby, %path, "no copy agrees with the primary: keeping all; see `standby-runner status`");
+        }
+    }
+    Ok(details)
+}
+
+fn compare(term: &Term, link: &Arc<Link>, rate: Option<u64>) -> io::Result<Option<RelativePath>> {
+    let scan = |after| link.wait(link.has_applied(term.journal.hurry())).and_then(|()| link.scan(after));
+    let mut due = Instant::now();
+    mirror::verify(&term.source, scan, |bytes| {
+        let Some(rate) = rate else { return Ok(()) };
+        if term.verify.capacity() == 0 {
+            return Err(io::Error::other("`verify` takes over"));
+        }
+        due = (due + Duration::from_secs_f64(bytes as f64 / rate as f64)).max(Instant::now());
+        std::thread::sleep(due - Instant::now());
+        Ok(())
+    })
+}

@@ -1,0 +1,225 @@
+//! The settings table: every flag, environment variable and file key of standby-runner.
+
+use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit};
+use runner::{command, health, lease};
+
+/// The command line of standby-runner.
+pub static PROGRAM: Program = Program {
+    examples: "standby-runner init --id wiki --lock etcd://a,b,c --state-dir /var/lib/standby/wiki --from /srv/wiki\n\
+               standby-runner run --id wiki --lock etcd://a,b,c --state-dir /var/lib/standby/wiki --secret-file secret \
+               --advertise 10.0.0.1:7160 --mount /var/lib/wiki --port 0.0.0.0:80=127.0.0.1:8080 -- wiki serve\n\
+               standby-runner status --config wiki.toml\n\
+               standby-runner exec --config wiki.toml -- wiki migrate",
+    settings: SETTINGS,
+    shared: &[runner::api::SETTINGS],
+    subcommands: &[INIT, RUN, STATUS, SWITCHOVER, EXEC, RELOAD, BACKUP, VERIFY, REMOVE, MIN_COPIES, PROMOTE],
+    subcommand_required: true,
+    api: Api::Address { address: "api.address", certificates: &["tls.cert"] },
+    routes: &[("/status", "GET, HEAD"), ("/primary", "GET, HEAD, OPTIONS")],
+    unit: Unit { subcommand: Some("run"), stop_after: &["stop-grace"], job: Some("id"), ..Unit::DEFAULT },
+    ..Program::new(
+        "standby-runner",
+        "Runs one copy of any service, and keeps its files on several machines",
+        env!("CARGO_PKG_VERSION"),
+    )
+};
+
+const GROUP: &str = "Group";
+const MACHINE: &str = "This machine";
+const LEASE: &str = "Lease";
+const CHILD: &str = "Child";
+const CLIENTS: &str = "Clients";
+const OPTIONS: &str = "Options of this command";
+
+/// A setting whose flag has the name of its key.
+const fn setting(key: &'static str, kind: Kind, group: &'static str, help: &'static str) -> Setting {
+    Setting::new(key, kind, help).flag(key).group(group)
+}
+
+const fn option(key: &'static str, kind: Kind, help: &'static str) -> Setting {
+    setting(key, kind, OPTIONS, help).flag_only()
+}
+
+const fn subcommand(name: &'static str, about: &'static str) -> Subcommand {
+    Subcommand { name, about, settings: &[], arguments: &[] }
+}
+
+static SETTINGS: &[Setting] = &[
+    setting("id", Kind::Text, GROUP, "Name of the group; the same on all machines")
+        .value_name("ID")
+        .at_start(),
+    setting(
+        "lock",
+        Kind::Url,
+        GROUP,
+        "The store: etcd://H1,H2,H3, consul://H, kubernetes://NAMESPACE, postgres://USER@H/DB, file:DIR",
+    )
+    .at_start(),
+    setting("secret-file", Kind::Path, GROUP, "File with the secret that all machines share, mode 0600")
+        .at_start(),
+    setting(
+        "state-dir",
+        Kind::Path,
+        MACHINE,
+        "Directory of this machine's copy; the files are in its `data`",
+    )
+    .at_start(),
+    setting("advertise", Kind::Address, MACHINE, "Address at which the other machines reach this one")
+        .at_start(),
+];
+
+const USER: Setting = setting("user", Kind::Text, CHILD, "Run the command as this user, without privileges")
+    .value_name("USER[:GROUP]")
+    .default_note("the runner's")
+    .at_start();
+
+const RUN: Subcommand = Subcommand {
+    settings: &[
+        setting("listen", Kind::Address, MACHINE, "Address to listen on for the other machines")
+            .default_note("ADVERTISE; all addresses if that is a name")
+            .at_start(),
+        setting("mount", Kind::Path, MACHINE, "Empty directory in which the service sees its files")
+            .at_start(),
+        Setting::new(
+            "ports",
+            Kind::Texts,
+            "Accept clients at PUBLIC, and pass them to SERVICE on the primary",
+        )
+        .flag("port")
+        .value_name("PUBLIC=SERVICE")
+        .group(CLIENTS)
+        .at_start(),
+        setting(
+            "proxy-protocol",
+            Kind::Switch,
+            CLIENTS,
+            "Tell the service each client's address by the PROXY protocol, version 1",
+        ),
+        setting(
+            "max-connections",
+            Kind::Integer { min: 1, max: 1_000_000 },
+            CLIENTS,
+            "Maximum number of clients at each port of this machine; more wait",
+        )
+        .default("4096")
+        .at_start(),
+        setting(
+            "client-wait",
+            Kind::WAIT,
+            CLIENTS,
+            "How long a connection waits for the service, or an answer for the standbys",
+        )
+        .default("2m"),
+        setting(
+            "expiry",
+            Kind::WAIT,
+            LEASE,
+            "How long the lease lasts without a renewal; the same on all machines",
+        )
+        .default_note("5s, or 10s with Consul")
+        .at_start(),
+        lease::EXTEND_EVERY,
+        lease::GRACE,
+        setting("stop-grace", Kind::DURATION, LEASE, "Time between SIGTERM and SIGKILL in a switchover")
+            .default("10s")
+            .at_start(),
+        command::COMMAND,
+        USER,
+        health::CHECK_CMD,
+        health::CHECK_URL,
+        health::CHECK_INTERVAL,
+        health::CHECK_FAILURES,
+        health::CHECK_START,
+        setting("verify-every", Kind::WAIT, GROUP, "Pause between two comparisons of the copies")
+            .default("1h"),
+        setting(
+            "verify-rate",
+            Kind::Size { min: 64 << 10, max: 1 << 40 },
+            GROUP,
+            "How much such a comparison reads in a second",
+        )
+        .default("16MiB"),
+    ],
+    arguments: &[Argument::command("command", "The service, with its arguments")],
+    ..subcommand(
+        "run",
+        "Keep a copy of the files, accept clients, and run the service while this is the primary",
+    )
+};
+
+const INIT: Subcommand = Subcommand {
+    settings: &[
+        option(
+            "from",
+            Kind::Path,
+            "Begin with a copy of this directory: a stopped service's data, or a backup",
+        ),
+        option(
+            "min-copies",
+            Kind::Integer { min: 1, max: 9 },
+            "Machines that must have a change before a client sees it",
+        )
+        .default("2"),
+    ],
+    ..subcommand("init", "Create the group, once and on one machine")
+};
+
+const STATUS: Subcommand = Subcommand {
+    settings: &[option("json", Kind::Switch, "Print JSON")],
+    ..subcommand("status", "Show all machines, and exit with 0 only if any one of them can be lost now")
+};
+
+const SWITCHOVER: Subcommand = Subcommand {
+    settings: &[
+        option("to", Kind::Address, "The machine that takes over").default_note("any that is in sync")
+    ],
+    ..subcommand("switchover", "Move the service to another machine, while new connections wait")
+};
+
+const EXEC: Subcommand = Subcommand {
+    settings: &[
+        USER,
+        option("if-primary", Kind::Switch, "Exit with 0 on a standby, so that one crontab fits all machines"),
+    ],
+    arguments: &[Argument::command("job", "A migration or a cron job, with its arguments")],
+    ..subcommand("exec", "On the primary: run a command, and return once the standbys have its changes")
+};
+
+const RELOAD: Subcommand = Subcommand {
+    settings: &[option(
+        "signal",
+        Kind::Choice(&["HUP", "USR1", "USR2"]),
+        "The signal at which the service reloads",
+    )
+    .default("HUP")],
+    ..subcommand("reload", "Send the service its reload signal, wherever it runs")
+};
+
+const BACKUP: Subcommand = Subcommand {
+    arguments: &[Argument::required("dir", "A new or empty directory")],
+    ..subcommand("backup", "Copy the files as they are at one moment, while clients work")
+};
+
+const VERIFY: Subcommand = subcommand("verify", "Compare all copies now, and refill one that differs");
+
+const REMOVE: Subcommand = Subcommand {
+    arguments: &[Argument::required("address", "Its address, as status shows it")],
+    ..subcommand("remove", "Forget a machine that is gone for good")
+};
+
+const MIN_COPIES: Subcommand = Subcommand {
+    arguments: &[Argument::required("number", "From 1 to 9")],
+    ..subcommand("min-copies", "Change how many machines must have a change before a client sees it")
+};
+
+const PROMOTE: Subcommand = Subcommand {
+    settings: &[option(
+        "accept-loss",
+        Kind::Switch,
+        "Agree that all other copies are overwritten with this one",
+    )],
+    ..subcommand(
+        "promote",
+        "Let this machine's copy lead when no machine can, or the store has lost the group",
+    )
+};
