@@ -50,6 +50,11 @@ USER 10001:10001
 # Includes reception-agent, which can register the demo and run it as its command.
 COPY demo reception-agent /
 
+# It mounts, so it stays root. standby/Dockerfile copies the program from here into the image of a service.
+FROM base AS standby-runner
+ENTRYPOINT ["standby-runner"]
+COPY standby-runner /
+
 FROM zmq AS gone-runner
 ENV GONE_RUNNER_API=:7140
 EXPOSE 7140 7141

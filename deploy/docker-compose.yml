@@ -1,4 +1,4 @@
-# Muster in containers: all five daemons turn three demo services into a cluster. See docs/guide/compose.md.
+# Muster in containers: five of the daemons turn three demo services into a cluster. See docs/guide/compose.md.
 #
 #   scripts/images && scripts/secrets
 #   docker-compose -f deploy/docker-compose.yml up -d        (or: docker compose ...)

@@ -92,7 +92,7 @@ need_nextest() {
     cargo install --quiet --locked --root "$target/tools" cargo-nextest
 }
 
-daemons=(spawn-proxy keyrouter gone-runner reception-agent cluster-node)
+daemons=(spawn-proxy keyrouter gone-runner reception-agent cluster-node standby-runner)
 programs=(demo "${daemons[@]}")
 
 # build ARGUMENTS...: builds all programs together, because cargo rebuilds them when the set of packages changes. cargo

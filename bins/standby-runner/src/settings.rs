@@ -16,7 +16,24 @@ pub static PROGRAM: Program = Program {
     subcommand_required: true,
     api: Api::Address { address: "api.address", certificates: &["tls.cert"] },
     routes: &[("/status", "GET, HEAD"), ("/primary", "GET, HEAD, OPTIONS")],
-    unit: Unit { subcommand: Some("run"), stop_after: &["stop-grace"], job: Some("id"), ..Unit::DEFAULT },
+    unit: Unit {
+        subcommand: Some("run"),
+        mounts: true,
+        // A primary needs the store to hand over when its machine shuts down.
+        after: &["etcd.service", "consul.service"],
+        extra: &[
+            "# The command shares this unit, and many programs expect the usual limit of open files.",
+            "LimitNOFILE=1024:524288",
+            "# The runner itself deals with a command that ran out of memory.",
+            "OOMPolicy=continue",
+            "# SIGTERM goes only to the runner, which stops the command gracefully; the final SIGKILL goes to all.",
+            "KillMode=mixed",
+        ],
+        // A primary drains twice: its service's clients, then those that it passes to its successor.
+        stop_after: &["stop-grace", "drain-timeout"],
+        job: Some("id"),
+        ..Unit::DEFAULT
+    },
     ..Program::new(
         "standby-runner",
         "Runs one copy of any service, and keeps its files on several machines",

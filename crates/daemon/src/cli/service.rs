@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command};
 
-use super::written::{self, HIDDEN};
+use super::written::{self, hidden_top};
 use crate::error::Failure;
 use crate::settings::{Environment, Flags, Key, Kind, Loaded, Program, Source, Values, key};
 use crate::systemd::{UnitOptions, unit_text};
@@ -57,12 +57,12 @@ pub(super) fn subcommand(program: &Program) -> Command {
         let command = Command::new(*word).about(*about).arg(root.clone()).args(&name);
         match verb {
             Verb::Install => command
-                .arg(
+                .args((!program.unit.mounts).then(|| {
                     Arg::new("user")
                         .long("user")
                         .value_name("NAME")
-                        .help("Run as this user [default: a dynamic user]"),
-                )
+                        .help("Run as this user [default: a dynamic user]")
+                }))
                 .arg(Arg::new("executable").long("executable").value_name("FILE").help(
                     "Installed path of the program, for a package or an image [default: its current path]",
                 )),
@@ -182,7 +182,7 @@ fn shared_folders(program: &Program, values: &Values) -> Result<Vec<PathBuf>, Fa
     for setting in program.settings_for(program.unit.subcommand) {
         let url = matches!(setting.kind, Kind::Url).then(|| values.opt_text(Key(setting.key))).flatten();
         let Some(folder) = url.as_deref().and_then(|url| url.strip_prefix("file:")) else { continue };
-        let hidden = HIDDEN.iter().any(|top| Path::new(folder).starts_with(top));
+        let hidden = hidden_top(program, Path::new(folder)).is_some();
         if !hidden && folder.starts_with('/') {
             folders.push(PathBuf::from(folder));
         } else if program.unit.job.is_some() {
@@ -257,17 +257,17 @@ impl Service {
             flags: words(program, flags, absolute)?,
             state_dir: state_dir(program, &values),
             writable: shared_folders(program, &values)?.into_iter().chain(written.iter().cloned()).collect(),
-            user: request.user.clone(),
+            user: request.user.clone().filter(|_| !program.unit.mounts),
             stop_within: stop_within(program, &values),
             systemd: if self.live { self.systemd_version().unwrap_or_default() } else { 0 },
         };
-        self.check_paths(&options)?;
+        self.check_paths(program, &options)?;
         let text = unit_text(program, &options).map_err(Failure::usage)?;
         let folder = self.unit.parent().unwrap_or(Path::new("/"));
         std::fs::create_dir_all(folder)
             .and_then(|()| std::fs::write(&self.unit, text))
             .map_err(|error| self.refused("written", &error))?;
-        let advice = written::advice(&written, request.user.as_deref()) + &written::hidden(&values);
+        let advice = written::advice(&written, request.user.as_deref()) + &written::hidden(program, &values);
         let mut report = format!("{} written\n{advice}", self.unit.display());
         if self.live {
             self.systemctl(&["daemon-reload"])?;
@@ -306,12 +306,12 @@ impl Service {
 
     /// Rejects paths that the sandbox hides from the service. Skipped for another `--root`, whose layout is
     /// unknown.
-    fn check_paths(&self, options: &UnitOptions) -> Result<(), Failure> {
+    fn check_paths(&self, program: &Program, options: &UnitOptions) -> Result<(), Failure> {
         let paths = std::iter::once(options.executable.as_str())
             .chain(options.config.as_deref())
             .chain(options.flags.iter().filter_map(|flag| Some(flag.split_once('=')?.1)));
         for path in paths.filter(|_| self.live) {
-            if let Some(top) = HIDDEN.iter().find(|top| Path::new(path).starts_with(top)) {
+            if let Some(top) = hidden_top(program, Path::new(path)) {
                 return Err(Failure::running(format!(
                     "{path}: the service would not see it, because {top} is hidden by the unit's sandbox; \
                      put the program in /usr/local/bin and its files in /etc/{}, and install from there",

@@ -17,11 +17,16 @@ pub(super) fn values(program: &'static Program, root: &Path, flags: &Flags) -> V
 }
 
 /// Directories that the unit's sandbox hides from the service (`ProtectHome`, `PrivateTmp`).
-pub(super) const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
+const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
+
+/// The directory above `path` that the program's unit hides, if any.
+pub(super) fn hidden_top(program: &Program, path: &Path) -> Option<&'static str> {
+    HIDDEN.into_iter().find(|top| !program.unit.mounts && path.starts_with(top))
+}
 
 /// A warning line for each configured file that the unit hides from the service. A drop-in can expose it.
-pub(super) fn hidden(values: &Values) -> String {
-    let is_hidden = |path: &PathBuf| HIDDEN.iter().any(|top| path.starts_with(top));
+pub(super) fn hidden(program: &Program, values: &Values) -> String {
+    let is_hidden = |path: &PathBuf| hidden_top(program, path).is_some();
     let line = |path: PathBuf| {
         format!(
             "{} is hidden from the service, unless a drop-in changes ProtectHome= or PrivateTmp=\n",

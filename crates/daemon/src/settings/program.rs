@@ -183,6 +183,11 @@ pub struct Unit {
     pub state_flag: Option<&'static str>,
     /// Whether it typically listens on ports below 1024, and so needs `CAP_NET_BIND_SERVICE`.
     pub low_ports: bool,
+    /// Whether it mounts a file system for the host. It then runs as root and sees the host's files, and `--user`
+    /// is a setting of its own.
+    pub mounts: bool,
+    /// Units that start before it and stop after it, if the host has them.
+    pub after: &'static [&'static str],
     /// Extra lines for the `[Service]` section. They replace default lines with the same name.
     pub extra: &'static [&'static str],
     /// Keys of the durations that a shutdown may take in addition to the drain.
@@ -200,6 +205,8 @@ impl Unit {
         subcommand: None,
         state_flag: None,
         low_ports: false,
+        mounts: false,
+        after: &[],
         extra: &[],
         stop_after: &[],
         job: None,

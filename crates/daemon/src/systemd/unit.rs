@@ -30,6 +30,8 @@ pub struct UnitOptions {
 /// The minimum of `TimeoutStopSec`, and its margin over the daemon's own shutdown time, in seconds.
 const STOP_LEAST: u64 = 90;
 const STOP_MARGIN: u64 = 30;
+/// Seconds for a daemon that mounts to sync its disk at the end.
+const STOP_SYNC: u64 = 60;
 
 /// First systemd version with `Type=notify-reload`, with which `systemctl reload` waits for the reload. Older
 /// versions would ignore the whole line, and not know when startup is complete.
@@ -63,6 +65,30 @@ SystemCallArchitectures=native
 SystemCallFilter=@system-service
 SystemCallErrorNumber=EPERM
 UMask=0077
+";
+
+/// What is left of the sandbox for a daemon that mounts. It gets no `StateDirectory=`, because systemd may change
+/// the owner of all files in one.
+const MOUNT_SANDBOX: &str = "\
+# It runs as root, with only the rights to mount, to keep the files of other users, to start and stop the command as
+# its user, to listen on low ports, and to read which files the command has mapped.
+CapabilityBoundingSet=CAP_SYS_ADMIN
+CapabilityBoundingSet=CAP_CHOWN CAP_DAC_OVERRIDE CAP_FOWNER CAP_FSETID
+CapabilityBoundingSet=CAP_SETUID CAP_SETGID CAP_KILL
+CapabilityBoundingSet=CAP_NET_BIND_SERVICE
+CapabilityBoundingSet=CAP_SYS_PTRACE
+# Add no option that makes a mount namespace, such as ProtectSystem, PrivateTmp or ReadWritePaths: it would hide the
+# mount from the host. Nor add RestrictSUIDSGID, which blocks openat2.
+NoNewPrivileges=yes
+DevicePolicy=closed
+DeviceAllow=/dev/fuse rw
+RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK
+RestrictNamespaces=yes
+RestrictRealtime=yes
+LockPersonality=yes
+SystemCallArchitectures=native
+SystemCallFilter=@system-service mount umount2
+SystemCallErrorNumber=EPERM
 ";
 
 impl UnitOptions {
@@ -121,35 +147,29 @@ pub fn unit_text(program: &Program, options: &UnitOptions) -> Result<String, Str
     if let (None, Some(flag)) = (&options.state_dir, program.unit.state_flag) {
         command.push_str(&format!(" --{flag} %S/{name}"));
     }
-    // Everything else is read-only for the service.
-    let writable = options.state_dir.iter().chain(&options.writable);
-    let writable: String = writable
-        .map(|dir| format!("ReadWritePaths={}\n", in_quotes(&format!("-{}", dir.display()))))
-        .collect();
-    let user = match &options.user {
-        Some(user) => format!("User={}", user.replace('%', "%%")),
-        None => "DynamicUser=yes".to_owned(),
-    };
-    let stop = (options.stop_within.as_secs() + STOP_MARGIN).max(STOP_LEAST);
-    let capability = if program.unit.low_ports { "CAP_NET_BIND_SERVICE" } else { "" };
+    let sync = if program.unit.mounts { STOP_SYNC } else { 0 };
+    let stop = (options.stop_within.as_secs() + sync + STOP_MARGIN).max(STOP_LEAST);
     let kind = match options.systemd {
         KNOWS_NOTIFY_RELOAD.. => "Type=notify-reload",
         // Use the shell's built-in kill: minimal systems lack the package with the binary.
         _ => "Type=notify\nExecReload=/bin/sh -c 'kill -HUP $MAINPID'",
     };
     let refresh = match options.systemd {
-        0 | KNOWS_REFRESH.. => "RefreshOnReload=credentials\n",
+        0 | KNOWS_REFRESH.. if !program.unit.mounts => "RefreshOnReload=credentials\n",
         _ => "",
     };
-    let credentials: String =
-        credentials(program).map(|id| format!("LoadCredential={}.{id}\n", program.name)).collect();
+    let (identity, sandbox) = match program.unit.mounts {
+        true => (String::new(), MOUNT_SANDBOX.to_owned()),
+        false => (identity(name, options), sandbox(program, name, options)),
+    };
+    let after: String = program.unit.after.iter().map(|unit| format!(" {unit}")).collect();
     let extra: String = program.unit.extra.iter().map(|line| format!("{line}\n")).collect();
     let about = program.about.trim_end_matches('.').replace('%', "%%");
     let about = if options.name.is_empty() { about } else { format!("{name}: {about}") };
     let text = format!(
         "[Unit]
 Description={about}
-After=network-online.target
+After=network-online.target{after}
 Wants=network-online.target
 # Dependencies may be down for a long time; by default systemd gives up after five starts.
 StartLimitIntervalSec=0
@@ -157,10 +177,7 @@ StartLimitIntervalSec=0
 [Service]
 {kind}
 {refresh}ExecStart={command}
-{user}
-StateDirectory={name}
-StateDirectoryMode=0700
-ConfigurationDirectory={program}
+{identity}ConfigurationDirectory={program}
 Restart=on-failure
 RestartSec=1s
 # A restart cannot fix an invalid configuration, or state written by a newer version.
@@ -169,13 +186,37 @@ RestartPreventExitStatus=2 78
 TimeoutStopSec={stop}s
 WatchdogSec=30s
 LimitNOFILE=1048576
-AmbientCapabilities={capability}
-CapabilityBoundingSet={capability}
-# Optional secrets from /etc/credstore. The running service finds them in /run/credentials/{name}.service.
-{credentials}{SANDBOX}{writable}",
+{sandbox}",
         program = program.name,
     );
     Ok(format!("{}{extra}\n[Install]\nWantedBy=multi-user.target\n", without(&text, program.unit.extra)))
+}
+
+/// The user of an unprivileged daemon, and the directory that it owns.
+fn identity(name: &str, options: &UnitOptions) -> String {
+    let user = match &options.user {
+        Some(user) => format!("User={}", user.replace('%', "%%")),
+        None => "DynamicUser=yes".to_owned(),
+    };
+    format!("{user}\nStateDirectory={name}\nStateDirectoryMode=0700\n")
+}
+
+/// What an unprivileged daemon may do and see.
+fn sandbox(program: &Program, name: &str, options: &UnitOptions) -> String {
+    let capability = if program.unit.low_ports { "CAP_NET_BIND_SERVICE" } else { "" };
+    let credentials: String =
+        credentials(program).map(|id| format!("LoadCredential={}.{id}\n", program.name)).collect();
+    // Everything else is read-only for the service.
+    let writable = options.state_dir.iter().chain(&options.writable);
+    let writable: String = writable
+        .map(|dir| format!("ReadWritePaths={}\n", in_quotes(&format!("-{}", dir.display()))))
+        .collect();
+    format!(
+        "AmbientCapabilities={capability}
+CapabilityBoundingSet={capability}
+# Optional secrets from /etc/credstore. The running service finds them in /run/credentials/{name}.service.
+{credentials}{SANDBOX}{writable}"
+    )
 }
 
 /// Removes the lines whose option `others` set too.
