@@ -20,7 +20,7 @@ has_count() {
     [ "$(grep -oE "$2" <<<"$text" | wc -l)" = "$1" ]
 }
 
-has_converged() { services_are_known && lease_has_converged && members_are_known; }
+has_converged() { services_are_known && lease_has_converged && members_are_known && standbys_have_converged; }
 
 # reception-agent passes the live services to keyrouter and spawn-proxy, but never an empty list: keyrouter
 # keeps the last one.

@@ -60,6 +60,19 @@ kill_one() {
     mv "$pids.new" "$pids"
     kill -KILL "$pid" 2>/dev/null || true
     while lives "$pid" "$time"; do sleep 0.05; done
+    unmount "$1"
+}
+
+# forget NAME: one that has ended, as if it had never been started.
+forget() {
+    sed -i "/^$1 /d" "$pids"
+    rm "$state/$1.argv"
+}
+
+# unmount NAME: a standby-runner that was killed leaves a dead mount, whose directory could not be deleted.
+unmount() {
+    [[ $1 == standby-runner-* ]] || return 0
+    umount -l "$state/$1.mount" 2>/dev/null || fusermount3 -uz "$state/$1.mount" 2>/dev/null || true
 }
 
 # Asks each to end, the last started first, so that the proxy does not see its nodes go; kills what has not after 15 s.
@@ -79,6 +92,7 @@ stop_all() {
             kill -KILL "$pid" 2>/dev/null || true
         fi
     done < <(tac "$pids")
+    while read -r name _; do unmount "$name"; done <"$pids"
     rm -f "$pids" "$state/endpoints.json" "$state/env" "$state/stopping"
 }
 
