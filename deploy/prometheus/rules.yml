@@ -5,7 +5,7 @@ groups:
   - name: muster
     rules:
       - alert: MusterDown
-        expr: up{job=~"spawn-proxy|keyrouter|gone-runner(-.+)?|reception-agent|cluster-node"} == 0
+        expr: up{job=~"spawn-proxy|keyrouter|(gone|standby)-runner(-.+)?|reception-agent|cluster-node"} == 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -197,3 +197,53 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} rejects connections with a wrong secret: its log has the source address"
+
+  # Scrape the runners of each group with a job of its own (standby-runner-wiki).
+  - name: standby-runner
+    rules:
+      - alert: StandbyNoService
+        expr: sum by (job) (standby_runner_service_running) == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "no machine runs the service of {{ $labels.job }}: standby-runner status says why"
+      - alert: StandbyTooFewCopies
+        expr: standby_runner_standbys_in_sync + 1 < standby_runner_min_copies and standby_runner_primary == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has too few standbys, so its clients get no answers"
+      - alert: StandbyNoSpareCopy
+        expr: standby_runner_standbys_in_sync + 1 == standby_runner_min_copies and standby_runner_primary == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.job }} cannot lose another machine"
+      - alert: StandbyOutOfSync
+        expr: standby_runner_in_sync == 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the copy at {{ $labels.instance }} is not in sync"
+      - alert: StandbyStoreAway
+        expr: standby_runner_store_reachable == 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach its store, so it cannot lead"
+      - alert: StandbyDiskFull
+        expr: standby_runner_disk_full == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "the disk of {{ $labels.instance }} is full"
+      - alert: StandbyCopyDiffered
+        expr: increase(standby_runner_differences_total[1h]) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "a standby of {{ $labels.instance }} had other files: the log names them"
+      - alert: StandbyServiceFails
+        expr: sum by (job) (increase(standby_runner_service_failures_total[15m])) > 2
+        labels: {severity: ticket}
+        annotations:
+          summary: "the service of {{ $labels.job }} keeps exiting or failing its check"

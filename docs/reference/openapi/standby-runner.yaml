@@ -1,0 +1,276 @@
+# The API of standby-runner. A test compares its routes with the program's own, both ways, and its answers with what is said here.
+openapi: 3.0.3
+info:
+  title: standby-runner
+  description: A runner's read-only status API (`standby-runner run --api`).
+  version: 0.2.0
+  license:
+    name: MIT
+servers:
+  - url: http://127.0.0.1:7161
+    description: The usual address.
+paths:
+  /status:
+    get:
+      operationId: status
+      summary: The state of this machine's copy and, on the primary, of the service and the standbys
+      security:
+        - token: []
+        - {}
+      responses:
+        '200':
+          description: The state
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Status'
+        '401':
+          description: The bearer token is required
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Error'
+        '403':
+          description: A client certificate is required
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Error'
+  /primary:
+    get:
+      operationId: primary
+      summary: Whether the service runs here, for load balancers
+      responses:
+        '200':
+          description: This machine is the primary, and serves
+        '503':
+          description: It is a standby, or does not serve yet
+  /livez:
+    get:
+      operationId: livez
+      summary: Liveness check
+      responses:
+        '200':
+          description: The process is alive
+          content:
+            text/plain:
+              schema:
+                type: string
+  /healthz:
+    get:
+      operationId: healthz
+      summary: The same as /livez
+      responses:
+        '200':
+          description: The process is alive
+          content:
+            text/plain:
+              schema:
+                type: string
+  /readyz:
+    get:
+      operationId: readyz
+      summary: Readiness check, with each condition
+      responses:
+        '200':
+          description: This copy is in sync
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Readiness'
+        '503':
+          description: Starting, draining, or a blocking condition fails
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Readiness'
+  /metrics:
+    get:
+      operationId: metrics
+      summary: Counters and gauges
+      responses:
+        '200':
+          description: Prometheus text format
+          content:
+            text/plain:
+              schema:
+                type: string
+  /version:
+    get:
+      operationId: version
+      summary: Program name and version
+      responses:
+        '200':
+          description: Name and version
+          content:
+            application/json:
+              schema:
+                type: object
+                required:
+                  - name
+                  - version
+                properties:
+                  name:
+                    type: string
+                  version:
+                    type: string
+components:
+  schemas:
+    Readiness:
+      type: object
+      required:
+        - ready
+        - conditions
+      properties:
+        ready:
+          type: boolean
+        conditions:
+          type: array
+          items:
+            type: object
+            required:
+              - name
+              - ok
+              - blocking
+              - detail
+            properties:
+              name:
+                type: string
+              ok:
+                type: boolean
+              blocking:
+                type: boolean
+              detail:
+                type: string
+    Error:
+      type: object
+      required:
+        - error
+      properties:
+        error:
+          type: string
+    Status:
+      type: object
+      required:
+        - address
+        - copy
+        - local
+        - epoch
+        - counter
+        - leads
+        - contends
+        - stranded
+        - service_runs
+        - reaches_store
+        - problems
+        - standbys
+      properties:
+        address:
+          type: string
+        copy:
+          type: integer
+          format: int64
+        local:
+          type: object
+          required:
+            - integrity
+            - position
+            - has_room
+          properties:
+            integrity:
+              type: string
+              enum:
+                - intact
+                - doubtful
+                - partial
+            position:
+              type: object
+              required:
+                - epoch
+                - number
+              properties:
+                epoch:
+                  type: integer
+                  format: int64
+                number:
+                  type: integer
+                  format: int64
+              nullable: true
+            has_room:
+              type: boolean
+        epoch:
+          type: integer
+          format: int64
+        counter:
+          type: integer
+          format: int64
+        leads:
+          type: boolean
+        contends:
+          type: boolean
+        stranded:
+          type: boolean
+        service_runs:
+          type: boolean
+        reaches_store:
+          type: boolean
+        problems:
+          type: array
+          items:
+            type: string
+        standbys:
+          type: array
+          items:
+            $ref: '#/components/schemas/Standby'
+    Standby:
+      type: object
+      required:
+        - copy
+        - address
+        - in_sync
+        - lag
+        - refill
+        - comparison
+      properties:
+        copy:
+          type: integer
+          format: int64
+        address:
+          type: string
+        in_sync:
+          type: boolean
+        lag:
+          type: integer
+          format: int64
+          nullable: true
+        refill:
+          type: object
+          required:
+            - compared_bytes
+            - sent_bytes
+          properties:
+            compared_bytes:
+              type: integer
+              format: int64
+            sent_bytes:
+              type: integer
+              format: int64
+          nullable: true
+        comparison:
+          type: object
+          required:
+            - time
+            - differs_at
+          properties:
+            time:
+              type: integer
+              format: int64
+            differs_at:
+              type: string
+              nullable: true
+          nullable: true
+  securitySchemes:
+    token:
+      type: http
+      scheme: bearer
+      description: The token in --api-token-file, if that is set.
