@@ -1,5 +1,7 @@
 //! The allocator of every daemon.
 
+#![expect(unsafe_code, reason = "an allocator cannot be written without")]
+
 use std::alloc::{GlobalAlloc, Layout};
 
 use mimalloc::MiMalloc;

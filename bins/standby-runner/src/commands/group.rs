@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use standby::Record;
 
 use crate::config::Config;
-use crate::peer::{Keys, Peer, Stream, within};
+use crate::peer::{Keys, Peer, Purpose, Stream, within};
 use crate::protocol::{Answer, Call, Details, StandbyDetails};
 use crate::store::{COMMAND_TIMEOUT, Store};
 
@@ -39,7 +39,8 @@ impl Group {
 
     pub(super) async fn call_primary<T: DeserializeOwned>(&self, call: &Call) -> anyhow::Result<(T, Stream)> {
         let primary = self.primary()?;
-        let peer = Peer::connect_for_mirror(&self.keys, primary).await;
+        let purpose = if matches!(call, Call::Backup) { Purpose::Backup } else { Purpose::Calls };
+        let peer = Peer::connect(&self.keys, primary, purpose).await;
         let peer = peer.with_context(|| format!("cannot reach the primary {primary}"))?;
         peer.call(call).await.with_context(|| format!("the primary {primary} cannot do that"))
     }
@@ -59,7 +60,7 @@ impl Survey {
     pub(super) async fn take(keys: &Keys, record: Record) -> Self {
         let ask = async |address: &String| {
             let answer = within(ANSWER_TIMEOUT, async {
-                Peer::connect(keys, address).await?.call(&Call::Status).await
+                Peer::connect(keys, address, Purpose::Calls).await?.call(&Call::Status).await
             });
             (address.clone(), answer.await.map(|(details, _)| details).map_err(|error| error.to_string()))
         };

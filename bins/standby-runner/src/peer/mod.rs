@@ -10,6 +10,8 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use http::{Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
+use socket2::SockRef;
+use standby::SILENCE;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
@@ -26,23 +28,26 @@ const WINDOW: u32 = 256 << 10;
 const MIRROR_WINDOW: u32 = 4 << 20;
 const UNLIMITED: u32 = i32::MAX as u32;
 
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Purpose {
+    Calls,
+    Backup,
+    Following,
+}
+
 /// A connection to another machine. It ends with its last clone and stream, or when the other is silent.
 #[derive(Clone)]
 pub(crate) struct Peer(SendRequest<Bytes>);
 
 impl Peer {
-    pub(crate) async fn connect(keys: &Keys, address: &str) -> io::Result<Self> {
-        Self::with_window(keys, address, WINDOW).await
-    }
-
-    pub(crate) async fn connect_for_mirror(keys: &Keys, address: &str) -> io::Result<Self> {
-        Self::with_window(keys, address, MIRROR_WINDOW).await
-    }
-
-    async fn with_window(keys: &Keys, address: &str, window: u32) -> io::Result<Self> {
+    pub(crate) async fn connect(keys: &Keys, address: &str, purpose: Purpose) -> io::Result<Self> {
+        let window = if purpose == Purpose::Calls { WINDOW } else { MIRROR_WINDOW };
         let (requests, mut connection) = within(HANDSHAKE, async {
-            let tls = keys.connect(TcpStream::connect(address).await?).await?;
-            let mut http = h2::client::Builder::new();
+            let socket = TcpStream::connect(address).await?;
+            // Once heartbeats have not arrived for this long, the primary has given the connection up.
+            SockRef::from(&socket)
+                .set_tcp_user_timeout((purpose == Purpose::Following).then_some(SILENCE))?;
+            let (tls, mut http) = (keys.connect(socket).await?, h2::client::Builder::new());
             http.initial_window_size(window).initial_connection_window_size(UNLIMITED).max_frame_size(WINDOW);
             http.max_local_error_reset_streams(None).handshake(tls).await.map_err(stream::broken)
         })

@@ -10,7 +10,7 @@ use mirror::{Change, Journal, Operation};
 use standby::{Hello, Integrity, Machine, Position, Record};
 
 use super::node::{Node, Topic};
-use crate::peer::Peer;
+use crate::peer::{Peer, Purpose};
 use crate::protocol::{self, Call, Order, Reply};
 use crate::replica::{Replica, unexpected};
 
@@ -44,7 +44,7 @@ pub(super) async fn follow(node: &Arc<Node>) -> Infallible {
 
 async fn session(node: &Arc<Node>, record: &Record, primary: &str) -> io::Result<()> {
     let applying = node.copy.applying.clone().lock_owned().await;
-    let peer = Peer::connect_for_mirror(&node.keys, primary).await?;
+    let peer = Peer::connect(&node.keys, primary, Purpose::Following).await?;
     let joined = record.clone();
     node.on_disk(move |copy| {
         copy.mark(|marks| {

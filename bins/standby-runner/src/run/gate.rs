@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use daemon::drain::{Drain, Guard};
 use futures_util::FutureExt;
+use standby::SILENCE;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
@@ -17,7 +18,7 @@ use super::relay::{self, Input, Output};
 use super::term::{Service, Term};
 use super::traffic::Connection;
 use crate::config::Port;
-use crate::peer::{Peer, Stream};
+use crate::peer::{Peer, Purpose, Stream};
 use crate::protocol::{Call, Client};
 
 const RETRY: Duration = Duration::from_millis(100);
@@ -81,9 +82,17 @@ async fn serve(
             admitted.relay(&node, socket.split()).await
         }
         Route::Primary(Stream { sender, receiver }) => {
-            let connection = node.relayed.open();
+            let (connection, primary) = (node.relayed.open(), node.plan().primary);
             drop(waiting);
-            relay::relay(socket.split(), (receiver, sender), &connection, || async { Ok(()) }).await
+            // A primary that was cut off cannot say that it has gone.
+            let replaced = async {
+                node.until(|plan| plan.primary != primary).await;
+                connection.idle_for(SILENCE).await;
+            };
+            tokio::select! {
+            ended = relay::relay(socket.split(), (receiver, sender), &connection, || async { Ok(()) }) => ended,
+            () = replaced => Ok(()),
+            }
         }
     }
 }
@@ -114,7 +123,7 @@ async fn call_primary(node: &Node, uplink: &Uplink, client: &Client) -> Option<S
     let (mut uplink, record) = (uplink.lock().await, node.record()?);
     let peer = match &*uplink {
         Some((epoch, peer)) if *epoch == record.epoch && peer.is_open().await => peer.clone(),
-        _ => Peer::connect(&node.keys, record.primary_address()?).await.ok()?,
+        _ => Peer::connect(&node.keys, record.primary_address()?, Purpose::Calls).await.ok()?,
     };
     *uplink = Some((record.epoch, peer.clone()));
     drop(uplink);

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::node::{Node, Topic};
-use crate::peer::{Peer, within};
+use crate::peer::{Peer, Purpose, within};
 use crate::protocol::Call;
 use crate::store::Store;
 
@@ -126,7 +126,7 @@ async fn exchange_with(node: Arc<Node>, group: Id, copy: Id, address: String) {
         let exchange = async {
             let peer = match connection.take() {
                 Some(peer) => peer,
-                None => Peer::connect(&node.keys, &address).await?,
+                None => Peer::connect(&node.keys, &address, Purpose::Calls).await?,
             };
             let call = Call::Report { group, report: node.ask(Machine::report) };
             heard(&node, within(SILENCE, peer.call(&call)).await?.0);
