@@ -1,31 +1,24 @@
 """Three proxies, three Redis with a Sentinel beside each, and three nodes: how they start, and what they say of themselves."""
 
 import contextlib
-import http.client
 import json
 import re
 import shlex
 import socket
 import sys
-import time
 from collections import Counter
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from network import Host, Router
 from node import PORT as NODE
+from testbed.network import Host, Router, ask
+from testbed.waiting import Stuck, Trouble, wait
 
 REDIS, SENTINEL, PROXY, API = 6379, 26379, 7117, 7118
 # In seconds. The first two are the lowest that spawn-proxy allows.
 TAKEOVER, CHECK_EVERY, CHECK_TIMEOUT = 2, 1, 1
 # Sentinel's own periods, in milliseconds. With its defaults, a former master needs ten seconds to become a replica.
 PERIODS = {"info-period": 300, "ping-period": 200, "ask-period": 200, "publish-period": 200, "tilt-period": 1000}
-AWAY = (OSError, http.client.HTTPException)
-
-
-class Stuck(Exception):
-    """The soak cannot go on."""
 
 
 def redis(host: Host, port: int, *command: object) -> Any:
@@ -47,20 +40,9 @@ def redis(host: Host, port: int, *command: object) -> Any:
     return None
 
 
-def ask(host: Host, port: int, path: str, method: str = "GET") -> tuple[int, str]:
-    """Status and body, or 0 and the error."""
-    try:
-        with contextlib.closing(http.client.HTTPConnection(host.address, port, timeout=5)) as connection:
-            connection.request(method, path)
-            answer = connection.getresponse()
-            return answer.status, answer.read().decode()
-    except AWAY as error:
-        return 0, repr(error)
-
-
 class Cluster:
-    def __init__(self, data: Path, logs: Path, patience: float) -> None:
-        self.data, self.patience, self.router = data, patience, Router()
+    def __init__(self, data: Path, logs: Path) -> None:
+        self.data, self.router = data, Router()
         names = [f"{kind}{number}" for kind in ("proxy", "redis", "node") for number in (1, 2, 3)]
         self.hosts = [Host(name, number, logs) for number, name in enumerate(names, 1)]
         self.proxies, self.stores, self.nodes = self.hosts[:3], self.hosts[3:6], self.hosts[6:]
@@ -111,14 +93,8 @@ class Cluster:
         for host in self.hosts:
             host.revive()
 
-    def wait(self, trouble: Callable[[], str | None]) -> None:
-        """Waits until `trouble` finds none."""
-        deadline = time.monotonic() + 30 * self.patience
-        while found := trouble():
-            crashes = [crash for host in self.hosts for crash in host.crashed()]
-            if crashes or time.monotonic() > deadline:
-                raise Stuck("; ".join(crashes) or f"after {30 * self.patience:.0f} s, {found}")
-            time.sleep(0.05)
+    def wait(self, trouble: Trouble) -> None:
+        wait(trouble, lambda: [crash for host in self.hosts for crash in host.crashed()])
 
     def master(self) -> Host | None:
         """The Redis that most Sentinels name."""

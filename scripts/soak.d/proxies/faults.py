@@ -5,8 +5,9 @@ import random
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from cluster import Cluster, Stuck
-from network import Host
+from cluster import Cluster
+from testbed.network import Host
+from testbed.waiting import Stuck
 
 WAYS = {
     "master": ["killed", "killed with its Sentinel", "cut off", "cut off with the leader"],

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from load import Request
-from network import Host
+from testbed.network import Host
 
 
 def fingerprint(keys: Any) -> int:

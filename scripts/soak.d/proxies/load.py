@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from cluster import AWAY, PROXY
-from network import Host
+from cluster import PROXY
+from testbed.network import AWAY, Host
+from testbed.soak import clock
 
 KEYS = 16
 
@@ -31,11 +32,9 @@ class Request:
     marked_stale: bool = False
 
     def __str__(self) -> str:
-        began = time.time() - time.monotonic() + self.began
         what = f"write {self.value}" if self.value else "read"
-        when = time.strftime("%H:%M:%S", time.gmtime(began)) + f"{began % 1:.3f}"[1:]
         answer = f"{self.status} from {self.node or 'the proxy'} after {self.ended - self.began:.3f} s"
-        return f"the {what} at {self.proxy.name} ({when}, {answer})"
+        return f"the {what} at {self.proxy.name} ({clock(self.began)}, {answer})"
 
 
 class Load:

@@ -1,10 +1,14 @@
-"""Hosts as network namespaces. The soak's own namespace is their router, so its clients reach every host during a partition."""
+"""Hosts as network namespaces. The program's own namespace is their router, so its clients reach every host during a partition."""
 
+import contextlib
+import http.client
 import os
 import subprocess
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
+
+AWAY = (OSError, http.client.HTTPException)
 
 
 def ip(commands: Iterable[str], inside: Iterable[str] = ()) -> None:
@@ -31,8 +35,8 @@ class Host:
         ip([*own, f"route add default via {router}"], self.inside)
 
     def run(self, program: str, *command: str) -> None:
-        self.commands[program] = [*self.inside, *command]
-        self.revive()
+        self.commands[program] = list(command)
+        self.revive(program)
 
     def kill(self, *programs: str) -> None:
         for program in programs or list(self.running):
@@ -40,11 +44,11 @@ class Host:
             process.kill()
             process.wait()
 
-    def revive(self) -> None:
-        """Starts the programs that were killed."""
-        for program in self.commands.keys() - self.running.keys():
+    def revive(self, *programs: str) -> None:
+        """Starts these programs, or all that were killed."""
+        for program in programs or self.commands.keys() - self.running.keys():
             with (self.logs / f"{self.name}-{program}.log").open("a") as log:
-                self.running[program] = subprocess.Popen(self.commands[program], stdout=log, stderr=log)
+                self.running[program] = subprocess.Popen([*self.inside, *self.commands[program]], stdout=log, stderr=log)
 
     def crashed(self) -> list[str]:
         """The programs that ended without being killed."""
@@ -52,22 +56,45 @@ class Host:
         return [f"{program} on {self.name} exited with {code}" for program, code in ended.items() if code is not None]
 
 
+def ask(host: Host, port: int, path: str, method: str = "GET", timeout: float = 5) -> tuple[int, str]:
+    """Status and body, or 0 and the error."""
+    try:
+        with contextlib.closing(http.client.HTTPConnection(host.address, port, timeout=timeout)) as connection:
+            connection.request(method, path)
+            answer = connection.getresponse()
+            return answer.status, answer.read().decode()
+    except AWAY as error:
+        return 0, repr(error)
+
+
 class Router:
     """Forwards between the hosts. A partition drops packets silently, as a broken cable does."""
 
     def __init__(self) -> None:
         if [line for line in Path("/proc/net/route").read_text().splitlines()[1:] if line]:
-            raise SystemExit("this needs an empty network namespace: run scripts/soak --proxies")
+            raise SystemExit("this needs an empty network namespace: run it through scripts/soak or scripts/bench")
         Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
         ip(["link set lo up"])
         self.rules: list[str] = []
+        self.throttled: list[Host] = []
 
-    def cut(self, side: Iterable[Host], others: Iterable[Host]) -> None:
-        pairs = [(one.address, other.address) for other in others for one in side if one is not other]
-        rules = [f"from {a} to {b} blackhole" for pair in pairs for a, b in (pair, pair[::-1])]
+    def drop(self, senders: Sequence[Host], receivers: Sequence[Host], selector: str = "") -> None:
+        """Drops the packets of one direction: all, or those that a selector of `ip rule` picks."""
+        rules = [f"from {a.address} to {b.address} {selector} blackhole" for a in senders for b in receivers if a is not b]
         ip(f"rule add {rule}" for rule in rules)
         self.rules += rules
 
+    def cut(self, side: Sequence[Host], others: Sequence[Host], selector: str = "") -> None:
+        self.drop(side, others, selector)
+        self.drop(others, side, selector)
+
+    def throttle(self, receiver: Host, bytes_per_second: float) -> None:
+        limit = ["tbf", "rate", f"{bytes_per_second:.0f}bps", "burst", "32k", "latency", "30ms"]
+        subprocess.run(["tc", "qdisc", "add", "dev", receiver.name, "root", *limit], check=True)
+        self.throttled.append(receiver)
+
     def mend(self) -> None:
         ip(f"rule del {rule}" for rule in self.rules)
-        self.rules = []
+        for host in self.throttled:
+            subprocess.run(["tc", "qdisc", "del", "dev", host.name, "root"], check=True)
+        self.rules, self.throttled = [], []

@@ -1,0 +1,1 @@
+"""Pretend machines in namespaces, for scripts/soak and scripts/bench."""

@@ -1,0 +1,91 @@
+"""Three machines, each with a standby-runner and a member of etcd: how they start, and what they say of themselves."""
+
+import json
+import os
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from .machine import Machine
+from .network import ask
+from .waiting import PATIENCE, Stuck, wait
+
+ETCD, ETCD_PEERS, RUNNERS, PUBLIC, SERVICE = 2379, 2380, 7160, 8000, 8080
+FUSE_PROBE = "true </dev/fuse"
+
+
+def start_etcd(machines: list[Machine], folders: list[Path], *flags: str) -> None:
+    members = ",".join(f"{machine.name}=http://{machine.address}:{ETCD_PEERS}" for machine in machines)
+    common = [f"--initial-cluster={members}", "--pre-vote", "--logger=zap", "--auto-compaction-retention=1m", *flags]
+    for machine, folder in zip(machines, folders, strict=True):
+        clients, peers = (f"http://{machine.address}:{port}" for port in (ETCD, ETCD_PEERS))
+        urls = [f"--listen-client-urls={clients}", f"--advertise-client-urls={clients}"]
+        urls += [f"--listen-peer-urls={peers}", f"--initial-advertise-peer-urls={peers}"]
+        machine.run("etcd", "etcd", f"--name={machine.name}", f"--data-dir={folder}", *urls, *common)
+    wait(lambda: etcd_trouble(machines))
+
+
+def etcd_trouble(machines: list[Machine]) -> str | None:
+    for machine in machines:
+        status, body = ask(machine, ETCD, "/health", timeout=0.5 * PATIENCE)
+        if status != 200:
+            return f"etcd on {machine.name} is not healthy: {body}"
+    return None
+
+
+class Group:
+    def __init__(self, name: str, program: Path, machines: list[Machine], folder: Path) -> None:
+        self.name, self.program, self.machines = name, program, machines
+        self.mount, secret = folder / f"{name}.mount", folder / f"{name}.secret"
+        self.mount.mkdir()
+        secret.touch(0o600)
+        secret.write_text(os.urandom(16).hex())
+        self._store = ["--id", name, "--lock", "etcd://" + ",".join(f"{machine.address}:{ETCD}" for machine in machines)]
+        self._secret = ["--secret-file", str(secret)]
+        # What `status --json` printed last.
+        self.said: dict[str, Any] = {}
+
+    def state(self, machine: Machine) -> Path:
+        return machine.disk / self.name
+
+    def data(self, machine: Machine) -> Path:
+        return self.state(machine) / "data"
+
+    def start(self, service: list[str], *flags: str, seed: Path | None = None) -> None:
+        first = self.machines[0]
+        source = ["--from", str(seed)] if seed else []
+        self._must("init", *source, "--state-dir", str(self.state(first)), on=first)
+        common = [*self._store, *self._secret, "--mount", str(self.mount), "--port", f"0.0.0.0:{PUBLIC}=127.0.0.1:{SERVICE}", *flags]
+        for machine in self.machines:
+            own = ["--advertise", f"{machine.address}:{RUNNERS}", "--state-dir", str(self.state(machine))]
+            machine.run("runner", str(self.program), "run", *common, *own, "--", *service)
+
+    def trouble(self) -> str | None:
+        """Asks `status`. Returns why no machine may be lost now."""
+        done = self._call("status", *self._secret, "--json")
+        self.said = json.loads(done.stdout or "{}")
+        if done.returncode == 0 and all(self.row(machine).get("in_sync") for machine in self.machines):
+            return None
+        return f"`status` exits with {done.returncode}: {json.dumps(self.said)} {done.stderr.strip()}"
+
+    def row(self, machine: Machine) -> dict[str, Any]:
+        """What the last `status` said of a machine."""
+        return next((row for row in self.said.get("machines", []) if row["address"] == f"{machine.address}:{RUNNERS}"), {})
+
+    def by_role(self) -> list[Machine]:
+        """The primary that the last `status` named, then the others."""
+        return sorted(self.machines, key=lambda machine: f"{machine.address}:{RUNNERS}" != self.said["primary"])
+
+    def switch_over(self) -> None:
+        self._must("switchover", *self._secret)
+
+    def _call(self, verb: str, *flags: str, on: Machine | None = None) -> subprocess.CompletedProcess[str]:
+        command = [*(on.inside if on else []), str(self.program), verb, *self._store, *flags]
+        try:
+            return subprocess.run(command, capture_output=True, text=True, timeout=60 * PATIENCE, check=False)
+        except subprocess.TimeoutExpired as error:
+            raise Stuck(f"`{verb}` did not end in {error.timeout:.0f} s") from None
+
+    def _must(self, verb: str, *flags: str, on: Machine | None = None) -> None:
+        if (done := self._call(verb, *flags, on=on)).returncode != 0:
+            raise Stuck(f"`{verb}` exits with {done.returncode}: {done.stderr.strip()}")

@@ -1,0 +1,107 @@
+"""The three machines of the soak, kept running as systemd would keep them."""
+
+import os
+import random
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import disks
+from testbed.group import SERVICE, Group, etcd_trouble, start_etcd
+from testbed.machine import Machine
+from testbed.namespaces import mount_memory
+from testbed.network import Router
+from testbed.soak import Run
+from testbed.waiting import Trouble, wait
+
+# A file that only gives a refill something to do.
+BULK_BYTES = 4 << 20
+
+
+class Cluster:
+    def __init__(self, run: Run, expiry: float) -> None:
+        self.run, self.expiry, self.router, self.random = run, expiry, Router(), random.Random(run.seed)
+        self.machines: list[Machine] = []
+        for number in (1, 2, 3):
+            # etcd reserves 128 MiB of it.
+            mount_memory(disk := run.data / f"disk{number}", "320m")
+            self.machines.append(Machine(f"machine{number}", number, run.logs, disk))
+        self.group = Group("soak", run.program, self.machines, run.data)
+        self._full: Machine | None = None
+        self._safe: dict[Path, os.stat_result] = {}
+
+    def start(self, service_address: str) -> None:
+        start_etcd(self.machines, [machine.disk / "etcd" for machine in self.machines], "--heartbeat-interval=50", "--election-timeout=300")
+        (seed := self.run.data / "seed").mkdir()
+        (seed / "bulk").write_bytes(self.random.randbytes(BULK_BYTES))
+        script = Path(__file__).resolve().with_name("service.py")
+        service = [sys.executable, "-S", str(script), str(self.group.mount), service_address, str(SERVICE)]
+        self.group.start(service, "--expiry", f"{self.expiry * 1000:.0f}ms", seed=seed)
+
+    def copies(self) -> dict[str, Path]:
+        return {machine.name: self.group.data(machine) for machine in self.machines}
+
+    def write_back(self) -> None:
+        """Notes that a power cut no longer takes what the files hold now."""
+        self._safe = {path: facts for data in self.copies().values() for path, facts in disks.unsynced_files(data).items()}
+
+    def cut_power(self, *machines: Machine) -> None:
+        # None may see the others go.
+        for machine in machines:
+            machine.freeze()
+        for machine in machines:
+            machine.reboot()
+            disks.damage(self.group.data(machine), self._safe, self.random)
+
+    def wipe(self, machine: Machine) -> None:
+        machine.reboot()
+        shutil.rmtree(self.group.state(machine))
+
+    def fill_disk(self, machine: Machine) -> None:
+        self._full = machine
+        disks.fill(machine.disk / "ballast")
+
+    def mend(self) -> None:
+        self.router.mend()
+        if self._full:
+            (self._full.disk / "ballast").unlink()
+            # It may have ended for lack of space, or be about to.
+            if "no space left" in (self.run.logs / f"{self._full.name}-etcd.log").read_text()[-10_000:]:
+                self._full.kill("etcd")
+        self._full = None
+        for machine in self.machines:
+            machine.wake()
+            machine.revive()
+
+    def _tend(self) -> list[str]:
+        """Keeps a full disk full, and restarts runners that their guard killed. Returns all other exits."""
+        if self._full:
+            self.fill_disk(self._full)
+        for machine in self.machines:
+            if "runner" in machine.running and machine.running["runner"].poll() == -signal.SIGKILL:
+                self.run.counts["runners restarted after SIGKILL"] += 1
+                machine.kill("runner")
+                machine.revive("runner")
+        crashes = [(machine, crash) for machine in self.machines for crash in machine.crashed()]
+        return [crash for machine, crash in crashes if not (machine is self._full and crash.startswith("etcd"))]
+
+    def wait(self, trouble: Trouble, every: float = 0.05) -> None:
+        wait(trouble, self._tend, 40 + 5 * self.expiry, every)
+
+    def linger(self, seconds: float) -> None:
+        end = time.monotonic() + seconds
+        self.wait(lambda: "time is left" if time.monotonic() < end else None)
+
+    def settle(self) -> None:
+        """Waits until any one machine can be lost."""
+        self.wait(lambda: etcd_trouble(self.machines))
+        self.wait(self.group.trouble, every=0.15)
+
+    def keep_states(self, folder: Path) -> None:
+        """Copies the runners' directories, which would vanish with the namespaces."""
+        folder.mkdir()
+        for machine in self.machines:
+            subprocess.run(["cp", "-a", self.group.state(machine), folder / machine.name], check=False)

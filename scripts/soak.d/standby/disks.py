@@ -1,0 +1,62 @@
+"""What the soak does on the machines' disks behind the runners' backs: it compares, damages and fills them."""
+
+import errno
+import hashlib
+import os
+import random
+import stat
+from pathlib import Path
+
+from service import UNSYNCED, WIDTH
+
+
+def describe(path: Path) -> str:
+    facts = path.lstat()
+    text = f"{stat.filemode(facts.st_mode)} {facts.st_uid}:{facts.st_gid} mtime {facts.st_mtime_ns}"
+    if stat.S_ISREG(facts.st_mode):
+        text += f", {facts.st_size} bytes, SHA-256 {hashlib.sha256(path.read_bytes()).hexdigest()[:16]}"
+    return text
+
+
+def listing(data: Path) -> dict[Path, str]:
+    # SQLite writes its -shm file through mmap, and rebuilds it at a start.
+    return {path.relative_to(data): describe(path) for path in [data, *data.rglob("*")] if not path.name.endswith("-shm")}
+
+
+def difference(copies: dict[str, Path]) -> str | None:
+    """Names the paths in which these directories differ, and describes the first."""
+    try:
+        listings = {name: listing(data) for name, data in copies.items()}
+    except FileNotFoundError as error:
+        return str(error)
+    paths = sorted({path for files in listings.values() for path in files})
+    if odd := [path for path in paths if len({files.get(path) for files in listings.values()}) > 1]:
+        views = "; ".join(f"{files.get(odd[0], 'missing')} on {name}" for name, files in listings.items())
+        return f"of {[str(path) for path in odd[:9]]}, the first is {views}"
+    return None
+
+
+def unsynced_files(data: Path) -> dict[Path, os.stat_result]:
+    return {path: path.stat() for name in UNSYNCED for path in (data / name).glob("*")}
+
+
+def damage(data: Path, safe: dict[Path, os.stat_result], rng: random.Random) -> None:
+    """Loses part of what was written without a sync since `safe` was noted. The mtime stays, and often the size."""
+    for path, now in unsynced_files(data).items():
+        kept = safe[path].st_size if path in safe and safe[path].st_ino == now.st_ino else 0
+        if kept < now.st_size:
+            os.truncate(path, rng.randrange(kept, now.st_size, WIDTH))
+            if rng.random() < 0.5:
+                os.truncate(path, now.st_size)
+            os.utime(path, ns=(now.st_atime_ns, now.st_mtime_ns))
+
+
+def fill(ballast: Path) -> None:
+    """Lets this file take all space that is free."""
+    try:
+        with ballast.open("ab", buffering=0) as file:
+            while True:
+                file.write(bytes(1 << 20))
+    except OSError as error:
+        if error.errno != errno.ENOSPC:
+            raise

@@ -1,0 +1,138 @@
+"""Losses of one machine among three standby-runners under load. Called by scripts/soak --standby.
+
+After each fault the clients pause. What they were told is compared with the service's data, and the copies with each other.
+"""
+
+import argparse
+import contextlib
+import os
+import sys
+import time
+
+import disks
+import history
+from cluster import Cluster
+from faults import KINDS, POWER_CUT, Fault, schedule
+from load import Connection, Load, Request, longest_pause, unserved
+from service import LEDGERS, UNSYNCED
+from testbed import namespaces
+from testbed.group import FUSE_PROBE, PUBLIC, SERVICE
+from testbed.machine import Machine
+from testbed.soak import Run, clock, parse
+from testbed.waiting import Stuck, wait
+
+
+class Soak:
+    def __init__(self, run: Run, cluster: Cluster, gated: bool) -> None:
+        self.run, self.cluster, self.gated = run, cluster, gated
+        self.port = PUBLIC if gated else SERVICE
+        self.load = Load(cluster.machines, self.port, run.seed)
+        self.ledgers: dict[str, list[int]] = {name: [] for name in LEDGERS}
+
+    def doors(self, machines: list[Machine]) -> list[list[Machine]]:
+        """The sets of machines that must each take writes. Without the gate, only the primary can."""
+        return [[machine] for machine in machines] if self.gated else [machines]
+
+    def await_writes(self, requests: list[Request], machines: list[Machine]) -> None:
+        since = time.monotonic()
+        self.cluster.wait(lambda: next(filter(None, (unserved(requests, door, since) for door in self.doors(machines))), None))
+
+    def suffer(self, fault: Fault) -> None:
+        cluster = self.cluster
+        cluster.write_back()
+        with self.load.running() as requests:
+            self.await_writes(requests, cluster.machines)
+            cluster.settle()
+            struck = time.monotonic()
+            whom, spared = fault.strike(cluster)
+            print(f"({whom}, {clock(struck)})", end=" ", flush=True)
+            if spared:
+                self.await_writes(requests, spared)
+            cluster.linger(fault.rng.uniform(0, 0.5))
+            mended = time.monotonic()
+            cluster.mend()
+            print(f"for {mended - struck:.1f} s:", end=" ", flush=True)
+            self.await_writes(requests, cluster.machines)
+            cluster.settle()
+        pause = max(longest_pause(requests, door, struck) for door in self.doors(spared or cluster.machines))
+        print(f"writes paused for {pause:.1f} s, three copies after {time.monotonic() - mended:.1f} s")
+        self.run.pauses[fault.kind].append(pause)
+        self.check_ledgers(requests, power_back=mended if fault.kind == POWER_CUT else None)
+        self.check_copies()
+
+    def read_ledgers(self) -> str | None:
+        """Replaces `ledgers` by what the service has, or says why it cannot."""
+        for machine in self.cluster.group.by_role():
+            with contextlib.closing(Connection(machine, self.port)) as connection:
+                answers = {name: connection.ask(f"all {name}") for name in LEDGERS}
+            if not (errors := {name: answer for name, answer in answers.items() if isinstance(answer, str)}):
+                self.ledgers = answers
+                return None
+        return f"the ledgers cannot be read: {errors}"
+
+    def check_ledgers(self, requests: list[Request], power_back: float | None) -> None:
+        earlier = self.ledgers
+        self.cluster.wait(self.read_ledgers)
+        for name, before in earlier.items():
+            own = [request for request in requests if request.ledger == name]
+            if power_back and name in UNSYNCED:
+                before, own = [], [request for request in own if request.began > power_back]
+            self.run.report(history.violations(name, before, own, self.ledgers[name]))
+        self.run.counts.update(f"{'writes' if r.value else 'reads'} {'served' if r.served else 'failed'}" for r in requests)
+
+    def check_copies(self) -> None:
+        try:
+            # A write that its client gave up may still be under way.
+            wait(lambda: disks.difference(self.cluster.copies()), seconds=2, every=0.2)
+        except Stuck as why:
+            # On a stalled machine a standby can drop out again, and then it may differ.
+            if self.cluster.group.trouble():
+                self.cluster.settle()
+            if disks.difference(self.cluster.copies()):
+                self.run.report([("copies differ", str(why))])
+
+
+def seconds(text: str) -> float:
+    return float(text[:-2]) / 1000 if text.endswith("ms") else float(text.removesuffix("s"))
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="scripts/soak --standby", description=__doc__)
+    parser.add_argument("--expiry", type=seconds, default="2s", help="of the runners' lease (2s)")
+    parser.add_argument("--without-gate", action="store_true", help="the control: clients reach the service directly, so it must fail")
+    parser.add_argument("--keep-going", action="store_true", help="do not stop at the first broken promise")
+    return parse(parser, "standby-runner", KINDS)
+
+
+def main() -> int:
+    options = arguments()
+    if lack := namespaces.enter(FUSE_PROBE, real_root=True):
+        required = os.environ.get("CI") == "true"
+        print(f"{'FAILED' if required else 'SKIPPED'}: the soak of standby-runner needs root, namespaces and /dev/fuse: {lack}")
+        return int(required)
+    run = Run(options.bin / "standby-runner", options.seed)
+    faults = schedule(options.seed, options.faults, options.only)
+    print(f"seed {options.seed}, {len(faults)} faults, expiry {options.expiry:g} s, logs in {run.logs}")
+    cluster = Cluster(run, options.expiry)
+    soak = Soak(run, cluster, gated=not options.without_gate)
+    try:
+        cluster.start("127.0.0.1" if soak.gated else "0.0.0.0")
+        cluster.settle()
+        for number, fault in enumerate(faults, 1):
+            print(f"{number:3}", fault.kind, end=" ", flush=True)
+            soak.suffer(fault)
+            if run.violations and not options.keep_going:
+                break
+    except Stuck as why:
+        print()
+        run.report([("cannot go on", str(why))])
+    if run.violations:
+        cluster.keep_states(run.logs / "states")
+    if options.without_gate:
+        lost = run.violations[history.LOST]
+        print(f"The control lost {lost} acknowledged writes, {'as it must' if lost else 'so it shows nothing'}.")
+    return run.finish("pause of writes")
+
+
+if __name__ == "__main__":
+    sys.exit(main())
