@@ -12,7 +12,7 @@ import sys
 
 import machine
 import report
-from cases import cluster_node, gone_runner, keyrouter, reception_agent, spawn_proxy
+from cases import cluster_node, gone_runner, keyrouter, reception_agent, spawn_proxy, standby_runner
 from servers import Bench
 
 DAEMONS = {
@@ -21,6 +21,7 @@ DAEMONS = {
     "gone-runner": gone_runner,
     "reception-agent": reception_agent,
     "cluster-node": cluster_node,
+    "standby-runner": standby_runner,
 }
 
 

@@ -38,14 +38,14 @@ def ready(lua):
     return READY % lua
 
 
-def run(folder, port, connections, seconds, path="/", script="", threads=2, scheme="http"):
+def run(folder, port, connections, seconds, path="/", script="", threads=2, scheme="http", host="127.0.0.1"):
     """Loads the server on this port for so long; requests/s, latencies in ms, errors."""
     file_name = os.path.join(folder, "load.lua")
     with open(file_name, "w", encoding="utf-8") as file:
         file.write(script + REPORT)
     threads = min(threads, connections)
     command = ["wrk", "-t", str(threads), "-c", str(connections), "-d", f"{seconds}s", "--timeout", "30s"]
-    command += ["-s", file_name, f"{scheme}://127.0.0.1:{port}{path}"]
+    command += ["-s", file_name, f"{scheme}://{host}:{port}{path}"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     lines = [line for line in done.stdout.splitlines() if line.startswith("JSON ")]
     if not lines:

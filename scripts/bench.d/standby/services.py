@@ -1,0 +1,54 @@
+"""The services that the contestants run, and how to call them. Each answers `GET /ping`."""
+
+import contextlib
+import http.client
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from testbed.group import PUBLIC, SERVICE
+from testbed.machine import Machine
+from testbed.network import AWAY, ask
+from testbed.waiting import Stuck, wait
+
+# Gives the command that keeps its data in this folder.
+Service = Callable[[Path], list[str]]
+# Seconds that one step with much data may take.
+LONG = 600
+
+
+def tiny(folder: Path) -> list[str]:
+    return [sys.executable, "-S", str(Path(__file__).with_name("server.py")), str(folder), str(SERVICE)]
+
+
+def influxdb(folder: Path) -> list[str]:
+    settings = [f"META_DIR={folder}/meta", f"DATA_DIR={folder}/data", f"DATA_WAL_DIR={folder}/wal"]
+    settings += [f"HTTP_BIND_ADDRESS=127.0.0.1:{SERVICE}", "HTTP_LOG_ENABLED=false", "MONITOR_STORE_ENABLED=false"]
+    # Debian's name for the telemetry's switch, and the makers'.
+    settings += ["REPORTING_ENABLED=false", "REPORTING_DISABLED=true"]
+    return ["env", *(f"INFLUXDB_{setting}" for setting in settings), "influxd", "-config", "/dev/null"]
+
+
+def await_service(machine: Machine, every: float = 0.05) -> None:
+    def silence() -> str | None:
+        status, body = ask(machine, PUBLIC, "/ping")
+        return None if status in (200, 204) else f"no service answers at {machine.name}: {body}"
+
+    wait(silence, machine.crashed, 60, every)
+
+
+def call(machine: Machine, path: str, method: str = "GET") -> float:
+    """The seconds that a request took. It must succeed."""
+    buffer, began = bytearray(1 << 20), time.monotonic()
+    try:
+        with contextlib.closing(http.client.HTTPConnection(machine.address, PUBLIC, timeout=LONG)) as connection:
+            connection.request(method, path)
+            answer = connection.getresponse()
+            while answer.readinto(buffer):
+                pass
+    except AWAY as error:
+        raise Stuck(f"{path} at {machine.name} failed: {error!r}") from None
+    if answer.status != 200 or answer.length:
+        raise Stuck(f"{path} at {machine.name} got {answer.status}, with {answer.length or 0} bytes missing")
+    return time.monotonic() - began
