@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The daemons of Muster.
-pub const DAEMONS: [&str; 5] = ["spawn-proxy", "keyrouter", "gone-runner", "reception-agent", "cluster-node"];
+pub const DAEMONS: [&str; 6] =
+    ["spawn-proxy", "keyrouter", "gone-runner", "reception-agent", "cluster-node", "standby-runner"];
 
 /// The root of the source tree.
 pub fn root() -> &'static Path {

@@ -99,6 +99,7 @@ impl Containers {
             ("deploy/docker-compose.consul-template.yml", 7),
             ("deploy/docker-compose.shards.yml", 10),
             ("deploy/docker-compose.registry.yml", 4),
+            ("deploy/docker-compose.standby.yml", 7),
         ] {
             let mut command = compose();
             let form = run(command
@@ -318,7 +319,7 @@ impl Drop for Containers {
 }
 
 /// Removes containers left behind by killed test runs.
-fn clear_stale() {
+pub(crate) fn clear_stale() {
     let all = docker(&["ps", "-a", "--format", "{{.ID}} {{.Label \"com.docker.compose.project\"}}"]);
     for (id, project) in all.lines().filter_map(|line| line.split_once(' ')) {
         let Some(pid) = project.trim_end_matches("-shards").strip_prefix("muster-test-") else { continue };
@@ -333,7 +334,7 @@ pub(crate) fn open_to_all(folder: &Path) {
     std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o1777)).expect("it is ours");
 }
 
-fn docker(words: &[&str]) -> String {
+pub(crate) fn docker(words: &[&str]) -> String {
     run(Command::new("docker").args(words))
 }
 

@@ -14,6 +14,7 @@ mod proxies;
 mod scenario;
 mod shards;
 mod stage;
+mod standby;
 mod watchers;
 
 use containers::Containers;

@@ -82,6 +82,79 @@ tests:
             exp_annotations: {summary: "a:7118 has no healthy node for reads"}
           - exp_labels: {severity: page, job: spawn-proxy, instance: "b:7118"}
             exp_annotations: {summary: "b:7118 has no healthy node for reads"}
+  - name: primaries have two standbys, one and none, and a standby counts none
+    interval: 1m
+    input_series:
+      - {series: 'standby_runner_primary{job="wiki", instance="a"}', values: 1+0x40}
+      - {series: 'standby_runner_standbys_in_sync{job="wiki", instance="a"}', values: 2+0x40}
+      - {series: 'standby_runner_min_copies{job="wiki", instance="a"}', values: 2+0x40}
+      - {series: 'standby_runner_primary{job="wiki", instance="b"}', values: 0+0x40}
+      - {series: 'standby_runner_standbys_in_sync{job="wiki", instance="b"}', values: 0+0x40}
+      - {series: 'standby_runner_min_copies{job="wiki", instance="b"}', values: 2+0x40}
+      - {series: 'standby_runner_primary{job="git", instance="c"}', values: 1+0x40}
+      - {series: 'standby_runner_standbys_in_sync{job="git", instance="c"}', values: 1+0x40}
+      - {series: 'standby_runner_min_copies{job="git", instance="c"}', values: 2+0x40}
+      - {series: 'standby_runner_primary{job="mail", instance="d"}', values: 1+0x40}
+      - {series: 'standby_runner_standbys_in_sync{job="mail", instance="d"}', values: 0+0x40}
+      - {series: 'standby_runner_min_copies{job="mail", instance="d"}', values: 2+0x40}
+    alert_rule_test:
+      - alertname: StandbyTooFewCopies
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: page, job: mail, instance: d}
+            exp_annotations: {summary: "d has too few standbys, so its clients get no answers"}
+      - alertname: StandbyNoSpareCopy
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: git, instance: c}
+            exp_annotations: {summary: "git cannot lose another machine"}
+  - name: one group of standby-runners is well, and another has every fault
+    interval: 1m
+    input_series:
+      - {series: 'standby_runner_service_running{job="wiki", instance="b"}', values: 0+0x40}
+      - {series: 'standby_runner_service_running{job="wiki", instance="a"}', values: 1+0x40}
+      - {series: 'standby_runner_service_running{job="git", instance="c"}', values: 0+0x40}
+      - {series: 'standby_runner_in_sync{job="wiki", instance="a"}', values: 1+0x40}
+      - {series: 'standby_runner_in_sync{job="git", instance="c"}', values: 0+0x40}
+      - {series: 'standby_runner_store_reachable{job="wiki", instance="a"}', values: 1+0x40}
+      - {series: 'standby_runner_store_reachable{job="git", instance="c"}', values: 0+0x40}
+      - {series: 'standby_runner_disk_full{job="wiki", instance="a"}', values: 0+0x40}
+      - {series: 'standby_runner_disk_full{job="git", instance="c"}', values: 1+0x40}
+      - {series: 'standby_runner_differences_total{job="wiki", instance="a"}', values: 1+0x40}
+      - {series: 'standby_runner_differences_total{job="git", instance="c"}', values: 0 1+0x39}
+      - {series: 'standby_runner_service_failures_total{job="wiki", instance="a"}', values: 5+0x40}
+      - {series: 'standby_runner_service_failures_total{job="git", instance="c"}', values: 0+1x40}
+    alert_rule_test:
+      - alertname: StandbyNoService
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: page, job: git}
+            exp_annotations: {summary: "no machine runs the service of git: standby-runner status says why"}
+      - alertname: StandbyOutOfSync
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: git, instance: c}
+            exp_annotations: {summary: "the copy at c is not in sync"}
+      - alertname: StandbyStoreAway
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: page, job: git, instance: c}
+            exp_annotations: {summary: "c cannot reach its store, so it cannot lead"}
+      - alertname: StandbyDiskFull
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: page, job: git, instance: c}
+            exp_annotations: {summary: "the disk of c is full"}
+      - alertname: StandbyCopyDiffered
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: git, instance: c}
+            exp_annotations: {summary: "a standby of c had other files: the log names them"}
+      - alertname: StandbyServiceFails
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: git}
+            exp_annotations: {summary: "the service of git keeps exiting or failing its check"}
 "#;
 
 #[test]

@@ -11,6 +11,7 @@ use serde_json::json;
 use testkit::http::{ask, get};
 use testkit::{ConsulServer, Process, Program, TempDir, binary, eventually, free_port};
 
+use crate::demo::runnable;
 use crate::units::known_to_any_systemd;
 
 const PAGE: &str = "docs/guide/consul-template.md";
@@ -45,6 +46,9 @@ impl Beside {
                 .replace("/var/lib/", &format!("{}/", path("lib")))
                 .replace("/etc/cluster-node/secret", &path("secret"))
                 .replace("/usr/local/bin/nightly-job\"", "sleep\", \"600\"")
+                .replace("/etc/standby-runner/wiki.secret", &path("secret"))
+                .replace("/usr/local/bin/wiki", "/bin/true")
+                .replace("user = \"www-data\"", "")
                 .replace("$(hostname)", "n1")
         };
         let (_, rest) = command.split_once("-template \"").expect("it has a template");
@@ -68,6 +72,9 @@ impl Beside {
             .env("RECEPTION_AGENT_API", &api)
             .env("CLUSTER_NODE_API", &api)
             .env("CLUSTER_NODE_LISTEN", format!("tcp://127.0.0.1:{}", free_port()))
+            .env("STANDBY_RUNNER_API", &api)
+            .env("STANDBY_RUNNER_ADVERTISE", format!("127.0.0.1:{}", free_port()))
+            .env("STANDBY_RUNNER_PORT", format!("127.0.0.1:{}=127.0.0.1:{}", free_port(), free_port()))
             .folder(&**folder)
             .start();
         Self { name, supervisor, api: api.parse().expect("an address"), file: file.into() }
@@ -103,7 +110,7 @@ impl Drop for Beside {
 }
 
 /// Changes each daemon's data in Consul. Returns the text that each rendered file must then contain.
-async fn change(consul: SocketAddr, number: u16) -> [String; 5] {
+async fn change(consul: SocketAddr, number: u16) -> [String; 6] {
     let put = async |path: &str, body: String| {
         let answer = ask("PUT", path).body(body).of(consul).await;
         assert_eq!(answer.status, 200, "{path}: {}", answer.text());
@@ -121,8 +128,10 @@ async fn change(consul: SocketAddr, number: u16) -> [String; 5] {
         put("/v1/catalog/register", peer.to_string()).await;
     }
     put("/v1/kv/gone-runner/nightly/check", format!("true {number}")).await;
+    let rate = format!("{}MiB", 20 + number);
+    put("/v1/kv/standby-runner/wiki/verify-rate", rate.clone()).await;
     let address = format!("127.0.0.1:{port}");
-    [format!("port = {port}"), address.clone(), format!("true {number}"), address.clone(), address]
+    [format!("port = {port}"), address.clone(), format!("true {number}"), address.clone(), address, rate]
 }
 
 #[tokio::test]
@@ -135,7 +144,9 @@ async fn every_command_of_the_page_holds_through_changes_a_restart_of_consul_and
     change(consul.addr(), 0).await;
     let address = consul.addr().to_string();
     let start = |(name, command): (&'static str, String)| Beside::start(name, &command, &folder, &address);
-    let mut all: Vec<Beside> = commands().into_iter().map(start).collect();
+    let runnable = runnable();
+    let mut all: Vec<Beside> =
+        commands().into_iter().filter(|(name, _)| runnable.contains(name)).map(start).collect();
     let mut begun = Vec::new();
     for one in &all {
         begun.push(
@@ -145,7 +156,7 @@ async fn every_command_of_the_page_holds_through_changes_a_restart_of_consul_and
             .await,
         );
     }
-    let mut reloads = [0.0; 5];
+    let mut reloads = [0.0; 6];
     for number in 1..=4 {
         if number == 4 {
             consul.restart().await;

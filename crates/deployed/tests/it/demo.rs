@@ -8,12 +8,17 @@ use std::time::{Duration, Instant};
 
 use deployed::{DAEMONS, root};
 use serde_json::Value;
-use testkit::{TempDir, binary, free_port, scaled};
+use testkit::{TempDir, binary, can_mount, free_port, scaled};
 
 /// How many ports `scripts/run` takes.
-const PORTS: usize = 18;
+const PORTS: usize = 30;
 /// Seconds after which a call is killed. The script's own timeouts are shorter.
 const LIMIT: &str = "300";
+
+/// The daemons that can run on this machine.
+pub(crate) fn runnable() -> Vec<&'static str> {
+    DAEMONS.into_iter().filter(|name| *name != "standby-runner" || can_mount()).collect()
+}
 
 /// A running demo of all of Muster. Stopped on drop.
 pub(crate) struct Demo {
@@ -100,6 +105,11 @@ impl Demo {
     /// The address of a component's API.
     pub(crate) fn api(&self, name: impl AsRef<str>) -> SocketAddr {
         self.address(name.as_ref(), "api")
+    }
+
+    /// The API of a daemon, or of the first of its kind.
+    pub(crate) fn first_api(&self, daemon: &str) -> SocketAddr {
+        if self.endpoints()[daemon].is_null() { self.api(format!("{daemon}-1")) } else { self.api(daemon) }
     }
 
     /// The path of a file in the demo's state directory.

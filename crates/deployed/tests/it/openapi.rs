@@ -11,7 +11,7 @@ use serde_json::Value;
 use testkit::http::{Response, ask, get};
 use testkit::{Raw, binary, eventually};
 
-use crate::demo::Demo;
+use crate::demo::{Demo, runnable};
 use crate::schema::differences;
 
 /// A method and a path.
@@ -70,7 +70,7 @@ async fn listed(api: SocketAddr) -> BTreeSet<Operation> {
 async fn every_route_is_documented_and_answers_as_it_says() {
     let demo = Demo::start();
     let mut problems = Vec::new();
-    for name in DAEMONS {
+    for name in runnable() {
         let caller = Caller::new(&demo, name).await;
         let known = documented(&caller.document);
         let mut own = served(name);
@@ -110,11 +110,7 @@ struct Caller {
 
 impl Caller {
     async fn new(demo: &Demo, name: &'static str) -> Self {
-        let api = demo.api(if DAEMONS[..2].contains(&name) || name == "reception-agent" {
-            name.to_owned()
-        } else {
-            format!("{name}-1")
-        });
+        let api = demo.first_api(name);
         let mut caller = Self {
             name,
             api,

@@ -117,18 +117,24 @@ fn the_example_configurations_are_good() {
     for name in DAEMONS.iter().chain(&["credstore"]) {
         std::fs::create_dir(folder.join(name)).unwrap();
     }
-    let secret = folder.write("credstore/cluster-node.secret", "a secret of more than sixteen bytes\n");
-    std::fs::set_permissions(secret, Permissions::from_mode(0o600)).unwrap();
+    for file in ["credstore/cluster-node.secret", "standby-runner/wiki.secret"] {
+        let secret = folder.write(file, "a secret of more than sixteen bytes\n");
+        std::fs::set_permissions(secret, Permissions::from_mode(0o600)).unwrap();
+    }
     folder.write("keyrouter/services.toml", read("deploy/etc/services.toml"));
     for name in DAEMONS {
         let example = read(format!("deploy/etc/{name}.toml"));
-        // The unit's user can read only the secrets that systemd passes as credentials.
+        // The unit's user can read only the secrets that systemd passes as credentials. standby-runner is root.
         let handed_over = format!("-file = \"/run/credentials/{name}.service/{name}.");
-        assert_eq!(example.matches("-file = ").count(), example.matches(&handed_over).count(), "{name}");
+        if name != "standby-runner" {
+            assert_eq!(example.matches("-file = ").count(), example.matches(&handed_over).count(), "{name}");
+        }
         let own = format!("{}/", folder.display());
         // Substitute a job that exists on this host.
         let adapted = example.replace("/etc/", &own).replace("/usr/local/bin/nightly-job", "/bin/true");
-        let config = folder.write(format!("{name}/{name}.toml"), adapted);
+        let file = example.strip_prefix("# /etc/").and_then(|rest| rest.split([':', ',']).next());
+        let config = folder
+            .write(file.expect("it names its place"), adapted.replace("/usr/local/bin/wiki", "/bin/true"));
         // Run the check command that the example itself gives.
         let check = example.lines().find_map(|line| line.strip_prefix("# Check it:  ")).expect("it says how");
         let mut command = Command::new(binary(name, name));

@@ -8,6 +8,14 @@ use testkit::{TempDir, binary};
 
 /// The highest allowed exposure score of `systemd-analyze security`, out of 100.
 const EXPOSED: &str = "20";
+/// The same for standby-runner, which is root and shares the host's mounts.
+const EXPOSED_BY_MOUNTS: &str = "60";
+
+/// A daemon's unit. Of a template, it is the instance that has the daemon's name.
+fn unit(name: &str) -> String {
+    let template = if name == "standby-runner" { "@" } else { "" };
+    read(format!("deploy/systemd/{name}{template}.service")).replace("=%i: ", "=").replace("%i", name)
+}
 
 #[test]
 fn the_units_are_what_service_install_writes() {
@@ -31,7 +39,7 @@ fn the_units_are_what_service_install_writes() {
         assert!(status.status.success(), "{name}: {}", String::from_utf8_lossy(&status.stderr));
         let written =
             std::fs::read_to_string(root.join(format!("etc/systemd/system/{name}.service"))).unwrap();
-        if written != read(format!("deploy/systemd/{name}.service")) {
+        if written != unit(name) {
             different.push(name);
         }
     }
@@ -40,7 +48,7 @@ fn the_units_are_what_service_install_writes() {
 
 /// A daemon's unit, without the line that systemd before 260 warns about.
 pub(crate) fn known_to_any_systemd(name: &str) -> String {
-    read(format!("deploy/systemd/{name}.service")).replace("RefreshOnReload=credentials\n", "")
+    unit(name).replace("RefreshOnReload=credentials\n", "")
 }
 
 #[test]
@@ -55,17 +63,17 @@ fn systemd_finds_no_fault_and_little_exposed() {
         let said = analyze(&["verify", "--man=no"], &path).1;
         let ours: Vec<&str> = said.lines().filter(|line| line.contains(name)).collect();
         assert!(ours.is_empty(), "{name}: {ours:?}");
-        let (good, said) =
-            analyze(&["security", "--offline=true", "--no-pager", "--threshold", EXPOSED], &path);
-        assert!(good, "{name} is more exposed than {EXPOSED}: {said}");
+        let most = if name == "standby-runner" { EXPOSED_BY_MOUNTS } else { EXPOSED };
+        let (good, said) = analyze(&["security", "--offline=true", "--no-pager", "--threshold", most], &path);
+        assert!(good, "{name} is more exposed than {most}: {said}");
     }
 }
 
 /// These daemons stop their child commands themselves.
 #[test]
 fn commands_of_a_daemon_get_no_sigterm_from_systemd() {
-    for name in ["spawn-proxy", "gone-runner", "reception-agent"] {
-        let unit = read(format!("deploy/systemd/{name}.service"));
+    for name in ["spawn-proxy", "gone-runner", "reception-agent", "standby-runner"] {
+        let unit = unit(name);
         assert!(unit.lines().any(|line| line == "KillMode=mixed"), "{name}: {unit}");
     }
 }

@@ -127,7 +127,7 @@ fn shell(folder: &TempDir) -> Command {
         ("ROOT", root().display().to_string()),
         ("DAEMONS", DAEMONS.join(" ")),
         ("INSTALL", std::env::var("MUSTER_INSTALL").unwrap_or_else(|_| INSTALL.to_owned())),
-        ("MUSTER_RUN_PORTS", (0..18).map(|_| format!("{} ", free_port())).collect()),
+        ("MUSTER_RUN_PORTS", (0..30).map(|_| format!("{} ", free_port())).collect()),
     ];
     let Some(image) = image() else {
         let mut nice = Command::new("nice");

@@ -34,7 +34,7 @@ pub(crate) struct Host(String);
 
 impl Host {
     /// Starts the container. `None` if Docker is unavailable.
-    pub(crate) fn start(folder: &TempDir) -> Option<Self> {
+    pub(crate) fn start(folder: &TempDir, with_fuse: bool) -> Option<Self> {
         let info = Command::new("docker").arg("info").stdout(Stdio::null()).stderr(Stdio::null()).status();
         if !info.is_ok_and(|status| status.success()) {
             return None;
@@ -46,6 +46,7 @@ impl Host {
         assert!(build.wait().unwrap().success(), "no image of systemd");
         let mut run = Command::new("docker");
         run.arg("run").args(OPTIONS).arg("--volume").arg(format!("{}:/given:ro", folder.display()));
+        run.args(with_fuse.then_some("--device=/dev/fuse"));
         let output = run.args([IMAGE, "sh", "-c", START]).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Some(Self(String::from_utf8(output.stdout).unwrap().trim().to_owned()))
@@ -73,7 +74,11 @@ impl Host {
 }
 
 impl Drop for Host {
+    #[expect(clippy::print_stderr, reason = "a failed test shows what its daemons logged")]
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", String::from_utf8_lossy(&self.run("journalctl --lines 60").stdout));
+        }
         // The container may be gone already.
         let _ = Command::new("docker").args(["rm", "--force", &self.0]).output();
     }

@@ -3,14 +3,15 @@
 #![expect(clippy::unwrap_used, reason = "a test that meets what it did not expect has failed")]
 
 mod host;
+mod standby;
 
 use std::process::Command;
 
 use deployed::{DAEMONS, package, root};
 use host::Host;
-use testkit::{TempDir, binary};
+use testkit::{TempDir, binary, can_mount};
 
-/// A minimal configuration for each daemon.
+/// A minimal configuration for each daemon but standby-runner, whose unit is a template.
 const SETTINGS: [(&str, &str); 5] = [
     (
         "spawn-proxy",
@@ -34,6 +35,10 @@ const SETTINGS: [(&str, &str); 5] = [
     ),
 ];
 
+fn plain_units() -> [&'static str; 5] {
+    SETTINGS.map(|(name, _)| name)
+}
+
 /// Lists the files in the places where a package may leave some.
 const FILES: &str = "find /etc /opt /srv /usr /var -path /var/lib/dpkg -prune -o -path /var/log -prune -o \
                      -path /var/lib/systemd -prune -o -path /var/cache -prune -o -path /var/lib/apt -prune -o -print";
@@ -50,7 +55,8 @@ async fn the_package_installs_runs_and_leaves_nothing() {
     for (name, settings) in SETTINGS {
         given.write(format!("{name}.toml"), settings);
     }
-    let Some(host) = Host::start(&given) else {
+    let mounts = can_mount();
+    let Some(host) = Host::start(&given, mounts) else {
         return eprintln!("no Docker engine answers: the package was not tried");
     };
     host.until("systemctl is-system-running | grep -qE 'running|degraded'").await;
@@ -58,7 +64,7 @@ async fn the_package_installs_runs_and_leaves_nothing() {
     replaces_the_release(&host).await;
 
     host.sh("apt-get install -y /given/muster.deb");
-    for name in DAEMONS {
+    for name in plain_units() {
         let version = host.sh(&format!("{name} --version"));
         assert!(version.starts_with(name), "{version}");
         host.sh(&format!("! systemctl is-active {name} && ! systemctl is-enabled {name}"));
@@ -68,12 +74,12 @@ async fn the_package_installs_runs_and_leaves_nothing() {
     }
     host.sh("printf '[[Services]]\nName = \"a\"\nNodes = [\"n1\"]\n' >/etc/keyrouter/services.toml
         (umask 077 && mkdir -p /etc/credstore && echo 'a secret of more than sixteen bytes' >/etc/credstore/cluster-node.secret)");
-    for name in DAEMONS {
+    for name in plain_units() {
         starts_reloads_and_comes_back(&host, name).await;
     }
     they_do_their_work(&host).await;
     all_that_hang_are_started_anew_with_new_credentials(&host).await;
-    for name in DAEMONS {
+    for name in plain_units() {
         host.sh(&format!("{name} service install --config /etc/{name}/{name}.toml && {name} service start"));
         host.sh(&format!("{name} service status && {name} service stop && {name} service remove"));
         host.sh(&format!("! test -e /etc/systemd/system/{name}.service"));
@@ -86,11 +92,17 @@ async fn the_package_installs_runs_and_leaves_nothing() {
     host.sh("install -m 644 /given/gone-runner.toml /etc/gone-runner/mailer.toml &&
         gone-runner service install --name mailer --config /etc/gone-runner/mailer.toml --lock file:/var/lib/gone-runner-mailer/locks &&
         gone-runner service start --name mailer && systemctl is-active gone-runner-mailer");
+    if mounts {
+        standby::keeps_its_data_through_faults(&host).await;
+    }
     host.sh("systemctl start spawn-proxy && apt-get remove -y muster");
     host.sh("! systemctl is-active spawn-proxy && ! systemctl is-active gone-runner-mailer");
     host.sh("test -e /etc/keyrouter/services.toml && test -e /var/lib/spawn-proxy/");
     host.sh("apt-get purge -y muster && rm -r /etc/credstore /etc/systemd/system/gone-runner-mailer.service");
     host.sh("rm -r /var/lib/gone-runner-mailer /var/lib/private/gone-runner-mailer");
+    if mounts {
+        standby::has_stopped_and_left_its_data(&host);
+    }
     let after = host.sh(FILES);
     let left: Vec<&str> = after.lines().filter(|path| !before.lines().any(|old| old == *path)).collect();
     assert!(left.is_empty(), "purged, the package leaves {left:?}");
@@ -149,20 +161,20 @@ async fn come_back_after(host: &Host, names: &[&str], signal: &str) {
 }
 
 async fn all_that_hang_are_started_anew_with_new_credentials(host: &Host) {
-    for name in DAEMONS {
+    for name in plain_units() {
         // Shorten the unit's 30 s watchdog.
         host.sh(&format!(
             "mkdir /run/systemd/system/{name}.service.d &&
             printf '[Service]\nWatchdogSec=2s\nTimeoutAbortSec=1s\n' >/run/systemd/system/{name}.service.d/soon.conf"
         ));
     }
-    let all = DAEMONS.join(" ");
+    let all = plain_units().join(" ");
     host.sh(&format!("systemctl daemon-reload && systemctl start {all}"));
-    for name in DAEMONS {
+    for name in plain_units() {
         host.sh(&format!("(umask 077 && echo another >/etc/credstore/{name}.api-token)"));
     }
-    come_back_after(host, &DAEMONS, "STOP").await;
-    for name in DAEMONS {
+    come_back_after(host, &plain_units(), "STOP").await;
+    for name in plain_units() {
         host.sh(&format!("grep another /run/credentials/{name}.service/{name}.api-token"));
     }
     host.sh(&format!("systemctl stop {all}"));
