@@ -322,7 +322,11 @@ impl Drop for Containers {
 pub(crate) fn clear_stale() {
     let all = docker(&["ps", "-a", "--format", "{{.ID}} {{.Label \"com.docker.compose.project\"}}"]);
     for (id, project) in all.lines().filter_map(|line| line.split_once(' ')) {
-        let Some(pid) = project.trim_end_matches("-shards").strip_prefix("muster-test-") else { continue };
+        let Some(pid) =
+            project.trim_end_matches("-shards").trim_end_matches("-standby").strip_prefix("muster-test-")
+        else {
+            continue;
+        };
         if !Path::new("/proc").join(pid).exists() {
             docker(&["rm", "--force", "--volumes", id]);
         }

@@ -23,7 +23,7 @@ struct Group {
 impl Group {
     async fn up() -> Self {
         clear_stale();
-        let project = format!("muster-test-{}", std::process::id());
+        let project = format!("muster-test-{}-standby", std::process::id());
         let group =
             Self { project, secrets: TempDir::new(), haproxy: (Ipv4Addr::LOCALHOST, free_port()).into() };
         // scripts/secrets needs gone-runner.
