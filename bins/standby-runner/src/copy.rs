@@ -6,11 +6,12 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use daemon::Failure;
 use daemon::state_dir::StateDir;
-use mirror::{Change, Journal, Operation, Time, Tree};
+use mirror::{Change, Journal, Operation, RelativePath, Time, Tree};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use standby::{Halt, Id, Integrity, Local, Marks, Position, Record};
@@ -20,6 +21,8 @@ pub(crate) const DATA: &str = "data";
 const MARKS: &str = "copy.json";
 /// The marks fill one sector and are overwritten in place, which works on a full disk too.
 const SECTOR: usize = 512;
+/// How long a start looks for files that were changed after the last stop.
+const LONGEST_CHECK: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
@@ -27,6 +30,7 @@ struct Stored {
     marks: Marks,
     /// The inode and the birth time of the data directory that the marks are about.
     directory: (u64, Option<Time>),
+    has_files: bool,
 }
 
 impl Stored {
@@ -80,22 +84,35 @@ impl LocalCopy {
             Some(Stored { mut marks, .. }) if !is_empty && marks.group.is_some() => {
                 tracing::warn!("{} was moved or restored: it counts as a new copy", data.display());
                 marks.doubt();
-                Stored { marks: Marks { copy: new.copy, ..marks }, directory }
+                Stored { marks: Marks { copy: new.copy, ..marks }, directory, has_files: true }
             }
             _ => {
                 let why = "has files that belong to no group, and they would be overwritten: move them away, and \
                            use `standby-runner init --from` if they are the service's data";
                 ensure!(is_empty, Failure::configuration(format!("{} {why}", data.display())));
-                let stored = Stored { marks: new, directory };
+                let stored = Stored { marks: new, directory, has_files: false };
                 dir.write_atomic(MARKS, &stored.sector()?)
                     .with_context(|| format!("cannot write to {}", path.display()))?;
                 stored
             }
         };
+        let tree = Tree::open(&data)?;
+        // A copy that was emptied or restored in place would otherwise lead, and overwrite the good ones.
+        let changed = match stored.marks.position {
+            Some(_) => tree.changed_after(dir.file(MARKS).metadata()?.modified()?, LONGEST_CHECK)?,
+            None => (stored.has_files && is_empty).then(RelativePath::root),
+        };
+        if let Some(path) = changed.filter(|_| stored.marks.integrity == Integrity::Intact) {
+            tracing::warn!(
+                "{path} in {} was changed while no runner ran: this copy is no longer intact",
+                data.display()
+            );
+            stored.marks.doubt();
+        }
         let position = stored.marks.start(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim());
         let copy = Self {
             id: stored.marks.copy,
-            tree: Tree::open(&data)?,
+            tree,
             applying: Arc::default(),
             stored: Mutex::new(stored),
             file: Mutex::new((File::options().write(true).open(dir.file(MARKS))?, Vec::new())),
@@ -133,11 +150,20 @@ impl LocalCopy {
         }
     }
 
-    pub(crate) fn measure_room(&self) {
-        let has_room = self.tree.has_room();
+    /// Measures the free space, and fails if the directory has been taken away.
+    pub(crate) fn inspect(&self) -> anyhow::Result<()> {
+        let (has_room, data) = (self.tree.has_room(), self.dir.file(DATA));
         if self.has_room.swap(has_room, Ordering::Relaxed) && !has_room {
             tracing::error!("the disk of {} is full: make room on it", self.path().display());
         }
+        if !data.metadata().is_ok_and(|found| found.ino() == self.stored.lock().directory.0) {
+            self.doubt();
+            bail!(
+                "{} has gone while the runner ran: start it again, and this machine is refilled",
+                data.display()
+            );
+        }
+        Ok(())
     }
 
     /// Checks what the store has. The next write of the marks remembers it.
@@ -154,6 +180,8 @@ impl LocalCopy {
     pub(crate) fn mark(&self, change: impl FnOnce(&mut Marks)) -> io::Result<()> {
         change(&mut self.stored.lock().marks);
         let (file, written) = &mut *self.file.lock();
+        let has_files = is_empty(&self.dir.file(DATA)).is_ok_and(|is_empty| !is_empty);
+        self.stored.lock().has_files = has_files;
         let sector = self.stored.lock().sector()?;
         if sector != std::mem::take(written) {
             file.write_all_at(&sector, 0)
@@ -229,7 +257,7 @@ mod tests {
         fs::create_dir(dir.join(DATA)).unwrap();
         dir.write("data/note", "kept");
         let sample = r#"{"copy":5,"group":7,"epoch":12,"counter":3,"integrity":"intact","boot":null,
-            "position":{"epoch":12,"number":40},"directory":[2,[1700000000,5]]}"#;
+            "position":{"epoch":12,"number":40},"directory":[2,[1700000000,5]],"has_files":true}"#;
         dir.write(MARKS, sample);
         let copy = LocalCopy::open(&dir).unwrap();
         assert_ne!(copy.id, Id(5));

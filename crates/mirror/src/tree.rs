@@ -8,6 +8,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::ReentrantMutex;
 use rustix::buffer::spare_capacity;
@@ -54,6 +55,22 @@ impl Tree {
         })
     }
 
+    /// The ctime of the directory itself, which no program can set.
+    pub fn changed(&self) -> io::Result<SystemTime> {
+        self.0.metadata().map(|found| ctime(&found))
+    }
+
+    /// A path that has changed after a moment, if one is found within the time limit.
+    pub fn changed_after(&self, moment: SystemTime, limit: Duration) -> io::Result<Option<RelativePath>> {
+        let (mut walk, began) = (self.walk(RelativePath::root()), Instant::now());
+        while let Some((path, inode)) = walk.next()?.filter(|_| began.elapsed() < limit) {
+            if ctime(&inode.metadata()?) > moment {
+                return Ok(Some(path));
+            }
+        }
+        Ok(None)
+    }
+
     pub(crate) fn space(&self) -> io::Result<fs::StatVfs> {
         Ok(fs::fstatvfs(&self.0)?)
     }
@@ -80,6 +97,10 @@ impl Tree {
     pub(crate) fn walk(&self, top: RelativePath) -> Walk {
         Walk { tree: self.clone(), pending: vec![top] }
     }
+}
+
+pub(crate) fn ctime(found: &Metadata) -> SystemTime {
+    Time(found.ctime(), found.ctime_nsec()).into()
 }
 
 fn resolve(from: BorrowedFd<'_>, path: &[u8]) -> io::Result<File> {

@@ -52,6 +52,8 @@ impl Keys {
         let keys =
             Self::secrets(file)?.iter().map(|secret| derive(secret, group)).collect::<Result<Vec<_>, _>>()?;
         let (own, provider) = (keys[0].clone(), Arc::new(aws_lc_rs::default_provider()));
+        // The first use gathers entropy, which on a busy machine takes longer than a handshake may.
+        provider.secure_random.fill(&mut [0]).map_err(Error::from)?;
         let known = Arc::new(Known { keys, algorithms: provider.signature_verification_algorithms });
         let client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])?

@@ -86,7 +86,15 @@ struct Standby<'a> {
 impl Standby<'_> {
     fn run(mut self) -> io::Result<()> {
         loop {
-            let mut next = Some(self.replica.frame()?);
+            let (before, frame) = (self.node.copy.tree.changed()?, self.replica.frame());
+            // A cheap guard against `rm -r data/*`, also just before a takeover. The comparison finds the rest.
+            if self.node.copy.tree.changed()? != before {
+                self.node.copy.doubt();
+                return Err(io::Error::other(
+                    "another program has changed this copy, which needs a refill now",
+                ));
+            }
+            let mut next = Some(frame?);
             while let Some(frame) = next {
                 self.obey(protocol::decode(&frame)?)?;
                 next = self.replica.buffered_frame()?;

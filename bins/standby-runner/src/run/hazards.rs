@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fs;
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
-use tokio::net::TcpStream;
+use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
 
 use super::node::{Node, Topic};
@@ -24,7 +25,10 @@ const MOST_WARNINGS: usize = 20;
 pub(super) async fn ports_are_free(run: &RunConfig) -> anyhow::Result<()> {
     let end = Instant::now() + run.timing.expiry;
     for Port { service, .. } in &run.ports {
-        while TcpStream::connect(service.to_string()).await.is_ok() {
+        while TcpListener::bind(service.to_string())
+            .await
+            .is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+        {
             ensure!(
                 Instant::now() < end,
                 "another program listens on {service}, where the service should: stop it"

@@ -28,13 +28,21 @@ pub(super) async fn take_turns(node: Arc<Node>) {
     loop {
         let won = tokio::select! {
             won = win(&node) => won,
-            never = follow::follow(&node) => match never {},
+            (never, ()) = async { tokio::join!(follow::follow(&node), forget_last_term(&node)) } => match never {},
         };
         match won {
             Ok(won) => hold(&node, won).await,
             Err(error) => return node.fail(error),
         }
     }
+}
+
+/// Why the service left this machine stays in `status` for a while.
+async fn forget_last_term(node: &Node) {
+    node.solved(Topic::Quorum);
+    node.solved(Topic::Ports);
+    tokio::time::sleep(Duration::from_secs(300)).await;
+    node.solved(Topic::Service);
 }
 
 async fn win(node: &Node) -> anyhow::Result<Won> {
@@ -114,7 +122,6 @@ async fn lead(node: &Arc<Node>, fence: &Fence) {
     }
     node.term.send_replace(None);
     threads::blocking(move || term.source.close()).await;
-    node.solved(Topic::Quorum);
     tracing::info!(epoch, "this machine is no longer the primary: {}", node.plan().resign.map_or("", reason));
 }
 

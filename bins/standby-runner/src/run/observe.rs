@@ -23,7 +23,9 @@ const REPORT_EVERY: Duration = Duration::from_millis(400);
 
 pub(super) async fn tick(node: Arc<Node>, ready: ConditionHandle) {
     loop {
-        node.copy.measure_room();
+        if let Err(error) = node.copy.inspect() {
+            node.fail(error);
+        }
         node.update(|_| {});
         let in_sync = node.is_in_sync();
         ready.set(

@@ -1,0 +1,93 @@
+//! Mistakes get a sentence with the next step, and lose nothing.
+
+use std::fs;
+
+use testkit::snapshot;
+
+use crate::harness::{Group, ending, refuses};
+
+#[tokio::test]
+async fn init_happens_once_and_never_on_redis() {
+    let mut group = Group::new();
+    group.dir.write("seed/a", "1");
+    group.says("status", 1, "create it with `standby-runner init`").await;
+    group.says("init --state-dir state0 --from nowhere", 1, "cannot copy nowhere").await;
+    group.says("init --state-dir state0 --from .", 1, "lies inside it").await;
+    group.says("init --state-dir state0 --from seed", 0, "standby-runner run").await;
+    group.says("init --state-dir state1", 1, "exists already").await;
+    group.id = "other";
+    group.says("init --state-dir state0", 1, "holds a copy of a group already").await;
+    assert_eq!(snapshot(&group.data(0)), snapshot(&group.dir.join("seed")));
+    let (code, said) = group.call("init --state-dir state1 --lock redis://127.0.0.1:1").await;
+    assert!(code != 0 && said.contains("Redis can forget"), "{said}");
+}
+
+#[tokio::test]
+async fn a_mount_that_cannot_work_is_refused_at_the_start() {
+    needs_fuse!();
+    let mut group = Group::new();
+    group.dir.write("seed/a", "1");
+    for (mount, why) in [("seed", "is not empty"), ("state0/data", "lie inside one another")] {
+        group.flags = vec!["--mount", mount];
+        refuses(group.start(0), why).await;
+    }
+    group.flags.clear();
+    for (prelude, why) in [
+        ("mount -t tmpfs none /dev; exec", "there is no /dev/fuse"),
+        ("exec setpriv --bounding-set -sys_admin --inh-caps -sys_admin", "the right to mount"),
+    ] {
+        group.prelude = Some(prelude);
+        refuses(group.start(0), why).await;
+    }
+}
+
+#[tokio::test]
+async fn files_of_another_group_or_of_none_are_left_alone() {
+    needs_fuse!();
+    let mut group = Group::new();
+    group.dir.write("seed/a", "1");
+    group.done("init --state-dir state1 --from seed --id other").await;
+    group.done("init --state-dir state0").await;
+    group.start(0).logs("waiting for a second machine").await;
+    refuses(group.start(1), "belongs to another group").await;
+    fs::remove_file(group.dir.join("state1/copy.json")).unwrap();
+    refuses(group.start(1), "files that belong to no group").await;
+    group.dir.write("state1/standby-runner.format", "2\n");
+    refuses(group.start(1), "use a newer version").await;
+    assert_eq!(snapshot(&group.data(1)), snapshot(&group.dir.join("seed")));
+}
+
+#[tokio::test]
+async fn a_machine_without_the_secret_gets_nothing() {
+    needs_fuse!();
+    let mut group = Group::new();
+    group.dir.write("seed/a", "1");
+    group.done("init --state-dir state0 --from seed").await;
+    group.start(0).logs("is the primary").await;
+    group.dir.write("secret", "some other long secret\n");
+    group.start(1).logs("it has another secret").await;
+    group.says("backup stolen", 1, "it has another secret").await;
+    // This one accepts the primary's key, so it is the primary that refuses.
+    group.dir.write("secret", "some other long secret\nsixteen characters\n");
+    group.says("backup stolen", 1, "").await;
+    assert!(!group.data(1).join("a").exists() && !group.dir.join("stolen").exists());
+    group.dir.write("secret", "\u{feff}sixteen characters\r\nsome other long secret\r\n");
+    group.done("backup allowed").await;
+    group.dir.write("secret", "short\n");
+    assert!(ending(group.start(2)).await.1.contains("at least 16 characters"));
+}
+
+#[tokio::test]
+async fn a_service_that_never_starts_is_named_and_tried_again() {
+    needs_fuse!();
+    let mut group = Group::new();
+    group.service = format!("[ -e fixed ] || exit 9; {}", group.service);
+    let squatter = std::net::TcpListener::bind(("127.0.0.1", group.machines[0].service)).unwrap();
+    group.done("init --state-dir state0").await;
+    (0..3).for_each(|machine| _ = group.start(machine));
+    group.status("another program listens on").await;
+    drop(squatter);
+    group.status("the service exited with code 9").await;
+    group.dir.write("fixed", "");
+    assert_eq!(group.ask(1, "put a 1").await, "ok");
+}

@@ -1,0 +1,134 @@
+//! What operators do to a running group.
+
+use std::fs;
+
+use testkit::eventually;
+
+use crate::harness::{Group, SOON};
+
+#[tokio::test]
+async fn a_switchover_lets_requests_end_and_new_ones_wait() {
+    needs_fuse!();
+    let group = Group::new().up().await;
+    group.says("switchover --to 127.0.0.1:1", 1, "is not in sync").await;
+    for to in [2, 0, 1] {
+        let (name, is_over) = (format!("slow{to}"), std::cell::Cell::new(false));
+        let switch = async {
+            eventually("the request", SOON, async || group.data(to).join(&name).exists().then_some(())).await;
+            group.done(&format!("switchover --to {}", group.machines[to].address)).await;
+            is_over.set(true);
+        };
+        let write = async {
+            for n in (0..).take_while(|_| !is_over.get()) {
+                assert_eq!(group.ask(n % 3, "put a 1").await, "ok");
+            }
+        };
+        let slow = async { assert_eq!(group.ask(1, &format!("slow {name}")).await, "done") };
+        tokio::join!(slow, switch, write);
+        assert_eq!(group.whole().await, to);
+    }
+}
+
+#[tokio::test]
+async fn exec_runs_on_the_primary_only_and_ends_with_its_term() {
+    needs_fuse!();
+    let mut group = Group::new();
+    group.flags = vec!["--drain-timeout", "1s"];
+    let group = group.up().await;
+    let [primary, standby, _] = group.machines.each_ref().map(|machine| &machine.address);
+    group.dir.write("job", "echo migrated >mount0/a; exit 3");
+    group.says(&format!("exec --advertise {standby} -- sh job"), 75, primary).await;
+    group.says(&format!("exec --advertise {standby} --if-primary -- sh job"), 0, primary).await;
+    assert!(!group.data(0).join("a").exists());
+    group.says("exec -- sh job", 3, "").await;
+    assert_eq!(fs::read(group.data(2).join("a")).unwrap(), b"migrated\n");
+
+    group.dir.write("job", "while :; do echo >>mount0/b; sleep 0.01; done");
+    let switch = async {
+        eventually("the job", SOON, async || group.data(0).join("b").exists().then_some(())).await;
+        group.done("switchover").await
+    };
+    tokio::join!(group.says("exec -- sh job", 1, "the command was killed"), switch);
+    assert!(!group.mount(0).join("b").exists());
+}
+
+#[tokio::test]
+async fn a_backup_under_load_is_of_one_moment_and_restores() {
+    needs_fuse!();
+    let group = Group::new();
+    group.dir.write("seed/m", vec![7; 20 << 20]);
+    let (group, restored) = (group.up().await, Group::new());
+    let write = async |from, to| {
+        for n in from..to {
+            group.ask(0, &format!("put a{n} x\nput z{n} x")).await;
+        }
+    };
+    write(0, 1).await;
+    let backup = format!("backup {}", restored.dir.join("seed").display());
+    tokio::select! {
+        _ = group.done(&backup) => {}
+        () = write(1, u32::MAX) => {}
+    }
+    group.says(&backup, 1, "not an empty directory").await;
+    group.says("backup mount0/inside", 1, "inside the service's own files").await;
+    let restored = restored.up().await;
+    let in_order = (0..).flat_map(|n| [format!("a{n}"), format!("z{n}")]);
+    let without_gap = in_order.take_while(|name| restored.data(1).join(name).exists()).count();
+    assert_eq!(restored.data(1).read_dir().unwrap().count(), without_gap + 1);
+    assert_eq!(restored.ask(2, "get z0").await, "x");
+}
+
+/// Changes a file behind the runner's back, and keeps its size and time.
+fn damage(group: &Group, machine: usize) {
+    let path = group.data(machine).join("a");
+    let time = path.metadata().unwrap().modified().unwrap();
+    fs::write(&path, "evil").unwrap();
+    fs::File::open(path).unwrap().set_modified(time).unwrap();
+}
+
+#[tokio::test]
+async fn a_damaged_standby_is_refilled_and_a_damaged_primary_overwrites_nothing() {
+    needs_fuse!();
+    let mut group = Group::new().up().await;
+    group.ask(0, "put a good").await;
+    group.says("verify", 0, "equals the primary").await;
+    damage(&group, 1);
+    group.says("verify", 1, "differed at ./a, and is being refilled").await;
+    group.whole().await;
+
+    damage(&group, 0);
+    group.dir.write("settings.toml", "secret-file = 'secret'\nverify-every = '1s'\n");
+    group.runner(0).hup();
+    group.runner(0).logs("no copy agrees with the primary").await;
+    assert_eq!(group.status("all copies are kept").await.0, 1);
+    (1..3).for_each(|standby| assert_eq!(fs::read(group.data(standby).join("a")).unwrap(), b"good"));
+}
+
+#[tokio::test]
+async fn a_group_shrinks_to_one_machine_only_on_request() {
+    needs_fuse!();
+    let mut group = Group::new().up().await;
+    let [_, second, third] = group.machines.each_ref().map(|machine| format!("remove {}", machine.address));
+    group.says(&third, 1, "stop its runner first").await;
+    group.lose(2);
+    group.ask(0, "put a 1").await;
+    group.done(&third).await;
+    group.says("min-copies 3", 1, "add machines first").await;
+    group.lose(1);
+    group.status("Clients wait").await;
+    group.says(&second, 1, "one of the last machines").await;
+    group.says("min-copies 1", 0, "lost with its disk").await;
+    assert_eq!(group.ask(0, "put a 2").await, "ok");
+    group.done(&second).await;
+}
+
+#[tokio::test]
+async fn reload_signals_the_service_and_a_shared_mapping_gets_a_warning() {
+    needs_fuse!();
+    let mut group = Group::new().up().await;
+    group.ask(0, "put a 1\nmap a").await;
+    group.done("reload").await;
+    eventually("the reload", SOON, async || (group.ask(0, "get reloaded").await == "yes").then_some(()))
+        .await;
+    group.runner(0).logs("mount0/a is written through mmap").await;
+}

@@ -1,0 +1,186 @@
+//! Three machines on this host, each with its own mount point and service port.
+
+use std::fs::Permissions;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::Value;
+use testkit::{Process, Program, TempDir, eventually, free_port, scaled};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+pub(crate) const SOON: Duration = Duration::from_secs(60);
+pub(crate) const RUNNER: &str = env!("CARGO_BIN_EXE_standby-runner");
+
+pub(crate) struct Machine {
+    pub(crate) address: String,
+    pub(crate) public: u16,
+    pub(crate) service: u16,
+    process: Option<Process>,
+}
+
+pub(crate) struct Group {
+    pub(crate) machines: [Machine; 3],
+    pub(crate) id: &'static str,
+    pub(crate) lock: String,
+    pub(crate) flags: Vec<&'static str>,
+    /// A shell line, which finds the mount in `$0` and its port in `$1`.
+    pub(crate) service: String,
+    /// A shell line that runs before the runner, in a mount namespace of its own.
+    pub(crate) prelude: Option<&'static str>,
+    pub(crate) dir: TempDir,
+}
+
+impl Group {
+    pub(crate) fn new() -> Self {
+        let dir = TempDir::new();
+        std::fs::set_permissions(&*dir, Permissions::from_mode(0o755)).unwrap();
+        std::fs::set_permissions(dir.write("secret", "sixteen characters\n"), Permissions::from_mode(0o600))
+            .unwrap();
+        std::fs::create_dir(dir.join("seed")).unwrap();
+        dir.write("notes.py", include_str!("notes.py"));
+        dir.write("settings.toml", "secret-file = 'secret'\n");
+        let machine = || Machine {
+            address: format!("127.0.0.1:{}", free_port()),
+            public: free_port(),
+            service: free_port(),
+            process: None,
+        };
+        Self {
+            machines: [machine(), machine(), machine()],
+            id: "notes",
+            lock: format!("file:{}", dir.join("lock").display()),
+            flags: Vec::new(),
+            service: "exec python3 -S notes.py $0 $1".into(),
+            prelude: None,
+            dir,
+        }
+    }
+
+    /// Creates the group on machine 0, which so becomes the primary, and starts all three.
+    pub(crate) async fn up(mut self) -> Self {
+        self.done("init --state-dir state0 --from seed").await;
+        (0..3).rev().for_each(|machine| _ = self.start(machine));
+        assert_eq!(self.whole().await, 0);
+        self
+    }
+
+    fn program(&self, words: &str) -> Program {
+        let program = match self.prelude {
+            Some(line) => {
+                Program::new("unshare").args(["-m", "sh", "-ec", &format!("{line} \"$0\" \"$@\""), RUNNER])
+            }
+            None => Program::new(RUNNER),
+        };
+        let program = program.folder(&*self.dir).env("STANDBY_RUNNER_CONFIG", "settings.toml");
+        program
+            .env("STANDBY_RUNNER_ID", self.id)
+            .env("STANDBY_RUNNER_LOCK", &self.lock)
+            .args(words.split(' '))
+    }
+
+    pub(crate) fn start(&mut self, n: usize) -> &mut Process {
+        let Machine { address, public, service, .. } = &self.machines[n];
+        let own = format!(
+            "run --api 127.0.0.1:0 --advertise {address} --port 127.0.0.1:{public}=127.0.0.1:{service}"
+        );
+        let program = self.program(&own).name(format!("machine {n}")).args(&self.flags);
+        let program = program
+            .env("STANDBY_RUNNER_MOUNT", self.mount(n))
+            .env("STANDBY_RUNNER_STATE_DIR", format!("state{n}"));
+        let process = program
+            .args(["--", "sh", "-c", &self.service])
+            .arg(self.mount(n))
+            .arg(service.to_string())
+            .start();
+        self.machines[n].process.insert(process)
+    }
+
+    pub(crate) fn runner(&mut self, machine: usize) -> &mut Process {
+        self.machines[machine].process.as_mut().unwrap()
+    }
+
+    /// Kills a machine, and deletes its disk.
+    pub(crate) fn lose(&mut self, machine: usize) {
+        self.runner(machine).kill9();
+        std::fs::remove_dir_all(self.dir.join(format!("state{machine}"))).unwrap();
+    }
+
+    pub(crate) fn mount(&self, machine: usize) -> PathBuf {
+        self.dir.join(format!("mount{machine}"))
+    }
+
+    pub(crate) fn data(&self, machine: usize) -> PathBuf {
+        self.dir.join(format!("state{machine}/data"))
+    }
+
+    /// Runs a subcommand, and returns its exit code and all that it printed.
+    pub(crate) async fn call(&self, words: &str) -> (i32, String) {
+        ending(&mut self.program(words).start()).await
+    }
+
+    pub(crate) async fn done(&self, words: &str) -> String {
+        self.says(words, 0, "").await
+    }
+
+    pub(crate) async fn says(&self, words: &str, code: i32, text: &str) -> String {
+        let (exit, said) = self.call(words).await;
+        assert!(exit == code && said.contains(text), "`{words}` exited with {exit}: {said}");
+        said
+    }
+
+    /// Waits until `status` says this.
+    pub(crate) async fn status(&self, text: &str) -> (i32, String) {
+        eventually(format!("status to say: {text}"), SOON, async || {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            Some(self.call("status --json").await).filter(|(_, said)| said.contains(text))
+        })
+        .await
+    }
+
+    /// Waits until any machine can be lost, and returns the primary.
+    pub(crate) async fn whole(&self) -> usize {
+        let (code, said) = self.status("Any one machine can be lost").await;
+        let status: Value = serde_json::from_str(&said).unwrap();
+        assert_eq!((code, status["machines"].as_array().unwrap().len()), (0, 3), "{said}");
+        self.machines.iter().position(|machine| status["primary"] == machine.address).unwrap()
+    }
+
+    pub(crate) async fn connect(&self, machine: usize) -> TcpStream {
+        TcpStream::connect(("127.0.0.1", self.machines[machine].public)).await.unwrap()
+    }
+
+    /// Sends a request on a new connection, closes that direction, and reads to the end.
+    pub(crate) async fn ask(&self, machine: usize, line: &str) -> String {
+        let mut socket = self.connect(machine).await;
+        socket.write_all(format!("{line}\n").as_bytes()).await.unwrap();
+        socket.shutdown().await.unwrap();
+        rest(&mut socket).await.unwrap()
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        self.machines.iter_mut().for_each(|machine| machine.process = None);
+        (0..3).for_each(|machine| drop(mirror::remove_stale_mount(&self.mount(machine))));
+    }
+}
+
+pub(crate) async fn rest(socket: &mut TcpStream) -> io::Result<String> {
+    let mut text = String::new();
+    tokio::time::timeout(scaled(SOON), socket.read_to_string(&mut text)).await.unwrap()?;
+    Ok(text.trim_end().to_owned())
+}
+
+pub(crate) async fn ending(process: &mut Process) -> (i32, String) {
+    let code = process.ended(SOON).await.code().unwrap();
+    (code, [process.stdout(), process.log()].concat().join("\n"))
+}
+
+/// Asserts that a runner exits with 78, and says this.
+pub(crate) async fn refuses(process: &mut Process, text: &str) {
+    let (code, said) = ending(process).await;
+    assert!(code == 78 && said.contains(text), "exit {code}: {said}");
+}

@@ -1,0 +1,22 @@
+//! standby-runner as its users run it: three processes, real mounts and a real service.
+
+#![expect(clippy::unwrap_used, reason = "the helpers of tests may panic")]
+
+/// Ends a test that cannot run on this machine.
+macro_rules! needs_fuse {
+    () => {
+        if !testkit::can_mount() {
+            return;
+        }
+    };
+}
+
+mod bad_input;
+mod commands;
+mod faults;
+mod fuzz;
+mod gate;
+mod guide;
+mod harness;
+mod services;
+mod stores;
