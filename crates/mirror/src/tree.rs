@@ -216,14 +216,15 @@ impl Inode {
     }
 
     pub(crate) fn xattr(&self, name: &[u8]) -> io::Result<Vec<u8>> {
-        let mut value = Vec::new();
-        // Asks for the size first, because most do not exist and the kernel would clear a whole buffer.
-        if self.as_owner(|| fs::getxattr(self.alias(), name, &mut [0_u8; 0]))? > 0 {
-            value.reserve(LONGEST_XATTR);
-            self.as_owner(|| fs::getxattr(self.alias(), name, spare_capacity(&mut value)))?;
-            value.shrink_to_fit();
-        }
-        Ok(value)
+        let read = |room| {
+            let mut value = Vec::with_capacity(room);
+            fs::getxattr(self.alias(), name, spare_capacity(&mut value)).map(|_| value)
+        };
+        // A small buffer first, because the kernel clears all of it.
+        self.as_owner(|| match read(256) {
+            Err(Errno::RANGE) => read(LONGEST_XATTR).map(|value| value.to_vec()),
+            result => result,
+        })
     }
 
     /// The extended attributes, sorted by name. SELinux labels belong to the machine and are left out.
