@@ -31,7 +31,7 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// An open directory. No path given to it follows a symbolic link.
+/// An open directory. No path given to it follows a symbolic link or enters another mount.
 #[derive(Clone, Debug)]
 pub struct Tree(Arc<File>);
 
@@ -89,8 +89,8 @@ fn resolve(from: BorrowedFd<'_>, path: &[u8]) -> io::Result<File> {
     }
     let path = if path.is_empty() { b"." } else { path };
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    Ok(fs::openat2(from, path, flags, Mode::empty(), ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS)?
-        .into())
+    let within = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
+    Ok(fs::openat2(from, path, flags, Mode::empty(), within)?.into())
 }
 
 /// See [`Tree::walk`]. What vanishes meanwhile is left out.
