@@ -23,7 +23,8 @@ const LONGEST_XATTR: usize = 1 << 16;
 /// A disk with less than this free, and less than 2 %, counts as full.
 const RESERVE: u64 = 16 << 20;
 
-/// Held while a mode is changed, so that [`Inode::as_owner`] does not undo the service's `chmod`.
+/// Held while a mode is read or changed, so that nobody sees the rights that [`Inode::as_owner`] grants, and
+/// it does not undo the service's `chmod`.
 static MODES: ReentrantMutex<()> = ReentrantMutex::new(());
 
 /// Whether an error means that the disk or the quota is used up.
@@ -143,6 +144,7 @@ impl Inode {
     }
 
     pub(crate) fn metadata(&self) -> io::Result<Metadata> {
+        let _settled = MODES.lock();
         self.handle.metadata()
     }
 
@@ -220,6 +222,8 @@ impl Inode {
             let mut value = Vec::with_capacity(room);
             fs::getxattr(self.alias(), name, spare_capacity(&mut value)).map(|_| value)
         };
+        // An ACL contains the mode.
+        let _settled = MODES.lock();
         // A small buffer first, because the kernel clears all of it.
         self.as_owner(|| match read(256) {
             Err(Errno::RANGE) => read(LONGEST_XATTR).map(|value| value.to_vec()),
