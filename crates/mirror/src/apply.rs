@@ -9,6 +9,7 @@ use std::sync::Arc;
 use rustix::fs::{
     self, AtFlags, FallocateFlags, FileType, Gid, Mode, RenameFlags, Timespec, Uid, XattrFlags,
 };
+use rustix::io::Errno;
 
 use crate::change::{Attributes, Change, Edit, Operation, Time};
 use crate::path::RelativePath;
@@ -189,7 +190,7 @@ pub(crate) fn edit(inode: &Inode, edit: Edit<'_>, time: Option<Time>) -> Result<
             let (file, size, mtime) = (inode.file()?, inode.metadata()?.len(), inode.mtime()?);
             let mode = FallocateFlags::from_bits_retain(mode);
             let Err(error) = fs::fallocate(file, mode, offset, length) else { return Ok(()) };
-            if mode.contains(FallocateFlags::PUNCH_HOLE) && error != rustix::io::Errno::NOTSUP {
+            if mode.contains(FallocateFlags::PUNCH_HOLE) && !matches!(error, Errno::NOTSUP | Errno::FBIG) {
                 return Err(Failure::Halfway(error.into()));
             }
             // A call that ran out of space keeps what it got.
