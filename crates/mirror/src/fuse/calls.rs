@@ -90,7 +90,8 @@ impl Filesystem for Passthrough {
         let new =
             Some(Attributes { mode, uid, gid, atime, mtime }).filter(|new| *new != Attributes::default());
         let set = || {
-            if clear_set_id {
+            // For `fallocate` and `chown(-1, -1)`, the kernel asks for it by a call that sets nothing.
+            if clear_set_id || size.is_none() && new.is_none() {
                 self.clear_set_id(node)?;
             }
             size.map(Edit::Resize)

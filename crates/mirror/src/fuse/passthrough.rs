@@ -111,7 +111,7 @@ impl Passthrough {
     pub(super) fn clear_set_id(&self, node: INodeNo) -> io::Result<()> {
         let mode = self.inode(node)?.metadata()?.mode();
         let bits = if mode & GROUP_EXECUTES == 0 { SET_UID } else { SET_UID | SET_GID };
-        if mode & bits == 0 {
+        if mode & bits == 0 || rustix::fs::FileType::from_raw_mode(mode).is_dir() {
             return Ok(());
         }
         self.edit(node, Edit::Set(Attributes { mode: Some(mode & !bits), ..Attributes::default() }))
