@@ -216,10 +216,16 @@ impl Filesystem for Passthrough {
         match self.try_edit(node, Edit::Write { offset, data }) {
             Ok(()) => reply.written(data.len() as u32),
             // When the kernel writes back a mapping, it takes any count for success.
-            Err(Failure::Short(written @ 1.., _)) if !flags.contains(WriteFlags::FUSE_WRITE_CACHE) => {
-                reply.written(written as u32);
+            Err(failure) if flags.contains(WriteFlags::FUSE_WRITE_CACHE) => {
+                reply.error(failure.cause().into())
             }
-            Err(failure) => reply.error(failure.cause().into()),
+            Err(failure) => {
+                let size = self.attributes(node).map_or(0, |found| found.size);
+                self.cache.retract(node, offset..offset + data.len() as u64, size, || match failure {
+                    Failure::Short(written @ 1.., _) => reply.written(written as u32),
+                    failure => reply.error(failure.cause().into()),
+                });
+            }
         }
     }
 

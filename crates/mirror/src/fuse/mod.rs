@@ -1,5 +1,6 @@
 //! The mount on which the service works.
 
+mod cache;
 mod calls;
 mod nodes;
 mod passthrough;
@@ -42,7 +43,10 @@ impl Mount {
                 MountOption::NoAtime,
             ];
             (config.acl, config.n_threads) = (acl, Some(THREADS));
-            fuser::spawn_mount(Passthrough::new(source.clone(), watch.clone())?, path, &config)
+            let passthrough = Passthrough::new(source.clone(), watch.clone())?;
+            let cache = passthrough.cache.clone();
+            fuser::spawn_mount(passthrough, path, &config)
+                .inspect(|session| _ = cache.0.set(session.notifier()))
         };
         // Without privileges, only the own user may be let in.
         let session = mount(SessionACL::All).or_else(|_| mount(SessionACL::Owner))?;

@@ -10,6 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::RenameFlags;
 use rustix::io::Errno;
 
+use super::cache::Cache;
 use super::nodes::{Name, Nodes, Place};
 use super::table::MountWatch;
 use crate::apply::{self, Failure, SET_GID};
@@ -23,13 +24,14 @@ const GROUP_EXECUTES: u32 = 0o010;
 pub(super) struct Passthrough {
     pub(super) source: Arc<Source>,
     pub(super) watch: Arc<MountWatch>,
+    pub(super) cache: Arc<Cache>,
     /// Held from finding a path until its use, so that no rename comes between.
     pub(super) nodes: Mutex<Nodes>,
 }
 
 impl Passthrough {
     pub(super) fn new(source: Arc<Source>, watch: Arc<MountWatch>) -> io::Result<Self> {
-        Ok(Self { nodes: Mutex::new(Nodes::new(source.tree.clone())?), source, watch })
+        Ok(Self { nodes: Mutex::new(Nodes::new(source.tree.clone())?), source, watch, cache: Arc::default() })
     }
 
     fn lock_for_change(&self) -> MutexGuard<'_, Nodes> {
