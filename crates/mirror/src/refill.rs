@@ -42,6 +42,10 @@ pub fn refill(source: &Source, target: &mut impl Target) -> io::Result<Reader> {
             .copy(differences)?;
         target.flush()?;
         if !found_all {
+            // The service may make differences faster than these passes remove them.
+            if !tracker.freeze()?.is_complete() {
+                tracker.slow_writers();
+            }
             continue;
         }
         let mut previous = Duration::MAX;

@@ -44,7 +44,8 @@ pub(crate) struct Writer {
 }
 
 impl Source {
-    /// `on_fault` is called before the service learns of the error.
+    /// `on_fault` is called before the service learns of the error, with the source locked: it must not use
+    /// the source or drop its mount.
     pub fn new(
         tree: Tree,
         journal: Arc<Journal>,
