@@ -1,0 +1,11 @@
+//! Real mounts, with standbys in the same process. `MUSTER_ROUNDS` makes the random tests longer.
+
+#![expect(clippy::unwrap_used, reason = "helpers of tests")]
+
+mod changes;
+mod exercisers;
+mod mount;
+mod random;
+mod refill;
+mod rig;
+mod workload;

@@ -1,0 +1,117 @@
+//! The mount under bad luck, and its end.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use mirror::{mounts, remove_stale_mount};
+use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
+use rustix::io::Errno;
+use rustix::mount::{UnmountFlags, unmount};
+
+use crate::rig::{Primary, Standby, drop_privileges, repeating, rounds, shell, tmpfs};
+use crate::workload::Workload;
+
+fn is_mounted(primary: &Primary) -> bool {
+    mounts().unwrap().iter().any(|(_, path)| *path == primary.at)
+}
+
+#[test]
+fn a_file_without_a_name_is_refused() {
+    let Some(primary) = Primary::new() else { return };
+    let opened = rustix::fs::open(&primary.at, OFlags::TMPFILE | OFlags::RDWR, Mode::RWXU);
+    assert_eq!(opened.err(), Some(Errno::NOTSUP));
+}
+
+#[test]
+fn a_write_reaches_a_link_that_was_never_looked_up() {
+    let Some(primary) = Primary::prepared(|dir| shell(dir, "mkdir d; touch a; ln a d/b")) else { return };
+    primary.mirrored(|| shell(&primary.at, "exec 3>a; rm a; echo 1 >&3; mv d e; echo 2 >&3"));
+    assert_eq!(fs::read(primary.data.join("e/b")).unwrap(), b"1\n2\n");
+}
+
+#[test]
+fn extreme_arguments_do_not_end_the_mount() {
+    let Some(primary) = Primary::new() else { return };
+    primary.mirrored(|| {
+        let file = File::create(primary.at.join("f")).unwrap();
+        // Whether these succeed depends on the file system.
+        let _ = fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 0, 1 << 62);
+        let _ = (file.write_at(b"x", 1 << 62), file.set_len(1 << 62));
+        file.set_len(1).unwrap();
+        let (far, near) = (Duration::from_secs(i64::MAX as u64), Duration::new(5, 7));
+        for time in [UNIX_EPOCH + far, UNIX_EPOCH - far, UNIX_EPOCH - near] {
+            file.set_modified(time).unwrap();
+        }
+        assert_eq!(file.metadata().unwrap().modified().unwrap(), UNIX_EPOCH - near);
+    });
+}
+
+#[test]
+fn a_full_disk_leaves_the_standby_equal() {
+    let Some(primary) = Primary::prepared(|dir| tmpfs(dir, c"size=300k,nr_inodes=30")) else { return };
+    primary.mirrored(|| {
+        assert!(mirror::is_full(&fs::write(primary.at.join("big"), vec![1; 1 << 20]).unwrap_err()));
+        let sparse = File::create(primary.at.join("sparse")).unwrap();
+        sparse.set_len(1 << 17).unwrap();
+        assert!(sparse.write_at(&[1; 1 << 16], 0).is_err());
+        assert!(!fs::read(primary.at.join("sparse")).unwrap().contains(&1));
+    });
+    fs::remove_file(primary.at.join("big")).unwrap();
+    let mut workload = Workload::new(&primary.at, testkit::seed());
+    (0..rounds()).for_each(|_| primary.mirrored(|| workload.run(300)));
+}
+
+#[test]
+fn a_lazy_unmount_is_noticed_at_once() {
+    let Some(primary) = Primary::new() else { return };
+    let (watch, _in_use) = (primary.mount.as_ref().unwrap().watch(), File::open(&primary.at).unwrap());
+    assert!(watch.is_alive());
+    unmount(&primary.at, UnmountFlags::DETACH).unwrap();
+    assert!(!watch.is_alive() && !watch.is_alive());
+}
+
+#[test]
+fn only_a_stale_mount_is_removed() {
+    let Some(primary) = Primary::new() else { return };
+    assert!(!remove_stale_mount(&primary.at).unwrap() && !remove_stale_mount(&primary.data).unwrap());
+    // This ends the connection, as the death of the process would, and leaves the mount.
+    let _in_use = File::open(&primary.at).unwrap();
+    assert_eq!(unmount(&primary.at, UnmountFlags::FORCE), Err(Errno::BUSY));
+    assert!(remove_stale_mount(&primary.at).unwrap() && !is_mounted(&primary));
+}
+
+#[test]
+fn a_process_in_the_mount_does_not_delay_its_end() {
+    let Some(mut primary) = Primary::new() else { return };
+    let mut cat = Command::new("cat").current_dir(&primary.at).stdin(Stdio::piped()).spawn().unwrap();
+    let (mut file, began) = (File::create(primary.at.join("f")).unwrap(), Instant::now());
+    primary.mount = None;
+    assert!(began.elapsed() < testkit::scaled(Duration::from_secs(4)));
+    assert!(!is_mounted(&primary) && file.write(b"late").is_err());
+    cat.wait().unwrap();
+}
+
+#[test]
+fn read_only_files_are_mirrored_without_privileges() {
+    let Some(primary) = &Primary::prepared(|_| drop_privileges()) else { return };
+    let create = |n: u32| {
+        let path = primary.at.join(n.to_string());
+        File::options().write(true).create_new(true).mode(0o444).open(path).unwrap()
+    };
+    primary.mirrored(|| {
+        shell(&primary.at, "git init --template=; seq 999 >f; git add f; git fsck");
+        (0..200).for_each(|n| create(n).write_all(b"x").unwrap());
+    });
+    // Each seek opens its file, for which the owner gets the right to write. Nobody may see that moment.
+    let standby = Standby::of(primary);
+    let files: Vec<_> = (0..200).map(|n| File::open(primary.at.join(n.to_string())).unwrap()).collect();
+    let reopen = || files.iter().for_each(|file| _ = rustix::fs::seek(file, rustix::fs::SeekFrom::Data(0)));
+    repeating([reopen; 2], || {
+        (0..2 * rounds()).for_each(|_| assert_eq!(standby.verify(primary, || {}), None))
+    });
+    assert_eq!(files[0].metadata().unwrap().mode() & 0o222, 0);
+    standby.assert_mirrors(primary);
+}
