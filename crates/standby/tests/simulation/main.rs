@@ -4,6 +4,7 @@
 
 mod faults;
 mod links;
+mod rules;
 mod runner;
 mod world;
 
