@@ -24,7 +24,8 @@ const LONGEST_XATTR: usize = 1 << 16;
 /// A disk with less than this free, and less than 2 %, counts as full.
 const RESERVE: u64 = 16 << 20;
 
-/// Held while a mode is changed, so that [`Inode::as_owner`] does not undo the service's `chmod`.
+/// Held while a mode is read or changed, so that nobody sees the rights that [`Inode::as_owner`] grants, and
+/// it does not undo the service's `chmod`.
 static MODES: ReentrantMutex<()> = ReentrantMutex::new(());
 
 /// Whether an error means that the disk or the quota is used up.
@@ -32,7 +33,7 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// An open directory. No path given to it follows a symbolic link.
+/// An open directory. No path given to it follows a symbolic link or enters another mount.
 #[derive(Clone, Debug)]
 pub struct Tree(Arc<File>);
 
@@ -110,8 +111,8 @@ fn resolve(from: BorrowedFd<'_>, path: &[u8]) -> io::Result<File> {
     }
     let path = if path.is_empty() { b"." } else { path };
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    Ok(fs::openat2(from, path, flags, Mode::empty(), ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS)?
-        .into())
+    let within = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
+    Ok(fs::openat2(from, path, flags, Mode::empty(), within)?.into())
 }
 
 /// See [`Tree::walk`]. What vanishes meanwhile is left out.
@@ -164,6 +165,7 @@ impl Inode {
     }
 
     pub(crate) fn metadata(&self) -> io::Result<Metadata> {
+        let _settled = MODES.lock();
         self.handle.metadata()
     }
 
@@ -237,14 +239,17 @@ impl Inode {
     }
 
     pub(crate) fn xattr(&self, name: &[u8]) -> io::Result<Vec<u8>> {
-        let mut value = Vec::new();
-        // Asks for the size first, because most do not exist and the kernel would clear a whole buffer.
-        if self.as_owner(|| fs::getxattr(self.alias(), name, &mut [0_u8; 0]))? > 0 {
-            value.reserve(LONGEST_XATTR);
-            self.as_owner(|| fs::getxattr(self.alias(), name, spare_capacity(&mut value)))?;
-            value.shrink_to_fit();
-        }
-        Ok(value)
+        let read = |room| {
+            let mut value = Vec::with_capacity(room);
+            fs::getxattr(self.alias(), name, spare_capacity(&mut value)).map(|_| value)
+        };
+        // An ACL contains the mode.
+        let _settled = MODES.lock();
+        // A small buffer first, because the kernel clears all of it.
+        self.as_owner(|| match read(256) {
+            Err(Errno::RANGE) => read(LONGEST_XATTR).map(|value| value.to_vec()),
+            result => result,
+        })
     }
 
     /// The extended attributes, sorted by name. SELinux labels belong to the machine and are left out.
