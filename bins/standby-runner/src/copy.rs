@@ -87,8 +87,8 @@ impl LocalCopy {
                 Stored { marks: Marks { copy: new.copy, ..marks }, directory, has_files: true }
             }
             _ => {
-                let why = "has files that belong to no group, and they would be overwritten: move them away, and \
-                           use `standby-runner init --from` if they are the service's data";
+                let why = "has files that belong to no group, and they would be overwritten: delete them if an \
+                           interrupted init left them; else move them away, and name them in `init --from`";
                 ensure!(is_empty, Failure::configuration(format!("{} {why}", data.display())));
                 let stored = Stored { marks: new, directory, has_files: false };
                 dir.write_atomic(MARKS, &stored.sector()?)

@@ -102,7 +102,12 @@ pub struct Details {
     pub address: String,
     #[serde(flatten)]
     pub report: Report,
+    pub mount: String,
+    /// A checksum of its command, which may contain secrets.
+    pub command: u64,
     pub service_runs: bool,
+    /// A client has found that the service does not listen, long after its start.
+    pub service_refuses: bool,
     pub reaches_store: bool,
     pub problems: Vec<String>,
     pub standbys: Vec<StandbyDetails>,

@@ -27,7 +27,7 @@ impl Store {
             config.lock.register(id, timeout).with_context(|| format!("{address} cannot keep a record"))?;
         let missing = format!(
             "{address} has no group '{id}': check --id and --lock, or create it with `standby-runner init` on the \
-             machine with the data"
+             machine with the data; if the store has lost it, use `standby-runner promote`"
         );
         Ok(Self { register, version: 0, missing })
     }

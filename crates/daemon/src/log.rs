@@ -60,7 +60,8 @@ pub(crate) fn open(
     let writer = Writer::start(to)?;
     let (filter, handle) = reload::Layer::new(level_of(&values.choice(key!("log-level"))));
     let layer = lines(values.choice(key!("log-format")) == "json", colour, writer);
-    let log = tracing_subscriber::registry().with(filter.and_then(layer)).with(filter_fn(is_of_interest));
+    // In this order the level becomes `LevelFilter::current()`, by which the second filter decides.
+    let log = tracing_subscriber::registry().with(layer.and_then(filter)).with(filter_fn(is_of_interest));
     Ok((log.into(), LogControl { level: Some(handle) }))
 }
 

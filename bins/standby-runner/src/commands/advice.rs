@@ -8,7 +8,7 @@ use crate::protocol::Details;
 /// `Ok` if any one machine can be lost.
 pub(super) fn advice(survey: &Survey) -> Result<String, String> {
     let primary = survey.primary().ok_or_else(|| without_primary(survey))?;
-    if let Some(sentence) = difference(primary) {
+    if let Some(sentence) = difference(primary).or_else(|| other_mount(survey, primary)) {
         return Err(sentence);
     }
     let (needed, in_sync) =
@@ -26,14 +26,24 @@ pub(super) fn advice(survey: &Survey) -> Result<String, String> {
     let step = hindrances.first().map_or("start `standby-runner run` on one more machine", String::as_str);
     if in_sync < needed {
         Err(format!("Clients wait, because {needed} machines must be in sync: {step}."))
+    } else if !primary.report.local.has_room {
+        Err(format!(
+            "The service cannot write: make room on the disk of {}, and of the others.",
+            primary.address
+        ))
+    } else if primary.service_refuses {
+        Err(format!(
+            "Clients wait, because the service does not listen: check --port on {}.",
+            primary.address
+        ))
     } else if !primary.service_runs {
         Err(format!("The service is not running: if that lasts, read the log of {}.", primary.address))
     } else if survey.machines.len() - hindrances.len() <= needed {
         Err(format!("The service runs, but no machine can be lost now: {step}."))
     } else if !hindrances.is_empty() {
         Ok(format!("Any one machine can be lost now; still, {step}."))
-    } else if !primary.problems.is_empty() {
-        Ok(format!("Any one machine can be lost now; still, see to what {} reports.", primary.address))
+    } else if let Some(machine) = survey.answering().find(|machine| !machine.problems.is_empty()) {
+        Ok(format!("Any one machine can be lost now; still, see to what {} reports.", machine.address))
     } else {
         Ok("Any one machine can be lost now: there is nothing to do.".to_owned())
     }
@@ -56,6 +66,24 @@ fn hindrance(survey: &Survey, machine: &Details) -> Option<String> {
     }
 }
 
+/// The same command writes to the same place, so on one of the two machines it would miss the mount. Runners
+/// that share a host have to differ.
+fn other_mount(survey: &Survey, primary: &Details) -> Option<String> {
+    let is_remote = |other: &&Details| !other.address.starts_with("127.") && host(other) != host(primary);
+    let other = survey
+        .answering()
+        .filter(is_remote)
+        .find(|other| other.command == primary.command && other.mount != primary.mount)?;
+    Some(format!(
+        "{} mounts {} and {} mounts {}, so writes on one of them reach no copy: correct --mount.",
+        primary.address, primary.mount, other.address, other.mount
+    ))
+}
+
+fn host(machine: &Details) -> Option<&str> {
+    machine.address.rsplit_once(':').map(|(host, _)| host)
+}
+
 /// What to do if the last comparison found a difference.
 pub(super) fn difference(primary: &Details) -> Option<String> {
     let (standby, path) = primary.standbys.iter().find_map(|one| Some((&one.address, one.differs_at()?)))?;
@@ -76,7 +104,10 @@ fn without_primary(survey: &Survey) -> String {
     let answers = |copy| survey.answering().find(|machine| machine.report.copy == copy);
     let missing = record.in_sync.iter().filter(|copy| answers(**copy).is_none());
     let missing: Vec<_> = missing.filter_map(|copy| record.copies.get(copy).cloned()).collect();
-    let last_resort = "run `standby-runner promote --accept-loss` on the machine with the best copy";
+    let best = answers(record.primary).map_or("the machine with the best copy".to_owned(), |last| {
+        format!("the last primary, {}", last.address)
+    });
+    let last_resort = format!("run `standby-runner promote --accept-loss` on {best}");
     if record.primary_address().is_none() {
         "No machine leads yet: start `standby-runner run` on the one that has the data.".to_owned()
     } else if survey.answering().next().is_none() {
@@ -102,4 +133,40 @@ pub(super) fn candidate(survey: &Survey) -> Option<&Details> {
         survey.record.in_sync.contains(&report.copy)
             && (report.contends || report.local.integrity == Integrity::Intact)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use standby::{Id, Record};
+
+    use super::*;
+
+    /// The advice for three healthy machines, after a change to them. The first is the primary.
+    fn advice_after(change: fn(&mut [Details; 3])) -> Result<String, String> {
+        let mut machines = [0, 1, 2].map(|n| {
+            let standbys = [1, 2].map(|n| json!({ "copy": n, "address": "", "in_sync": true }));
+            serde_json::from_value::<Details>(json!({
+                "address": format!("m{n}:1"), "copy": n, "epoch": 1, "counter": 1, "leads": n == 0,
+                "contends": true, "stranded": false, "local": { "integrity": "intact", "has_room": true },
+                "mount": "/a", "command": 1, "service_runs": n == 0, "service_refuses": false,
+                "reaches_store": true, "problems": [], "standbys": standbys,
+            }))
+            .unwrap()
+        });
+        change(&mut machines);
+        let machines = machines.map(|machine| (machine.address.clone(), Ok(machine))).into();
+        advice(&Survey { record: Record::new(Id(9), Id(0), 2), machines })
+    }
+
+    #[test]
+    fn copies_in_sync_are_not_enough() {
+        assert!(advice_after(|_| {}).unwrap().contains("nothing to do"));
+        assert!(advice_after(|all| all[2].mount = "/b".into()).unwrap_err().contains("correct --mount"));
+        assert!(
+            advice_after(|all| all[0].service_refuses = true).unwrap_err().contains("check --port on m0")
+        );
+        assert!(advice_after(|all| all[1].report.local.has_room = false).unwrap_err().contains("disk of m1"));
+        assert!(advice_after(|all| all[1].reaches_store = false).is_err());
+    }
 }

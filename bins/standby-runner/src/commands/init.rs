@@ -45,8 +45,9 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
          --advertise HOST:7160 --mount DIR --port PUBLIC=SERVICE -- COMMAND",
         dir.display()
     ));
+    let content = if values.is_set(key!("from")) { "" } else { ", without files" };
     say(format!(
-        "Created the group '{id}'. Now run this on each machine, this one included:\n\n  standby-runner run {settings}"
+        "Created the group '{id}'{content}. Now run this on each machine, this one included:\n\n  standby-runner run {settings}"
     ))
 }
 

@@ -94,6 +94,9 @@ fn table(rows: &[Row<'_>]) -> String {
 }
 
 fn state_of_copy(row: &Row<'_>) -> String {
+    if row.copy.is_some_and(|copy| !copy.has_room) {
+        return "disk full".to_owned();
+    }
     if let Some(Progress { compared_bytes, sent_bytes }) = row.refill {
         return format!("{} MiB compared, {} MiB sent", compared_bytes >> 20, sent_bytes >> 20);
     }

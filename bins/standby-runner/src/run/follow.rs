@@ -24,7 +24,7 @@ pub(super) async fn follow(node: &Arc<Node>) -> Infallible {
                 let Some(primary) = record.primary_address() else {
                     node.problem(
                         Topic::Primary,
-                        "waiting for `standby-runner run` on the machine that ran init".into(),
+                        "waiting for `standby-runner run` on the machine that has the data".into(),
                     );
                     return tokio::time::sleep(RETRY).await;
                 };

@@ -177,7 +177,9 @@ async fn admit(node: &Node, client: &Client) -> Option<Admitted> {
         node.until(|plan| plan.serve).await;
         if let Some((term, service)) = node.term().zip(node.service()) {
             let connection = service.traffic.open();
-            if let Ok(socket) = connect(port, &header).await {
+            let connected = connect(port, &header).await;
+            *service.refuses.lock() = connected.is_err();
+            if let Ok(socket) = connected {
                 return Some(Admitted { socket, term, service, connection });
             }
         }

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::node::{Node, Topic};
 use super::service::{self, Fence};
 use super::term::{Term, VerifyRequest};
-use super::{follow, verify};
+use super::{follow, hazards, verify};
 
 struct Won {
     keeper: Handle,
@@ -27,9 +27,10 @@ struct Won {
 pub(super) async fn take_turns(node: Arc<Node>) {
     loop {
         let won = tokio::select! {
-            won = win(&node) => won,
-            (never, ()) = async { tokio::join!(follow::follow(&node), forget_last_term(&node)) } => match never {},
-        };
+                    won = win(&node) => won,
+        never = hazards::watch_mount_point(&node) => match never {},
+                    (never, ()) = async { tokio::join!(follow::follow(&node), forget_last_term(&node)) } => match never {},
+                };
         match won {
             Ok(won) => hold(&node, won).await,
             Err(error) => return node.fail(error),
@@ -185,7 +186,9 @@ fn reason(why: Resignation) -> &'static str {
         Resignation::DiskFull => "its disk is full",
         Resignation::ServiceFailed => "the service failed here",
         Resignation::Isolated => "the standbys reach each other, but not this machine",
-        Resignation::LeaseLost => "the lease could not be renewed in time",
+        Resignation::LeaseLost => {
+            "the lease could not be renewed in time; if the store was only slow, raise --expiry"
+        }
         Resignation::NotEligible => "the record names another primary",
         Resignation::DiskFailed => "its disk or its mount failed",
     }

@@ -11,6 +11,7 @@ use prometheus_client::metrics::counter::Counter;
 use runner::health::HealthConfig;
 use standby::{Gate, Machine, Plan, Record};
 use tokio::sync::{Notify, watch};
+use twox_hash::XxHash3_64;
 
 use super::term::{Service, Term};
 use super::traffic::Traffic;
@@ -28,6 +29,7 @@ pub(super) enum Topic {
     Primary,
     Quorum,
     Ports,
+    Mount,
 }
 
 #[derive(Default)]
@@ -217,7 +219,11 @@ impl Node {
         Details {
             address: self.run.address.clone(),
             report,
+            mount: self.run.mount.display().to_string(),
+            command: XxHash3_64::oneshot(self.run.command.join("\0").as_bytes()),
             service_runs: self.service().is_some(),
+            service_refuses: self.service().is_some_and(|service| *service.refuses.lock())
+                && self.has_problem(Topic::Service),
             reaches_store: !self.has_problem(Topic::Store),
             problems,
             standbys,

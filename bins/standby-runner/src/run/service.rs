@@ -116,7 +116,7 @@ async fn start(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<Servic
     }
     let deadline = Boottime::BOOT + *fence.deadline.borrow();
     let child = spec.spawn(deadline).await.map_err(|error| anyhow!("the service did not start: {error}"))?;
-    Ok(Service { child, traffic: Traffic::default(), over: CancellationToken::new() })
+    Ok(Service { child, traffic: Traffic::default(), refuses: false.into(), over: CancellationToken::new() })
 }
 
 async fn until_failure(node: &Node, term: &Term, service: &Service) -> anyhow::Result<()> {
@@ -150,7 +150,7 @@ async fn until_failure(node: &Node, term: &Term, service: &Service) -> anyhow::R
     }
 }
 
-async fn stop(node: &Node, Service { child, traffic, over }: &Service) {
+async fn stop(node: &Node, Service { child, traffic, over, .. }: &Service) {
     let plan = node.plan();
     if plan.serve && matches!(plan.resign, Some(Resignation::Leaving | Resignation::Switchover)) {
         let _ = timeout(node.tuning().drain_timeout, traffic.settle()).await;

@@ -32,6 +32,8 @@ pub(super) struct Term {
 pub(super) struct Service {
     pub(super) child: Child,
     pub(super) traffic: Traffic,
+    /// The last attempt to connect to it has failed.
+    pub(super) refuses: Mutex<bool>,
     /// Ends its connections, and the commands of `exec`.
     pub(super) over: CancellationToken,
 }

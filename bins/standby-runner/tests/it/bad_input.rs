@@ -78,6 +78,17 @@ async fn a_machine_without_the_secret_gets_nothing() {
 }
 
 #[tokio::test]
+async fn two_machines_cannot_have_one_address() {
+    needs_fuse!();
+    let mut group = Group::new();
+    group.done("init --state-dir state0").await;
+    group.start(0);
+    (group.machines[1].address, group.flags) =
+        (group.machines[0].address.clone(), vec!["--listen", "127.0.0.1:0"]);
+    group.start(1).logs("has the same --advertise").await;
+}
+
+#[tokio::test]
 async fn a_service_that_never_starts_is_named_and_tried_again() {
     needs_fuse!();
     let mut group = Group::new();

@@ -117,6 +117,11 @@ impl Machine {
     pub fn attach(&mut self, hello: Hello) -> Result<LinkId, &'static str> {
         let lease = self.lease.as_mut().filter(|lease| lease.epoch == hello.epoch);
         let term = lease.and_then(|lease| lease.term.as_mut()).ok_or("it is not the primary")?;
+        let mut taken =
+            term.links.values().filter(|link| link.hello.copy != hello.copy).map(|link| &link.hello.address);
+        if hello.address == self.address || taken.any(|address| *address == hello.address) {
+            return Err("another machine has the same --advertise: give each its own address");
+        }
         self.last_link += 1;
         term.attach(self.last_link, hello, self.now).map(|()| self.last_link)
     }
