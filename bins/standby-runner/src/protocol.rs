@@ -9,7 +9,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use mirror::{Checksum, RelativePath};
 use serde::{Deserialize, Serialize};
 use standby::{Hello, Id, Position, Report};
@@ -146,28 +146,50 @@ pub struct Comparison {
 
 /// Appends a message of a mirror as one frame.
 pub fn put(frames: &mut Vec<u8>, message: &impl Serialize) {
+    put_followed_by(frames, message, 0);
+}
+
+fn put_followed_by(frames: &mut Vec<u8>, message: &impl Serialize, more: usize) {
     let start = frames.len();
     frames.extend([0; 4]);
     postcard::to_io(message, &mut *frames).expect("a vector takes any bytes");
-    let length = (frames.len() - start - 4) as u32;
+    let length = (frames.len() - start - 4 + more) as u32;
     frames[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// Takes the first frame off what was received, once it is whole.
-///
-/// # Errors
-/// If it is too large.
-pub fn take(received: &mut BytesMut) -> io::Result<Option<Bytes>> {
-    let Some(length) = received.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) else {
-        return Ok(None);
-    };
-    if length > LARGEST_FRAME {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame is too large"));
+/// Appends the frame of an [`Order::Change`] up to its content, so that a large one need not be copied.
+pub fn put_change_header(frames: &mut Vec<u8>, epoch: u64, length: usize) {
+    put_followed_by(frames, &(0_u32, epoch, length), length);
+}
+
+/// Cuts received bytes into frames. Each gets memory of its own size, since the ring keeps it.
+#[derive(Debug, Default)]
+pub struct Frames {
+    header: Vec<u8>,
+    content: Vec<u8>,
+}
+
+impl Frames {
+    /// Takes bytes off `received` until a frame is whole, or none are left.
+    ///
+    /// # Errors
+    /// If the frame is too large.
+    pub fn take(&mut self, received: &mut Bytes) -> io::Result<Option<Bytes>> {
+        let mut fill = |part: &mut Vec<u8>, length: usize| {
+            part.reserve_exact(length - part.len());
+            part.extend_from_slice(&received.split_to(received.len().min(length - part.len())));
+        };
+        fill(&mut self.header, 4);
+        let Some(length) = self.header.first_chunk().map(|length| u32::from_be_bytes(*length) as usize)
+        else {
+            return Ok(None);
+        };
+        if length > LARGEST_FRAME {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame is too large"));
+        }
+        fill(&mut self.content, length);
+        Ok((self.content.len() == length).then(|| std::mem::take(self).content.into()))
     }
-    Ok((received.len() >= 4 + length).then(|| {
-        received.advance(4);
-        received.split_to(length).freeze()
-    }))
 }
 
 /// Reads a message of a mirror.

@@ -120,15 +120,16 @@ impl Reader {
     pub async fn next(&self) -> io::Result<Vec<Entry>> {
         let (journal, from) = (&self.journal, self.position());
         loop {
+            // While changes keep coming, only urgent ones wake this task.
+            let hurried = journal.hurried.notified();
+            if journal.state.lock().urgent <= from.number {
+                let _ = tokio::time::timeout(LINGER, hurried).await;
+            }
             let appended = journal.appended.notified();
             if journal.head() != from {
                 break;
             }
             appended.await;
-        }
-        let hurried = journal.hurried.notified();
-        if journal.state.lock().urgent <= from.number {
-            let _ = tokio::time::timeout(LINGER, hurried).await;
         }
         let batch = journal.state.lock().ring.after(from, BATCH);
         let batch = batch.ok_or_else(|| io::Error::other("it fell too far behind"))?;

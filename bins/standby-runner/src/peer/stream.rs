@@ -3,12 +3,12 @@
 use std::future::poll_fn;
 use std::io;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use h2::{RecvStream, SendStream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::protocol::{self, Answer};
+use crate::protocol::{self, Answer, Frames};
 
 pub(crate) struct Stream {
     pub(crate) sender: Sender,
@@ -70,12 +70,13 @@ impl Sender {
 /// All its methods are cancel-safe.
 pub(crate) struct Receiver {
     body: RecvStream,
-    received: BytesMut,
+    received: Bytes,
+    frames: Frames,
 }
 
 impl Receiver {
     pub(super) fn new(body: RecvStream) -> Self {
-        Self { body, received: BytesMut::new() }
+        Self { body, received: Bytes::new(), frames: Frames::default() }
     }
 
     async fn more(&mut self) -> io::Result<Option<Bytes>> {
@@ -89,12 +90,16 @@ impl Receiver {
 
     /// The next bytes; `None` once the other side has finished.
     pub(crate) async fn bytes(&mut self) -> io::Result<Option<Bytes>> {
-        if self.received.is_empty() { self.more().await } else { Ok(Some(self.received.split().freeze())) }
+        if self.received.is_empty() {
+            self.more().await
+        } else {
+            Ok(Some(std::mem::take(&mut self.received)))
+        }
     }
 
     /// The next frame, if it came together with the last one.
     pub(crate) fn buffered_frame(&mut self) -> io::Result<Option<Bytes>> {
-        protocol::take(&mut self.received)
+        self.frames.take(&mut self.received)
     }
 
     pub(crate) async fn frame(&mut self) -> io::Result<Bytes> {
@@ -102,8 +107,7 @@ impl Receiver {
             if let Some(frame) = self.buffered_frame()? {
                 return Ok(frame);
             }
-            let more = self.more().await?.ok_or_else(ended)?;
-            self.received.extend_from_slice(&more);
+            self.received = self.more().await?.ok_or_else(ended)?;
         }
     }
 

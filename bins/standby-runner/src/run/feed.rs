@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gone::clock;
 use mirror::{Applier, Change, Reader};
 use standby::{Duty, Hello, LinkId, SILENCE};
 use tokio::time::{sleep, timeout};
@@ -28,8 +27,7 @@ pub(super) async fn standby(node: &Arc<Node>, hello: Hello, mut stream: Stream) 
     };
     let serve = async {
         stream.sender.accept().await?;
-        let (link, listening) =
-            Link::new(stream, |applied| node.update(|machine| machine.heartbeat(clock::now(), id, applied)));
+        let (link, listening) = Link::new(stream, |applied| node.heartbeat(id, hello.copy, applied));
         term.standbys.lock().insert(id, (hello.clone(), link.clone()));
         tokio::try_join!(listening, do_duties(node, &term, id, &hello, &link))
     };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mirror::{Change, Journal, Operation};
+use mirror::{Change, Journal};
 use standby::{Hello, Integrity, Machine, Position, Record};
 
 use super::node::{Node, Topic};
@@ -96,7 +96,7 @@ impl Standby<'_> {
             }
             let mut next = Some(frame?);
             while let Some(frame) = next {
-                self.obey(protocol::decode(&frame)?)?;
+                self.obey(&frame)?;
                 next = self.replica.buffered_frame()?;
             }
             self.acknowledge()?;
@@ -113,10 +113,10 @@ impl Standby<'_> {
         }
     }
 
-    fn obey(&mut self, order: Order<'_>) -> io::Result<()> {
+    fn obey(&mut self, frame: &Bytes) -> io::Result<()> {
         let copy = &self.node.copy;
-        match order {
-            Order::Change { epoch, change } => self.apply(epoch, change)?,
+        match protocol::decode(frame)? {
+            Order::Change { epoch, change } => self.apply(epoch, frame.slice_ref(change))?,
             Order::Follow(position) => self.begin_following(position)?,
             Order::Refill => {
                 tracing::info!("this copy is being refilled");
@@ -141,20 +141,16 @@ impl Standby<'_> {
         Ok(())
     }
 
-    fn apply(&mut self, epoch: u64, encoded: &[u8]) -> io::Result<()> {
+    fn apply(&mut self, epoch: u64, encoded: Bytes) -> io::Result<()> {
         if matches!(self.stage, Stage::Waiting) {
             return Err(unexpected());
         }
-        let change = Change::decode(encoded)?;
-        let is_sync = matches!(change.operation, Operation::Sync { .. });
-        if is_sync {
-            // Answers that came before a sync need not wait for it.
-            self.acknowledge()?;
-        }
+        let change = Change::decode(&encoded)?;
+
         let applied = self.replica.applier.apply(&change);
         self.written(applied.inspect_err(|error| self.node.copy.failed(&change, error)))?;
         if let Stage::Following(journal) = &self.stage {
-            journal.append(epoch, Bytes::copy_from_slice(encoded));
+            journal.append(epoch, encoded);
         }
         Ok(())
     }

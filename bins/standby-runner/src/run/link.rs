@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mirror::{Checksum, Checksums, Reader, RelativePath, Source, Target};
 use parking_lot::Mutex;
+use standby::Entry;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -81,11 +82,17 @@ impl Link {
         let send = async {
             loop {
                 let batch = reader.next().await?;
-                let mut frames = Vec::with_capacity(batch.iter().map(|entry| entry.change.len() + 20).sum());
-                for entry in batch {
-                    protocol::put(&mut frames, &Order::Change { epoch: entry.epoch, change: &entry.change });
+                let (mut sender, mut frames) = (self.sender.lock().await, Vec::new());
+                for Entry { epoch, change } in batch {
+                    protocol::put_change_header(&mut frames, epoch, change.len());
+                    if change.len() < BATCH {
+                        frames.extend_from_slice(&change);
+                    } else {
+                        sender.bytes(std::mem::take(&mut frames).into()).await?;
+                        sender.bytes(change).await?;
+                    }
                 }
-                self.sender.lock().await.bytes(frames.into()).await?;
+                sender.bytes(frames.into()).await?;
             }
         };
         let mut applied = self.applied.subscribe();

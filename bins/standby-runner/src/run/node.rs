@@ -9,7 +9,7 @@ use gone::clock;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use runner::health::HealthConfig;
-use standby::{Gate, Machine, Plan, Record};
+use standby::{Gate, Id, LinkId, Machine, Plan, Record};
 use tokio::sync::{Notify, watch};
 use twox_hash::XxHash3_64;
 
@@ -113,6 +113,15 @@ impl Node {
         drop(machine);
         self.stepped.notify_waiters();
         result
+    }
+
+    /// Like [`Self::update`]. A member's acknowledgement matters only to the gate, so it needs no new plan.
+    pub(super) fn heartbeat(&self, link: LinkId, copy: Id, applied: Option<u64>) {
+        let mut machine = self.machine.lock();
+        let is_member = machine.in_sync().any(|member| member == copy);
+        machine.heartbeat(clock::now(), link, applied);
+        drop(machine);
+        if is_member { self.stepped.notify_waiters() } else { self.update(|_| {}) }
     }
 
     pub(super) fn ask<T>(&self, question: impl FnOnce(&Machine) -> T) -> T {

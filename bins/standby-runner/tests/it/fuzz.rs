@@ -1,6 +1,6 @@
 //! The decoders of the wire take any bytes, and its format stays as it is.
 
-use bytes::BytesMut;
+use bytes::Bytes;
 use mirror::{Change, Edit, Operation, RelativePath};
 use standby::Position;
 use standby_runner::protocol::{self, Call, Order, Reply};
@@ -13,8 +13,8 @@ fn frame(message: &impl serde::Serialize) -> Vec<u8> {
 }
 
 fn decode(bytes: &[u8]) {
-    let mut received = BytesMut::from(bytes);
-    while let Ok(Some(frame)) = protocol::take(&mut received) {
+    let mut received = Bytes::copy_from_slice(bytes);
+    while let Ok(Some(frame)) = protocol::Frames::default().take(&mut received) {
         assert!(frame.len() + received.len() < bytes.len());
     }
     // A changed length would keep most inputs from the decoders behind the first.
@@ -73,6 +73,9 @@ fn version_1_has_these_bytes() {
         Order::Discard(RelativePath::root()),
     ];
     assert_eq!(frame(&orders), [0, 0, 0, 17, 0, 7, 1, b'c', 1, 7, 9, 2, 3, 4, 0, 5, 6, 7, 9, 7, 0]);
+    let mut header = Vec::new();
+    protocol::put_change_header(&mut header, 7, 1);
+    assert_eq!([&header[..], b"c"].concat(), frame(&orders[0]));
     let replies = [
         Reply::Heartbeat,
         Reply::Applied(9),
