@@ -53,12 +53,16 @@ impl Copier<'_> {
             }
         }
         for (id, edited) in &dirty.edited {
-            let own = Some(edited.path.clone()).filter(|path| !dirty.covers(path));
-            // If no name leads to it any more, it is gone, or is sent whole under its new name.
-            for path in own.into_iter().chain(self.links.get(id).cloned().unwrap_or_default()) {
-                if let Some(inode) = self.tree.find(&path)?.filter(|inode| inode.id == *id) {
-                    self.patch(&path, &inode, edited).map_err(|error| path.blame(error))?;
-                    break;
+            // The other copy has one file under the names in `links`, but may have another under each of the rest.
+            let links = self.links.get(id).cloned().unwrap_or_default();
+            let rest = edited.paths.iter().filter(|path| !dirty.covers(path) && !links.contains(path));
+            for names in rest.map(std::slice::from_ref).chain([&*links]) {
+                // If no name leads to it any more, it is gone, or is sent whole under its new name.
+                for path in names {
+                    if let Some(inode) = self.tree.find(path)?.filter(|inode| inode.id == *id) {
+                        self.patch(path, &inode, edited).map_err(|error| path.blame(error))?;
+                        break;
+                    }
                 }
             }
         }

@@ -21,14 +21,16 @@ pub(crate) struct Dirty {
     pub(crate) edited: HashMap<InodeId, Edited>,
     /// Files that got another name.
     pub(crate) linked: Vec<(InodeId, RelativePath)>,
-    ranges: usize,
+    /// The paths and ranges in `edited`.
+    edits: usize,
     failed: bool,
 }
 
 /// An inode whose attributes may differ, and these parts of its content.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Edited {
-    pub(crate) path: RelativePath,
+    /// Each name under which that was noted, since any of them may be the only one left.
+    pub(crate) paths: BTreeSet<RelativePath>,
     /// The smallest size that it was cut to.
     pub(crate) cut: Option<u64>,
     /// The end of each range, by its start. No two touch.
@@ -38,7 +40,7 @@ pub(crate) struct Edited {
 impl Dirty {
     /// Whether every difference has been noted.
     pub(crate) fn is_complete(&self) -> bool {
-        !self.failed && self.replaced.len() + self.edited.len() + self.linked.len() + self.ranges < MOST_NOTES
+        !self.failed && self.replaced.len() + self.linked.len() + self.edits < MOST_NOTES
     }
 
     /// Whether this path or a directory above it was replaced.
@@ -62,18 +64,18 @@ impl Dirty {
     }
 
     pub(crate) fn edit(&mut self, id: InodeId, path: &RelativePath, mut range: Range<u64>) -> &mut Edited {
-        let new = || Edited { path: path.clone(), cut: None, ranges: BTreeMap::new() };
-        let edited = self.edited.entry(id).or_insert_with(new);
+        let edited = self.edited.entry(id).or_default();
+        self.edits += usize::from(edited.paths.insert(path.clone()));
         if !range.is_empty() {
             while let Some((&start, &end)) = edited.ranges.range(..=range.end).next_back()
                 && end >= range.start
             {
                 range = start.min(range.start)..end.max(range.end);
                 edited.ranges.remove(&start);
-                self.ranges -= 1;
+                self.edits -= 1;
             }
             edited.ranges.insert(range.start, range.end);
-            self.ranges += 1;
+            self.edits += 1;
         }
         edited
     }

@@ -158,3 +158,22 @@ fn paths_may_be_longer_than_the_kernel_takes() {
     follower.assert_mirrors(primary);
     snapshot(&refilled.dir).assert_equals(&snapshot(&primary.data));
 }
+
+#[test]
+fn a_file_may_lose_or_gain_a_name_at_any_step_of_the_comparison() {
+    let Some(primary) = &Primary::new() else { return };
+    let standby = Standby::empty();
+    for change in ["echo 1 >>a; rm a", "rm a; ln -f m z"] {
+        for (moment, later) in (0..7).flat_map(|moment| [(moment, ":"), (moment, "echo 2 >>m")]) {
+            shell(&primary.at, "rm -f *; echo new >a; ln a m; touch b n z");
+            shell(&standby.dir, "rm -f *; echo old | tee a m z; touch b n");
+            let mut steps = 0..;
+            standby.refill(primary, |step| match step {
+                Step::Compared if steps.next() == Some(moment) => shell(&primary.at, change),
+                Step::Flush => shell(&primary.at, later),
+                _ => {}
+            });
+            standby.assert_mirrors(primary);
+        }
+    }
+}
