@@ -10,9 +10,9 @@ use parking_lot::{Condvar, Mutex};
 use standby::{Entry, Position, Ring};
 use tokio::sync::Notify;
 
-const RING_BYTES: u64 = 16 << 20;
+const RING_BYTES: u64 = 8 << 20;
 /// A writer waits while this much is unacknowledged, so that answers do not queue behind a bulk write.
-const WINDOW: u64 = 8 << 20;
+const WINDOW: u64 = 3 << 20;
 /// The longest such wait: a process inside a FUSE call cannot be killed.
 const LONGEST_WAIT: Duration = Duration::from_millis(500);
 /// Changes that nobody waits for are collected up to this size, or for this long.
