@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use daemon::drain::{Drain, Guard};
 use futures_util::FutureExt;
+use rustix::process::{Resource, getrlimit};
 use standby::SILENCE;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -22,6 +23,7 @@ use crate::peer::{Peer, Purpose, Stream};
 use crate::protocol::{Call, Client};
 
 const RETRY: Duration = Duration::from_millis(100);
+const RESERVED_FILES: u64 = 1024;
 
 /// The connection that carries one port's clients to the primary of an epoch.
 type Uplink = Mutex<Option<(u64, Peer)>>;
@@ -44,7 +46,7 @@ pub(super) async fn accept(
 /// `waiting` counts the clients that are not yet connected to the service, and ends the listener.
 pub(super) async fn listen(node: Arc<Node>, port: usize, listener: TcpListener, waiting: Drain) {
     let (limit, uplink, _open) =
-        (Arc::new(Semaphore::new(node.run.max_connections)), Arc::<Uplink>::default(), waiting.guard());
+        (Arc::new(Semaphore::new(most_clients(node.as_ref()))), Arc::<Uplink>::default(), waiting.guard());
     loop {
         let (socket, from, permit) = tokio::select! {
             biased;
@@ -59,6 +61,19 @@ pub(super) async fn listen(node: Arc<Node>, port: usize, listener: TcpListener, 
             serve(node.clone(), uplink.clone(), client, socket, waiting.guard()).map(|_| drop(permit)),
         );
     }
+}
+
+/// Clients must not use up the descriptors that the mirror needs. At the primary, each of its own takes two, and
+/// each of another machine one.
+fn most_clients(node: &Node) -> usize {
+    let (wanted, limit) = (node.run.max_connections, getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX));
+    let possible = (limit.saturating_sub(RESERVED_FILES) as usize / 4 / node.run.ports.len()).max(16);
+    if possible < wanted {
+        tracing::warn!(
+            "the limit of {limit} open files allows {possible} clients at a port: raise it for more"
+        );
+    }
+    wanted.min(possible)
 }
 
 enum Route {
