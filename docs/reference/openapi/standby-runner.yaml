@@ -210,6 +210,13 @@ components:
           type: boolean
         stranded:
           type: boolean
+        mount:
+          type: string
+        command:
+          type: integer
+          description: A checksum of the command.
+        service_refuses:
+          type: boolean
         service_runs:
           type: boolean
         reaches_store:
