@@ -92,7 +92,13 @@ fn more_changes_than_can_be_noted_lead_to_another_comparison() {
     // One flood serves a refill and a comparison, since it is dear.
     let mut flood = Some(|| {
         let file = File::create(primary.at.join("f")).unwrap();
-        (0..50_100).for_each(|n| file.write_all_at(b"x", 2 * n).unwrap());
+        for n in 0..50_100 {
+            file.write_all_at(b"x", 2 * n).unwrap();
+            // A standby that stood still would slow the writer. It lacks the last writes when `f` is compared.
+            if n % 1000 == 0 {
+                comparing.catch_up(primary);
+            }
+        }
         fs::write(primary.at.join("g"), "new").unwrap();
     });
     let refill = || {
