@@ -1,6 +1,4 @@
-//! Takes the bytes of a failed write out of the kernel's page cache.
-//!
-//! Some kernels leave them there, and the service would read what no copy has.
+//! Corrects the kernel's caches in the two cases in which it does not keep them right by itself.
 
 use std::ops::Range;
 use std::sync::{OnceLock, mpsc};
@@ -14,6 +12,17 @@ const LONGEST_WAIT: Duration = Duration::from_millis(500);
 pub(super) struct Cache(pub(super) OnceLock<Notifier>);
 
 impl Cache {
+    /// Call it before a change is answered. The kernel drops the inode's attributes then, but would still
+    /// cache the old ones from a `stat` that is under way. It guards against that only in `write` and `setattr`.
+    pub(super) fn outdate(&self, node: INodeNo) {
+        if let Some(kernel) = self.0.get() {
+            // A negative offset leaves the pages alone, so this waits for no other call.
+            let _ = kernel.inval_inode(node, -1, 0);
+        }
+    }
+
+    /// Evicts the bytes of a failed write, or the service would read what no copy has.
+    ///
     /// `reply` answers the write. Until then, the kernel may keep a last, partial page locked.
     pub(super) fn retract(&self, node: INodeNo, refused: Range<u64>, size: u64, reply: impl FnOnce()) {
         let last_page = refused.end - refused.end % rustix::param::page_size() as u64;

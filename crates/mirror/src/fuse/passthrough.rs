@@ -14,9 +14,9 @@ use super::cache::Cache;
 use super::nodes::{Name, Nodes, Place};
 use super::table::MountWatch;
 use crate::apply::{self, Failure, SET_GID};
-use crate::change::{Attributes, Edit, Operation, Time};
+use crate::change::{Attributes, Edit, Operation};
 use crate::source::Source;
-use crate::tree::Inode;
+use crate::tree::{Inode, ctime};
 
 const SET_UID: u32 = 0o4000;
 const GROUP_EXECUTES: u32 = 0o010;
@@ -59,6 +59,7 @@ impl Passthrough {
     pub(super) fn add(&self, name: Name<'_>, create: Operation<'_>) -> io::Result<FileAttr> {
         let mut nodes = self.lock_for_change();
         self.source.change(nodes.child(name)?, create).map_err(Failure::cause)?;
+        self.cache.outdate(name.0);
         self.find(&mut nodes, name)
     }
 
@@ -66,6 +67,7 @@ impl Passthrough {
         let mut nodes = self.lock_for_change();
         let Place::Path(existing) = nodes.place(node)? else { return Err(Errno::NOENT.into()) };
         self.source.change(nodes.child(name)?, Operation::Link { existing }).map_err(Failure::cause)?;
+        self.cache.outdate(name.0);
         self.find(&mut nodes, name)
     }
 
@@ -74,6 +76,7 @@ impl Passthrough {
         let path = nodes.child(name)?;
         let inode = self.source.inode(&path)?;
         self.source.change(path, Operation::Remove).map_err(Failure::cause)?;
+        self.cache.outdate(name.0);
         nodes.remove_name(&inode, name);
         Ok(())
     }
@@ -86,6 +89,8 @@ impl Passthrough {
         let (from, to) = (nodes.child(old)?, nodes.child(new)?);
         let (moved, displaced) = (self.source.inode(&from)?, self.source.tree.find(&to)?.map(Arc::new));
         self.source.change(from, Operation::Rename { to, flags: flags.bits() }).map_err(Failure::cause)?;
+        self.cache.outdate(old.0);
+        self.cache.outdate(new.0);
         nodes.remove_name(&moved, old);
         if let Some(displaced) = displaced {
             nodes.remove_name(&displaced, new);
@@ -106,7 +111,11 @@ impl Passthrough {
     }
 
     pub(super) fn edit(&self, node: INodeNo, edit: Edit<'_>) -> io::Result<()> {
-        self.try_edit(node, edit).map_err(Failure::cause)
+        self.try_edit(node, edit).map_err(Failure::cause)?;
+        if !matches!(edit, Edit::Resize(_) | Edit::Set(_)) {
+            self.cache.outdate(node);
+        }
+        Ok(())
     }
 
     /// Clears the set-id bits, as a write by an ordinary user does. The disk would keep them for this process.
@@ -155,7 +164,7 @@ fn attributes(ino: INodeNo, inode: &Inode) -> io::Result<FileAttr> {
         blocks: found.blocks(),
         atime: found.accessed()?,
         mtime: found.modified()?,
-        ctime: Time(found.ctime(), found.ctime_nsec()).into(),
+        ctime: ctime(&found),
         kind: kind(inode.kind()),
         perm: (found.mode() & 0o7777) as u16,
         nlink: found.nlink() as u32,

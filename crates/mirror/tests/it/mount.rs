@@ -115,3 +115,17 @@ fn read_only_files_are_mirrored_without_privileges() {
     assert_eq!(files[0].metadata().unwrap().mode() & 0o222, 0);
     standby.assert_mirrors(primary);
 }
+
+#[test]
+fn a_stat_beside_a_change_leaves_no_old_time_in_the_cache() {
+    let Some(primary) = &Primary::new() else { return };
+    let mtime = |dir: &std::path::Path| dir.metadata().unwrap().modified().unwrap();
+    repeating([|| _ = mtime(&primary.at); 3], || {
+        for n in 0..1500 {
+            std::fs::create_dir(primary.at.join("d")).unwrap();
+            std::fs::remove_dir(primary.at.join("d")).unwrap();
+            std::thread::yield_now();
+            assert_eq!(mtime(&primary.at), mtime(&primary.data), "round {n}");
+        }
+    });
+}
