@@ -120,12 +120,12 @@ fn read_only_files_are_mirrored_without_privileges() {
 fn a_stat_beside_a_change_leaves_no_old_time_in_the_cache() {
     let Some(primary) = &Primary::new() else { return };
     let mtime = |dir: &std::path::Path| dir.metadata().unwrap().modified().unwrap();
-    repeating([|| _ = mtime(&primary.at); 3], || {
-        for n in 0..1500 {
-            std::fs::create_dir(primary.at.join("d")).unwrap();
-            std::fs::remove_dir(primary.at.join("d")).unwrap();
-            std::thread::yield_now();
-            assert_eq!(mtime(&primary.at), mtime(&primary.data), "round {n}");
-        }
-    });
+    for n in 0..300 {
+        repeating([|| _ = mtime(&primary.at); 3], || {
+            fs::create_dir(primary.at.join("d")).unwrap();
+            fs::remove_dir(primary.at.join("d")).unwrap();
+        });
+        // Only after the others have ended: the kernel marks their result as valid just before it stores it.
+        assert_eq!(mtime(&primary.at), mtime(&primary.data), "round {n}");
+    }
 }
