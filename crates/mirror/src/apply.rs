@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::io;
+use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 
 use rustix::fs::{
-    self, AtFlags, FallocateFlags, FileType, Gid, Mode, RenameFlags, Timespec, Uid, XattrFlags,
+    self, Advice, AtFlags, FallocateFlags, FileType, Gid, Mode, RenameFlags, Timespec, Uid, XattrFlags,
 };
 use rustix::io::Errno;
 
@@ -17,6 +18,8 @@ use crate::tree::{Inode, Tree};
 
 /// How many inodes are kept open.
 const OPEN_INODES: usize = 128;
+/// A write of this size is taken for a part of a stream, which will not be written again soon.
+const LARGE_WRITE: u64 = 128 << 10;
 pub(crate) const SET_GID: u32 = 0o2000;
 
 /// How far a change got before it failed.
@@ -56,9 +59,17 @@ impl Applier {
         Self { tree, open: HashMap::new() }
     }
 
-    /// Applies a change. After an error, a part of it may have happened.
+    /// Applies a change that was made elsewhere. After an error, a part of it may have happened.
     pub fn apply(&mut self, change: &Change<'_>) -> io::Result<()> {
-        self.attempt(change).map_err(|failure| change.path.blame(failure.cause()))
+        self.attempt(change).map_err(|failure| change.path.blame(failure.cause()))?;
+        if let Operation::Edit(Edit::Write { offset, data }) = change.operation
+            && let Some(length) = NonZeroU64::new(data.len() as u64).filter(|n| n.get() >= LARGE_WRITE)
+        {
+            // This advice starts the write to the disk, and does not wait for it. Otherwise a later sync would
+            // write the whole stream, and every answer would wait behind that.
+            let _ = fs::fadvise(self.inode(&change.path)?.file()?, offset, Some(length), Advice::DontNeed);
+        }
+        Ok(())
     }
 
     pub(crate) fn inode(&mut self, path: &RelativePath) -> io::Result<Arc<Inode>> {
