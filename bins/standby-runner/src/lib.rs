@@ -24,4 +24,5 @@ pub mod protocol;
 mod replica;
 mod run;
 pub mod settings;
+mod setup;
 mod store;

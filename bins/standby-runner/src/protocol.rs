@@ -14,6 +14,8 @@ use mirror::{Checksum, RelativePath};
 use serde::{Deserialize, Serialize};
 use standby::{Hello, Id, Position, Report};
 
+pub use crate::setup::Setup;
+
 /// The path of every call, with the version of this protocol.
 pub const PATH: &str = "/standby/1";
 const LARGEST_FRAME: usize = 2 << 20;
@@ -26,7 +28,7 @@ pub enum Call {
     /// Answered with [`Details`].
     Status,
     /// A standby connects. [`Order`]s and [`Reply`]s follow.
-    Follow { group: Id, hello: Hello },
+    Follow { group: Id, hello: Hello, setup: Option<Setup> },
     /// Like `Follow`, up to the end of one refill.
     Backup,
     /// Answered once the service has accepted the client. Its bytes follow, without frames.
@@ -102,9 +104,6 @@ pub struct Details {
     pub address: String,
     #[serde(flatten)]
     pub report: Report,
-    pub mount: String,
-    /// A checksum of its command, which may contain secrets.
-    pub command: u64,
     pub service_runs: bool,
     /// A client has found that the service does not listen, long after its start.
     pub service_refuses: bool,

@@ -210,11 +210,6 @@ components:
           type: boolean
         stranded:
           type: boolean
-        mount:
-          type: string
-        command:
-          type: integer
-          description: A checksum of the command.
         service_refuses:
           type: boolean
         service_runs:

@@ -8,7 +8,7 @@ use crate::protocol::Details;
 /// `Ok` if any one machine can be lost.
 pub(super) fn advice(survey: &Survey) -> Result<String, String> {
     let primary = survey.primary().ok_or_else(|| without_primary(survey))?;
-    if let Some(sentence) = difference(primary).or_else(|| other_mount(survey, primary)) {
+    if let Some(sentence) = difference(primary) {
         return Err(sentence);
     }
     let (needed, in_sync) =
@@ -64,24 +64,6 @@ fn hindrance(survey: &Survey, machine: &Details) -> Option<String> {
     } else {
         Some(format!("see to what {address} reports"))
     }
-}
-
-/// The same command writes to the same place, so on one of the two machines it would miss the mount. Runners
-/// that share a host have to differ.
-fn other_mount(survey: &Survey, primary: &Details) -> Option<String> {
-    let is_remote = |other: &&Details| !other.address.starts_with("127.") && host(other) != host(primary);
-    let other = survey
-        .answering()
-        .filter(is_remote)
-        .find(|other| other.command == primary.command && other.mount != primary.mount)?;
-    Some(format!(
-        "{} mounts {} and {} mounts {}, so writes on one of them reach no copy: correct --mount.",
-        primary.address, primary.mount, other.address, other.mount
-    ))
-}
-
-fn host(machine: &Details) -> Option<&str> {
-    machine.address.rsplit_once(':').map(|(host, _)| host)
 }
 
 /// What to do if the last comparison found a difference.
@@ -149,7 +131,7 @@ mod tests {
             serde_json::from_value::<Details>(json!({
                 "address": format!("m{n}:1"), "copy": n, "epoch": 1, "counter": 1, "leads": n == 0,
                 "contends": true, "stranded": false, "local": { "integrity": "intact", "has_room": true },
-                "mount": "/a", "command": 1, "service_runs": n == 0, "service_refuses": false,
+                "service_runs": n == 0, "service_refuses": false,
                 "reaches_store": true, "problems": [], "standbys": standbys,
             }))
             .unwrap()
@@ -162,7 +144,6 @@ mod tests {
     #[test]
     fn copies_in_sync_are_not_enough() {
         assert!(advice_after(|_| {}).unwrap().contains("nothing to do"));
-        assert!(advice_after(|all| all[2].mount = "/b".into()).unwrap_err().contains("correct --mount"));
         assert!(
             advice_after(|all| all[0].service_refuses = true).unwrap_err().contains("check --port on m0")
         );

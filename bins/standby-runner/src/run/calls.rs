@@ -48,7 +48,12 @@ async fn answer(node: Arc<Node>, mut stream: Stream) -> io::Result<()> {
             sender.answer(Ok(node.ask(Machine::report))).await
         }
         (Call::Status, _) => sender.answer(Ok(node.details())).await,
-        (Call::Follow { hello, .. }, _) => feed::standby(&node, hello, stream).await,
+        (Call::Follow { hello, setup, .. }, _) => {
+            match setup.and_then(|theirs| node.setup().conflict(&theirs)) {
+                Some(why) => sender.refuse(why).await,
+                None => feed::standby(&node, hello, stream).await,
+            }
+        }
         (Call::Relay(client), _) => gate::relayed(&node, &client, stream).await,
         (_, None) => sender.refuse("it is not the primary now: see `standby-runner status`").await,
         (Call::Backup, Some(term)) => feed::backup(&node, &term, stream).await,

@@ -56,7 +56,8 @@ async fn session(node: &Arc<Node>, record: &Record, primary: &str) -> io::Result
     .await?;
     let (address, position) = (node.run.address.clone(), node.copy.local().position);
     let hello = Hello { epoch: record.epoch, copy: node.copy.id, address, position };
-    let ((), stream) = peer.call(&Call::Follow { group: record.group, hello }).await?;
+    let setup = Some(node.setup());
+    let ((), stream) = peer.call(&Call::Follow { group: record.group, hello, setup }).await?;
     tracing::info!(primary, epoch = record.epoch, "this machine is a standby");
     node.solved(Topic::Primary);
     let node = node.clone();
@@ -146,7 +147,6 @@ impl Standby<'_> {
             return Err(unexpected());
         }
         let change = Change::decode(&encoded)?;
-
         let applied = self.replica.applier.apply(&change);
         self.written(applied.inspect_err(|error| self.node.copy.failed(&change, error)))?;
         if let Stage::Following(journal) = &self.stage {

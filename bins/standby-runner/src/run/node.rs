@@ -11,14 +11,13 @@ use prometheus_client::metrics::counter::Counter;
 use runner::health::HealthConfig;
 use standby::{Gate, Id, LinkId, Machine, Plan, Record};
 use tokio::sync::{Notify, watch};
-use twox_hash::XxHash3_64;
 
 use super::term::{Service, Term};
 use super::traffic::Traffic;
 use crate::config::{Config, RunConfig, Tuning};
 use crate::copy::LocalCopy;
 use crate::peer::{Keys, within};
-use crate::protocol::Details;
+use crate::protocol::{Details, Setup};
 
 /// What a problem is about. Each has at most one at a time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -181,6 +180,10 @@ impl Node {
         self.term()?.service.lock().clone()
     }
 
+    pub(super) fn setup(&self) -> Setup {
+        Setup::new(&self.run.address, &self.run.mount, &self.run.command)
+    }
+
     pub(super) fn tuning(&self) -> Tuning {
         *self.tuning.borrow()
     }
@@ -228,8 +231,6 @@ impl Node {
         Details {
             address: self.run.address.clone(),
             report,
-            mount: self.run.mount.display().to_string(),
-            command: XxHash3_64::oneshot(self.run.command.join("\0").as_bytes()),
             service_runs: self.service().is_some(),
             service_refuses: self.service().is_some_and(|service| *service.refuses.lock())
                 && self.has_problem(Topic::Service),

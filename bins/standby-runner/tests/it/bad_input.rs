@@ -89,6 +89,19 @@ async fn two_machines_cannot_have_one_address() {
 }
 
 #[tokio::test]
+async fn a_machine_whose_service_would_miss_its_mount_does_not_join() {
+    needs_fuse!();
+    let mut group = Group::new();
+    group.dir.write("seed/a", "1");
+    group.done("init --state-dir state0 --from seed").await;
+    group.start(0);
+    // By its name it is another host, where the same command must find the same directory.
+    group.machines[1].address = group.machines[1].address.replace("127.0.0.1", "localhost");
+    group.start_with_command_of(1, 0).logs("give all the same --mount").await;
+    assert!(!group.data(1).join("a").exists());
+}
+
+#[tokio::test]
 async fn a_service_that_never_starts_is_named_and_tried_again() {
     needs_fuse!();
     let mut group = Group::new();

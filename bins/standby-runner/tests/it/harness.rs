@@ -82,6 +82,10 @@ impl Group {
     }
 
     pub(crate) fn start(&mut self, n: usize) -> &mut Process {
+        self.start_with_command_of(n, n)
+    }
+
+    pub(crate) fn start_with_command_of(&mut self, n: usize, model: usize) -> &mut Process {
         let Machine { address, public, service, .. } = &self.machines[n];
         let own = format!(
             "run --api 127.0.0.1:0 --advertise {address} --port 127.0.0.1:{public}=127.0.0.1:{service}"
@@ -92,8 +96,8 @@ impl Group {
             .env("STANDBY_RUNNER_STATE_DIR", format!("state{n}"));
         let process = program
             .args(["--", "sh", "-c", &self.service])
-            .arg(self.mount(n))
-            .arg(service.to_string())
+            .arg(self.mount(model))
+            .arg(self.machines[model].service.to_string())
             .start();
         self.machines[n].process.insert(process)
     }
