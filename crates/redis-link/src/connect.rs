@@ -118,13 +118,15 @@ async fn master(url: &RedisUrl, name: &str, timeout: Duration) -> Result<(String
         let (url, name) = (url.clone(), name.to_owned());
         asking.spawn(async move {
             tokio::time::sleep(HEAD_START * place).await;
-            (tokio::time::timeout(share, ask_sentinel(&url, &host, port, &name, share)).await, host, port)
+            let mut question = redis::cmd("SENTINEL");
+            question.arg(&["get-master-addr-by-name", &name]);
+            (tokio::time::timeout(share, ask_sentinel(&url, &host, port, &question, share)).await, host, port)
         });
     }
     while let Some(Ok((answer, host, port))) = asking.join_next().await {
         match answer {
-            Ok(Ok(Some(master))) => return Ok(master),
-            Ok(Ok(None)) => reasons.push(format!("{host}:{port} does not know the master {name:?}")),
+            Ok(Ok((Some(master), _))) => return Ok(master),
+            Ok(Ok((None, _))) => reasons.push(format!("{host}:{port} does not know the master {name:?}")),
             Ok(Err(what)) => reasons.push(format!("{host}:{port}: {what}")),
             Err(_) => reasons.push(format!("{host}:{port} timed out")),
         }
@@ -132,22 +134,22 @@ async fn master(url: &RedisUrl, name: &str, timeout: Duration) -> Result<(String
     Err(DialError { what: format!("querying the Sentinels: {}", reasons.join("; ")) })
 }
 
-/// Tries without a password first: a Sentinel that needs none rejects any password.
-async fn ask_sentinel(
+/// Returns the answer, and the connection for further questions. Tries without a password first: a Sentinel that
+/// needs none rejects any password.
+pub(crate) async fn ask_sentinel<T: redis::FromRedisValue>(
     url: &RedisUrl,
     host: &str,
     port: u16,
-    name: &str,
+    question: &redis::Cmd,
     timeout: Duration,
-) -> Result<Option<(String, u16)>, String> {
+) -> Result<(T, MultiplexedConnection), String> {
     let config = settings(timeout);
     let mut login = Login::default();
     loop {
         let client = client(url, host, port, &login).map_err(|error| error.to_string())?;
         let asking = async {
             let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
-            let mut question = redis::cmd("SENTINEL");
-            question.arg(&["get-master-addr-by-name", name]).query_async(&mut connection).await
+            Ok::<_, RedisError>((question.query_async(&mut connection).await?, connection))
         };
         match asking.await {
             Err(error) if error.code() == Some("NOAUTH") && login.password.is_none() => {

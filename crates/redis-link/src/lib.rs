@@ -6,11 +6,13 @@
 
 mod connect;
 mod reason;
+mod sentinels;
 mod server;
 mod url;
 
 pub use connect::{DialError, check, dial};
 pub use http_fetch::url::UrlError;
 pub use reason::server_message;
+pub use sentinels::{Sentinels, Standing};
 pub use server::Server;
 pub use url::RedisUrl;

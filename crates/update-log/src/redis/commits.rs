@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use redis::InfoDict;
 use redis::aio::MultiplexedConnection;
+use redis_link::Standing;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -200,7 +201,7 @@ impl Committer {
         if !call.query_async::<bool>(&mut connection).await.map_err(failed)? {
             return Ok(false);
         }
-        wait_for_replicas(options, &mut connection).await?;
+        wait_for_replicas(options, &mut connection, &self.run).await?;
         if checks_memory {
             let info: InfoDict =
                 redis::cmd("INFO").arg("memory").query_async(&mut connection).await.map_err(failed)?;
@@ -221,19 +222,36 @@ pub(super) async fn dial(options: &RedisOptions) -> Result<MultiplexedConnection
         .map_err(|error| options.unavailable(error.to_string()))
 }
 
-/// Waits until enough replicas have what this connection has written.
+/// Waits until what this connection has written to the server `run` would outlast that server.
 pub(super) async fn wait_for_replicas(
     options: &RedisOptions,
     connection: &mut MultiplexedConnection,
+    run: &str,
 ) -> Result<(), StoreError> {
-    let wanted = options.replicas;
-    if wanted == 0 {
+    if options.replicas == 0 {
         return Ok(());
     }
-    let patience = (options.timeout / 2).min(options.lease() / 4).as_millis().max(1) as u64;
-    let waited = redis::cmd("WAIT").arg(wanted).arg(patience).query_async::<u32>(connection).await;
-    match waited.map_err(|error| options.failed("waiting for replicas", &error))? {
-        found if found >= wanted => Ok(()),
-        found => Err(options.unavailable(format!("only {found} of {wanted} replica(s) confirm writes"))),
+    let patience = (options.timeout / 2).min(options.lease() / 4);
+    let mut wait = async |wanted: u32, patience: Duration| {
+        let mut wait = redis::cmd("WAIT");
+        let found = wait.arg(wanted).arg(patience.as_millis().max(1) as u64).query_async::<u32>(connection);
+        found.await.map_err(|error| options.failed("waiting for replicas", &error))
+    };
+    let (wanted, end) = (options.replicas, Instant::now() + patience);
+    let mut found = wait(wanted, patience).await?;
+    if found < wanted {
+        return Err(options.unavailable(format!("only {found} of {wanted} replica(s) confirm writes")));
     }
+    // If all replicas have it, so does whichever takes over. Otherwise none of the others may be taking over.
+    while let Standing::InQuestion(all) = options.sentinels.standing(run)
+        && all.is_none_or(|all| found < all)
+    {
+        if Instant::now() >= end {
+            return Err(
+                options.unavailable("a replica is missing, and the Sentinels do not vouch for this master")
+            );
+        }
+        found = wait(all.unwrap_or(found + 1), RETRY_DELAY).await?;
+    }
+    Ok(())
 }

@@ -54,6 +54,9 @@ impl RedisConnection {
         on_message: impl Fn(Bytes) + Send + Sync + 'static,
     ) -> Result<Self, StoreError> {
         redis_link::check(&options.url)?;
+        if options.replicas > 0 {
+            options.sentinels.watch(&options.url);
+        }
         // Small enough for Lua and JSON, and never 0.
         let shared = (random() >> 12 | 2) & !OWN_CHANNEL;
         let on_push = move |info: PushInfo| {
@@ -116,7 +119,7 @@ impl RedisConnection {
                     let created = create.arg(format!("{:016x}", random())).exec_async(&mut connection).await;
                     created.map_err(|error| options.failed("creating the log", &error))?;
                 }
-                ("1" | "converting", _) => convert::convert(&mut connection, options).await?,
+                ("1" | "converting", _) => convert::convert(&mut connection, options, &sight.run).await?,
                 _ => return Err(StoreError::Newer { log: options.address(), found: format }),
             }
             (format, sight) = self.read().await?;

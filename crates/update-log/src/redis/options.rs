@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use redis_link::{RedisUrl, UrlError};
+use redis_link::{RedisUrl, Sentinels, UrlError};
 
 /// The durability required of Redis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +32,8 @@ pub struct RedisOptions {
     pub timeout: Duration,
     /// Maximum time until another process leads after the leader has died.
     pub takeover: Duration,
+    /// What the Sentinels of `url` say, once a connection has been opened.
+    pub sentinels: Sentinels,
 }
 
 impl RedisOptions {
@@ -64,6 +66,7 @@ impl RedisOptions {
             replicas,
             timeout: Duration::from_secs(2),
             takeover: Duration::from_secs(5),
+            sentinels: Sentinels::default(),
         })
     }
 

@@ -193,7 +193,7 @@ async fn acquire(
         .await
         .map_err(|error| options.failed("taking the lease", &error))?;
     let Some((term, position, losses, lost_view)) = reply else { return Ok(None) };
-    commits::wait_for_replicas(&options, &mut connection).await?;
+    commits::wait_for_replicas(&options, &mut connection, &sight.run).await?;
     let (connection, run) = (Some(connection), sight.run);
     let committer =
         Committer { options, commits, connection, run, term, position, renewed, memory_checked: None };

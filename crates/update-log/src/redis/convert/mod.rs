@@ -31,10 +31,11 @@ const OLD_KEYS: [&str; 26] = [
     "dead", "d", "t", "q", "f", "a", "diverged", "s", "sessions", "epochs", "gather", "shared",
 ];
 
-/// Does what can be done now to make the format 2.
+/// Does what can be done now to make the format 2, on the server with this run id.
 pub(super) async fn convert(
     connection: &mut MultiplexedConnection,
     options: &RedisOptions,
+    run: &str,
 ) -> Result<(), StoreError> {
     let attempt = Attempt { connection: connection.clone(), options, id: random() };
     let shortage = attempt.lacking_memory().await?;
@@ -55,7 +56,7 @@ pub(super) async fn convert(
         _ => return Err(attempt.overtaken()),
     };
     // Old proxies must be locked out at the next master too.
-    commits::wait_for_replicas(options, connection).await?;
+    commits::wait_for_replicas(options, connection, run).await?;
     tokio::select! {
         done = attempt.run(now_ms) => done,
         error = attempt.keep_lock() => Err(error),
