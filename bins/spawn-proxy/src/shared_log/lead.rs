@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use bytes::Bytes;
 use common::queue::Sequence;
-use replication::{Access, Event, LostNode};
+use replication::Event;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use update_log::{RedisOptions, Sight, Term};
 
 use super::reports::{self, Rivals};
-use super::{configured, tables, views};
+use super::{configured, loss, tables, views};
 use crate::api::{self, Executor};
 use crate::config::LogConfig;
 use crate::config::tls::upstream::UpstreamTls;
@@ -152,6 +152,8 @@ impl Candidate {
         let (options, own) = (storage::log_options(&self.options.dir, self.log), term.clone());
         let next = Sequence(lost_view.as_ref().map_or(0, |view| view.tail));
         let (log, lost) = threads::blocking(move || own.open_log(options, next)).await?;
+        let first = log.tail().borrow().0 - lost;
+        let known = lost_view.map(|view| loss::restore_progress(&log, &view, first));
         let shared = Arc::new(self.front.with_log(log, Some(term.clone())));
         let stored =
             term.nodes()?.map(|list| StoredNodes::from_json(&list)).transpose().map_err(anyhow::Error::msg);
@@ -167,19 +169,13 @@ impl Candidate {
         if has_list {
             nodes.load(&[]).await.context("cannot load the nodes")?;
         }
-        if let Some(view) = lost_view {
-            let first = shared.tail().0 - lost;
+        if let Some(known) = known {
             tracing::error!(
                 lost,
                 first,
                 "Redis has lost acknowledged changes of the log: the lost writes are skipped, and the nodes are checked"
             );
-            let known = view.nodes.iter().filter(|node| node.active).filter_map(|node| {
-                let (applied_before, is_out_of_sync) =
-                    (node.position.applied_before, node.standing == Access::OutOfSync);
-                Some(LostNode { id: node.id.parse().ok()?, applied_before, is_out_of_sync })
-            });
-            shared.driver().send(Event::LogLost(first, &known.collect::<Vec<_>>()));
+            shared.driver().send(Event::LogLost(first, &known));
             shared.commit().await;
             term.settle_loss();
         }

@@ -9,6 +9,7 @@ mod configured;
 mod follower;
 mod lead;
 mod link;
+mod loss;
 mod reports;
 mod tables;
 mod views;

@@ -151,6 +151,30 @@ impl FileLog {
         core.state.slot(node).map(|slot| core.state.unjudged(slot)).unwrap_or_default()
     }
 
+    /// Takes a node's pending writes before `end` for delivered, because the store has lost the records of that.
+    /// Returns their number. Only while no attempt is in flight.
+    pub fn assume_delivered(&self, node: &NodeId, end: Sequence) -> usize {
+        let mut core = self.shared.core();
+        let Some(slot) = core.state.slot(node) else { return 0 };
+        let mut pending = core.state.pending(slot, 0, usize::MAX);
+        pending.retain(|sequence| *sequence < end.0);
+        for &sequence in &pending {
+            let (state, error) = (DeliveryState::Delivered, String::new());
+            core.queue_record(Record::Evidence { slot, sequence, evidence: Evidence::default() });
+            core.queue_record(Record::Finished {
+                slot,
+                sequence,
+                state,
+                attempts: 1,
+                status: 0,
+                digest: 0,
+                error,
+            });
+        }
+        core.complete();
+        pending.len()
+    }
+
     /// As [`reject`](Self::reject), whatever these nodes have done or are doing with the write.
     pub fn reject_despite(
         &self,
