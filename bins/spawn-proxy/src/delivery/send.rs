@@ -119,18 +119,30 @@ impl Attempt {
     async fn head(&self, request: NodeRequest) -> Result<NodeAnswer, ExchangeError> {
         let (after, connecting, began) = (self.config.writes.timeout, Cell::new(true), Instant::now());
         let mut open = pin!(self.worker.pool.attempt(&self.live, request, &connecting));
+        let timed_out = |after| ExchangeError::TimedOut {
+            node: self.live.id.clone(),
+            after,
+            connecting: connecting.get(),
+        };
+        let mut lapsed = pin!(async {
+            let Some(term) = &self.shared().term else { return std::future::pending().await };
+            term.until_lapsed(true).await;
+        });
         loop {
             let slow = if self.live.role.is_primary() { after.min(SLOW_PRIMARY) } else { after };
-            if let Ok(ended) = timeout(slow, &mut open).await {
-                return ended;
+            tokio::select! {
+                biased;
+                // Dropping it resets the connection, so that the write cannot arrive after those of a successor.
+                () = &mut lapsed => return Err(timed_out(began.elapsed())),
+                waited = timeout(slow, &mut open) => if let Ok(ended) = waited {
+                    return ended;
+                },
             }
             self.live.ask_for_check();
-            let timed_out =
-                ExchangeError::TimedOut { node: self.live.id.clone(), after, connecting: connecting.get() };
             if began.elapsed() >= after * if connecting.get() { 1 } else { TIMEOUTS_UNTIL_CUT } {
-                return Err(timed_out);
+                return Err(timed_out(after));
             } else if began.elapsed() >= after {
-                self.live.set_queue_error(Some(timed_out.to_string()));
+                self.live.set_queue_error(Some(timed_out(after).to_string()));
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Leads for one term after another. Each term has its own threads, so that ending them ends all that it was doing.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -124,6 +125,7 @@ impl Candidate {
         let ended = tokio::select! {
             ended = work => Ok(ended),
             why = term.ended() => Err(why),
+            never = self.report_lapses(term) => match never {},
         };
         // Before the log closes: a call that it refused would be an error, while one that is dropped is repeated.
         workers.join();
@@ -185,13 +187,27 @@ impl Candidate {
     fn accept_calls(&self, term: &Term, calls: Arc<Calls>, lost: u64) {
         let (shared, pipes, number) =
             (calls.executor.nodes.shared.clone(), self.peers.pipes.clone(), term.number());
+        let (stopping, log) = (self.stopping.clone(), shared.log.clone());
         self.peers.leads.store(true, SeqCst);
         self.peers.pipes.accept(Some(Arc::new(move |pipe, call| calls.clone().take(pipe, call))));
         term.show(move || {
             serde_json::to_vec(&View { term: number, leader: pipes.address(), lost, ..views::of(&shared) })
                 .ok()
         });
+        // A clone's command must not run beside that of a successor.
+        term.wait_for_redis_while(move || stopping.borrow().is_none() && log.clones().is_empty());
         tracing::info!(term = number, "this proxy leads");
+    }
+
+    async fn report_lapses(&self, term: &Term) -> Infallible {
+        loop {
+            term.until_lapsed(true).await;
+            self.peers.leads.store(false, SeqCst);
+            tracing::warn!(term = term.number(), "the lease has run out: deliveries wait for Redis");
+            term.until_lapsed(false).await;
+            self.peers.leads.store(true, SeqCst);
+            tracing::info!(term = term.number(), "Redis is back with the whole log, and this proxy leads on");
+        }
     }
 
     /// Follows reloads until the term is to end. Returns the successor, and the time for deliveries in flight.

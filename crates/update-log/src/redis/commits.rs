@@ -10,7 +10,7 @@ use redis::InfoDict;
 use redis::aio::MultiplexedConnection;
 use redis_link::Standing;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::batch::Batch;
 use super::options::{RedisOptions, StoreError};
@@ -24,9 +24,17 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Redis's memory is checked this often, and after each large batch.
 const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
 const LARGE_BATCH: usize = 64 * 1024;
+/// A term whose lease has run out waits at most this long for Redis.
+const LONGEST_LAPSE: Duration = Duration::from_secs(300);
+/// After trouble with Redis, the other proxies need this long to connect again and to repeat their calls. An answer
+/// that came earlier would reach no client.
+const RECONNECTS_WAIT: Duration = Duration::from_millis(400);
 
 /// Makes the view; `None` keeps the stored one.
 pub(super) type ViewSource = Arc<dyn Fn() -> Option<Vec<u8>> + Send + Sync>;
+
+/// Whether the term may go on waiting for Redis without its lease.
+pub(super) type Patience = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// A place in the commit after the next, which waits briefly until this is dropped.
 pub struct Reservation {
@@ -42,6 +50,8 @@ pub(super) struct Commits {
     progress: Condvar,
     confirmed: watch::Sender<u64>,
     ending: watch::Sender<Option<String>>,
+    /// The lease has run out, so another process may lead.
+    pub(super) is_lapsed: watch::Sender<bool>,
     pub(super) is_short_of_memory: AtomicBool,
 }
 
@@ -49,6 +59,7 @@ pub(super) struct Commits {
 pub(super) struct State {
     pub(super) batch: Batch,
     pub(super) view: Option<ViewSource>,
+    pub(super) patience: Option<Patience>,
     /// The number of rounds that have begun.
     begun: u64,
     is_asked: bool,
@@ -97,17 +108,28 @@ impl Commits {
 
     /// Ends the term. The first reason stands.
     pub(super) fn end(&self, why: String) {
-        let view = self.lock().view.take();
+        let mut state = self.lock();
+        let callbacks = (state.view.take(), state.patience.take());
+        drop(state);
         self.ending.send_if_modified(|ending| ending.is_none() && ending.replace(why).is_none());
         self.wake_threads();
-        // It may own the log, whose writer must have woken before it is dropped.
-        drop(view);
+        // They may own the log, whose writer must have woken before it is dropped.
+        drop(callbacks);
     }
 
     /// Resolves to the reason when the term is over.
     pub(super) async fn ended(&self) -> String {
         let mut ending = self.ending.subscribe();
         ending.wait_for(Option::is_some).await.ok().and_then(|why| why.clone()).unwrap_or_default()
+    }
+
+    /// Resolves when a term without its lease should not wait any longer.
+    async fn out_of_patience(&self) {
+        let (patience, end) = (self.lock().patience.clone(), Instant::now() + LONGEST_LAPSE);
+        while patience.as_ref().is_some_and(|may_wait| may_wait()) && Instant::now() < end {
+            self.is_lapsed.send_if_modified(|is_lapsed| !std::mem::replace(is_lapsed, true));
+            sleep(RETRY_DELAY).await;
+        }
     }
 
     fn wake_threads(&self) {
@@ -122,7 +144,8 @@ pub(super) struct Committer {
     pub(super) options: Arc<RedisOptions>,
     pub(super) commits: Arc<Commits>,
     pub(super) connection: Option<MultiplexedConnection>,
-    pub(super) run: String,
+    /// A random name for this term. Its number could be given out again by a server that has lost it.
+    pub(super) owner: String,
     pub(super) term: u64,
     pub(super) position: u64,
     /// When the last confirmed commit was first sent. Others count the lease from later than that.
@@ -142,7 +165,7 @@ impl Committer {
 
     async fn commit_all(&mut self) -> String {
         let (commits, lease) = (self.commits.clone(), self.options.lease());
-        let mut stored_view = None;
+        let (mut stored_view, mut is_owed, mut quiet_until) = (None, false, Instant::now());
         loop {
             let _ = timeout(VIEW_INTERVAL.min(lease / 8), commits.asked.notified()).await;
             let (round, is_asked, source, reservations) = {
@@ -159,33 +182,60 @@ impl Committer {
             }
             // A leader that was paused for long gets no confirmation either, since a renewal is due.
             if !batch.is_empty() || self.renewed.elapsed() >= lease / 8 {
-                let (sent, mut trouble) = (Instant::now(), "Redis does not answer".to_owned());
-                let expiry = self.renewed + lease / 10 * 9;
-                match timeout_at(expiry, self.commit(batch, &mut trouble)).await {
-                    Ok(true) if Instant::now() < expiry => self.renewed = sent,
-                    Ok(false) => return "another proxy leads, or Redis was restarted or replaced".to_owned(),
-                    _ => return format!("the lease could not be renewed: {trouble}"),
+                let (sent, expiry, mut trouble) = (Instant::now(), self.expiry(), None);
+                let given_up = async {
+                    sleep_until(expiry).await;
+                    commits.out_of_patience().await;
+                };
+                let is_accepted = tokio::select! {
+                    biased;
+                    () = given_up => None,
+                    is_accepted = self.commit(batch, &mut trouble) => Some(is_accepted),
+                };
+                match is_accepted {
+                    Some(true) => self.renewed = sent,
+                    Some(false) => {
+                        return "another proxy leads, or Redis has lost a part of the log".to_owned();
+                    }
+                    None => {
+                        let why = trouble.as_deref().unwrap_or("Redis does not answer");
+                        return format!("the lease could not be renewed: {why}");
+                    }
+                }
+                if trouble.is_some() || Instant::now() >= expiry {
+                    quiet_until = Instant::now() + RECONNECTS_WAIT;
                 }
             }
-            if is_asked {
-                commits.confirmed.send_replace(round);
-                commits.wake_threads();
+            // A commit that was held up proves only that the term was ours when Redis got it. So the next one, which
+            // is due at once, has to be confirmed in time.
+            is_owed |= is_asked;
+            if (quiet_until..self.expiry()).contains(&Instant::now()) {
+                commits.is_lapsed.send_if_modified(take);
+                if take(&mut is_owed) {
+                    commits.confirmed.send_replace(round);
+                    commits.wake_threads();
+                }
             }
             let _ = timeout(RESERVED_FOR, reservations.closed()).await;
         }
     }
 
+    /// A tenth of the lease before another process may take it.
+    fn expiry(&self) -> Instant {
+        self.renewed + self.options.lease() / 10 * 9
+    }
+
     /// Repeats a commit until it is confirmed; false if it is refused.
-    async fn commit(&mut self, batch: Batch, trouble: &mut String) -> bool {
+    async fn commit(&mut self, batch: Batch, trouble: &mut Option<String>) -> bool {
         self.position += 1;
         let checks_memory = batch.bytes() >= LARGE_BATCH
             || self.memory_checked.is_none_or(|at| at.elapsed() >= MEMORY_INTERVAL);
         let mut call = scripts::call(&self.options, scripts::COMMIT);
-        batch.encode(call.arg(&self.run).arg(self.term).arg(self.position));
+        batch.encode(call.arg(&self.owner).arg(self.term).arg(self.position));
         loop {
             match self.try_commit(&call, checks_memory).await {
                 Ok(is_accepted) => return is_accepted,
-                Err(error) => *trouble = error.to_string(),
+                Err(error) => *trouble = Some(error.to_string()),
             }
             sleep(RETRY_DELAY).await;
         }
@@ -198,10 +248,10 @@ impl Committer {
             None => dial(options).await?,
         };
         let failed = |error| options.failed("committing", &error);
-        if !call.query_async::<bool>(&mut connection).await.map_err(failed)? {
+        let Some(run) = call.query_async::<Option<String>>(&mut connection).await.map_err(failed)? else {
             return Ok(false);
-        }
-        wait_for_replicas(options, &mut connection, &self.run).await?;
+        };
+        wait_for_replicas(options, &mut connection, &run).await?;
         if checks_memory {
             let info: InfoDict =
                 redis::cmd("INFO").arg("memory").query_async(&mut connection).await.map_err(failed)?;

@@ -41,7 +41,10 @@ impl Contender {
             Some(last) if sight.position > last.sight.position => {
                 self.current_until = Some(last.asked + self.lease.max(sight.lease) / 4 * 3);
             }
-            Some(last) if sight.term == last.sight.term => since = last.since,
+            // While Redis was away, no leader could have renewed its lease.
+            Some(last) if sight.term == last.sight.term && came < last.asked + self.lease / 4 * 3 => {
+                since = last.since;
+            }
             Some(_) => {}
             None => self.current_until = None,
         }
@@ -93,12 +96,13 @@ mod tests {
     #[test]
     fn a_lease_is_taken_only_after_a_whole_lease_without_a_commit_on_one_server() {
         let may_lead = |sights: &[(u64, Sight)]| after(Instant::now(), sights).may_lead(7);
-        assert!(!may_lead(&[(0, held(1)), (3, held(1))]));
-        assert!(may_lead(&[(0, held(1)), (4, held(1))]));
-        assert!(!may_lead(&[(0, held(1)), (4, held(2))]));
+        assert!(!may_lead(&[(0, held(1)), (2, held(1)), (3, held(1))]));
+        assert!(may_lead(&[(0, held(1)), (2, held(1)), (4, held(1))]));
+        assert!(!may_lead(&[(0, held(1)), (2, held(1)), (4, held(2))]));
+        assert!(!may_lead(&[(0, held(1)), (5, held(1)), (7, held(1))]), "Redis itself was silent");
         let elsewhere = Sight { run: "other".into(), is_continuous: false, lease: Duration::ZERO, ..held(1) };
-        assert!(!may_lead(&[(0, held(1)), (4, elsewhere.clone())]));
-        assert!(may_lead(&[(0, elsewhere.clone()), (4, elsewhere)]));
+        assert!(!may_lead(&[(0, held(1)), (2, held(1)), (4, elsewhere.clone())]));
+        assert!(may_lead(&[0, 2, 4].map(|second| (second, elsewhere.clone()))));
     }
 
     #[test]
@@ -106,7 +110,7 @@ mod tests {
         let released = Sight { lease: Duration::ZERO, heir: 7, ..held(1) };
         let now = after(Instant::now(), &[(0, released.clone())]);
         assert!(now.may_lead(7) && !now.may_lead(8));
-        assert!(after(Instant::now(), &[(0, released.clone()), (4, released)]).may_lead(8));
+        assert!(after(Instant::now(), &[0, 2, 4].map(|second| (second, released.clone()))).may_lead(8));
     }
 
     #[test]

@@ -14,6 +14,7 @@ use super::options::{RedisOptions, StoreError};
 use super::scripts;
 use super::term_disk::TermDisk;
 use crate::disk::{self, Disk};
+use crate::file::journal::random;
 use crate::{FileLog, FileLogOptions, OpenError};
 
 /// Small, because a segment is deleted whole, and Redis keeps it in memory until then.
@@ -125,6 +126,18 @@ impl Term {
         self.lease.commits.lock().view = Some(Arc::new(view));
     }
 
+    /// Lets the term outlast its lease while `may_wait` holds, which must not block for long. No commit is confirmed
+    /// during such a lapse. If Redis returns with all of the log and without another leader, the term goes on, and
+    /// keeps the results of its deliveries, which a successor would have to doubt.
+    pub fn wait_for_redis_while(&self, may_wait: impl Fn() -> bool + Send + Sync + 'static) {
+        self.lease.commits.lock().patience = Some(Arc::new(may_wait));
+    }
+
+    /// Resolves when the lease has run out and the term waits for Redis, or when it has the lease.
+    pub async fn until_lapsed(&self, is_lapsed: bool) {
+        let _ = self.lease.commits.is_lapsed.subscribe().wait_for(|now| *now == is_lapsed).await;
+    }
+
     /// Resolves when Redis has all that was written so far, and a view from after this call. Never resolves if the
     /// term ends first.
     pub fn commit(&self) -> impl Future<Output = ()> + Send + use<> {
@@ -187,15 +200,16 @@ async fn acquire(
     let mut connection = commits::dial(&options).await?;
     let mut call = scripts::call(&options, scripts::ACQUIRE);
     call.arg(&sight.run).arg(sight.term).arg(sight.position).arg(options.lease().as_millis() as u64);
-    let renewed = Instant::now();
+    let (owner, renewed) = (format!("{:016x}", random()), Instant::now());
+    call.arg(&owner);
     let reply: Option<(u64, u64, u64, Option<Vec<u8>>)> = call
         .query_async(&mut connection)
         .await
         .map_err(|error| options.failed("taking the lease", &error))?;
     let Some((term, position, losses, lost_view)) = reply else { return Ok(None) };
     commits::wait_for_replicas(&options, &mut connection, &sight.run).await?;
-    let (connection, run) = (Some(connection), sight.run);
+    let connection = Some(connection);
     let committer =
-        Committer { options, commits, connection, run, term, position, renewed, memory_checked: None };
+        Committer { options, commits, connection, owner, term, position, renewed, memory_checked: None };
     Ok(Some((Granted { number: term, losses, lost_view }, committer)))
 }

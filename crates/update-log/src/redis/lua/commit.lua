@@ -1,9 +1,10 @@
--- Applies a batch once. ARGV: run id, term, the batch's position, then commands. Each is the number of its
--- arguments, its name, the end of its key, and those arguments.
+-- Applies a batch once. ARGV: owner, term, the batch's position, then commands. Each is the number of its
+-- arguments, its name, the end of its key, and those arguments. Returns the run id.
+-- A server that was restarted or promoted takes the term over, if it has every earlier commit and no loss is reported.
 local position, known = tonumber(ARGV[3]), number('position')
-if run ~= ARGV[1] or call('HGET', meta, 'run') ~= run or number('term') ~= tonumber(ARGV[2])
+if call('HGET', meta, 'owner') ~= ARGV[1] or call('HGET', meta, 'run') == '' or number('term') ~= tonumber(ARGV[2])
     or known ~= position and known ~= position - 1 then
-  return 0
+  return false
 end
 go_on_without_memory()
 local at = known == position and #ARGV + 1 or 4
@@ -13,5 +14,5 @@ while at <= #ARGV do
   at = last + 1
 end
 -- Also in a repeat, because WAIT only covers what its own connection has written.
-call('HSET', meta, 'position', ARGV[3])
-return 1
+call('HSET', meta, 'position', ARGV[3], 'run', run)
+return run
