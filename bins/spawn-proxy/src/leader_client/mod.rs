@@ -3,6 +3,7 @@
 //! Requests use this module, and [`shared_log`](crate::shared_log) keeps it current.
 
 pub mod message;
+mod outbox;
 pub mod pipe_body;
 pub mod pipes;
 pub mod view;

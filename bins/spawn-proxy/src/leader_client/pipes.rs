@@ -6,10 +6,12 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use tokio::sync::{Notify, Semaphore, mpsc};
+
+use super::outbox::Outbox;
 
 /// Messages that may be unread in one direction of a pipe.
 const WINDOW: usize = 8;
@@ -22,6 +24,9 @@ const OPEN: u8 = 0;
 const DATA: u8 = 1;
 const CREDIT: u8 = 2;
 const CLOSE: u8 = 3;
+/// The number of no pipe. Opening it asks for a receipt, and closing it gives one, as every version does with a
+/// call that it cannot read.
+const RECEIPT: u64 = 0;
 
 /// The peer's address and the pipe's number. The number is even at the caller, and the next odd one at the leader.
 type Key = (u64, u64);
@@ -40,8 +45,14 @@ struct State {
     address: u64,
     opened: u64,
     ends: HashMap<Key, End>,
-    output: HashMap<u64, Vec<u8>>,
+    output: HashMap<u64, Outbox>,
     acceptor: Option<Acceptor>,
+}
+
+impl State {
+    fn outbox(&mut self, peer: u64) -> &mut Outbox {
+        self.output.entry(peer).or_insert_with(|| Outbox::new(Instant::now()))
+    }
 }
 
 struct End {
@@ -100,19 +111,32 @@ impl Pipes {
     }
 
     fn put(&self, state: &mut State, (peer, number): Key, kind: u8, data: &[u8]) {
-        let from = state.address;
-        let output = state.output.entry(peer).or_insert_with(|| from.to_be_bytes().to_vec());
-        output.extend_from_slice(&(number ^ 1).to_be_bytes());
-        output.push(kind);
-        output.extend_from_slice(&(data.len() as u64).to_be_bytes());
-        output.extend_from_slice(data);
+        state.outbox(peer).push(frame(number, kind, data).into());
         self.has_output.notify_one();
     }
 
-    /// Waits until there is something to send, and returns a message for each address.
+    /// Waits until there may be something to send, and returns a message for each address that gets one.
     pub async fn output(&self) -> Vec<(u64, Vec<u8>)> {
         self.has_output.notified().await;
-        self.lock().output.drain().collect()
+        let (State { address, ends, output, .. }, now) = (&mut *self.lock(), Instant::now());
+        let mut messages = Vec::new();
+        output.retain(|peer, outbox| {
+            let mut message = address.to_be_bytes().to_vec();
+            if outbox.take(&mut message, now) {
+                message.extend(frame(RECEIPT, OPEN, &[]));
+            }
+            // Outside the window, or two proxies could wait for each other's.
+            if std::mem::take(&mut outbox.owes_receipt) {
+                message.extend(frame(RECEIPT ^ 1, CLOSE, &[]));
+            }
+            messages.extend((message.len() > size_of::<u64>()).then_some((*peer, message)));
+            let is_idle = now >= outbox.used + STALL_TIMEOUT;
+            if is_idle && outbox.is_waiting() {
+                ends.retain(|(other, _), _| other != peer);
+            }
+            !is_idle
+        });
+        messages
     }
 
     /// Takes a message of another proxy's [`output`](Self::output).
@@ -120,6 +144,14 @@ impl Pipes {
         let Ok(peer) = message.try_get_u64() else { return };
         while let Some((number, kind, data)) = next_frame(&mut message) {
             let (key, mut state) = ((peer, number), self.lock());
+            if number & !1 == RECEIPT {
+                match kind {
+                    OPEN => state.outbox(peer).owes_receipt = true,
+                    _ => state.outbox(peer).receipt(),
+                }
+                self.has_output.notify_one();
+                continue;
+            }
             match (kind, state.ends.get(&key)) {
                 (OPEN, None) => match state.acceptor.clone().filter(|_| state.ends.len() < MAX_CALLS) {
                     Some(acceptor) => {
@@ -136,6 +168,10 @@ impl Pipes {
             }
         }
     }
+}
+
+fn frame(number: u64, kind: u8, data: &[u8]) -> Vec<u8> {
+    [&(number ^ 1).to_be_bytes()[..], &[kind], &(data.len() as u64).to_be_bytes(), data].concat()
 }
 
 fn next_frame(message: &mut Bytes) -> Option<(u64, u8, Bytes)> {
@@ -238,6 +274,26 @@ mod tests {
         carry(&leader, &caller);
         assert_eq!(call.receive().await.unwrap(), "last");
         assert_eq!(call.receive().await, None);
+    }
+
+    #[tokio::test]
+    async fn many_calls_together_stay_within_a_window_in_both_directions() {
+        let proxies = [2, 4].map(|address| {
+            let (pipes, (calls, accepted)) = (Arc::<Pipes>::default(), mpsc::unbounded_channel());
+            pipes.reset(address);
+            pipes.accept(Some(Arc::new(move |pipe, _| drop(calls.send(pipe)))));
+            let open: Vec<_> = (0..200).map(|_| pipes.open(6 - address, &[0; 60_000])).collect();
+            (pipes, accepted, open)
+        });
+        for _ in 0..30 {
+            let sent =
+                proxies.each_ref().map(|(pipes, ..)| pipes.output().now_or_never().unwrap_or_default());
+            for (messages, (to, ..)) in sent.into_iter().zip(proxies.iter().rev()) {
+                assert!(messages.iter().map(|(_, message)| message.len()).sum::<usize>() < 1_200_000);
+                messages.into_iter().for_each(|(_, message)| to.receive(message.into()));
+            }
+        }
+        assert_eq!(proxies.each_ref().map(|(_, accepted, _)| accepted.len()), [200, 200]);
     }
 
     #[tokio::test]
