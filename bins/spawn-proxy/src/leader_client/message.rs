@@ -72,6 +72,9 @@ pub struct Report {
     pub reach: usize,
     /// Nodes that have gone or are back, or that lacked a target.
     pub suspects: Vec<String>,
+    /// Nodes that it reaches again after a time in which the leader has checked them too.
+    #[serde(default)]
+    pub long_away: Vec<String>,
     /// For each node: answered and failed reads since the last report.
     pub reads: Vec<(String, u64, u64)>,
 }

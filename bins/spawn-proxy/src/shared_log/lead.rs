@@ -105,6 +105,7 @@ impl Candidate {
         let calls = Arc::new(Calls {
             executor: Executor { nodes: nodes.clone(), spawner },
             term: term.number(),
+            began: Instant::now(),
             takeover: self.options.takeover,
             control: Handle::current(),
             next_thread: AtomicUsize::new(0),
@@ -247,6 +248,7 @@ fn hold_deliveries(shared: &Arc<Shared>) -> impl Future<Output = ()> + use<> {
 struct Calls {
     executor: Executor,
     term: u64,
+    began: Instant,
     takeover: Duration,
     control: Handle,
     next_thread: AtomicUsize,
@@ -279,7 +281,7 @@ impl Calls {
             Call::Configure { before, now } => configured::serve(nodes, pipe, before, &now).await,
             Call::Pairs { node, known } => tables::serve(&nodes.shared, self.term, pipe, &node, known).await,
             Call::Report(report) => {
-                reports::take(&nodes.shared, &report, data);
+                reports::take(&nodes.shared, self.began.elapsed(), &report, data);
                 let is_better = reports::is_better(&nodes.shared, &report);
                 let should_lead = (self.rivals.lock().unwrap_or_else(PoisonError::into_inner)).should_lead(
                     pipe.peer(),

@@ -22,7 +22,7 @@ const DIFFERS: &[u8] = b"differs";
 pub(super) async fn send(follower: Arc<Follower>) {
     let (peers, mut last, mut counted) =
         (&follower.peers, Instant::now(), HashMap::<NodeId, [u64; 2]>::new());
-    let mut announced = HashMap::<NodeId, u64>::new();
+    let mut announced = HashMap::<NodeId, (u64, Instant)>::new();
     loop {
         let _ =
             tokio::time::timeout(INTERVAL.saturating_sub(last.elapsed()), peers.health_changed.notified())
@@ -34,8 +34,9 @@ pub(super) async fn send(follower: Arc<Follower>) {
             match own.live.role.absences() {
                 absences if absences == own.reported_absences => drop(announced.remove(id)),
                 absences if own.live.is_healthy() => back.push((id.clone(), absences)),
-                absences if announced.insert(id.clone(), absences) != Some(absences) => {
-                    gone.push(id.to_string())
+                absences if announced.get(id).is_none_or(|(known, _)| *known != absences) => {
+                    announced.insert(id.clone(), (absences, Instant::now()));
+                    gone.push(id.to_string());
                 }
                 _ => {}
             }
@@ -46,7 +47,7 @@ pub(super) async fn send(follower: Arc<Follower>) {
         last = Instant::now();
 
         let reach = follower.lock().active.values().filter(|own| own.is_reached()).count();
-        let mut report = Report { reach, suspects: gone, reads: Vec::new() };
+        let mut report = Report { reach, suspects: gone, long_away: Vec::new(), reads: Vec::new() };
         // If every node was away, it was this proxy. Doubting them all would leave none to compare with.
         let was_cut_off = |state: &State| {
             state.active.len() > 1
@@ -55,7 +56,12 @@ pub(super) async fn send(follower: Arc<Follower>) {
         if was_cut_off(&follower.lock()) {
             report.suspects.clear();
         } else {
-            report.suspects.extend(back.iter().map(|(id, _)| id.to_string()));
+            for (id, absences) in &back {
+                let is_long = announced.get(id).is_some_and(|(known, since)| {
+                    known == absences && since.elapsed() >= long_absence(&follower.shared)
+                });
+                if is_long { &mut report.long_away } else { &mut report.suspects }.push(id.to_string());
+            }
         }
         let table = follower.shared.table.load_full();
         counted.retain(|id, _| table.get(id).is_some());
@@ -88,6 +94,12 @@ pub(super) async fn send(follower: Arc<Follower>) {
     }
 }
 
+/// The leader's own checks cannot miss a node that is away for this long. If they found nothing, it was the proxy
+/// that was cut off.
+fn long_absence<L>(shared: &Shared<L>) -> Duration {
+    shared.config.load().health.interval * 2
+}
+
 /// At the leader: whether the proxy of this report reaches more nodes.
 pub(super) fn is_better(shared: &Shared, report: &Report) -> bool {
     let table = shared.table.load();
@@ -99,13 +111,14 @@ pub(super) fn is_better(shared: &Shared, report: &Report) -> bool {
     is_better
 }
 
-/// At the leader: acts on a report.
-pub(super) fn take(shared: &Shared, report: &Report, targets: Bytes) {
+/// At a leader whose checks have run for the time `led`: acts on a report.
+pub(super) fn take(shared: &Shared, led: Duration, report: &Report, targets: Bytes) {
     // A reload reaches the leader with the next report of its own proxy.
     shared.driver().refresh();
     let table = shared.table.load();
     let live = |id: &String| Some(&table.get(&id.parse().ok()?)?.live);
-    for live in report.suspects.iter().filter_map(live) {
+    let unseen = report.long_away.iter().filter(|_| led < long_absence(shared));
+    for live in report.suspects.iter().chain(unseen).filter_map(live) {
         shared.driver().send(Event::Suspected(&live.id));
     }
     for (id, answered, failed) in &report.reads {

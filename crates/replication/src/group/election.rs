@@ -62,7 +62,9 @@ impl Step<'_> {
             let Replica { observed, record, writes, .. } = &group.replicas[*at];
             // A node that takes no writes, or soon will not, is still better than none.
             let takes_writes = !observed.is_draining && !observed.is_copied;
-            (takes_writes, !writes.is_failing, record.primary, !record.unchecked, !observed.is_behind)
+            // Writes and reads wait until a new primary has caught up.
+            let freshness = (!observed.is_behind, observed.applied_before);
+            (takes_writes, !writes.is_failing, record.primary, !record.unchecked, freshness)
         };
         if group.policy.has_primary
             && let Some(best) =
