@@ -133,7 +133,10 @@ impl Attempt {
         loop {
             let mut resumed = self.shared().driver().resumed.subscribe();
             match self.turn() {
-                Turn::Waits if self.is_streamed() != Some(true) => drop(resumed.changed().await),
+                Turn::Waits if self.is_streamed() != Some(true) => {
+                    self.baton.pass();
+                    drop(resumed.changed().await);
+                }
                 turn => return turn != Turn::Follows,
             }
         }

@@ -11,6 +11,7 @@ use tracing::Instrument;
 use update_log::{DeliveryOutcome, DeliveryState, LogError, Report, Write, WriteResponse};
 
 use super::answers;
+use super::baton::Baton;
 use super::dead_letters::SequenceList;
 use super::lockstep::Lockstep;
 use super::receive::{Ending, Receiver};
@@ -35,6 +36,7 @@ pub(super) struct Attempt {
     /// The write.
     pub write: Arc<Write>,
     pub lockstep: Rc<Lockstep>,
+    pub baton: Baton,
     /// The number of this attempt, from 1.
     pub number: u32,
     /// Earlier failures that count against the write.
@@ -102,19 +104,28 @@ impl Attempt {
         if !log.begin_attempt(&self.live.id, sequence).await {
             return self.result(AttemptOutcome::Finished, 0, String::new());
         }
+        self.take_baton().await;
         let leads = self.config.mode == Mode::Primary && self.turn() == Turn::Leads;
         let sent_before = self.announce().await;
         let sent = Instant::now();
-        let exchanged = self.exchange(leads).await;
+        let exchanged = tokio::select! {
+            biased;
+            exchanged = self.exchange(leads) => exchanged,
+            never = self.limit_turn() => match never {},
+        };
         self.lockstep.answered_after(sent.elapsed());
         let (mut receiver, large_refusal) = match exchanged {
             Ok(answer) => answer,
-            Err(error) => return self.unanswered(&error, sent_before).await,
+            Err(error) => {
+                self.baton.pass();
+                return self.unanswered(&error, sent_before).await;
+            }
         };
         let (status, kind) = (receiver.status, RequestKind::of_write(&self.write.method));
         let (shared, live) = (self.shared().clone(), self.live.clone());
         let result = if self.is_refusal(status, leads) {
             tracing::debug!(status = status.as_u16(), "refused");
+            self.baton.pass();
             if is_final(status) {
                 live.answered(kind)
             } else {

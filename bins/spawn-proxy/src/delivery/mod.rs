@@ -4,6 +4,7 @@
 mod accepted;
 pub mod answers;
 mod attempt;
+mod baton;
 pub mod dead_letters;
 pub mod deliverer;
 mod failed;

@@ -68,6 +68,8 @@ pub struct Shared<L = Log> {
     pub metrics: Metrics,
     /// The URL of the API, without a trailing slash.
     pub api_url: String,
+    /// Held by the node whose turn it is, where nodes take turns at writes.
+    pub baton: Arc<tokio::sync::Mutex<()>>,
     /// Ends the worker threads.
     pub end: Arc<Notify>,
 }
@@ -93,6 +95,7 @@ impl Shared<()> {
             comparisons: Arc::default(),
             metrics: Metrics::default(),
             api_url,
+            baton: Arc::default(),
             end: Arc::default(),
         }
     }
@@ -124,6 +127,7 @@ impl Shared<()> {
             comparisons: self.comparisons.clone(),
             metrics: self.metrics.clone(),
             api_url: self.api_url.clone(),
+            baton: Arc::default(),
             end: Arc::default(),
         }
     }

@@ -1,0 +1,68 @@
+//! With a log in Redis and a primary, lets only one node at a time work on a write that must not be applied twice.
+//!
+//! The machine of the leader often has a node too. When it is lost, each other node that was working is in doubt, and
+//! has to get its write again. So one of any two must be idle, or the node that serves afterwards has a write twice.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::sleep;
+
+use super::attempt::Attempt;
+use crate::config::Mode;
+
+/// So many nodes take turns: one may be lost, one in doubt, and the third serves.
+const NODES: usize = 3;
+/// A slower write no longer holds up the other nodes.
+const LONGEST_TURN: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// The right to work, while an attempt has it.
+#[derive(Default)]
+pub(super) struct Baton(Cell<Option<OwnedMutexGuard<()>>>);
+
+impl Baton {
+    /// Lets the next node go. It is sent nothing before Redis has all that is recorded by now.
+    pub(super) fn pass(&self) {
+        self.0.take();
+    }
+}
+
+impl Attempt {
+    /// Waits for the node's turn, if it has to take one.
+    pub(super) async fn take_baton(&self) {
+        if self.takes_turns() {
+            self.baton.0.set(Some(self.shared().baton.clone().lock_owned().await));
+        }
+    }
+
+    fn takes_turns(&self) -> bool {
+        let may_be_doubled = self.shared().term.is_some()
+            && self.config.mode == Mode::Primary
+            && self.config.writes.ordering_rules.is_one_order()
+            && !self.is_idempotent();
+        may_be_doubled && {
+            let table = self.shared().table.load();
+            let by_priority = table.by_priority().iter().map(|at| &table.entries()[*at]);
+            let mut serving = by_priority.filter(|entry| entry.serves_clients()).take(NODES);
+            serving.any(|entry| Arc::ptr_eq(&entry.live, &self.live))
+        }
+    }
+
+    /// Runs beside the attempt, so that a node that is slow or gone does not stop the others.
+    pub(super) async fn limit_turn(&self) -> Infallible {
+        if let Some(held) = self.baton.0.take() {
+            self.baton.0.set(Some(held));
+            let began = Instant::now();
+            while self.live.is_healthy() && began.elapsed() < LONGEST_TURN {
+                sleep(LOOK_EVERY).await;
+                self.live.ask_for_check();
+            }
+            self.baton.pass();
+        }
+        std::future::pending().await
+    }
+}
