@@ -30,6 +30,11 @@ pub(crate) trait Disk: Send + Sync + 'static {
         None
     }
 
+    /// The size beyond which a file takes no more.
+    fn largest_file(&self) -> u64 {
+        u64::MAX
+    }
+
     /// Resolves when what was written survives a kill of this process; `None` if it does at once.
     fn outlives_process(&self) -> Option<crate::LogFuture<'static, ()>> {
         None

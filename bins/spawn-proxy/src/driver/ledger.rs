@@ -34,12 +34,11 @@ impl Ledger for LogLedger<'_> {
     }
 
     fn stored(&self, node: &NodeId) -> Stored {
-        let notes = self.0.notes(node);
-        let note = |name| notes.iter().find(|(key, _)| key == name).map_or(&[][..], |(_, value)| value);
+        let note = |key| self.0.note(node, key).unwrap_or_default();
         let above = self.0.queue(node).and_then(|queue| queue.cursor.above().last());
         Stored {
-            record: serde_json::from_slice(note(RECORD)).unwrap_or_default(),
-            probes: serde_json::from_slice(note(PROBES)).unwrap_or_default(),
+            record: serde_json::from_slice(&note(RECORD)).unwrap_or_default(),
+            probes: serde_json::from_slice(&note(PROBES)).unwrap_or_default(),
             unjudged: self.0.unjudged(node).iter().map(|sequence| sequence.0).collect(),
             newest: above.map_or(self.cursor(node) - 1, |last| last.0),
         }

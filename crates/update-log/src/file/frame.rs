@@ -5,9 +5,9 @@
 
 use crate::codec::{Corrupt, Input};
 
-/// The format version of every file written. Version 1 did not record which writes were unanswered, and
-/// version 2 had no records for judging.
-pub(crate) const VERSION: u32 = 3;
+/// The format version of every file written. Version 1 did not record which writes were unanswered,
+/// version 2 had no records for judging, and version 3 kept all notes in one file.
+pub(crate) const VERSION: u32 = 4;
 /// The length of a file's header.
 pub(crate) const FILE_HEADER: usize = 32;
 /// The length of a frame's header.
@@ -269,11 +269,11 @@ mod tests {
     fn a_later_version_and_a_damaged_header_are_different_errors() {
         let mut head = file_header(KIND, FileHead { number: 3, salt: 9 });
         assert_eq!(parse_file_header(KIND, &head), Ok(FileHead { number: 3, salt: 9 }));
-        head[8] = 4;
+        head[8] = 5;
         assert_eq!(parse_file_header(KIND, &head), Err(HeadError::Bad));
         let crc = crc32c::crc32c(&head[..28]);
         head[28..].copy_from_slice(&crc.to_le_bytes());
-        assert_eq!(parse_file_header(KIND, &head), Err(HeadError::Newer(4)));
+        assert_eq!(parse_file_header(KIND, &head), Err(HeadError::Newer(5)));
         assert_eq!(parse_file_header(*b"another\0", &head), Err(HeadError::Bad));
     }
 }

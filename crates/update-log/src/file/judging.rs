@@ -217,6 +217,12 @@ impl FileLog {
         core.change_notes(slot, change);
     }
 
+    /// One note of a node.
+    pub fn note(&self, node: &NodeId, key: &[u8]) -> Option<Bytes> {
+        let core = self.shared.core();
+        core.notes.get(core.state.slot(node)?, key).cloned()
+    }
+
     /// The keys and values of a node's notes, in any order.
     pub fn notes(&self, node: &NodeId) -> Vec<(Bytes, Bytes)> {
         let core = self.shared.core();

@@ -5,7 +5,7 @@ use super::files::{ANSWERS, LOG};
 use super::frame;
 use super::journal::EMPTY_FILE;
 use super::keys::AnswerLocation;
-use super::notes;
+use super::notes::pages;
 use super::recover;
 use super::segment::Segment;
 use super::shared::{Shared, disk_error};
@@ -16,8 +16,6 @@ use crate::disk;
 use crate::format::answers;
 use crate::format::record::Record;
 
-/// An answers file is closed when it has grown to this.
-const ANSWERS_BYTES: u64 = 64 << 20;
 /// Maximum number of responses held in memory while the disk fails; beyond it only the keys are held.
 const MAX_UNWRITTEN: usize = 16 * 1024;
 
@@ -82,7 +80,7 @@ impl Writer {
         let now_ms = self.clock.now_ms();
         let old = self.answers_since_ms < rotation_cutoff(now_ms, self.limits.remember_ms);
         let mut write = || {
-            if old || self.answers.current().is_none_or(|(_, len)| len > ANSWERS_BYTES) {
+            if old || self.answers.current().is_none_or(|(_, len)| len > self.limits.answers_bytes) {
                 self.answers.sync()?;
                 let (number, _) = self.answers.begin_after(recover::answers_beginning, now_ms)?;
                 self.shared.core().keys.add_file(number as u32, EMPTY_FILE);
@@ -152,8 +150,10 @@ impl Writer {
             let before = core.state.trimmable(now_ms, retain_ms, retain_bytes);
             (before > core.state.trimmed()).then_some(before)
         };
-        if let Some(error) = before.and_then(|before| self.trim(before).err()) {
-            tracing::debug!(%error, "cannot remove old segments yet, retrying");
+        let Some(before) = before else { return };
+        let trimmed = self.trim(before);
+        if let (Err(error), false) = (&trimmed, std::mem::replace(&mut self.cannot_trim, trimmed.is_err())) {
+            tracing::warn!(%error, "cannot remove old segments, so the log grows: retrying");
         }
     }
 
@@ -172,18 +172,10 @@ impl Writer {
         }
     }
 
-    fn save_notes(&self) -> Result<(), LogError> {
-        let bytes = {
-            let mut core = self.shared.core();
-            if !std::mem::take(&mut core.notes.dirty) {
-                return Ok(());
-            }
-            core.notes.encode()
-        };
-        disk::replace(&*self.shared.disk, notes::FILE, &bytes).map_err(|error| {
-            self.shared.core().notes.dirty = true;
-            disk_error(&*self.shared.disk, "write", notes::FILE, error)
-        })
+    fn save_notes(&mut self) -> Result<(), LogError> {
+        self.pages
+            .save(&self.shared)
+            .map_err(|error| disk_error(&*self.shared.disk, "write", pages::FILE, error))
     }
 
     /// Starts a new segment, so that the last one can be deleted: when it is old, or when the disk is `short` of

@@ -176,7 +176,8 @@ impl FileLog {
     ) -> Result<(Arc<Self>, u64), OpenError> {
         let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let limits = Limits {
-            segment_bytes: options.segment_bytes.clamp(1, 1 << 30),
+            segment_bytes: options.segment_bytes.clamp(1, (disk.largest_file() / 2).min(1 << 30)),
+            answers_bytes: disk.largest_file().min(128 << 20) / 2,
             retain_ms: ms(options.retain),
             retain_bytes: options.retain_bytes,
             remember_ms: ms(options.remember),
@@ -188,6 +189,7 @@ impl FileLog {
             state,
             keys,
             notes,
+            pages,
             files,
             bodies,
             dead,
@@ -209,6 +211,7 @@ impl FileLog {
         let answers = Journal::new(disk.clone(), ANSWERS, next_answers, None);
         let shared = Arc::new(Shared::new(core, disk, options.max_pending_bytes, options.max_keys));
         let mut writer = Writer::new(shared.clone(), log, answers, clock, limits, options.boot);
+        writer.pages = pages;
         writer.start(last.is_some() && !clean).map_err(open_error)?;
         let skipped = writer.skip_to(next.0).map_err(open_error)?;
         let writer = Arc::new(Mutex::new(writer));

@@ -10,6 +10,7 @@ use super::frame::{self, End, FILE_HEADER, FRAME_HEADER, Frame};
 use super::journal::FileNaming;
 use super::keys::{AnswerLocation, Key, Keys};
 use super::notes::Notes;
+use super::notes::pages::Pages;
 use super::spool;
 use super::state::State;
 use crate::codec::{Corrupt, Decoded, Input, put_number};
@@ -23,6 +24,7 @@ pub(crate) struct Recovered {
     pub(crate) state: State,
     pub(crate) keys: Keys,
     pub(crate) notes: Notes,
+    pub(crate) pages: Pages,
     pub(crate) files: HashMap<u64, Arc<dyn DiskFile>>,
     pub(crate) bodies: BTreeMap<u64, SpooledBody>,
     pub(crate) dead: BTreeMap<(Slot, u64), DeadLetter>,
@@ -54,11 +56,12 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, remember_ms: u64) -> Result<Recovere
     if segments.is_empty() && (!answers.is_empty() || !dead.is_empty()) {
         return Err(damaged(&**disk, LOG.folder, 0, "all segments are missing"));
     }
+    let (pages, notes) = Pages::load(&**disk)?;
     let mut replay = Replay {
         disk: &**disk,
         state: State::empty(),
         keys: Keys::new(remember_ms),
-        notes: Notes::load(&**disk)?,
+        notes,
         bodies: BTreeMap::new(),
         files: HashMap::new(),
         newest_ms: 0,
@@ -84,6 +87,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, remember_ms: u64) -> Result<Recovere
         state,
         keys,
         notes,
+        pages,
         files,
         dead: dead.into_iter().map(|(key, stored)| (key, stored.letter)).collect(),
         retried,
@@ -94,6 +98,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, remember_ms: u64) -> Result<Recovere
         outcomes,
     };
     check_bodies(&**disk, &recovered)?;
+    recovered.pages.remove_unlisted(&**disk);
     Ok(recovered)
 }
 

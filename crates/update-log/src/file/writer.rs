@@ -13,6 +13,7 @@ use super::dead_letters;
 use super::frame;
 use super::inbox::Command;
 use super::journal::Journal;
+use super::notes::pages::Pages;
 use super::shared::{Shared, disk_error};
 use crate::disk::DiskFile;
 use crate::format::encode;
@@ -38,6 +39,8 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) segment_bytes: u64,
+    /// An answers file is closed when it has grown to this.
+    pub(crate) answers_bytes: u64,
     pub(crate) retain_ms: u64,
     pub(crate) retain_bytes: u64,
     pub(crate) remember_ms: u64,
@@ -70,6 +73,9 @@ pub(crate) struct Writer {
     pub(super) log: Journal,
     pub(super) answers: Journal,
     pub(super) answers_since_ms: u64,
+    pub(super) pages: Pages,
+    /// The last trim has failed, and that was logged.
+    pub(super) cannot_trim: bool,
     pub(super) clock: LogClock,
     pub(super) limits: Limits,
     /// Delivery records written since the last sync.
@@ -135,6 +141,8 @@ impl Writer {
             last_sync: Duration::ZERO,
             boot,
             ended: false,
+            pages: Pages::default(),
+            cannot_trim: false,
         }
     }
 

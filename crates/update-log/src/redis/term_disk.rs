@@ -15,7 +15,7 @@ use crate::disk::{self, Disk, DiskFile, RealDisk};
 use crate::file::recover::FOLDERS;
 use crate::file::spool;
 
-/// The size of a string in Redis.
+/// The size of a string in Redis, unless `proto-max-bulk-len` is lower.
 const MAX_FILE: u64 = 512 << 20;
 /// Bytes that are fetched at once, and that an upload may be ahead of Redis.
 const PIECE: usize = 1 << 20;
@@ -24,6 +24,7 @@ pub(super) struct TermDisk {
     local: RealDisk,
     commits: Arc<Commits>,
     term: u64,
+    largest_file: u64,
     created: AtomicU64,
     /// The key of each file. Links share one.
     keys: Mutex<HashMap<String, Arc<Key>>>,
@@ -73,7 +74,11 @@ impl TermDisk {
             key.links.fetch_add(1, Relaxed);
             keys.insert(name, key.clone());
         }
-        Ok(Self { local, commits, term, created: 0.into(), keys: Mutex::new(keys) })
+        // Where `CONFIG` is forbidden, the default has to do.
+        let limit = redis::cmd("CONFIG").arg(&["GET", "proto-max-bulk-len"]).query_async(connection).await;
+        let limit: HashMap<String, u64> = limit.unwrap_or_default();
+        let largest_file = limit.into_values().fold(MAX_FILE, u64::min);
+        Ok(Self { local, commits, term, largest_file, created: 0.into(), keys: Mutex::new(keys) })
     }
 
     fn keys(&self) -> MutexGuard<'_, HashMap<String, Arc<Key>>> {
@@ -110,6 +115,7 @@ impl TermDisk {
             local,
             key,
             commits: self.commits.clone(),
+            largest: self.largest_file,
             is_upload: name.starts_with(spool::FOLDER),
         })
     }
@@ -165,6 +171,10 @@ impl Disk for TermDisk {
         memory.then_some("Redis has almost reached its maxmemory").or_else(|| self.local.shortage())
     }
 
+    fn largest_file(&self) -> u64 {
+        self.largest_file
+    }
+
     fn outlives_process(&self) -> Option<LogFuture<'static, ()>> {
         Some(Box::pin(self.commits.commit()))
     }
@@ -178,17 +188,20 @@ struct TermFile {
     local: Arc<dyn DiskFile>,
     key: Arc<Key>,
     commits: Arc<Commits>,
+    largest: u64,
     /// It is a client's body, which is written on a thread that may block.
     is_upload: bool,
 }
 
 impl DiskFile for TermFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-        if offset + bytes.len() as u64 > MAX_FILE {
-            return Err(io::Error::new(
-                io::ErrorKind::FileTooLarge,
-                "Redis stores at most 512 MiB in one piece",
-            ));
+        // Redis would refuse it in the middle of a commit, and in every repeat of that.
+        if offset + bytes.len() as u64 > self.largest {
+            let why = format!(
+                "Redis stores at most {} MiB in one piece: see its proto-max-bulk-len",
+                self.largest >> 20
+            );
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
         }
         // Whole or not at all, so that Redis never has a part of a frame.
         disk::write_all(&*self.local, bytes, offset)?;

@@ -29,6 +29,26 @@ fn a_log_of_format_2_opens_whole_and_goes_on() {
     opens_whole_and_goes_on("tests/data/format-2");
 }
 
+#[test]
+fn a_log_of_format_3_opens_whole_and_its_notes_move_into_pages() {
+    let dir = tempfile::tempdir().unwrap();
+    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-3"), dir.path());
+    let options = || FileLogOptions { retain: Duration::ZERO, ..FileLogOptions::new(dir.path()) };
+    let all_notes = |log: &FileLog| {
+        let mut all: Vec<_> = log.nodes().iter().flat_map(|node| log.notes(node)).collect();
+        all.sort();
+        all
+    };
+    let log = FileLog::open(options()).unwrap();
+    let before = all_notes(&log);
+    // Twenty ids at each of the two nodes that were not primary.
+    assert_eq!(before.iter().filter(|(key, _)| key.starts_with(b"=")).count(), 40);
+    until("a page", || dir.path().join("notes-0").exists().then_some(()));
+    wait(log.close()).unwrap();
+    drop(log);
+    assert_eq!(all_notes(&FileLog::open(options()).unwrap()), before);
+}
+
 /// Each sample has the same history: three nodes, one unreachable, a key, a dead letter and a large body.
 fn opens_whole_and_goes_on(sample: &str) {
     let dir = tempfile::tempdir().unwrap();
@@ -53,5 +73,5 @@ fn opens_whole_and_goes_on(sample: &str) {
         }
         wait(log.close()).unwrap();
     }
-    assert_eq!(std::fs::read_to_string(dir.path().join("update-log.format")).unwrap(), "3\n");
+    assert_eq!(std::fs::read_to_string(dir.path().join("update-log.format")).unwrap(), "4\n");
 }

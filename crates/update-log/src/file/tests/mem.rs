@@ -187,7 +187,7 @@ fn mixed(content: &Content, dice: &mut Dice) -> Vec<u8> {
 
 impl Disk for MemDisk {
     fn list(&self, folder: &str) -> io::Result<Vec<String>> {
-        let prefix = format!("{folder}/");
+        let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
         let tree = self.0.lock().unwrap();
         Ok(tree.names.keys().filter_map(|name| name.strip_prefix(&prefix)).map(str::to_owned).collect())
     }
@@ -241,11 +241,11 @@ impl Disk for MemDisk {
     fn sync_folder(&self, folder: &str) -> io::Result<()> {
         let mut tree = self.0.lock().unwrap();
         tree.begin(Op::SyncFolder, folder)?;
-        let prefix = format!("{folder}/");
+        let is_inside = |name: &str| name.split_once('/').map_or("", |(folder, _)| folder) == folder;
         let kept: BTreeMap<_, _> =
-            tree.durable_names.iter().filter(|(name, _)| !name.starts_with(&prefix)).map(clone).collect();
+            tree.durable_names.iter().filter(|(name, _)| !is_inside(name)).map(clone).collect();
         let inside: BTreeMap<_, _> =
-            tree.names.iter().filter(|(name, _)| name.starts_with(&prefix)).map(clone).collect();
+            tree.names.iter().filter(|(name, _)| is_inside(name)).map(clone).collect();
         tree.durable_names = kept.into_iter().chain(inside).collect();
         Ok(())
     }

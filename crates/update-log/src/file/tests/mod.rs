@@ -9,6 +9,7 @@ mod judging;
 mod keys;
 mod mem;
 mod model;
+mod notes;
 mod redelivery;
 mod retain;
 mod rewind;

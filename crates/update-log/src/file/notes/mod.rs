@@ -1,0 +1,123 @@
+//! Notes: keys and values that belong to a node, and outlive the segments in which they were set.
+//!
+//! Changes are records like any other. Before segments are removed, the notes that have changed are saved in
+//! [`pages`], with the version of the last change; recovery skips the records up to that one.
+
+pub(crate) mod pages;
+
+use std::collections::{HashMap, HashSet};
+
+use bytes::Bytes;
+
+use crate::codec::{Corrupt, Decoded};
+use crate::format::record::{NoteChange, Slot};
+
+/// A note, or without a value its removal.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    slot: Slot,
+    key: Bytes,
+    value: Option<Bytes>,
+}
+
+impl Entry {
+    fn size(&self) -> u64 {
+        size(&self.key, self.value.as_deref().unwrap_or_default())
+    }
+}
+
+/// About what a note takes in a page.
+fn size(key: &[u8], value: &[u8]) -> u64 {
+    (key.len() + value.len() + 3) as u64
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    by_slot: HashMap<Slot, HashMap<Bytes, Bytes>>,
+    version: u64,
+    /// The [`size`] of all notes.
+    bytes: u64,
+    /// The notes of which the pages have another value, or none.
+    unsaved: HashSet<(Slot, Bytes)>,
+}
+
+impl Notes {
+    pub(crate) fn of(&self, slot: Slot) -> Vec<(Bytes, Bytes)> {
+        self.by_slot
+            .get(&slot)
+            .into_iter()
+            .flatten()
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect()
+    }
+
+    pub(crate) fn get(&self, slot: Slot, key: &[u8]) -> Option<&Bytes> {
+        self.by_slot.get(&slot)?.get(key)
+    }
+
+    fn put(&mut self, Entry { slot, key, value }: Entry) {
+        let own = self.by_slot.entry(slot).or_default();
+        self.bytes -= own.remove(&key).map_or(0, |old| size(&key, &old));
+        if let Some(value) = value {
+            self.bytes += size(&key, &value);
+            own.insert(key, value);
+        }
+    }
+
+    fn set(&mut self, slot: Slot, key: Bytes, value: Option<Bytes>) {
+        self.unsaved.insert((slot, key.clone()));
+        self.put(Entry { slot, key, value });
+    }
+
+    /// Makes a change, and returns its version.
+    pub(crate) fn change(&mut self, slot: Slot, change: NoteChange) -> u64 {
+        match change {
+            NoteChange::Set { key, value } => self.set(slot, key, Some(value)),
+            NoteChange::Remove { key } => self.set(slot, key, None),
+            NoteChange::CopyOf(from) => {
+                self.of(slot).into_iter().for_each(|(key, _)| self.set(slot, key, None));
+                self.of(from).into_iter().for_each(|(key, value)| self.set(slot, key, Some(value)));
+            }
+        }
+        self.version += 1;
+        self.version
+    }
+
+    /// Makes a recorded change, unless the pages include it.
+    pub(crate) fn replay(&mut self, version: u64, slot: Slot, change: NoteChange) -> Decoded<()> {
+        if version > self.version + 1 {
+            return Err(Corrupt("the file 'notes' is missing, or older than the log"));
+        }
+        if version > self.version {
+            self.change(slot, change);
+        }
+        Ok(())
+    }
+
+    /// Needs no entries in the pages, since a slot is never used again.
+    pub(crate) fn retain(&mut self, keep: impl Fn(Slot) -> bool) {
+        let dropped = self.by_slot.extract_if(|slot, _| !keep(*slot)).flat_map(|(_, notes)| notes);
+        self.bytes -= dropped.map(|(key, value)| size(&key, &value)).sum::<u64>();
+        self.unsaved.retain(|(slot, _)| keep(*slot));
+    }
+
+    /// Has the entries of a page that is to be deleted saved again, unless they are outdated.
+    fn save_again(&mut self, entries: Vec<Entry>) {
+        for Entry { slot, key, value } in entries {
+            // The key that is held already, so that no second copy stays in memory.
+            match self.by_slot.get(&slot).map(|own| own.get_key_value(&key)) {
+                Some(Some((key, now))) if Some(now) == value.as_ref() => {
+                    self.unsaved.insert((slot, key.clone()))
+                }
+                Some(None) if value.is_none() => self.unsaved.insert((slot, key)),
+                _ => false,
+            };
+        }
+    }
+
+    /// What the pages lack to be those of the present version.
+    fn take_unsaved(&mut self) -> Vec<Entry> {
+        let unsaved = std::mem::take(&mut self.unsaved).into_iter();
+        unsaved.map(|(slot, key)| Entry { value: self.get(slot, &key).cloned(), slot, key }).collect()
+    }
+}
