@@ -10,6 +10,7 @@ mod profiles;
 mod reads;
 mod real;
 mod service;
+mod takeover;
 mod translation;
 
 use std::net::SocketAddr;

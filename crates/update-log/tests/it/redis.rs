@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::queue::Sequence;
-use testkit::{FaultLink, RedisServer, TempDir, eventually};
+use testkit::{FaultLink, Program, RedisServer, TempDir, eventually, free_port};
 use update_log::{RedisOptions, StoreError};
 
 use crate::support::redis::{Relay, ask, connect, lead, look, open_log, options};
@@ -91,6 +91,69 @@ async fn nothing_is_confirmed_without_the_replica() {
     link.heal();
     appended.await.unwrap();
     assert_eq!(sequences(&open_at(&log, &node(1)).await), [1]);
+}
+
+/// The order in which Sentinel loses writes: one replica is promoted, and the other still follows the old master.
+#[tokio::test]
+async fn a_master_that_the_sentinels_have_replaced_confirms_nothing_although_a_replica_follows_it() {
+    let (master, dir, port) = (RedisServer::start().await, TempDir::new(), free_port());
+    let replicas = [RedisServer::start().await, RedisServer::start().await];
+    let _: () = ask(&master, &["CONFIG", "SET", "repl-diskless-sync-delay", "0"]).await;
+    for replica in &replicas {
+        let _: () = ask(replica, &["REPLICAOF", "127.0.0.1", &master.addr().port().to_string()]).await;
+    }
+    eventually("the replicas to follow", LIMIT, async || {
+        (ask::<String>(&master, &["INFO", "replication"]).await.matches("=online").count() == 2).then_some(())
+    })
+    .await;
+    // Its quorum is out of reach, so it does nothing by itself.
+    let start_sentinel = |of: &RedisServer| {
+        let settings = format!(
+            "port {port}\nbind 127.0.0.1\ndir {}\nsentinel monitor log 127.0.0.1 {} 9\n",
+            dir.display(),
+            of.addr().port()
+        );
+        Program::new("redis-server").arg(dir.write("sentinel.conf", settings)).arg("--sentinel").start()
+    };
+    let mut sentinel = start_sentinel(&master);
+    let options = options(&format!("redis://127.0.0.1:{port}?sentinel=log&replicas=1"), &dir);
+    eventually("the Sentinel", LIMIT, async || look(&options).await.ok()).await;
+    let term = lead(&options).await;
+    let log = open_log(&term);
+    log.subscribe(&node(1)).await.unwrap();
+
+    sentinel.kill9();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let appended = tokio::time::timeout(LIMIT, append(&log, new_write("/on-all-replicas", b"")));
+    appended.await.expect("what all replicas have needs no Sentinel");
+
+    let _: () = ask(&replicas[0], &["REPLICAOF", "NO", "ONE"]).await;
+    let mut appended = log.append(new_write("/would-be-lost", b""));
+    assert!(tokio::time::timeout(Duration::from_secs(2), &mut appended).await.is_err());
+
+    let _sentinel = start_sentinel(&replicas[0]);
+    let _: () = ask(&replicas[1], &["REPLICAOF", "127.0.0.1", &replicas[0].addr().port().to_string()]).await;
+    let _: () = ask(&replicas[0], &["CONFIG", "SET", "repl-diskless-sync-delay", "0"]).await;
+    appended.await.expect("the term goes on at the new master");
+    drop(master);
+    assert_eq!(stored(&replicas[0]).await, [1, 2]);
+}
+
+#[tokio::test]
+async fn a_body_beyond_the_size_of_a_string_is_refused_alone() {
+    let (server, dir) = (RedisServer::start().await, TempDir::new());
+    let _: () = ask(&server, &["CONFIG", "SET", "proto-max-bulk-len", "2mb"]).await;
+    let term = lead(&options(&server.url(), &dir)).await;
+    let log = open_log(&term);
+    log.subscribe(&node(1)).await.unwrap();
+    let (mut spool, piece) = (log.spool().await.unwrap(), bytes::Bytes::from(vec![7; 1 << 20]));
+    spool.write(piece.clone()).await.and(spool.write(piece.clone()).await).unwrap();
+    let refusal = spool.write(piece).await.unwrap_err().to_string();
+    assert!(refusal.contains("proto-max-bulk-len"), "{refusal}");
+    for _ in 0..50 {
+        append(&log, new_write("/small", &[7; 60_000])).await;
+    }
+    assert_eq!(stored(&server).await.len(), 50);
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Changes of the leader that clients should not notice, and a Redis that loses commits or its replica.
 
+use std::path::Path;
 use std::time::Duration;
 
 use testkit::http::{ask, get};
@@ -12,6 +13,10 @@ const QUICK: &str = "updates.takeover = '3s'";
 
 async fn connect(server: &RedisServer) -> redis::aio::MultiplexedConnection {
     redis::Client::open(server.url()).unwrap().get_multiplexed_async_connection().await.unwrap()
+}
+
+fn copy(from: &Path, to: &Path) {
+    assert!(std::process::Command::new("cp").arg("-rT").args([from, to]).status().unwrap().success());
 }
 
 fn sequences(node: &RecorderNode) -> Vec<u64> {
@@ -118,9 +123,6 @@ async fn lost_sequences_are_skipped_and_a_node_that_lacks_their_writes_is_out_of
     proxy.caught_up().await;
     // What a replica would have that stopped here.
     let (folder, backup) = (server.folder().to_owned(), dir.join("backup"));
-    let copy = |from, to| {
-        assert!(std::process::Command::new("cp").arg("-rT").args([from, to]).status().unwrap().success())
-    };
     server.process().sigstop();
     copy(&folder, &backup);
     server.process().sigcont();
@@ -148,4 +150,52 @@ async fn lost_sequences_are_skipped_and_a_node_that_lacks_their_writes_is_out_of
     assert_eq!(queues[0]["state"], "flowing", "{queues:?}");
     assert_eq!(queues[1]["sync"]["reason"], "lost", "{queues:?}");
     assert!(get(proxy.api, "/metrics").await.text().contains("spawn_proxy_log_lost_total 3"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_whose_delivery_redis_forgets_is_not_repeated_over_later_ones() {
+    let (mut server, nodes, dir) = (RedisServer::start().await, RecorderNode::start_many(1), TempDir::new());
+    let proxy = flags(&server).nodes(&nodes).and(&["--ack", "queued"]).settings(&dir, QUICK).start().await;
+    assert_eq!(proxy.change(nodes[0].addr(), r#"{"maintenance":true}"#).await, 202);
+    assert_eq!(proxy.put("/k", "old").await.status, 202);
+    let (folder, backup) = (server.folder().to_owned(), dir.join("backup"));
+    server.process().sigstop();
+    copy(&folder, &backup);
+    server.process().sigcont();
+
+    assert_eq!(proxy.change(nodes[0].addr(), r#"{"maintenance":false}"#).await, 202);
+    assert_eq!(proxy.put("/k", "new").await.status, 202);
+    let has = async |sequence: u64| {
+        let read = ask("GET", "/k").header("Spawn-Min-Sequence", sequence).of(proxy.addr).await;
+        (read.status == 200).then_some(())
+    };
+    eventually("the view to show both", SOON, async || has(2).await).await;
+    server.process().kill9();
+    copy(&backup, &folder);
+    server.restart().await;
+
+    eventually("a leader", SOON, async || {
+        (proxy.change(nodes[0].addr(), r#"{"maintenance":false}"#).await == 202).then_some(())
+    })
+    .await;
+    assert_eq!(proxy.put("/other", "v").await.status, 202);
+    proxy.caught_up().await;
+    assert_eq!(sequences(&nodes[0]), [1, 2, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_proxy_that_was_cut_off_from_two_nodes_does_not_unseat_them() {
+    let (server, nodes) = (Store::Redis.share().await, RecorderNode::start_many(3));
+    let start = |url| flags(&server).nodes(&nodes).and(&["--check-sec", "1", "--check-url", url]).spawn();
+    let (first, mut second) = (start("/from-here").await, start("/from-there").await);
+    assert_eq!(first.put("/k", "v").await.status, 200);
+    nodes[1..].iter().for_each(|node| node.rule(Rule::new(Act::Status(503)).path("/from-there")));
+    let returns = || first.process.log().iter().filter(|line| line.contains("back in service")).count();
+    eventually("the first report to be dealt with", SOON, async || (returns() == 2).then_some(())).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+
+    nodes[1..].iter().for_each(RecorderNode::heal);
+    second.process.logs("node is healthy").await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(returns(), 2);
 }

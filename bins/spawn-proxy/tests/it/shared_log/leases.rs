@@ -105,6 +105,8 @@ async fn open_delivery_is_dropped_before_another_proxy_takes_over() {
     // A sync that waits for this delivery gets a retryable error when the lease moves.
     let (api, sync) = (first.api, format!("/nodes/{}/{}/sync?from=start", node.ip(), node.port()));
     let sync = tokio::spawn(async move { ask("POST", &sync).of(api).await });
+    // Nothing shows that it has arrived, and after the cut it would wait for a leader instead.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     link.cut();
     let events = eventually("the second proxy to deliver", SOON, async || {
         Some(record.lock().unwrap().clone()).filter(|events| events.len() >= 3)
