@@ -161,12 +161,16 @@ impl Step<'_> {
 
     /// Takes a replica out of sync, unless it is the last one.
     pub(super) fn take_out(&mut self, at: usize, finding: Finding) {
+        // One that may have a write twice lacks nothing, so it is better than nodes that may never return.
+        let lacks_nothing = matches!(finding.reason, Reason::Repeated | Reason::Unproven);
         let others = self
             .group
             .replicas
             .iter()
             .enumerate()
-            .filter(|(other, own)| *other != at && !own.is_out_of_sync())
+            .filter(|(other, own)| {
+                *other != at && !own.is_out_of_sync() && (own.is_present() || !lacks_nothing)
+            })
             .count();
         let Replica { id: node, record, writes, checks, .. } = &mut self.group.replicas[at];
         let wrong = (finding.reason != Reason::DeadLetter).then(|| finding.sequence.unwrap_or(1));

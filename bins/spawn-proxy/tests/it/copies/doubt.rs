@@ -62,6 +62,24 @@ async fn an_answer_that_says_nothing_clears_a_node_only_in_broadcast_mode() {
 }
 
 #[tokio::test]
+async fn the_last_node_that_is_up_is_not_taken_out_for_a_repeat() {
+    let copies = three(false);
+    let proxy = in_front_of(&copies).and(&["--mode", "primary"]).start().await;
+    proxy.change(copies[2].addr, r#"{"maintenance":true}"#).await;
+    assert_eq!(proxy.post("/counter", "").await.status, 200);
+    for copy in &copies[..2] {
+        eventually("the write", SOON, async || (proxy.pending(copy.addr).await == 0).then_some(())).await;
+        copy.kill().await;
+    }
+    eventually("both to be missed", SOON, async || (proxy.metric("node_up").await == 1.0).then_some(()))
+        .await;
+    copies[2].fail(Fault::DiesAfter);
+    proxy.change(copies[2].addr, r#"{"maintenance":false}"#).await;
+    eventually("the repeat", SOON, async || (proxy.pending(copies[2].addr).await == 0).then_some(())).await;
+    assert_eq!(proxy.get("/counter").await.json()["value"], 2);
+}
+
+#[tokio::test]
 async fn a_slow_write_is_waited_for_and_not_repeated() {
     for mode in ["broadcast", "primary"] {
         let (copies, dir) = (three(false), TempDir::new());
