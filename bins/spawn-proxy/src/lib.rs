@@ -13,6 +13,7 @@
 pub mod api;
 pub mod app;
 pub mod auth;
+mod backup;
 pub mod config;
 pub mod delivery;
 pub mod driver;

@@ -25,6 +25,18 @@ pub static PROGRAM: Program = Program {
             arguments: &[Argument::required("name", "The user's login name")],
         },
         Subcommand {
+            name: "backup",
+            about: "Copy the log with its translations: from Redis at any time, from files while the proxy is stopped",
+            settings: &[],
+            arguments: &[Argument::required("dir", "A new or empty directory")],
+        },
+        Subcommand {
+            name: "restore",
+            about: "Fill a new log from a backup, or move a log from files to Redis",
+            settings: &[],
+            arguments: &[Argument::required("dir", "A backup, or the directory `log` of a stopped proxy")],
+        },
+        Subcommand {
             name: "profile",
             about: "Print the settings of a profile, or list the profiles",
             settings: &[],

@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backup;
 mod body_file;
 mod cloning;
 mod codec;
@@ -28,6 +29,7 @@ use std::sync::Arc;
 use common::node::NodeId;
 use common::queue::{Cursor, Sequence};
 
+pub use backup::StoppedLog;
 pub use cloning::OngoingClone;
 pub use error::{AppendError, LogError, RewindError, UnsubscribeError};
 pub use file::{FileLog, FileLogOptions, OpenError};

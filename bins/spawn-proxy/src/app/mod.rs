@@ -22,6 +22,7 @@ use update_log::{FileLog, RedisOptions};
 
 use crate::api::{self, Api, Backend, Executor, panel};
 use crate::auth::{Auth, passwd};
+use crate::backup;
 use crate::config::tls::ActiveTls;
 use crate::config::{Config, LogLocation, ReloadableConfig};
 use crate::leader_client::LeaderClient;
@@ -50,6 +51,14 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     if start.subcommand == Some("profile") {
         start.one_shot();
         return profiles::print(start.arguments.get("name"), &mut std::io::stdout().lock());
+    }
+    if let Some(command @ ("backup" | "restore")) = start.subcommand {
+        start.one_shot();
+        let (runtime, dir) = (threads::runtime(1)?, start.arguments.get("dir").unwrap_or_default().as_ref());
+        return match command {
+            "backup" => runtime.block_on(backup::back_up(&start.config, dir)),
+            _ => runtime.block_on(backup::restore(&start.config, dir)),
+        };
     }
     let files = daemon::files::raise_limit();
     let control = threads::runtime(1)?;

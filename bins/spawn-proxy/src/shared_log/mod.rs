@@ -26,6 +26,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use update_log::{RedisOptions, StoreError};
 
+use crate::backup;
 use crate::config::Config;
 use crate::config::tls::upstream::UpstreamTls;
 use crate::leader_client::{Leader, LeaderClient};
@@ -77,6 +78,7 @@ impl SharedLog {
                 connected => break connected.map_err(failure)?,
             }
         };
+        backup::check_nothing_is_left_behind(config, &connection).await?;
         let (upstream_tls, stopping) =
             (watch::Sender::new(config.upstream_tls.clone()), watch::Sender::new(None));
         let follower =

@@ -12,6 +12,11 @@ use translate::{Limits, Pair, Table, TableFull};
 /// The key of a pair's note is this, followed by the public value.
 const NOTE: &[u8] = b"=";
 
+/// Whether the note with this key is a pair.
+pub fn is_pair(key: &[u8]) -> bool {
+    key.starts_with(NOTE)
+}
+
 /// Maximum number of additions that are kept for copies of the table.
 const MAX_ADDED: usize = 4096;
 
@@ -50,7 +55,7 @@ impl fmt::Debug for Dictionary {
 impl Dictionary {
     /// Replaces the table with the pairs among a node's notes.
     pub fn load(&self, notes: &[(Bytes, Bytes)]) {
-        let pairs = notes.iter().filter(|(key, _)| key.starts_with(NOTE));
+        let pairs = notes.iter().filter(|(key, _)| is_pair(key));
         let table = Table::new(
             pairs.filter_map(|(key, value)| Pair::decode(key.slice(NOTE.len()..), value)).collect(),
         );

@@ -20,7 +20,7 @@ use crate::LogError;
 use crate::disk::{Disk, RealDisk};
 
 /// Base name of the directory's format file.
-const PURPOSE: &str = "update-log";
+pub(crate) const PURPOSE: &str = "update-log";
 
 /// Settings of a [`FileLog`].
 #[derive(Debug, Clone)]

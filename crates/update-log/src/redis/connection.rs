@@ -32,11 +32,18 @@ pub struct Sight {
     pub view: Bytes,
 }
 
+impl Sight {
+    /// Whether the log is still as it was created.
+    pub fn is_unused(&self) -> bool {
+        (self.term, self.position) == (0, 0)
+    }
+}
+
 /// A connection to the server of a log. Clones share it. After an error, open a new one.
 #[derive(Debug, Clone)]
 pub struct RedisConnection {
-    options: Arc<RedisOptions>,
-    connection: MultiplexedConnection,
+    pub(super) options: Arc<RedisOptions>,
+    pub(super) connection: MultiplexedConnection,
     address: u64,
 }
 

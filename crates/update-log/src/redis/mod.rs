@@ -14,6 +14,7 @@ mod options;
 mod scripts;
 mod term;
 mod term_disk;
+mod transfer;
 
 pub use commits::Reservation;
 pub use connection::{RedisConnection, Sight};

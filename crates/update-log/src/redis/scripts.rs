@@ -13,9 +13,11 @@ macro_rules! script {
 pub(super) const ACQUIRE: &str = script!("acquire.lua");
 pub(super) const COMMIT: &str = script!("commit.lua");
 pub(super) const CREATE: &str = script!("create.lua");
+pub(super) const LIST: &str = script!("list.lua");
 pub(super) const LOOK: &str = script!("look.lua");
 pub(super) const PERMISSIONS: &str = script!("permissions.lua");
 pub(super) const REPORT_LOSS: &str = script!("report_loss.lua");
+pub(super) const RESTORE: &str = script!("restore.lua");
 
 /// A call of a script, without its arguments.
 pub(super) fn call(options: &RedisOptions, script: &str) -> Cmd {

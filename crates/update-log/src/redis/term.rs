@@ -113,8 +113,7 @@ impl Term {
         options: FileLogOptions,
         next: Sequence,
     ) -> Result<(Arc<FileLog>, u64), OpenError> {
-        // After a loss the log is what a power cut would have left.
-        let boot = format!("redis {}", self.lease.granted.losses);
+        let boot = boot(self.lease.granted.losses);
         let options =
             FileLogOptions { boot, segment_bytes: options.segment_bytes.min(SEGMENT_BYTES), ..options };
         FileLog::open_from(self.disk.clone(), options, None, next)
@@ -190,6 +189,11 @@ impl Term {
             _ = self.ended() => {}
         }
     }
+}
+
+/// After a loss the log is what a power cut would have left.
+pub(super) fn boot(losses: u64) -> String {
+    format!("redis {losses}")
 }
 
 async fn acquire(

@@ -122,7 +122,7 @@ impl TermDisk {
 }
 
 /// Whether a name stays inside the directory. Whatever can write to Redis must not be able to write elsewhere.
-fn is_file_name(name: &str) -> bool {
+pub(super) fn is_file_name(name: &str) -> bool {
     let (folder, file) = name.split_once('/').unwrap_or((FOLDERS[0], name));
     FOLDERS.contains(&folder) && !file.contains('/') && !file.starts_with('.') && !file.is_empty()
 }

@@ -1,0 +1,62 @@
+//! `backup` and `restore`, which also move a log between files and Redis.
+
+use std::io::Write;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use daemon::Failure;
+use update_log::{RedisConnection, RedisOptions, StoppedLog};
+
+use crate::config::{Config, LogLocation};
+use crate::nodes::storage;
+use crate::upstream::dictionary;
+
+async fn connect(options: &RedisOptions) -> anyhow::Result<RedisConnection> {
+    Ok(RedisConnection::open(Arc::new(options.clone()), drop).await?)
+}
+
+pub(crate) async fn back_up(config: &Config, dir: &Path) -> anyhow::Result<()> {
+    let made = match &config.log_location {
+        LogLocation::Files(log) => async { Ok(StoppedLog::open(log).await?.copy_to(dir)?) }.await,
+        LogLocation::Redis(options) => {
+            async { anyhow::Ok(connect(options).await?.back_up(dir).await?) }.await
+        }
+    };
+    made.with_context(|| format!("no backup was made in {}", dir.display()))?;
+    Ok(writeln!(std::io::stdout(), "{} holds the log. Keep it with the data of a node.", dir.display())?)
+}
+
+pub(crate) async fn restore(config: &Config, dir: &Path) -> anyhow::Result<()> {
+    let from = StoppedLog::open(dir).await?;
+    match &config.log_location {
+        LogLocation::Files(log) => {
+            from.copy_to(log).with_context(|| format!("cannot restore to {}", log.display()))?
+        }
+        LogLocation::Redis(options) => connect(options).await?.restore(&from).await?,
+    }
+    Ok(writeln!(std::io::stdout(), "The log is a copy of {} now. Start the proxies.", dir.display())?)
+}
+
+/// Refuses to begin an empty log in Redis while the data directory has a log with translations. Clients would notice
+/// their loss only at the next change of primary.
+pub(crate) async fn check_nothing_is_left_behind(
+    config: &Config,
+    redis: &RedisConnection,
+) -> anyhow::Result<()> {
+    let dir = config.data_dir.join("log");
+    if !dir.exists() || !redis.look(None).await.is_ok_and(|sight| sight.is_unused()) {
+        return Ok(());
+    }
+    let log = storage::open_log(&dir, config.log)?;
+    let has_pairs =
+        log.nodes().iter().any(|node| log.notes(node).iter().any(|(key, _)| dictionary::is_pair(key)));
+    log.close().await?;
+    let advice = format!(
+        "{0} has translations that the new log in Redis lacks: run `spawn-proxy restore {0}` with these settings, or \
+         move that directory away if it is outdated",
+        dir.display()
+    );
+    ensure!(!has_pairs, Failure::configuration(advice));
+    Ok(())
+}

@@ -1,0 +1,124 @@
+//! Copies a whole log out of Redis while it is in use, or into Redis before it is.
+
+use std::path::Path;
+
+use super::connection::RedisConnection;
+use super::options::StoreError;
+use super::term::boot;
+use super::term_disk::is_file_name;
+use super::{commits, scripts};
+use crate::FileLogOptions;
+use crate::backup::{NewLog, PIECE, StoppedLog, check_and_close};
+use crate::disk::{self, Disk};
+use crate::file::journal::random;
+
+const ATTEMPTS: usize = 5;
+
+/// The term, the losses, and the name, key and length of each file.
+type Listing = (u64, u64, Vec<(String, String, usize)>);
+
+impl RedisConnection {
+    /// Writes the log, as it is at one commit, to a new directory.
+    ///
+    /// # Errors
+    /// [`StoreError`], also if there is no log of this name.
+    pub async fn back_up(&self, dir: &Path) -> Result<(), StoreError> {
+        if self.look(None).await?.is_unused() {
+            return Err(self.options.unavailable("it has never been used: check the address and its stream"));
+        }
+        for _ in 0..ATTEMPTS {
+            if self.try_back_up(dir).await? {
+                return Ok(());
+            }
+        }
+        Err(self
+            .options
+            .unavailable("its files change faster than they can be copied: try again with fewer writes"))
+    }
+
+    /// Within a term, files only grow or go. So their beginnings are still those of the listed commit; false if one
+    /// has gone, or the term has.
+    async fn try_back_up(&self, dir: &Path) -> Result<bool, StoreError> {
+        let (options, mut connection) = (&*self.options, self.connection.clone());
+        let failed = |error| options.failed("reading the log", &error);
+        let unusable = |source| StoreError::Directory { path: dir.to_owned(), source };
+        let (new, list) = (NewLog::begin(dir).map_err(unusable)?, scripts::call(options, scripts::LIST));
+        let (term, losses, files): Listing = list.query_async(&mut connection).await.map_err(failed)?;
+        for (name, key, len) in files {
+            if !is_file_name(&name) {
+                return Err(
+                    options.unavailable(format!("{name:?} in its list of files is not a file of a log"))
+                );
+            }
+            let file = new.disk.create(&name).map_err(unusable)?;
+            for start in (0..len).step_by(PIECE) {
+                let (end, mut range) = (len.min(start + PIECE), redis::cmd("GETRANGE"));
+                range.arg(options.key(&key)).arg(start).arg(end - 1);
+                let piece: Vec<u8> = range.query_async(&mut connection).await.map_err(failed)?;
+                if piece.len() < end - start {
+                    return Ok(false);
+                }
+                disk::write_all(&*file, &piece, start as u64).map_err(unusable)?;
+            }
+            file.sync().map_err(unusable)?;
+        }
+        if self.look(None).await?.term != term {
+            return Ok(false);
+        }
+        // Closed as a successor would close it. Elsewhere it would look like a power cut, with every pending write in doubt.
+        let own = FileLogOptions { boot: boot(losses), ..FileLogOptions::new(new.disk.path("")) };
+        check_and_close(own).await.map_err(|error| unusable(std::io::Error::other(error)))?;
+        new.finish().map(|()| true).map_err(unusable)
+    }
+
+    /// Makes a log that has never been used a copy of one in files.
+    ///
+    /// # Errors
+    /// [`StoreError`]. Unless the last step has failed, the log is still unused.
+    pub async fn restore(&self, from: &StoppedLog) -> Result<(), StoreError> {
+        let (options, mut connection) = (&*self.options, self.connection.clone());
+        let is_used =
+            || options.unavailable("it is in use already, and is not overwritten: choose another stream");
+        let sight = self.look(None).await?;
+        if !sight.is_unused() {
+            return Err(is_used());
+        }
+        let attempt = random();
+        let files: Vec<_> = (from.files.iter().zip(0..))
+            .map(|(name, at)| (name, format!("file:0-{attempt:x}-{at}")))
+            .collect();
+        if let Err(error) = self.upload(from, &files).await {
+            self.unlink(&files).await;
+            return Err(error);
+        }
+        let mut adopt = scripts::call(options, scripts::RESTORE);
+        let is_adopted = adopt.arg(&files).query_async::<bool>(&mut connection).await;
+        if !is_adopted.map_err(|error| options.failed("restoring the log", &error))? {
+            self.unlink(&files).await;
+            return Err(is_used());
+        }
+        commits::wait_for_replicas(options, &mut connection, &sight.run).await
+    }
+
+    async fn upload(&self, from: &StoppedLog, files: &[(&String, String)]) -> Result<(), StoreError> {
+        for (name, key) in files {
+            let unreadable = |source| StoreError::Directory { path: from.disk.path(name), source };
+            let file = from.disk.open(name).map_err(unreadable)?;
+            for offset in (0..file.len().map_err(unreadable)?).step_by(PIECE) {
+                let mut write = redis::cmd("SETRANGE");
+                write
+                    .arg(self.options.key(key))
+                    .arg(offset)
+                    .arg(disk::read(&*file, offset, PIECE).map_err(unreadable)?);
+                let written = write.exec_async(&mut self.connection.clone()).await;
+                written.map_err(|error| self.options.failed(&format!("storing {name}"), &error))?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn unlink(&self, files: &[(&String, String)]) {
+        let keys: Vec<_> = files.iter().map(|(_, key)| self.options.key(key)).collect();
+        let _ = redis::cmd("UNLINK").arg(keys).exec_async(&mut self.connection.clone()).await;
+    }
+}
