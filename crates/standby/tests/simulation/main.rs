@@ -40,6 +40,7 @@ fn the_service_outlives_the_loss_of_any_one_machine() {
 #[test]
 fn a_switchover_reaches_its_target() {
     histories(|world| {
+        world.reports_at_once = true;
         for _ in 0..4 {
             world.run_for_up_to(3);
             let (old, new) = (world.primary(), (world.primary() + world.pick(&[1, 2])) % 3);

@@ -67,8 +67,11 @@ impl World {
         let new =
             machine.step(now, local, &|position| ring.as_ref().is_some_and(|ring| ring.reaches(position)));
         if *plan != new {
-            plan.clone_from(&new);
+            let is_news = std::mem::replace(plan, new.clone()).contend != new.contend;
             self.say(format_args!("{at}: {local:?} {new:?}"));
+            if is_news && self.reports_at_once {
+                (0..3).for_each(|other| self.exchange_reports_with(at, other));
+            }
         }
     }
 
@@ -133,6 +136,10 @@ impl World {
 
     fn exchange_reports(&mut self, at: usize) {
         let other = self.any_machine();
+        self.exchange_reports_with(at, other);
+    }
+
+    fn exchange_reports_with(&mut self, at: usize, other: usize) {
         if self.delivers(at, other) && self.delivers(other, at) {
             let (ours, theirs) = (self.runner(at).machine.report(), self.runner(other).machine.report());
             self.runner(at).machine.heard(theirs);

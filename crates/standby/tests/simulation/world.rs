@@ -39,6 +39,9 @@ pub(crate) struct World {
     /// The last token, and until when it is held.
     pub(crate) lease: (u64, Duration),
     pub(crate) lease_works: bool,
+    /// As in the daemon, a machine tells the others at once when it begins or ceases to contend. Without it, reports
+    /// come at random times, which no promise may depend on.
+    pub(crate) reports_at_once: bool,
     pub(crate) writes: u64,
     /// The most that any client has seen.
     pub(crate) seen: Files,
@@ -66,6 +69,7 @@ impl World {
             late: Vec::new(),
             lease: (0, Duration::ZERO),
             lease_works: true,
+            reports_at_once: false,
             writes: 0,
             seen: Files::new(),
             resumptions: 0,
