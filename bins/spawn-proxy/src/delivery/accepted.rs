@@ -134,7 +134,7 @@ impl Attempt {
             let mut resumed = self.shared().driver().resumed.subscribe();
             match self.turn() {
                 Turn::Waits if self.is_streamed() != Some(true) => {
-                    self.baton.pass();
+                    self.pass_baton();
                     drop(resumed.changed().await);
                 }
                 turn => return turn != Turn::Follows,

@@ -1,5 +1,6 @@
 //! One attempt to deliver one write to one node, from sending it to recording the result.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -7,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use common::queue::Sequence;
 use replication::{Delivery, Fingerprint, Turn};
+use tokio::sync::OwnedMutexGuard;
 use tracing::Instrument;
 use update_log::{DeliveryOutcome, DeliveryState, LogError, Report, Write, WriteResponse};
 
 use super::answers;
-use super::baton::Baton;
 use super::dead_letters::SequenceList;
 use super::lockstep::Lockstep;
 use super::receive::{Ending, Receiver};
@@ -36,7 +37,8 @@ pub(super) struct Attempt {
     /// The write.
     pub write: Arc<Write>,
     pub lockstep: Rc<Lockstep>,
-    pub baton: Baton,
+    /// Held while it is this node's [turn](super::baton).
+    pub baton: Cell<Option<OwnedMutexGuard<()>>>,
     /// The number of this attempt, from 1.
     pub number: u32,
     /// Earlier failures that count against the write.
@@ -117,7 +119,7 @@ impl Attempt {
         let (mut receiver, large_refusal) = match exchanged {
             Ok(answer) => answer,
             Err(error) => {
-                self.baton.pass();
+                self.pass_baton();
                 return self.unanswered(&error, sent_before).await;
             }
         };
@@ -125,7 +127,7 @@ impl Attempt {
         let (shared, live) = (self.shared().clone(), self.live.clone());
         let result = if self.is_refusal(status, leads) {
             tracing::debug!(status = status.as_u16(), "refused");
-            self.baton.pass();
+            self.pass_baton();
             if is_final(status) {
                 live.answered(kind)
             } else {

@@ -3,12 +3,10 @@
 //! The machine of the leader often has a node too. When it is lost, each other node that was working is in doubt, and
 //! has to get its write again. So one of any two must be idle, or the node that serves afterwards has a write twice.
 
-use std::cell::Cell;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::OwnedMutexGuard;
 use tokio::time::sleep;
 
 use super::attempt::Attempt;
@@ -20,22 +18,16 @@ const NODES: usize = 3;
 const LONGEST_TURN: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The right to work, while an attempt has it.
-#[derive(Default)]
-pub(super) struct Baton(Cell<Option<OwnedMutexGuard<()>>>);
-
-impl Baton {
-    /// Lets the next node go. It is sent nothing before Redis has all that is recorded by now.
-    pub(super) fn pass(&self) {
-        self.0.take();
-    }
-}
-
 impl Attempt {
+    /// Lets the next node go. It is sent nothing before Redis has all that is recorded by now.
+    pub(super) fn pass_baton(&self) {
+        self.baton.take();
+    }
+
     /// Waits for the node's turn, if it has to take one.
     pub(super) async fn take_baton(&self) {
         if self.takes_turns() {
-            self.baton.0.set(Some(self.shared().baton.clone().lock_owned().await));
+            self.baton.set(Some(self.shared().baton.clone().lock_owned().await));
         }
     }
 
@@ -54,14 +46,14 @@ impl Attempt {
 
     /// Runs beside the attempt, so that a node that is slow or gone does not stop the others.
     pub(super) async fn limit_turn(&self) -> Infallible {
-        if let Some(held) = self.baton.0.take() {
-            self.baton.0.set(Some(held));
+        if let Some(held) = self.baton.take() {
+            self.baton.set(Some(held));
             let began = Instant::now();
             while self.live.is_healthy() && began.elapsed() < LONGEST_TURN {
                 sleep(LOOK_EVERY).await;
                 self.live.ask_for_check();
             }
-            self.baton.pass();
+            self.pass_baton();
         }
         std::future::pending().await
     }

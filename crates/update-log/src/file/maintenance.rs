@@ -5,7 +5,7 @@ use super::files::{ANSWERS, LOG};
 use super::frame;
 use super::journal::EMPTY_FILE;
 use super::keys::AnswerLocation;
-use super::notes::pages;
+use super::pages;
 use super::recover;
 use super::segment::Segment;
 use super::shared::{Shared, disk_error};

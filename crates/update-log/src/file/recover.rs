@@ -10,7 +10,7 @@ use super::frame::{self, End, FILE_HEADER, FRAME_HEADER, Frame};
 use super::journal::FileNaming;
 use super::keys::{AnswerLocation, Key, Keys};
 use super::notes::Notes;
-use super::notes::pages::Pages;
+use super::pages::Pages;
 use super::spool;
 use super::state::State;
 use crate::codec::{Corrupt, Decoded, Input, put_number};

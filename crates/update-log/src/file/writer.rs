@@ -13,7 +13,7 @@ use super::dead_letters;
 use super::frame;
 use super::inbox::Command;
 use super::journal::Journal;
-use super::notes::pages::Pages;
+use super::pages::Pages;
 use super::shared::{Shared, disk_error};
 use crate::disk::DiskFile;
 use crate::format::encode;

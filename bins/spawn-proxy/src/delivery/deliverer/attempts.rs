@@ -11,7 +11,6 @@ use update_log::{DeliveryOutcome, Write};
 use super::Deliverer;
 use crate::config::Mode;
 use crate::delivery::attempt::{self, Attempt, AttemptResult};
-use crate::delivery::baton::Baton;
 use crate::delivery::retry::AttemptOutcome;
 use crate::delivery::schedule::NextAction;
 use crate::delivery::window::WindowEntry;
@@ -76,7 +75,7 @@ impl Deliverer {
             live: self.live.clone(),
             write: write.clone(),
             lockstep: self.lockstep.clone(),
-            baton: Baton::default(),
+            baton: None.into(),
             number,
             failures: self.schedule.failures(sequence),
             config: Arc::clone(&self.worker.config()),

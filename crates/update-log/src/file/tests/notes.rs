@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::mem::{EIO, Fault};
 use super::*;
 use crate::disk::Disk;
-use crate::file::notes::pages::Pages;
+use crate::file::pages::Pages;
 
 type Model = BTreeMap<Bytes, Bytes>;
 

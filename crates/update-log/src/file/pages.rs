@@ -5,11 +5,11 @@
 
 use std::io;
 
-use super::{Entry, Notes};
+use super::files::{RecoverError, damaged, read_file};
+use super::notes::{Entry, Notes};
+use super::shared::Shared;
 use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::disk::{self, Disk};
-use crate::file::files::{RecoverError, damaged, read_file};
-use crate::file::shared::Shared;
 
 /// The index. Up to format 3 it held the notes themselves.
 pub(crate) const FILE: &str = "notes";
@@ -210,5 +210,10 @@ fn read_page(disk: &dyn Disk, number: u64) -> Result<Vec<Entry>, RecoverError> {
 }
 
 fn into_io(error: RecoverError) -> io::Error {
-    io::Error::other(crate::OpenError::from(error))
+    match error {
+        RecoverError::Io { source, .. } => source,
+        RecoverError::Newer { path, .. } | RecoverError::Damaged { path, .. } => {
+            io::Error::other(format!("{} is damaged", path.display()))
+        }
+    }
 }

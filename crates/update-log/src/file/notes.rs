@@ -1,9 +1,7 @@
 //! Notes: keys and values that belong to a node, and outlive the segments in which they were set.
 //!
 //! Changes are records like any other. Before segments are removed, the notes that have changed are saved in
-//! [`pages`], with the version of the last change; recovery skips the records up to that one.
-
-pub(crate) mod pages;
+//! [pages](super::pages), with the version of the last change; recovery skips the records up to that one.
 
 use std::collections::{HashMap, HashSet};
 
@@ -15,13 +13,13 @@ use crate::format::record::{NoteChange, Slot};
 /// A note, or without a value its removal.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
-    slot: Slot,
-    key: Bytes,
-    value: Option<Bytes>,
+    pub(super) slot: Slot,
+    pub(super) key: Bytes,
+    pub(super) value: Option<Bytes>,
 }
 
 impl Entry {
-    fn size(&self) -> u64 {
+    pub(super) fn size(&self) -> u64 {
         size(&self.key, self.value.as_deref().unwrap_or_default())
     }
 }
@@ -34,11 +32,11 @@ fn size(key: &[u8], value: &[u8]) -> u64 {
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     by_slot: HashMap<Slot, HashMap<Bytes, Bytes>>,
-    version: u64,
+    pub(super) version: u64,
     /// The [`size`] of all notes.
-    bytes: u64,
+    pub(super) bytes: u64,
     /// The notes of which the pages have another value, or none.
-    unsaved: HashSet<(Slot, Bytes)>,
+    pub(super) unsaved: HashSet<(Slot, Bytes)>,
 }
 
 impl Notes {
@@ -55,7 +53,7 @@ impl Notes {
         self.by_slot.get(&slot)?.get(key)
     }
 
-    fn put(&mut self, Entry { slot, key, value }: Entry) {
+    pub(super) fn put(&mut self, Entry { slot, key, value }: Entry) {
         let own = self.by_slot.entry(slot).or_default();
         self.bytes -= own.remove(&key).map_or(0, |old| size(&key, &old));
         if let Some(value) = value {
@@ -64,7 +62,7 @@ impl Notes {
         }
     }
 
-    fn set(&mut self, slot: Slot, key: Bytes, value: Option<Bytes>) {
+    pub(super) fn set(&mut self, slot: Slot, key: Bytes, value: Option<Bytes>) {
         self.unsaved.insert((slot, key.clone()));
         self.put(Entry { slot, key, value });
     }
@@ -102,7 +100,7 @@ impl Notes {
     }
 
     /// Has the entries of a page that is to be deleted saved again, unless they are outdated.
-    fn save_again(&mut self, entries: Vec<Entry>) {
+    pub(super) fn save_again(&mut self, entries: Vec<Entry>) {
         for Entry { slot, key, value } in entries {
             // The key that is held already, so that no second copy stays in memory.
             match self.by_slot.get(&slot).map(|own| own.get_key_value(&key)) {
@@ -116,7 +114,7 @@ impl Notes {
     }
 
     /// What the pages lack to be those of the present version.
-    fn take_unsaved(&mut self) -> Vec<Entry> {
+    pub(super) fn take_unsaved(&mut self) -> Vec<Entry> {
         let unsaved = std::mem::take(&mut self.unsaved).into_iter();
         unsaved.map(|(slot, key)| Entry { value: self.get(slot, &key).cloned(), slot, key }).collect()
     }
