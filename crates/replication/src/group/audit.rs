@@ -279,8 +279,10 @@ impl Step<'_> {
                 if audit.second_round.is_some() { self.now + limit } else { audit.deadline },
             );
         }
+        // A node that keeps refusing a write gets past it only by a later one, which the second round holds back.
+        let stuck_at = audit.second_round.filter(|_| own.writes.is_failing).map(|began| began + MAX_HOLD);
         let is_over = match audit.parts[at] {
-            Part::Due => !own.gets(audit.tail - 1) || self.has_come(audit.deadline),
+            Part::Due => !own.gets(audit.tail - 1) || self.has_come(stuck_at.unwrap_or(audit.deadline)),
             Part::Asked(_, deadline) => self.has_come(deadline),
             Part::Absent | Part::Answered(_) => false,
         };
