@@ -32,6 +32,8 @@ pub(crate) struct Facts {
     pub(crate) has_probed_mid_write: bool,
     /// A node that had lost data has served, because nothing could show the loss in time.
     is_misled: bool,
+    /// Three nodes served when a machine was lost, so one of them was neither lost nor at work.
+    pub(crate) doubles_nothing: bool,
     pub(crate) counts: Counts,
 }
 
@@ -76,6 +78,11 @@ impl World {
     /// A node that has lost data in an outage is never called in sync, while there is another.
     fn check_server(&mut self, node: usize) {
         let data = &self.machines[node].data;
+        if self.facts.doubles_nothing {
+            let is_twice = |own: &&u64| data.rows.iter().filter(|row| row == own).count() > 1;
+            let twice = self.facts.acknowledged.keys().find(is_twice);
+            assert!(twice.is_none(), "{} serves with write {twice:?} twice", IDS[node]);
+        }
         if data.is_damaged && !self.facts.is_misled {
             let lacked = self.lacks(data, self.log.first_pending(node)).next();
             let is_last = (0..self.machines.len())

@@ -56,7 +56,7 @@ impl Clients {
 impl World {
     pub(crate) fn random_request(&mut self) {
         let primary = self.serving().find(|node| self.proxy.links[*node].role.is_primary());
-        let (is_rough, key) = (self.weather != Weather::Calm, self.rng.random_range(0..5));
+        let (is_rough, key) = (self.weather >= Weather::Rough, self.rng.random_range(0..5));
         match (self.rng.random_range(0..200), primary) {
             (0..30, _) => self.write(Write::Create),
             (30..55, _) => self.write(Write::Put(key)),

@@ -6,6 +6,7 @@ use common::delivery::DeliveryState;
 use replication::ack::Stage;
 use replication::{Answer, ComparedFields, Decision, Delivery, Event, Exchange, Fingerprint, Probe, Turn};
 
+use crate::faults::Weather;
 use crate::log::IDS;
 use crate::service::{Response, Write};
 use crate::world::World;
@@ -43,12 +44,24 @@ impl World {
             },
             _ if sequence > self.log.newest || is_copied || !self.is_usable(node) => return false,
             _ if self.proxy.group.may_send(self.now, delivery, &self.log) => {
+                if self.takes_turns(node, sequence) && *self.proxy.baton.get_or_insert(node) != node {
+                    return false;
+                }
                 (self.begin(node, sequence), false)
             }
             _ => (Phase::Idle, true),
         };
+        if !matches!(phase, Phase::Busy) || self.log.queues[node].in_flight.is_none() {
+            self.proxy.baton.take_if(|holder| *holder == node);
+        }
         (self.proxy.links[node].phase, self.proxy.links[node].is_held) = (phase, is_held);
         true
+    }
+
+    fn takes_turns(&self, node: usize, sequence: u64) -> bool {
+        self.weather == Weather::Takeover
+            && self.writes[&sequence].0.request(sequence).0 == "POST"
+            && self.serving().take(3).any(|own| own == node)
     }
 
     fn begin(&mut self, node: usize, sequence: u64) -> Phase {
@@ -77,6 +90,9 @@ impl World {
     }
 
     fn receive(&mut self, node: usize, sequence: u64, response: Response) -> Phase {
+        if response.status == 0 || !self.log.is_active(node) {
+            self.proxy.baton.take_if(|holder| *holder == node);
+        }
         match response.status {
             _ if !self.log.is_active(node) => Phase::Idle,
             0 => {

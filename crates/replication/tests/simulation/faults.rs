@@ -9,9 +9,11 @@ use crate::log::IDS;
 use crate::service::{Data, Write};
 use crate::world::World;
 
-/// The faults of one history. Each kind includes those before it, and its number is how many there are then.
+/// The faults of one history. From `Calm` on, each kind includes those before it, and its number is how many there are then.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd)]
 pub(crate) enum Weather {
+    /// Only one machine with the leader of the proxies and a node is lost.
+    Takeover = 0,
     /// Nothing that makes a node differ, or leaves doubt.
     Calm = 5,
     /// Crashes, lost answers, full disks, and requests that nodes handle differently.
@@ -51,6 +53,23 @@ impl World {
                 self.lose_data(node);
             }
             _ => self.lose_data(node),
+        }
+    }
+
+    /// The next leader finds the log as it is now, and one node gone. The others must serve without it.
+    pub(crate) fn lose_machine(&mut self) {
+        let node = self.rng.random_range(0..self.machines.len());
+        self.trace(format_args!("the machine of {} is lost", IDS[node]));
+        let serving: Vec<_> = self.serving().collect();
+        self.facts.doubles_nothing = serving.len() >= 3;
+        self.outage(node, 60_000);
+        self.proxy.last_log = Some(self.log.clone());
+        // One that lags and gets a write twice gives the later ones other ids than the primary did, and must not serve.
+        let is_current = |other: &usize| {
+            *other != node && self.log.first_pending(*other) + 1 >= self.log.first_pending(node)
+        };
+        if self.facts.doubles_nothing || serving.iter().any(is_current) {
+            self.after(40_000..40_001, |world| assert!(world.serving().count() > 0, "no node serves"));
         }
     }
 

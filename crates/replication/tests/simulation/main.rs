@@ -32,7 +32,7 @@ fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
     let mut rng = SmallRng::seed_from_u64(seed);
     let nodes = [2, 3, 3, 3, 4][rng.random_range(0..5)];
     let policy = Policy {
-        has_primary: rng.random_bool(0.7),
+        has_primary: rng.random_bool(0.7) || weather == Weather::Takeover,
         is_one_order: true,
         first_answers: rng.random_bool(0.8),
         takes_out: true,
@@ -51,10 +51,12 @@ fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
     world.trace(format_args!("{nodes} nodes, {:?}", world.policy));
     world.start_proxy(Log { queues: vec![Default::default(); nodes], ..Log::default() });
     // In bursts, so that requests meet each other and the faults.
-    for _ in 0..10 {
+    for burst in 0..10 {
         let at = world.rng.random_range(0..BUSY);
         (0..8).for_each(|_| world.after(at..at + 200, World::random_request));
-        if world.rng.random_bool(0.7) {
+        if weather == Weather::Takeover {
+            (burst == 0).then(|| world.after(at..at + 400, World::lose_machine));
+        } else if world.rng.random_bool(0.7) {
             world.after(at..at + 400, World::random_fault);
         }
     }
@@ -99,6 +101,11 @@ fn simulate(weather: Weather) {
 #[test]
 fn maintenance_upgrades_and_odd_requests_cost_no_node() {
     simulate(Weather::Calm);
+}
+
+#[test]
+fn the_loss_of_the_leaders_machine_leaves_a_node_that_serves_and_has_nothing_twice() {
+    simulate(Weather::Takeover);
 }
 
 #[test]

@@ -59,11 +59,13 @@ pub(crate) struct Proxy {
     pub(crate) floor: Floor,
     pub(crate) links: Vec<Link>,
     pub(crate) clients: Clients,
+    /// The node whose turn it is, where nodes take turns at writes that must not be applied twice.
+    pub(crate) baton: Option<usize>,
     observed: Vec<(NodeId, Observation)>,
     wake_at: Duration,
     /// It crashes after so many more records, and leaves this log behind.
     pub(crate) records_left: Option<u32>,
-    last_log: Option<Log>,
+    pub(crate) last_log: Option<Log>,
 }
 
 /// The proxy's side of one node.
