@@ -35,7 +35,7 @@ pub fn learn(
     let (mut lesson, shortest) = (Lesson::default(), selection.shortest);
     let mut candidates = candidates(table, public, own, shortest, &mut lesson);
     candidates.retain(|(_, theirs, ours)| {
-        theirs != ours && table.of_public(theirs).is_none_or(|pair| pair.own != *ours)
+        theirs != ours && table.of_public(theirs).is_none_or(|(_, own)| own != &ours[..])
     });
     if candidates.is_empty() {
         return lesson;
@@ -50,7 +50,7 @@ pub fn learn(
         let is_chosen = in_request.is_used(&theirs) || in_request.is_used(&ours);
         let owner = table.get(Direction::ToClient, &ours).and_then(|public| table.of_public(public));
         let mut bound = [table.of_public(&theirs), table.of_public(&ours), owner].into_iter().flatten();
-        let is_taken = bound.any(|pair| kind == Kind::Id || pair.kind == Kind::Id);
+        let is_taken = bound.any(|(other, _)| kind == Kind::Id || other == Kind::Id);
         if !is_shared && !is_chosen && !is_taken && !paired.contains(&theirs) && !paired.contains(&ours) {
             paired.extend([theirs.clone(), ours.clone()]);
             lesson.pairs.push(Pair {

@@ -9,6 +9,7 @@
 mod content;
 mod escapes;
 mod headers;
+mod ids;
 mod learn;
 mod legacy;
 pub mod masking;

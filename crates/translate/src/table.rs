@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use bytes::Bytes;
 use foldhash::HashMap;
 
+use crate::ids::{Ids, OWN, PUBLIC};
 use crate::tokens::is_in_token;
 
 /// The use of a cookie is stored at most once in this many seconds.
@@ -102,10 +103,11 @@ struct Entry {
 /// The pairs of one node.
 #[derive(Default)]
 pub struct Table {
+    ids: Ids,
+    /// The cookies and validators.
     by_public: HashMap<Bytes, Entry>,
     /// The newest public value of each own one.
     by_own: HashMap<Bytes, Bytes>,
-    ids: usize,
     /// For each [`Direction`], the ids that are no token, or whose counterpart is none. Sorted, to search by prefix.
     whole_ids: [BTreeSet<Bytes>; 2],
     /// The public values of validators, and of cookies, in the order in which they are due to be forgotten.
@@ -123,29 +125,52 @@ impl Table {
 
     /// Whether nothing is translated.
     pub fn is_empty(&self) -> bool {
-        self.by_public.is_empty()
+        self.ids.len() == 0 && self.by_public.is_empty()
     }
 
     /// The number of pairs of each kind.
     pub fn counts(&self) -> [(Kind, usize); 3] {
-        [(Kind::Id, self.ids), (Kind::Validator, self.queues[0].len()), (Kind::Cookie, self.queues[1].len())]
+        [
+            (Kind::Id, self.ids.len()),
+            (Kind::Validator, self.queues[0].len()),
+            (Kind::Cookie, self.queues[1].len()),
+        ]
     }
 
     /// All pairs, in any order.
-    pub fn pairs(&self) -> impl Iterator<Item = &Pair> {
+    pub fn pairs(&self) -> impl Iterator<Item = Pair> {
+        self.ids_from(0).map(|(_, pair)| pair).chain(self.cookies_and_validators().cloned())
+    }
+
+    /// The ids from a number on, each with its number, which never changes. When they were learnt is not kept.
+    pub fn ids_from(&self, first: u32) -> impl Iterator<Item = (u32, Pair)> {
+        self.ids.from(first).map(|(number, pair)| {
+            let [public, own] = pair.map(Bytes::copy_from_slice);
+            (number, Pair { kind: Kind::Id, public, own, learnt: 0 })
+        })
+    }
+
+    /// The pairs that are no ids, in any order.
+    pub fn cookies_and_validators(&self) -> impl Iterator<Item = &Pair> {
         self.by_public.values().map(|entry| &entry.pair)
     }
 
     /// The counterpart of one whole value.
     pub fn get(&self, direction: Direction, value: &[u8]) -> Option<&[u8]> {
         match direction {
-            Direction::ToClient => self.by_own.get(value).map(|public| &public[..]),
+            Direction::ToClient => (self.ids.find(OWN, value).map(|(pair, _)| pair[PUBLIC]))
+                .or_else(|| self.by_own.get(value).map(|public| &public[..])),
             Direction::ToNode => {
-                let entry = self.by_public.get(value)?;
-                entry.used.store(true, Relaxed);
-                Some(&entry.pair.own)
+                let (_, own, used) = self.find(value)?;
+                used.store(true, Relaxed);
+                Some(own)
             }
         }
+    }
+
+    fn find(&self, public: &[u8]) -> Option<(Kind, &[u8], &AtomicBool)> {
+        let id = self.ids.find(PUBLIC, public).map(|(pair, used)| (Kind::Id, pair[OWN], used));
+        id.or_else(|| self.by_public.get(public).map(|Entry { pair, used }| (pair.kind, &pair.own[..], used)))
     }
 
     /// Translates the values in a text without escapes.
@@ -159,19 +184,21 @@ impl Table {
 
     /// Whether a request with this public value has been translated.
     pub(crate) fn is_used(&self, public: &[u8]) -> bool {
-        self.by_public.get(public).is_some_and(|entry| entry.used.load(Relaxed))
+        self.find(public).is_some_and(|(_, _, used)| used.load(Relaxed))
     }
 
-    pub(crate) fn of_public(&self, public: &[u8]) -> Option<&Pair> {
-        self.by_public.get(public).map(|entry| &entry.pair)
+    /// The kind of a public value, and the node's own.
+    pub(crate) fn of_public(&self, public: &[u8]) -> Option<(Kind, &[u8])> {
+        self.find(public).map(|(kind, own, _)| (kind, own))
     }
 
     /// The pairs of a `Cookie` header that are due to be stored again, so that a table that is loaded or copied
     /// knows that they are in use.
     pub fn renewals(&self, cookies: &[u8], now: u64) -> Vec<Pair> {
         let sent =
-            cookies.split(|byte| *byte == b';').filter_map(|cookie| self.of_public(cookie.trim_ascii()));
-        sent.filter(|pair| pair.kind == Kind::Cookie && now.saturating_sub(pair.learnt) >= RENEWAL_INTERVAL)
+            cookies.split(|byte| *byte == b';').filter_map(|cookie| self.by_public.get(cookie.trim_ascii()));
+        sent.map(|entry| &entry.pair)
+            .filter(|pair| pair.kind == Kind::Cookie && now.saturating_sub(pair.learnt) >= RENEWAL_INTERVAL)
             .map(|pair| Pair { learnt: now, ..pair.clone() })
             .collect()
     }
@@ -182,13 +209,13 @@ impl Table {
     /// [`TableFull`]; nothing was changed.
     pub fn insert(&mut self, pair: Pair, limits: Limits) -> Result<Vec<Pair>, TableFull> {
         let (mut forgotten, Some(queue)) = (Vec::new(), (pair.kind as usize).checked_sub(1)) else {
-            if self.ids >= limits.ids {
+            if self.ids.len() >= limits.ids {
                 return Err(TableFull);
             }
             self.bind(pair);
             return Ok(Vec::new());
         };
-        if self.by_public.contains_key(&pair.public) {
+        if self.of_public(&pair.public).is_some() {
             self.bind(pair);
             return Ok(forgotten);
         }
@@ -209,21 +236,28 @@ impl Table {
         Ok(forgotten)
     }
 
-    fn bind(&mut self, mut pair: Pair) {
-        let before = self.unbind(&pair.public);
-        let used = AtomicBool::new(before.is_some());
-        match (before, pair.kind) {
-            // It keeps its place in the count or in a queue.
-            (Some(before), _) => pair.kind = before.kind,
-            (None, Kind::Id) => self.ids += 1,
-            (None, kind) => self.queues[kind as usize - 1].push_back(pair.public.clone()),
+    fn bind(&mut self, pair: Pair) {
+        // One that is known keeps its kind, and so its place in the count or in a queue.
+        let known = self.of_public(&pair.public).map(|(kind, _)| kind);
+        // Copies, because the values may be slices of far more.
+        let (kind, copies) = (known.unwrap_or(pair.kind), || {
+            [&pair.public, &pair.own].map(|value| Bytes::copy_from_slice(value))
+        });
+        if kind == Kind::Id {
+            if !pair.public.iter().chain(&pair.own).all(|byte| is_in_token(*byte)) {
+                let [public, own] = copies();
+                self.whole_ids[Direction::ToNode as usize].insert(public);
+                self.whole_ids[Direction::ToClient as usize].insert(own);
+            }
+            return self.ids.add([&pair.public, &pair.own]);
         }
-        if pair.kind == Kind::Id && !pair.public.iter().chain(&pair.own).all(|byte| is_in_token(*byte)) {
-            self.whole_ids[Direction::ToNode as usize].insert(pair.public.clone());
-            self.whole_ids[Direction::ToClient as usize].insert(pair.own.clone());
+        let [public, own] = copies();
+        if self.unbind(&public).is_none() {
+            self.queues[kind as usize - 1].push_back(public.clone());
         }
-        self.by_own.insert(pair.own.clone(), pair.public.clone());
-        self.by_public.insert(pair.public.clone(), Entry { pair, used });
+        self.by_own.insert(own.clone(), public.clone());
+        let pair = Pair { kind, public: public.clone(), own, learnt: pair.learnt };
+        self.by_public.insert(public, Entry { pair, used: AtomicBool::new(known.is_some()) });
     }
 
     fn unbind(&mut self, public: &[u8]) -> Option<Pair> {

@@ -44,7 +44,7 @@ pub(super) async fn translations(nodes: &Nodes, id: &NodeId) -> Result<Reply, Fa
     let live =
         nodes.shared.table.load().get(id).map(|entry| entry.live.clone()).ok_or_else(Fault::no_record)?;
     let export = move || {
-        let mut pairs: Vec<_> = live.dictionary.table().pairs().cloned().collect();
+        let mut pairs: Vec<_> = live.dictionary.table().pairs().collect();
         pairs.sort_unstable_by(|one, other| (one.kind, &one.public).cmp(&(other.kind, &other.public)));
         let line = |pair: &translate::Pair| {
             let view = PairView {

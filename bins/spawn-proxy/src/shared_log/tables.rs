@@ -48,8 +48,7 @@ async fn fetch_one(follower: &Follower, live: Arc<NodeState>, known: Version) ->
     let call = Message::new(Call::Pairs { node: live.id.to_string(), known }, "");
     let (_, coverage, data) = follower.peers.call(&call, Duration::ZERO).await.ok()?.whole_answer().await?;
     let Coverage { is_whole, version, term, position } = serde_json::from_str(&coverage?).ok()?;
-    // Copied, so that no pair keeps the whole message in memory.
-    let mut items = unpack(data).map(|item| Bytes::copy_from_slice(&item));
+    let mut items = unpack(data);
     let notes = std::iter::from_fn(move || items.next().zip(items.next()));
     if is_whole {
         let live = live.clone();

@@ -121,9 +121,8 @@ impl Dictionary {
     ) -> Result<usize, TableFull> {
         let key_of = |pair: &Pair| Bytes::from([NOTE, &pair.public].concat());
         let (key, value) = (key_of(pair), pair.encode());
-        // This one shares its memory with the note.
-        let Some(pair) = Pair::decode(key.slice(NOTE.len()..), &value) else { return Ok(0) };
-        let forgotten = self.table.write().unwrap_or_else(PoisonError::into_inner).insert(pair, limits)?;
+        let forgotten =
+            self.table.write().unwrap_or_else(PoisonError::into_inner).insert(pair.clone(), limits)?;
         self.in_use.store(true, SeqCst);
         forgotten.iter().for_each(|pair| note(key_of(pair), None));
         note(key.clone(), Some(value.clone()));

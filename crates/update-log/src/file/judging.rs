@@ -220,12 +220,14 @@ impl FileLog {
     /// One note of a node.
     pub fn note(&self, node: &NodeId, key: &[u8]) -> Option<Bytes> {
         let core = self.shared.core();
-        core.notes.get(core.state.slot(node)?, key).cloned()
+        core.notes.get(core.state.slot(node)?, key).map(Bytes::copy_from_slice)
     }
 
-    /// The keys and values of a node's notes, in any order.
+    /// The keys and values of a node's notes, in any order. They share their memory, so copy those that are to be kept.
     pub fn notes(&self, node: &NodeId) -> Vec<(Bytes, Bytes)> {
         let core = self.shared.core();
-        core.state.slot(node).map(|slot| core.notes.of(slot)).unwrap_or_default()
+        let notes = core.state.slot(node).map(|slot| core.notes.of(slot));
+        drop(core);
+        notes.map(|notes| notes.to_vec()).unwrap_or_default()
     }
 }

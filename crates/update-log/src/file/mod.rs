@@ -17,6 +17,7 @@ mod maintenance;
 mod members;
 mod notes;
 pub(crate) mod open;
+mod packed;
 mod pages;
 mod query;
 mod read;

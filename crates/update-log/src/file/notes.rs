@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 
+use super::packed::PackedMap;
 use crate::codec::{Corrupt, Decoded};
 use crate::format::record::{NoteChange, Slot};
 
@@ -31,7 +32,7 @@ fn size(key: &[u8], value: &[u8]) -> u64 {
 
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
-    by_slot: HashMap<Slot, HashMap<Bytes, Bytes>>,
+    by_slot: HashMap<Slot, PackedMap>,
     pub(super) version: u64,
     /// The [`size`] of all notes.
     pub(super) bytes: u64,
@@ -40,26 +41,20 @@ pub(crate) struct Notes {
 }
 
 impl Notes {
-    pub(crate) fn of(&self, slot: Slot) -> Vec<(Bytes, Bytes)> {
-        self.by_slot
-            .get(&slot)
-            .into_iter()
-            .flatten()
-            .map(|(key, value)| (key.clone(), value.clone()))
-            .collect()
+    /// A copy, which is cheap.
+    pub(super) fn of(&self, slot: Slot) -> PackedMap {
+        self.by_slot.get(&slot).cloned().unwrap_or_default()
     }
 
-    pub(crate) fn get(&self, slot: Slot, key: &[u8]) -> Option<&Bytes> {
+    pub(crate) fn get(&self, slot: Slot, key: &[u8]) -> Option<&[u8]> {
         self.by_slot.get(&slot)?.get(key)
     }
 
     pub(super) fn put(&mut self, Entry { slot, key, value }: Entry) {
         let own = self.by_slot.entry(slot).or_default();
-        self.bytes -= own.remove(&key).map_or(0, |old| size(&key, &old));
-        if let Some(value) = value {
-            self.bytes += size(&key, &value);
-            own.insert(key, value);
-        }
+        self.bytes -= own.get(&key).map_or(0, |old| size(&key, old));
+        self.bytes += value.as_ref().map_or(0, |value| size(&key, value));
+        own.set(&key, value.as_deref());
     }
 
     pub(super) fn set(&mut self, slot: Slot, key: Bytes, value: Option<Bytes>) {
@@ -73,8 +68,8 @@ impl Notes {
             NoteChange::Set { key, value } => self.set(slot, key, Some(value)),
             NoteChange::Remove { key } => self.set(slot, key, None),
             NoteChange::CopyOf(from) => {
-                self.of(slot).into_iter().for_each(|(key, _)| self.set(slot, key, None));
-                self.of(from).into_iter().for_each(|(key, value)| self.set(slot, key, Some(value)));
+                self.of(slot).to_vec().into_iter().for_each(|(key, _)| self.set(slot, key, None));
+                self.of(from).to_vec().into_iter().for_each(|(key, value)| self.set(slot, key, Some(value)));
             }
         }
         self.version += 1;
@@ -94,28 +89,26 @@ impl Notes {
 
     /// Needs no entries in the pages, since a slot is never used again.
     pub(crate) fn retain(&mut self, keep: impl Fn(Slot) -> bool) {
-        let dropped = self.by_slot.extract_if(|slot, _| !keep(*slot)).flat_map(|(_, notes)| notes);
-        self.bytes -= dropped.map(|(key, value)| size(&key, &value)).sum::<u64>();
+        for (_, dropped) in self.by_slot.extract_if(|slot, _| !keep(*slot)) {
+            self.bytes -= dropped.iter().map(|(key, value)| size(key, value)).sum::<u64>();
+        }
         self.unsaved.retain(|(slot, _)| keep(*slot));
     }
 
     /// Has the entries of a page that is to be deleted saved again, unless they are outdated.
     pub(super) fn save_again(&mut self, entries: Vec<Entry>) {
         for Entry { slot, key, value } in entries {
-            // The key that is held already, so that no second copy stays in memory.
-            match self.by_slot.get(&slot).map(|own| own.get_key_value(&key)) {
-                Some(Some((key, now))) if Some(now) == value.as_ref() => {
-                    self.unsaved.insert((slot, key.clone()))
-                }
-                Some(None) if value.is_none() => self.unsaved.insert((slot, key)),
-                _ => false,
-            };
+            if self.by_slot.get(&slot).is_some_and(|own| own.get(&key) == value.as_deref()) {
+                self.unsaved.insert((slot, key));
+            }
         }
     }
 
     /// What the pages lack to be those of the present version.
     pub(super) fn take_unsaved(&mut self) -> Vec<Entry> {
         let unsaved = std::mem::take(&mut self.unsaved).into_iter();
-        unsaved.map(|(slot, key)| Entry { value: self.get(slot, &key).cloned(), slot, key }).collect()
+        unsaved
+            .map(|(slot, key)| Entry { value: self.get(slot, &key).map(Bytes::copy_from_slice), slot, key })
+            .collect()
     }
 }

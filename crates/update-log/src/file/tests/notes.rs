@@ -33,7 +33,7 @@ fn set(log: &FileLog, model: &mut Model, key: u64, value: Option<u64>) {
 /// What the pages alone hold.
 fn saved(disk: &MemDisk, log: &FileLog) -> Model {
     let slot = log.shared.core().state.slot(&node("a")).unwrap();
-    Pages::load(disk).unwrap().1.of(slot).into_iter().collect()
+    Pages::load(disk).unwrap().1.of(slot).to_vec().into_iter().collect()
 }
 
 fn pages(disk: &MemDisk) -> BTreeMap<String, usize> {
