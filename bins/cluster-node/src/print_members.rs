@@ -36,7 +36,7 @@ pub fn run(loaded: &Loaded, to: &mut impl Write) -> anyhow::Result<()> {
         let rows = peers()
             .map(|(_, peer)| ["name", "status", "addr", "error"].map(|key| peer[key].as_str().unwrap_or("")));
         let rows: Vec<_> = [[name, "Online", "(this node)", ""]].into_iter().chain(rows).collect();
-        format!("{name} {has}: {online} of {all} configured nodes are online\n{}", table(&rows))
+        format!("{name} {has}: {online} of {all} configured nodes are online\n{}", daemon::columns(&rows))
     };
     match to.write_all(text.as_bytes()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
@@ -44,16 +44,6 @@ pub fn run(loaded: &Loaded, to: &mut impl Write) -> anyhow::Result<()> {
         }
         _ => Ok(()),
     }
-}
-
-fn table(rows: &[[&str; 4]]) -> String {
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or_default();
-    let (names, statuses, addresses) = (width(0), width(1), width(2));
-    let line = |[name, status, address, error]: &[&str; 4]| {
-        format!("{name:names$}  {status:statuses$}  {address:addresses$}  {error}").trim_end().to_owned()
-            + "\n"
-    };
-    rows.iter().map(line).collect()
 }
 
 /// The `data` of a route.

@@ -9,10 +9,11 @@ import { logIn, logInSometime, lookAround, prepareLogin } from "./login.js";
 import { prepareNode, renderNode, showNode } from "./node.js";
 import { prepareNodes, renderNodes } from "./nodes.js";
 import { apply, condition, lookAtReadiness, lose, refetch, state } from "./state.js";
+import { prepareStatus, renderStatus } from "./status.js";
 import { follow, tryNow } from "./stream.js";
 
 const READINESS_MS = 10_000;
-const VIEWS = { nodes: renderNodes, "dead-letters": renderLetters, divergences: renderDivergences, updates: renderUpdates };
+const VIEWS = { nodes: renderNodes, status: renderStatus, "dead-letters": renderLetters, divergences: renderDivergences, updates: renderUpdates };
 
 const view = () => (location.hash.slice(1) in VIEWS ? location.hash.slice(1) : "nodes");
 
@@ -85,6 +86,7 @@ async function begin() {
 
 prepareNodes(showNode, render);
 prepareNode();
+prepareStatus(render);
 prepareLists(render);
 prepareLogin(() => {
   tryNow();

@@ -25,5 +25,6 @@ pub mod refusal;
 pub mod settings;
 mod shared_log;
 pub mod state;
+mod status;
 pub mod upstream;
 pub mod verify;

@@ -15,9 +15,16 @@ pub static PROGRAM: Program = Program {
                spawn-proxy --profile couchdb --node 10.0.0.1:5984 --node 10.0.0.2:5984\n\
                spawn-proxy --config /etc/spawn.toml --check-config\n\
                spawn-proxy --config /etc/spawn.toml --print-config\n\
+               spawn-proxy --config /etc/spawn.toml status\n\
                spawn-proxy passwd alice >> users.toml",
     settings: SETTINGS,
     subcommands: &[
+        Subcommand {
+            name: "status",
+            about: "Show each node, each proxy and Redis, and exit with 0 only if any one machine can be lost now",
+            settings: &[],
+            arguments: &[],
+        },
         Subcommand {
             name: "passwd",
             about: "Ask for a password, or read it from stdin, and print an entry for auth.file",
@@ -50,6 +57,7 @@ pub static PROGRAM: Program = Program {
     unit: Unit {
         state_flag: Some("data-dir"),
         low_ports: true,
+        several: true,
         // SIGTERM goes to the proxy alone. If it also hit the clone-command, the command would fail and the
         // clone would be cancelled.
         extra: &["KillMode=mixed"],

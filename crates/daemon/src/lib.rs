@@ -16,6 +16,7 @@
 pub mod admin;
 mod allocator;
 pub mod cli;
+mod columns;
 pub mod drain;
 pub mod error;
 pub mod files;
@@ -36,4 +37,5 @@ pub mod systemd;
 pub mod tls;
 
 pub use cli::{Start, main};
+pub use columns::columns;
 pub use error::Failure;

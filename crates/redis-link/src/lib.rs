@@ -6,6 +6,7 @@
 
 mod connect;
 mod reason;
+mod redundancy;
 mod sentinels;
 mod server;
 mod url;
@@ -13,6 +14,7 @@ mod url;
 pub use connect::{DialError, check, dial};
 pub use http_fetch::url::UrlError;
 pub use reason::server_message;
+pub use redundancy::{Member, Redundancy};
 pub use sentinels::{Sentinels, Standing};
 pub use server::Server;
 pub use url::RedisUrl;

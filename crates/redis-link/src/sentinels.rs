@@ -42,18 +42,24 @@ struct Heard {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Report {
-    run: String,
+pub(crate) struct Report {
+    pub(crate) address: String,
+    pub(crate) run: String,
     epoch: u64,
-    replicas: u32,
-    is_down: bool,
-    is_failing_over: bool,
+    pub(crate) replicas: u32,
+    /// How many Sentinels must agree on a failover.
+    pub(crate) votes: usize,
+    pub(crate) is_down: bool,
+    pub(crate) is_failing_over: bool,
 }
 
 impl Report {
     fn of(fields: &HashMap<String, String>) -> Self {
         let text = |name| fields.get(name).map_or("", String::as_str);
+        let count = |name| text(name).parse::<usize>().unwrap_or_default();
         Self {
+            address: format!("{}:{}", text("ip"), text("port")),
+            votes: count("quorum").max(count("num-other-sentinels").div_ceil(2) + 1),
             run: text("runid").to_owned(),
             epoch: text("config-epoch").parse().unwrap_or_default(),
             replicas: text("num-slaves").parse().unwrap_or_default(),
@@ -78,6 +84,16 @@ impl Sentinels {
     /// The standing of the server with this run id. Without Sentinels, nothing replaces it.
     pub fn standing(&self, run: &str) -> Standing {
         standing(&self.lock(), run, Instant::now())
+    }
+
+    /// What each says now, or why that is not known.
+    pub(crate) fn reports(&self) -> Vec<Result<Report, &'static str>> {
+        let report =
+            |heard: &Option<Heard>| match heard.as_ref().filter(|heard| heard.asked.elapsed() < FRESH) {
+                Some(heard) => heard.report.clone().ok_or("it does not allow SENTINEL MASTER"),
+                None => Err("it does not answer"),
+            };
+        self.lock().iter().map(report).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Option<Heard>>> {

@@ -1,4 +1,4 @@
-//! Server information: the version, and whether writes require replicas.
+//! Server information: the version, the replicas, and whether writes require them.
 
 use std::fmt;
 
@@ -14,6 +14,9 @@ pub struct Server {
     pub version: (u32, u32),
     /// `min-replicas-to-write` is set.
     pub wants_replicas: bool,
+    pub(crate) run: String,
+    /// The address of each, and the seconds since its last confirmation unless it is still being filled.
+    pub(crate) replicas: Vec<(String, Option<u64>)>,
 }
 
 impl fmt::Display for Server {
@@ -34,7 +37,7 @@ impl Server {
         Ok(Self::of(&server, &replication))
     }
 
-    fn of(server: &str, replication: &str) -> Self {
+    pub(crate) fn of(server: &str, replication: &str) -> Self {
         let field = |name: &str| {
             let value = server.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
             value.unwrap_or_default().trim()
@@ -48,8 +51,17 @@ impl Server {
         };
         // Present only if both `min-replicas-to-write` and `min-replicas-max-lag` are set.
         let wants_replicas = replication.lines().any(|line| line.starts_with("min_slaves_good_slaves:"));
-        Self { name, version, wants_replicas }
+        let replicas = replication.lines().filter_map(replica).collect();
+        Self { name, version, wants_replicas, run: field("run_id").to_owned(), replicas }
     }
+}
+
+/// Reads a line such as `slave0:ip=10.0.0.2,port=6379,state=online,offset=14,lag=0`.
+fn replica(line: &str) -> Option<(String, Option<u64>)> {
+    let (_, fields) = line.trim().strip_prefix("slave")?.split_once(':')?;
+    let field = |name: &str| fields.split(',').find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
+    let lag = field("lag").and_then(|lag| lag.parse().ok()).filter(|_| field("state") == Some("online"));
+    Some((format!("{}:{}", field("ip")?, field("port")?), lag))
 }
 
 #[cfg(test)]

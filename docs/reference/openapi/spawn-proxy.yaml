@@ -1541,6 +1541,49 @@ paths:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
+  /status:
+    get:
+      operationId: status
+      summary: Each node, each proxy and Redis, and whether any one machine can be lost now
+      responses:
+        '200':
+          description: The status
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [duration, took, data]
+                properties:
+                  duration:
+                    type: integer
+                    format: int64
+                  took:
+                    type: string
+                  data:
+                    type: object
+                    required: [can_lose_a_machine, advice, parts]
+                    properties:
+                      can_lose_a_machine:
+                        type: boolean
+                      advice:
+                        type: string
+                      parts:
+                        type: array
+                        items:
+                          type: object
+                          required: [kind, name, ok, state, detail]
+                          properties:
+                            kind:
+                              type: string
+                              enum: [node, proxy, redis, sentinel]
+                            name:
+                              type: string
+                            ok:
+                              type: boolean
+                            state:
+                              type: string
+                            detail:
+                              type: string
   /queues:
     get:
       operationId: queues

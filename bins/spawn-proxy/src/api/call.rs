@@ -41,6 +41,8 @@ pub(super) enum Call {
     PutNodes,
     /// Removes nodes.
     DeleteNodes(NodeSelector),
+    /// Says whether a machine can be lost now.
+    Status,
     /// Lists all queues.
     Queues,
     /// Drops a node's pending writes.
@@ -132,7 +134,7 @@ impl Call {
             Self::Options(_) | Self::Info | Self::List(_) | Self::MetricsTable | Self::MetricsJson => false,
             // These have their own rules: a caller who logs in is not authenticated yet.
             Self::LogIn | Self::Session(_) | Self::LogOut(_) => false,
-            Self::Divergences | Self::ReadDivergences | Self::Events => false,
+            Self::Divergences | Self::ReadDivergences | Self::Events | Self::Status => false,
             Self::Nodes(_) | Self::Queues | Self::Writes(_) | Self::Write(_) | Self::DeadLetters(_) => false,
         }
     }
@@ -184,6 +186,7 @@ impl Call {
             (Resource::Nodes, _) => Self::Nodes(NodeSelector::All),
             (Resource::Host, _) => Self::Nodes(NodeSelector::Host(host(part(0))?)),
             (Resource::Node, _) => Self::Nodes(NodeSelector::One(node(part(0), part(1))?)),
+            (Resource::Status, _) => Self::Status,
             (Resource::Queues, _) => Self::Queues,
             (Resource::Queue, _) => Self::DiscardQueue(address(":node", part(0))?),
             (Resource::Writes, _) => Self::Writes(filter(&query)?),

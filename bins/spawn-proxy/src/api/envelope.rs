@@ -4,12 +4,13 @@ use std::io::Write;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daemon::http::EventBody;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, Response, StatusCode, Uri};
+use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{Either, Full};
+use http1::BoxError;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -17,8 +18,11 @@ use super::fault::Fault;
 use super::query::Query;
 use crate::refusal::Refusal;
 
-/// The body of an answer: complete, or a stream of events.
-pub type ApiBody = Either<Full<Bytes>, EventBody>;
+/// The body of an answer: complete, or a stream.
+pub type ApiBody = Either<Full<Bytes>, Stream>;
+
+/// A body that is made while it is sent.
+pub(super) type Stream = UnsyncBoxBody<Bytes, BoxError>;
 
 /// A response that has not been rendered yet.
 #[derive(Debug)]
@@ -44,7 +48,9 @@ pub(super) enum Content {
     /// JSON without the envelope, indented even if the client did not ask for that.
     Indented(Value),
     /// A stream of events.
-    Events(EventBody),
+    Events(Stream),
+    /// Plain text of any size.
+    Lines(Stream),
 }
 
 impl Reply {
@@ -138,7 +144,7 @@ struct Envelope<'a> {
 
 /// Renders a response; `took` is the duration of the call.
 pub(super) fn render(reply: Reply, style: Style, took: Duration) -> Response<ApiBody> {
-    let mut events = None;
+    let mut stream = None;
     let (content_type, body) = match reply.content {
         Content::Empty => (None, Vec::new()),
         Content::Text(text) => (Some("text/plain"), text.into_bytes()),
@@ -150,8 +156,12 @@ pub(super) fn render(reply: Reply, style: Style, took: Duration) -> Response<Api
             (Some("application/json"), to_json(&envelope, style.pretty))
         }
         Content::Events(body) => {
-            events = Some(body);
+            stream = Some(body);
             (Some("text/event-stream"), Vec::new())
+        }
+        Content::Lines(body) => {
+            stream = Some(body);
+            (Some("text/plain"), Vec::new())
         }
     };
     let mut response = Response::new(Either::Left(Full::default()));
@@ -176,8 +186,8 @@ pub(super) fn render(reply: Reply, style: Style, took: Duration) -> Response<Api
         },
         false => body,
     };
-    match events {
-        Some(events) if !style.head => *response.body_mut() = Either::Right(events),
+    match stream {
+        Some(stream) if !style.head => *response.body_mut() = Either::Right(stream),
         Some(_) => {}
         None => {
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from(body.len()));

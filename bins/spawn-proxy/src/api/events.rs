@@ -14,6 +14,7 @@ use bytes::Bytes;
 use common::node::NodeId;
 use daemon::http::{EventBody, Guard};
 use http::StatusCode;
+use http_body_util::BodyExt;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -68,7 +69,7 @@ pub(super) fn begin(api: &Api, context: &RequestContext<'_>) -> Result<Reply, Fa
     };
     let (caller, trusted) = (context.caller.clone(), (!masked).then(|| context.viewer.clone()));
     tokio::spawn(while_allowed(api.auth.clone(), api.guard.clone(), caller, trusted, stream));
-    Ok(Reply::new(StatusCode::OK, Content::Events(EventBody(events))))
+    Ok(Reply::new(StatusCode::OK, Content::Events(EventBody(events).map_err(Into::into).boxed_unsync())))
 }
 
 /// Ends a stream soon after its caller has lost the right to read it, or, if `trusted`, to see clients' secrets.

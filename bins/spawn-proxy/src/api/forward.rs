@@ -1,7 +1,7 @@
 //! Passes an authorized request of the API to the leader.
 
-use bytes::Bytes;
 use http::{StatusCode, header, request};
+use http_body_util::BodyExt;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -10,13 +10,15 @@ use super::envelope::{Content, Reply};
 use super::fault::Fault;
 use super::nodes_json::NodeView;
 use super::queues::{in_order, queues};
+use super::status;
 use crate::leader_client::message::{self, Message};
+use crate::leader_client::pipes::Pipe;
 use crate::leader_client::{Leader, LeaderClient, RETRY_DELAY};
 use crate::refusal::Refusal;
 use crate::state::Shared;
 use crate::upstream::headers::SPAWN_STALE;
 
-/// Has the leader execute a call. Without one, the lists of nodes and queues come from the last view.
+/// Has the leader execute a call. Without one, the status and the lists of nodes and queues come from the last view.
 ///
 /// # Errors
 /// 503 if no leader answers.
@@ -34,14 +36,14 @@ pub(super) async fn ask_leader(
     let unavailable = |message, info| Fault::Refused(Refusal::unavailable(message, info));
     loop {
         let is_missing = matches!(*peers.leader.borrow(), Leader::Missing { .. });
-        if let Some(reply) = is_missing.then(|| last_known(shared, call)).flatten() {
+        if is_missing && let Some(reply) = last_known(shared, peers, call).await {
             return Ok(reply.with(header::HeaderName::from_static(SPAWN_STALE), "true"));
         }
         let pipe = peers
             .call(&message, patience)
             .await
             .map_err(|why| unavailable("The update log cannot be written now", why))?;
-        if let Some(reply) = pipe.whole_answer().await.and_then(decode) {
+        if let Some(reply) = receive(pipe, call).await {
             if call.changes() {
                 // So that this proxy's next request sees the change.
                 peers.catch_up().await;
@@ -56,9 +58,10 @@ pub(super) async fn ask_leader(
     }
 }
 
-fn last_known(shared: &Shared<()>, call: &Call) -> Option<Reply> {
-    let table = shared.table.load();
+async fn last_known(shared: &Shared<()>, peers: &LeaderClient, call: &Call) -> Option<Reply> {
+    let table = shared.table.load_full();
     match call {
+        Call::Status => Some(status::of(shared, Some(peers)).await),
         _ if table.entries().is_empty() => None,
         Call::Queues => Some(Reply::list(queues(shared))),
         Call::Nodes(selector) => {
@@ -69,7 +72,12 @@ fn last_known(shared: &Shared<()>, call: &Call) -> Option<Reply> {
     }
 }
 
-fn decode((status, kind, data): (u16, Option<String>, Bytes)) -> Option<Reply> {
+async fn receive(pipe: Pipe, call: &Call) -> Option<Reply> {
+    let (status, kind, body) = pipe.begun_answer().await?;
+    if status == StatusCode::OK && matches!(call, Call::Translations(_)) {
+        return Some(Reply::new(StatusCode::OK, Content::Lines(body.boxed_unsync())));
+    }
+    let data = body.collect().await.ok()?.to_bytes();
     let json = || serde_json::from_slice::<Value>(&data).ok();
     let content = match kind?.as_str() {
         "wrapped" => Content::Wrapped(json()?),

@@ -41,6 +41,9 @@ pub async fn serve(
         Content::Text(text) => ("text", text),
         Content::Wrapped(data) => ("wrapped", data.to_string()),
         Content::Bare(data) | Content::Indented(data) => ("bare", data.to_string()),
+        Content::Lines(body) => {
+            return pipe.answer_with(status.as_u16(), Some("text".to_owned()), body).await;
+        }
         Content::Empty | Content::Events(_) => ("text", String::new()),
     };
     executor.nodes.shared.commit().await;

@@ -23,8 +23,9 @@ use super::queues::{in_order, queues};
 use super::writes_json::{DivergenceView, WriteView};
 use super::{
     Api, Backend, RequestContext, clones, dead_letters, events, forward, help, info, logins, patch, roles,
-    verify,
+    status, translations, verify,
 };
+use crate::leader_client::LeaderClient;
 use crate::nodes::Nodes;
 use crate::state::Shared;
 use crate::state::worker::Spawner;
@@ -91,6 +92,8 @@ pub struct Executor {
     pub nodes: Arc<Nodes>,
     /// Runs `POST /verify` on a worker thread.
     pub spawner: Spawner,
+    /// Set if the log is in Redis.
+    pub peers: Option<Arc<LeaderClient>>,
 }
 
 /// Executes a call about the nodes or the log.
@@ -123,6 +126,7 @@ pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[
         Call::DeleteNodes(selector) => {
             change(nodes, move |nodes| plan::delete(nodes, &selector, discard)).await?
         }
+        Call::Status => status::of(shared, executor.peers.as_deref()).await,
         Call::Queues => Reply::list(queues(shared)),
         Call::DiscardQueue(id) => discard_queue(nodes, id).await?,
         Call::Writes(filter) => writes(shared, filter).await?,
@@ -142,7 +146,7 @@ pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[
         Call::Drain(node) => drain(nodes, node).await?,
         Call::Vouch(node) => roles::assign(nodes, &node, Command::DeclareInSync).await?,
         Call::MakePrimary(node) => roles::assign(nodes, &node, Command::MakePrimary).await?,
-        Call::Translations(node) => roles::translations(nodes, &node).await?,
+        Call::Translations(node) => translations::export(nodes, &node)?,
         Call::BeginClone { from, to } => clones::begin(nodes, from, to).await?,
         Call::FinishClone(node) => clones::finish(nodes, node).await?,
         Call::GiveUpClone(node) => clones::give_up(nodes, node).await?,

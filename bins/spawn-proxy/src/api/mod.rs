@@ -30,7 +30,9 @@ mod queues;
 mod roles;
 mod routes;
 mod secrets;
+mod status;
 mod timestamps;
+mod translations;
 mod verify;
 mod writes_json;
 

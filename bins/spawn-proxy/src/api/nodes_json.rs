@@ -38,8 +38,8 @@ pub(super) struct NodeView {
 /// Why a node is not known to be in sync.
 #[derive(Debug, Serialize, PartialEq)]
 pub(super) struct SyncView {
-    state: Status,
-    message: String,
+    pub(super) state: Status,
+    pub(super) message: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     sequence: Option<u64>,
     #[serde(flatten)]
@@ -56,6 +56,11 @@ struct FindingView {
 }
 
 impl SyncView {
+    /// What to do, if a person has to act.
+    pub(super) fn next_step(&self) -> Option<&str> {
+        self.finding.as_ref().map(|finding| finding.next.as_str())
+    }
+
     /// `None` for a node that is in sync, or of which its queue says all that is known.
     pub(super) fn of<L>(shared: &Shared<L>, entry: &NodeEntry) -> Option<Self> {
         let id = &entry.node.id;
@@ -168,12 +173,12 @@ impl CloneView {
 #[derive(Debug, Serialize)]
 pub(super) struct QueueView {
     node: String,
-    state: &'static str,
-    pending: u64,
+    pub(super) state: &'static str,
+    pub(super) pending: u64,
     bytes: u64,
-    oldest_seconds: f64,
+    pub(super) oldest_seconds: f64,
     cursor: u64,
-    last_error: Option<String>,
+    pub(super) last_error: Option<String>,
     limited_by: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sync: Option<SyncView>,

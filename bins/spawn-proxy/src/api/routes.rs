@@ -52,6 +52,8 @@ pub(super) enum Resource {
     Clone,
     /// Ends a clone whose data has been copied.
     CloneDone,
+    /// Whether a machine can be lost now.
+    Status,
     Queues,
     Queue,
     /// The newest writes.
@@ -253,6 +255,12 @@ pub(super) const ROUTES: &[Route] = &[
             does: "Finish the clone once the data is copied: this node becomes active, and both nodes catch up",
             query: &[],
         }],
+    },
+    Route {
+        path: "/status",
+        options: true,
+        resource: Resource::Status,
+        verbs: &[get("Each node, each proxy and Redis, and whether any one machine can be lost now")],
     },
     Route {
         path: "/queues",

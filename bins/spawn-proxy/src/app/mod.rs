@@ -34,6 +34,7 @@ use crate::settings::profiles;
 use crate::shared_log::SharedLog;
 use crate::state::Shared;
 use crate::state::worker::{Spawner, Workers};
+use crate::status;
 
 /// Timeout for API requests in flight, after deliveries have stopped.
 const API_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -51,6 +52,10 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     if start.subcommand == Some("profile") {
         start.one_shot();
         return profiles::print(start.arguments.get("name"), &mut std::io::stdout().lock());
+    }
+    if start.subcommand == Some("status") {
+        start.one_shot();
+        return status::print(&start.loaded, &mut std::io::stdout().lock());
     }
     if let Some(command @ ("backup" | "restore")) = start.subcommand {
         start.one_shot();
@@ -95,7 +100,7 @@ async fn run_alone(listeners: Listeners, state: Arc<StateDir>, log: Arc<FileLog>
         own.set_upstream_tls(config.upstream_tls.clone()).await;
         Ok(())
     };
-    let backend = Backend::Own(Executor { nodes: nodes.clone(), spawner: spawner.clone() });
+    let backend = Backend::Own(Executor { nodes: nodes.clone(), spawner: spawner.clone(), peers: None });
     let (began, operators) = listeners.serve(&shared, &spawner, backend, reload).await;
     if nodes.stop_within(nodes.time_to_stop(began)).await {
         nodes.close_log().await;

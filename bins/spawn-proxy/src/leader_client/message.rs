@@ -68,6 +68,9 @@ pub struct Extent {
 /// What the leader cannot see itself.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Report {
+    /// A random number of the caller's process, and its name for people.
+    #[serde(default)]
+    pub from: (u32, String),
     /// The number of active nodes that pass the caller's health checks.
     pub reach: usize,
     /// Nodes that have gone or are back, or that lacked a target.

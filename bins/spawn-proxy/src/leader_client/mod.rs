@@ -6,6 +6,7 @@ pub mod message;
 mod outbox;
 pub mod pipe_body;
 pub mod pipes;
+pub mod roster;
 pub mod view;
 
 use std::collections::VecDeque;
@@ -13,13 +14,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use replication::Probe;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
+use update_log::RedisConnection;
 
 use message::{Call, Message};
 use pipes::{Pipe, Pipes};
+use roster::Roster;
 use view::View;
 
 /// How long a request waits when there has been no leader for long already.
@@ -50,6 +53,10 @@ pub struct LeaderClient {
     pub leader: watch::Sender<Leader>,
     /// The last view.
     pub view: ArcSwap<View>,
+    /// The connection to Redis, while there is one.
+    pub redis: ArcSwapOption<RedisConnection>,
+    /// The proxies that have reported to this one while it led.
+    pub roster: Roster,
     /// Whether this proxy is the leader.
     pub leads: AtomicBool,
     /// The last term of this proxy that ended without a release, once all its work has stopped.
@@ -74,6 +81,8 @@ impl LeaderClient {
             pipes: Arc::default(),
             leader: watch::Sender::new(Leader::Missing { since: Instant::now(), why: "starting".to_owned() }),
             view: ArcSwap::default(),
+            redis: ArcSwapOption::empty(),
+            roster: Roster::default(),
             leads: AtomicBool::new(false),
             expired_term: AtomicU64::new(0),
             lost: AtomicU64::new(0),

@@ -44,14 +44,35 @@ impl Pipe {
         Some(())
     }
 
-    /// Receives what [`answer`](Self::answer) sends; `None` if the pipe is closed before its end.
-    pub async fn whole_answer(self) -> Option<(u16, Option<String>, Bytes)> {
+    /// Sends an answer while it is made.
+    pub async fn answer_with(
+        &self,
+        status: u16,
+        note: Option<String>,
+        mut body: impl Body<Data = Bytes> + Unpin,
+    ) -> Option<()> {
+        let head = Part::Head { status, note, body: Extent { length: None, has_more: true } };
+        self.send(&Message::new(head, "").encode()).await?;
+        while let Some(frame) = body.frame().await.map(Result::ok) {
+            self.send_data(frame?.into_data().ok()?).await?;
+        }
+        self.send_end(None).await
+    }
+
+    /// Receives the beginning of an answer; `None` if the pipe is closed before.
+    pub async fn begun_answer(self) -> Option<(u16, Option<String>, PipeBody)> {
         let Message { what: Part::Head { status, note, body }, data, .. } =
             Message::decode(self.receive().await?)?
         else {
             return None;
         };
-        Some((status, note, PipeBody::new(Arc::new(self), data, body).collect().await.ok()?.to_bytes()))
+        Some((status, note, PipeBody::new(Arc::new(self), data, body)))
+    }
+
+    /// Receives all of an answer; `None` if the pipe is closed before its end.
+    pub async fn whole_answer(self) -> Option<(u16, Option<String>, Bytes)> {
+        let (status, note, body) = self.begun_answer().await?;
+        Some((status, note, body.collect().await.ok()?.to_bytes()))
     }
 }
 

@@ -103,7 +103,7 @@ impl Candidate {
         watchers::start(&nodes, &spawner, self.log.max_pending_bytes);
         let (successor, mut hand_over) = mpsc::channel(1);
         let calls = Arc::new(Calls {
-            executor: Executor { nodes: nodes.clone(), spawner },
+            executor: Executor { nodes: nodes.clone(), spawner, peers: Some(self.peers.clone()) },
             term: term.number(),
             began: Instant::now(),
             takeover: self.options.takeover,
@@ -282,6 +282,7 @@ impl Calls {
             Call::Pairs { node, known } => tables::serve(&nodes.shared, self.term, pipe, &node, known).await,
             Call::Report(report) => {
                 reports::take(&nodes.shared, self.began.elapsed(), &report, data);
+                self.executor.peers.iter().for_each(|peers| peers.roster.note(&report));
                 let is_better = reports::is_better(&nodes.shared, &report);
                 let should_lead = (self.rivals.lock().unwrap_or_else(PoisonError::into_inner)).should_lead(
                     pipe.peer(),

@@ -44,6 +44,7 @@ pub(super) async fn run(
         let error = match connected {
             Ok(connection) => {
                 peers.pipes.reset(connection.address());
+                peers.redis.store(Some(Arc::new(connection.clone())));
                 tokio::select! {
                     error = link.look(&connection) => error,
                     error = carry(peers, &connection) => error,
@@ -62,6 +63,7 @@ pub(super) async fn run(
         }
         set_leader(peers, Err(reason));
         peers.pipes.reset(0);
+        peers.redis.store(None);
         peers.end_look(None);
         follower.shared.signals.progressed();
         if !matches!(error, StoreError::Unavailable { .. }) {

@@ -47,7 +47,12 @@ pub(super) async fn send(follower: Arc<Follower>) {
         last = Instant::now();
 
         let reach = follower.lock().active.values().filter(|own| own.is_reached()).count();
-        let mut report = Report { reach, suspects: gone, long_away: Vec::new(), reads: Vec::new() };
+        let mut report = Report {
+            from: peers.roster.own(&follower.shared.api_url),
+            reach,
+            suspects: gone,
+            ..Report::default()
+        };
         // If every node was away, it was this proxy. Doubting them all would leave none to compare with.
         let was_cut_off = |state: &State| {
             state.active.len() > 1

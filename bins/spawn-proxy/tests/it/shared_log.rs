@@ -8,6 +8,7 @@ mod failover;
 mod faults;
 mod leases;
 mod start;
+mod status;
 
 use std::borrow::Borrow;
 

@@ -40,8 +40,14 @@ pub fn command(program: &'static Program) -> Command {
                 .about("Check the running daemon's /readyz; exit 0 if ready, 1 if not"),
         );
     if program.bare_service_words {
-        root = root
-            .subcommands(service::subcommand(program).get_subcommands().cloned().map(|word| word.hide(true)));
+        for word in service::subcommand(program).get_subcommands().cloned() {
+            // A subcommand of the program wins, except with `--root`.
+            root = match root.find_subcommand(word.get_name()) {
+                Some(_) => root
+                    .mut_subcommand(word.get_name(), |own| own.arg(Arg::new("root").long("root").hide(true))),
+                None => root.subcommand(word.hide(true)),
+            };
+        }
     }
     if !program.examples.is_empty() {
         let lines = program.examples.trim().lines().map(|line| format!("\n  {}", line.trim()));
@@ -173,7 +179,9 @@ pub fn parse(
         }
         return Ok(call);
     };
-    let own = program.subcommands.iter().find(|known| known.name == word);
+    let is_for_unit =
+        program.bare_service_words && matches!(inner.try_get_one::<String>("root"), Ok(Some(_)));
+    let own = program.subcommands.iter().find(|known| known.name == word && !is_for_unit);
     let mut call = collect(program, own, inner);
     if own.is_none() {
         call.action = match word {

@@ -14,6 +14,7 @@ pub use command::{command, parse};
 pub use embedded::Embedded;
 pub use entry::{Start, main};
 pub use running::{Answer, ask_running};
+pub use service::unit_status;
 
 /// A parsed command line.
 #[derive(Debug)]

@@ -47,7 +47,7 @@ pub(super) fn subcommand(program: &Program) -> Command {
         .value_name("DIR")
         .default_value("/")
         .help("Use this directory as the file system root; start and stop nothing");
-    let name = program.unit.job.map(|_| {
+    let name = (program.unit.job.is_some() || program.unit.several).then(|| {
         Arg::new(NAME).long("name").value_name("NAME").help(
             "Name the unit PROGRAM-NAME, to run several on one host [default: PROGRAM]"
                 .replace("PROGRAM", program.name),
@@ -114,11 +114,7 @@ pub(super) fn perform(
         }
         Some(name) => format!("{}-{name}", program.name),
     };
-    let service = Service {
-        unit: request.root.join("etc/systemd/system").join(format!("{name}.service")),
-        name,
-        live: request.root == Path::new("/"),
-    };
+    let service = Service::at(&request.root, name);
     match request.verb {
         Verb::Install => service.install(program, request, flags),
         Verb::Remove => service.remove(),
@@ -126,6 +122,12 @@ pub(super) fn perform(
         Verb::Stop => service.drive("stop", &["stop"]),
         Verb::Status => service.status(),
     }
+}
+
+/// Does what `service status` does, if systemd has a unit of this program.
+pub fn unit_status(program: &Program) -> Option<Result<(), Failure>> {
+    let service = Service::at(Path::new("/"), program.name.to_owned());
+    service.systemctl(&["cat", program.name]).ok().map(|()| service.status().map(drop))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "made for `map_err`")]
@@ -221,6 +223,11 @@ struct Service {
 }
 
 impl Service {
+    fn at(root: &Path, name: String) -> Self {
+        let unit = root.join("etc/systemd/system").join(format!("{name}.service"));
+        Self { unit, name, live: root == Path::new("/") }
+    }
+
     fn install(
         &self,
         program: &'static Program,

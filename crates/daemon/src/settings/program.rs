@@ -195,6 +195,8 @@ pub struct Unit {
     /// The key that identifies the job, if a host can run several. Each job then gets its own unit with
     /// `service install --name`.
     pub job: Option<&'static str>,
+    /// Whether `service install --name` makes further units although there is no `job`.
+    pub several: bool,
     /// Pairs of an array of tables and its key that names a file which the service writes.
     pub writes: &'static [(&'static str, &'static str)],
 }
@@ -210,6 +212,7 @@ impl Unit {
         extra: &[],
         stop_after: &[],
         job: None,
+        several: false,
         writes: &[],
     };
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use redis::aio::MultiplexedConnection;
 use redis::{PushInfo, PushKind, Value};
+use redis_link::{Redundancy, Server};
 
 use super::options::{RedisOptions, StoreError};
 use super::{checks, convert, scripts};
@@ -151,6 +152,18 @@ impl RedisConnection {
             sight.is_continuous = false;
         }
         Ok(sight)
+    }
+
+    /// The servers and Sentinels of the log, and whether one of each can be lost.
+    ///
+    /// # Errors
+    /// If the connection is broken.
+    pub async fn redundancy(&self) -> Result<Redundancy, StoreError> {
+        let RedisOptions { url, sentinels, replicas, .. } = &*self.options;
+        let master = Server::query(&mut self.connection.clone()).await;
+        let master =
+            master.map_err(|error| self.options.failed("asking for its replicas with INFO", &error))?;
+        Ok(Redundancy::of(url, &master, sentinels, *replicas))
     }
 
     async fn read(&self) -> Result<(String, Sight), StoreError> {

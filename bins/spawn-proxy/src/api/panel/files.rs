@@ -43,5 +43,6 @@ pub(super) static FILES: &[File] = files! {
     "node.js": SCRIPT,
     "nodes.js": SCRIPT,
     "state.js": SCRIPT,
+    "status.js": SCRIPT,
     "stream.js": SCRIPT,
 };

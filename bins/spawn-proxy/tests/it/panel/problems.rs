@@ -39,3 +39,15 @@ async fn stale_page_says_so_and_catches_up_after_reconnect() {
     link.heal();
     panel.is_live().await;
 }
+
+#[tokio::test]
+async fn the_status_says_why_no_machine_can_be_lost() {
+    let nodes = RecorderNode::start_many(2);
+    let proxy = Flags::new().nodes(&nodes).start().await;
+    let panel = Panel::at(proxy.api).await;
+    panel.browser.run("location.hash = 'status'").await;
+    panel.browser.sees("#advice", "the only copy of the log").await;
+    assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);
+    panel.browser.sees("#part-rows", "maintenance").await;
+    panel.browser.sees("#advice", "1 node(s) serve clients").await;
+}

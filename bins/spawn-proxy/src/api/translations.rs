@@ -1,0 +1,60 @@
+//! Exports a node's table of values, as one JSON object a line. It may have millions, so it is never held whole.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use common::node::NodeId;
+use futures_util::stream;
+use http::StatusCode;
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use serde::Serialize;
+use translate::Pair;
+
+use super::envelope::{Content, Reply};
+use super::fault::Fault;
+use crate::nodes::Nodes;
+use crate::upstream::state::NodeState;
+
+/// The table is locked for so many pairs at a time.
+const BATCH: usize = 512;
+
+#[derive(Serialize)]
+struct PairView<'a> {
+    kind: &'static str,
+    public: Cow<'a, str>,
+    own: Cow<'a, str>,
+}
+
+pub(super) fn export(nodes: &Nodes, id: &NodeId) -> Result<Reply, Fault> {
+    let live = nodes.shared.table.load().get(id).ok_or_else(Fault::no_record)?.live.clone();
+    let frames = batches(live).map(|pairs| Ok(Frame::data(lines(&pairs))));
+    Ok(Reply::new(StatusCode::OK, Content::Lines(StreamBody::new(stream::iter(frames)).boxed_unsync())))
+}
+
+fn batches(live: Arc<NodeState>) -> impl Iterator<Item = Vec<Pair>> {
+    // Their number is bounded, and their order changes.
+    let others: Vec<_> = live.dictionary.table().cookies_and_validators().cloned().collect();
+    let (mut others, mut next) = (others.into_iter(), 0);
+    std::iter::from_fn(move || {
+        let mut batch = Vec::new();
+        for (number, pair) in live.dictionary.table().ids_from(next).take(BATCH) {
+            next = number + 1;
+            batch.push(pair);
+        }
+        batch.extend(others.by_ref().take(BATCH - batch.len()));
+        (!batch.is_empty()).then_some(batch)
+    })
+}
+
+fn lines(pairs: &[Pair]) -> Bytes {
+    let mut text = Vec::new();
+    for Pair { kind, public, own, .. } in pairs {
+        let [public, own] = [public, own].map(|value| String::from_utf8_lossy(value));
+        // Strings always serialize.
+        let _ = serde_json::to_writer(&mut text, &PairView { kind: kind.as_str(), public, own });
+        text.push(b'\n');
+    }
+    text.into()
+}
