@@ -6,7 +6,7 @@ import subprocess
 import time
 
 import wrk
-from cases import spawn_proxy_cost
+from cases import spawn_proxy_cost, spawn_proxy_ids
 from cases.spawn_proxy_servers import POST, Nodes, SlowNodes, drained, pending, set_maintenance, wait_drained
 from contest import Contender, best, interleaved, ratio
 from tables import contenders as contenders_table
@@ -141,8 +141,8 @@ def redis(bench, rounds, seconds):
     nodes = Nodes(bench)
     server = nodes.redis()
     writes, reads, proxies = {}, {}, []
-    for order in ("global", "causal"):
-        flags = ["--log", f"redis://127.0.0.1:{server.port}/0?stream={order}", "--ordering", order, "--round-robin"]
+    for order, flag in (("global", "--ordering"), ("causal", "--ordering"), ("primary", "--mode")):
+        flags = ["--log", f"redis://127.0.0.1:{server.port}/0?stream={order}", flag, order, "--round-robin"]
         # The first to start leads.
         for role in ("leader", "follower"):
             proxy = nodes.spawn_proxy(f"spawn-proxy-{order}-{role}", *flags)
@@ -158,7 +158,7 @@ def redis(bench, rounds, seconds):
     return (
         "### Two proxies on a log in Redis\n\n"
         "Redis has `appendfsync always`. `CPU us/req` and `RSS` are those of the proxy that has the clients.\n\n"
-        f"POST, 1 KiB, to three nodes, 256 connections. Bare `XADD` of the same bytes: {bare:,.0f}/s.\n\n"
+        f"POST, 1 KiB, to three nodes, 256 connections. In `primary` mode the nodes take turns. Bare `XADD` of the same bytes: {bare:,.0f}/s.\n\n"
         f"{contenders_table(write_rows, [('drain s', 'drain')])}\n\n"
         f"GET, 600 bytes, 64 connections:\n\n{contenders_table(read_rows)}"
     )
@@ -197,5 +197,6 @@ CASES = {
     "get-tls": get_tls,
     "post-tls": post_tls,
     "redis": redis,
+    "ids": spawn_proxy_ids.ids,
     "panel": panel,
 }

@@ -1,6 +1,10 @@
 """What spawn-proxy costs a service: for one client, under a mixed load, and in front of a real one."""
 
+import contextlib
 import functools
+import os
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import wrk
@@ -48,6 +52,25 @@ def through(proxy: Server, load: dict[str, Any]) -> Contender:
     return Contender(proxy, load, after=functools.partial(drained, proxy))
 
 
+def with_probes(bench: Bench, contender: Contender, seconds: int) -> Contender:
+    """Adds a client that only reads and one that only writes, since wrk has one latency for all its requests."""
+    seen: Row = {}
+
+    def probe(name: str, script: str) -> None:
+        os.makedirs(folder := os.path.join(bench.folder, name), exist_ok=True)
+        seen[name] = wrk.run(folder, contender.server.port, 1, seconds, script=script)["p99"]
+
+    @contextlib.contextmanager
+    def during() -> Iterator[None]:
+        with ThreadPoolExecutor() as pool:
+            runs = [pool.submit(probe, *kind) for kind in (("reads", ""), ("writes", POST))]
+            yield
+        for run in runs:
+            run.result()
+
+    return Contender(contender.server, contender.load, during, lambda: contender.after() | seen)
+
+
 def latency_row(name: str, direct: Row, proxied: Row) -> list[object]:
     """One kind of request, direct and through the proxy."""
     times = [f"{row['p50']:.3f}/{row['p99']:.3f}" for row in (direct, proxied)]
@@ -91,13 +114,16 @@ def mix(bench: Bench, rounds: int, seconds: int) -> str:
         "spawn-proxy": through(nodes.spawn_proxy("spawn-proxy-mix", "--round-robin"), load),
         "haproxy nbthread 2": Contender(nodes.haproxy(2), load),
     }
+    contenders = {name: with_probes(bench, contender, seconds) for name, contender in contenders.items()}
     rows = interleaved(bench, contenders, rounds, seconds)
+    apart = [("reads' p99", "reads"), ("writes' p99", "writes")]
     for contender in reversed(contenders.values()):
         bench.stop(contender.server)
     return (
         "### 95 % GET and 5 % POST, 64 connections\n\n"
-        "spawn-proxy stores each write and sends it to three nodes; haproxy sends it to one."
-        f"\n\n{contenders_table(rows)}\n\n{ratio(best(rows, 'spawn-proxy'), best(rows, 'haproxy'))}."
+        "spawn-proxy stores each write and sends it to three nodes; haproxy sends it to one. The last two columns are"
+        " of two more connections, which only read or only write."
+        f"\n\n{contenders_table(rows, apart)}\n\n{ratio(best(rows, 'spawn-proxy'), best(rows, 'haproxy'))}."
     )
 
 

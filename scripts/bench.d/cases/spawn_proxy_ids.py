@@ -1,0 +1,90 @@
+"""What a large table of translated ids costs spawn-proxy."""
+
+import json
+import os
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import machine
+from servers import Bench, Server, ask
+from tables import table
+
+from cases.spawn_proxy_servers import Nodes, drained
+
+IDS, BATCH = 2_000_000, 5_000
+# Longer than two trims, which save the table.
+WRITE_SECONDS = 15
+
+
+class Inventor(BaseHTTPRequestHandler):
+    """Answers a POST with as many new ids, of a UUID's length, as its body says."""
+
+    protocol_version, wbufsize = "HTTP/1.1", -1
+
+    def do_POST(self) -> None:
+        count = int(self.rfile.read(int(self.headers.get("Content-Length", 0))) or 0)
+        body = json.dumps({"ids": [os.urandom(18).hex() for _ in range(count)]}).encode()
+        self.send_response(200)
+        self.send_header("Content-Type", "application/json")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_GET = do_POST
+
+    def log_message(self, format: str, *args: object) -> None:
+        pass
+
+
+class Inventors(Nodes):
+    """Three of them, in this process."""
+
+    def __init__(self, bench: Bench) -> None:
+        self.bench, self.copies = bench, [ThreadingHTTPServer(("127.0.0.1", 0), Inventor) for _ in range(3)]
+        self.ports = [copy.server_port for copy in self.copies]
+        for copy in self.copies:
+            threading.Thread(target=copy.serve_forever, daemon=True).start()
+
+
+def write(proxy: Server, ids: int) -> float:
+    """The milliseconds that one write takes."""
+    began = time.monotonic()
+    status, body = ask(proxy.port, "POST", "/items", str(ids), timeout=60)
+    if status != 200:
+        raise SystemExit(f"bench: a write got {status}: {body[:300]!r}")
+    return (time.monotonic() - began) * 1000
+
+
+def row(name: str, nodes: Inventors, flags: list[str]) -> list[object]:
+    """Fills the tables of one proxy, and then writes single ids."""
+    config = nodes.bench.file("ids.toml", 'mode = "primary"\nupdates.retain = "4s"\n')
+    proxy = nodes.spawn_proxy("spawn-proxy-ids", "--config", config, *flags)
+    idle = machine.rss_mib(proxy.pid)
+    for _ in range(IDS // BATCH):
+        write(proxy, BATCH)
+    drained(proxy)
+    time.sleep(10)
+    times, end = [], time.monotonic() + WRITE_SECONDS
+    while time.monotonic() < end:
+        times.append(write(proxy, 1))
+    # The primary's ids are the public ones, so only the other two have a table.
+    each = (machine.rss_mib(proxy.pid) - idle) * 2**20 / (2 * IDS)
+    nodes.bench.stop(proxy)
+    return [name, f"{each:.0f}", f"{sorted(times)[len(times) // 2]:.1f}", f"{max(times):.0f}"]
+
+
+def ids(bench: Bench, _rounds: int, _seconds: int) -> str:
+    """With the log in files, and at a leader on Redis."""
+    nodes = Inventors(bench)
+    redis = nodes.redis()
+    body = [row("files", nodes, []), row("Redis, leader", nodes, ["--log", f"redis://127.0.0.1:{redis.port}"])]
+    bench.stop(redis)
+    for copy in nodes.copies:
+        copy.shutdown()
+    return (
+        f"### {IDS:,} translated ids\n\n"
+        f"Three nodes make ids of 36 bytes in `primary` mode. Once the tables are full, one client writes for {WRITE_SECONDS} s"
+        " while the log is trimmed. A leader has each table twice, and a follower once but without the log's copy. One run each."
+        f"\n\n{table(['', 'bytes per id and node', 'p50 ms', 'longest write, ms'], body)}"
+    )
