@@ -16,6 +16,7 @@ mod harness;
 mod health;
 mod histories;
 mod lifecycle;
+mod machines;
 mod min_sequence;
 mod node_changes;
 mod operate;

@@ -1,19 +1,12 @@
 # shellcheck shell=bash
-# Three machines for the guide, with stand-ins for ssh, scp, systemctl and the wiki. Takes the runner and notes.py.
-set -euo pipefail
-mount -t tmpfs none /run
-mkdir /run/bin
-cp "$1" "$2" /run/bin
-export PATH=/run/bin:/usr/sbin:/usr/bin STANDBY_RUNNER_CONFIG=/etc/standby-runner/wiki.toml
+# Stand-ins for systemctl and the wiki of the guide, and a client.
+export STANDBY_RUNNER_CONFIG=/etc/standby-runner/wiki.toml
 cat >/run/bin/wiki <<'EOF'
 #!/bin/sh
 [ "$1" = serve ] || exec touch "/var/lib/wiki/$1"
 exec python3 -S /run/bin/notes.py /var/lib/wiki "${2#*:}"
 EOF
 chmod a+rx /run/bin /run/bin/*
-
-ssh() { HERE=$1 nsenter --target "$(cat "/run/$1")" --net --mount bash -ec "${*:2}"; }
-scp() { cp "$1" "$2" "/proc/$(cat "/run/${3%:*}")/root${3#*:}"; }
 
 systemctl() {
     local unit=${*: -1}
@@ -42,13 +35,7 @@ systemctl() {
 }
 
 ask() (exec 2>/dev/null 3<>"/dev/tcp/$1/80" && echo "$2" >&3 && head -n 1 <&3)
-export -f ssh scp systemctl ask
-
-on() {
-    local commands host
-    commands=$(cat)
-    for host; do ssh "$host" "$commands"; done
-}
+export -f systemctl ask
 
 start_writing() {
     for ((n = 1; ; n++)); do
@@ -68,17 +55,5 @@ for n in $(xargs <"$1"); do [ "\$(ask 127.0.0.1 "get \$n")" = \$n ]; done
 EOF
 }
 
-ip link add switch up type bridge
-ip address add 10.0.0.254/24 dev switch
-for n in 1 2 3; do
-    unshare --net --mount sh -c "echo \$\$ >/run/10.0.0.$n; exec sleep infinity" &
-    until [ -s "/run/10.0.0.$n" ]; do sleep 0.01; done
-    ip link add "port$n" up master switch type veth peer name eth0 netns $!
-    on "10.0.0.$n" <<'EOF'
-ip address add "$HERE/24" dev eth0; ip link set eth0 up; ip link set lo up
-mount -t tmpfs -o mode=755 none /var; mkdir /var/lib
-cp -a /etc /var/etc; mount --bind /var/etc /etc
-EOF
-done
 echo 0 >acknowledged
 on 10.0.0.1 <<<'mkdir /var/lib/wiki; printf 0 >/var/lib/wiki/0; chown -R www-data /var/lib/wiki; systemctl start wiki'

@@ -65,7 +65,7 @@ fn every_command_of_ours_is_understood() {
 }
 
 /// The guides that are run, either below or by a test of their own.
-const RUN: [&str; 13] = [
+const RUN: [&str; 14] = [
     "cluster-node",
     "compose",
     "consul-template",
@@ -78,6 +78,7 @@ const RUN: [&str; 13] = [
     "spawn-proxy",
     "spawn-proxy-clone",
     "spawn-proxy-copies",
+    "spawn-proxy-machines",
     "standby-runner",
 ];
 
