@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -12,19 +13,19 @@ from tables import table
 
 from cases.spawn_proxy_servers import Nodes, drained
 
-IDS, BATCH = 2_000_000, 5_000
+IDS, BATCH = 2_000_000, 2_000
 # Longer than two trims, which save the table.
 WRITE_SECONDS = 15
 
 
 class Inventor(BaseHTTPRequestHandler):
-    """Answers a POST with as many new ids, of a UUID's length, as its body says."""
+    """Answers a POST with as many new items as its body says. Their ids have the length of a UUID."""
 
     protocol_version, wbufsize = "HTTP/1.1", -1
 
     def do_POST(self) -> None:
         count = int(self.rfile.read(int(self.headers.get("Content-Length", 0))) or 0)
-        body = json.dumps({"ids": [os.urandom(18).hex() for _ in range(count)]}).encode()
+        body = json.dumps([{"id": os.urandom(18).hex(), "name": f"item {n}"} for n in range(count)]).encode()
         self.send_response(200)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))
@@ -64,6 +65,9 @@ def row(name: str, nodes: Inventors, flags: list[str]) -> list[object]:
     for _ in range(IDS // BATCH):
         write(proxy, BATCH)
     drained(proxy)
+    learnt = re.findall(rb'node_translations\{.*kind="id"\} (\d+)', ask(proxy.api, "GET", "/metrics")[1])
+    if sum(map(int, learnt)) != 2 * IDS:
+        raise SystemExit(f"bench: the tables have {learnt} ids, and two should have {IDS}")
     time.sleep(10)
     times, end = [], time.monotonic() + WRITE_SECONDS
     while time.monotonic() < end:
