@@ -190,7 +190,9 @@ impl Attempt {
         let sent_before =
             self.live.role.sent.fetch_max(if is_one_order { self.write.sequence.0 } else { 0 }, SeqCst);
         let written = log.write_records();
-        self.lockstep.announced(self.shared().term.as_deref().filter(|_| is_one_order));
+        // A node that waits for its turn would let the commit that it has reserved wait in vain.
+        self.lockstep
+            .announced(self.shared().term.as_deref().filter(|_| is_one_order && !self.takes_turns()));
         // A full disk must not stop deliveries: they are what lets the log free space.
         if let Err(error) = written.await {
             self.shared().hints.once("unrecorded deliveries", || {

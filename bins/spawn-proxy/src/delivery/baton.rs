@@ -31,7 +31,7 @@ impl Attempt {
         }
     }
 
-    fn takes_turns(&self) -> bool {
+    pub(super) fn takes_turns(&self) -> bool {
         let may_be_doubled = self.shared().term.is_some()
             && self.config.mode == Mode::Primary
             && self.config.writes.ordering_rules.is_one_order()
