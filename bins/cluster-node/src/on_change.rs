@@ -3,11 +3,12 @@
 //! Runs never overlap. Changes during a run are merged into one further run, so nothing queues up, and the last
 //! run has the last state.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster::core::has_quorum;
-use cluster::{Manager, Status};
+use cluster::{Manager, NodeStatus, Status};
 use daemon::drain::Drain;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
@@ -17,6 +18,9 @@ use tokio::io::AsyncWriteExt;
 
 /// Time between SIGTERM and SIGKILL for a command that takes too long.
 const GRACE: Duration = Duration::from_secs(1);
+
+/// Interval between checks whether all peers have been tried.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The configured command.
 #[derive(Clone, Debug)]
@@ -50,16 +54,37 @@ struct State {
     quorum: bool,
     /// The peers that are online, sorted.
     members: Vec<String>,
+    /// Their addresses, as they are configured.
+    addresses: BTreeMap<String, String>,
 }
 
 impl State {
     fn of(manager: &Manager) -> Self {
         let peers = manager.status();
         let online = peers.iter().filter(|peer| peer.status == Status::Online);
-        let members: Vec<_> = online.map(|peer| peer.name.to_string()).collect();
+        let addresses: BTreeMap<_, _> =
+            online.map(|peer| (peer.name.to_string(), peer.addr.clone())).collect();
+        let members: Vec<_> = addresses.keys().cloned().collect();
         // Not `manager.quorum()`: a peer may have left since, and the two would contradict each other.
         let quorum = has_quorum(peers.len(), members.len(), manager.settings().expect);
-        Self { node: manager.name().to_owned(), quorum, members }
+        Self { node: manager.name().to_owned(), quorum, members, addresses }
+    }
+}
+
+/// Waits until each peer has joined or failed to, so that the first run is not told of a lost quorum only because
+/// the node has just started.
+async fn all_peers_tried(manager: &Manager) {
+    let is_tried = |peer: &NodeStatus| match peer.status {
+        Status::Authenticating => false,
+        Status::Offline => !peer.error.is_empty(),
+        Status::Online | Status::Leaving | Status::Stopping => true,
+    };
+    let settings = manager.settings();
+    // A peer that dials this node, instead of being dialled, fails without a word.
+    let deadline =
+        Instant::now() + settings.connect_interval + settings.connect_timeout + settings.join_delay;
+    while !manager.status().iter().all(is_tried) && Instant::now() < deadline {
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -76,6 +101,7 @@ impl OnChange {
         // Streams of its own, which a slow application does not hold up.
         let (mut joins, mut leaves, mut quorums) =
             (manager.node_join(), manager.node_leave(), manager.quorum_state());
+        all_peers_tried(&manager).await;
         let mut last = None;
         loop {
             let (guard, state) = (drain.guard(), State::of(&manager));
@@ -117,7 +143,11 @@ impl OnChange {
             .grace(GRACE.min(self.timeout / 2))
             .env("CLUSTER_SELF", &state.node)
             .env("CLUSTER_QUORUM", state.quorum.to_string())
-            .env("CLUSTER_MEMBERS", state.members.join(" "));
+            .env("CLUSTER_MEMBERS", state.members.join(" "))
+            .env(
+                "CLUSTER_ADDRESSES",
+                state.addresses.values().map(String::as_str).collect::<Vec<_>>().join(" "),
+            );
         // The command must not send notifications to systemd on behalf of the node.
         spec = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"].into_iter().fold(spec, Spec::env_remove);
         spec = open_files.into_iter().fold(spec, Spec::open_files);

@@ -81,6 +81,8 @@ pub struct OnceConfig {
     pub at_most: Option<Duration>,
     /// If another host has the job, wait for the end of its run.
     pub wait: bool,
+    /// The lease is released as soon as the result is recorded, which then stands for the rest of `at_least`.
+    pub leaves_early: bool,
     /// The id of the last-success record, and the interval between runs (`--every`).
     pub every: Option<(Id, Duration)>,
 }
@@ -290,7 +292,8 @@ fn once(
         problems.report(values, key!("id"), "is too long for --wait, which appends 5 bytes to it");
     }
     let fresh = values.switch(key!("fresh"));
-    Some(OnceConfig { timing, fresh, command: command?, at_least, at_most, wait, every })
+    let leaves_early = wait && !values.is_set(key!("at-least"));
+    Some(OnceConfig { timing, fresh, command: command?, at_least, at_most, wait, leaves_early, every })
 }
 
 fn reloadable(values: &Values, problems: &mut Problems, timing: Timing) -> Option<ReloadableConfig> {

@@ -1,18 +1,28 @@
-//! Records how a run of `once` ended, as the note `TOKEN CODE`, and lets other hosts wait for that.
+//! Records how a run of `once` ended, and lets other hosts wait for that.
+//!
+//! The note is `TOKEN CODE`. Its remark lists the last run of each of a few commands, newest first, as `TOKEN CODE
+//! COMMAND UNTIL HOST,...`: while a new version is rolled out, hosts call two. COMMAND is a hash, because a command
+//! line may hold a password. A result also stands for later calls whose token is below UNTIL. Tokens are milliseconds,
+//! so this does for late hosts what holding the lease would do, without keeping anybody waiting.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use common::Backoff;
 use gone::lease::rules::{Standing, View};
 use gone::lock::{Id, Lock};
 use gone::{LockError, keeper};
+use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
+use crate::config::{Config, OnceConfig};
 use crate::note;
 
 /// The first and the longest pause between two requests.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+
+/// The most commands whose last run is kept.
+const COMMANDS: usize = 8;
 
 /// The id of the note for this job; `None` if that would be too long.
 pub fn record_id(job: &Id) -> Option<Id> {
@@ -25,22 +35,66 @@ pub struct LastExit {
     lock: Arc<dyn Lock>,
     job: Id,
     id: Id,
+    host: String,
+    command: String,
+    /// How long the result of a run here stands for later calls.
+    stands_for: Duration,
+    /// Whether this call depends on the note, and must not run if it cannot read it.
+    is_needed: bool,
     expiry: Duration,
     timeout: Duration,
+    /// The runs in the note when this host acquired the lease.
+    before: Arc<OnceLock<Vec<Run>>>,
+    earlier: Arc<OnceLock<OtherRun>>,
 }
 
 /// The end of another host's run.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OtherRun {
     /// The host that ran it.
     pub host: String,
     /// The exit code; `None` if the lease ended without one.
     pub code: Option<u8>,
+    /// Whether it ran another command under the same id.
+    pub is_other_command: bool,
+}
+
+/// An entry of the note. Version 0.2 wrote no remark, so its command and host are empty.
+#[derive(Clone, Debug)]
+struct Run {
+    token: u64,
+    code: u8,
+    command: String,
+    until: u64,
+    host: String,
+}
+
+impl Run {
+    fn all_in(view: &View) -> Vec<Self> {
+        let remark = Some(note::remark(view)).filter(|remark| !remark.is_empty());
+        remark.unwrap_or(&view.address).split(',').filter_map(Self::parse).collect()
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut words = text.splitn(5, ' ');
+        let [token, code, command, until, host] = std::array::from_fn(|_| words.next().unwrap_or_default());
+        let (token, code, until) = (token.parse().ok()?, code.parse().ok()?, until.parse().unwrap_or(0));
+        Some(Self { token, code, command: command.to_owned(), until, host: host.to_owned() })
+    }
+
+    fn text(&self) -> String {
+        format!("{} {} {} {} {}", self.token, self.code, self.command, self.until, self.host)
+    }
+
+    fn is_of(&self, command: &str) -> bool {
+        self.command.is_empty() || self.command == command
+    }
 }
 
 /// Decides when the run that is waited for has ended. Pure.
 #[derive(Debug, Default)]
 struct Waiter {
+    command: String,
     /// The token of the first lease that was seen. Earlier notes are of earlier runs.
     token: Option<u64>,
     host: String,
@@ -50,7 +104,7 @@ struct Waiter {
 
 impl Waiter {
     /// `note` must have been read after `lease`, because a holder writes it before it releases the lease.
-    fn update(&mut self, now: Duration, expiry: Duration, lease: &View, note: &str) -> Option<OtherRun> {
+    fn update(&mut self, now: Duration, expiry: Duration, lease: &View, note: &View) -> Option<OtherRun> {
         let token = *self.token.get_or_insert(lease.token);
         if !lease.address.is_empty() {
             self.host.clone_from(&lease.address);
@@ -58,31 +112,96 @@ impl Waiter {
         if lease.standing == Standing::Held {
             self.held_at = now;
         }
-        let of_this_run = |(of, _): &(&str, &str)| of.parse::<u64>().is_ok_and(|of| token > 0 && of >= token);
-        let code = note.split_once(' ').filter(of_this_run).and_then(|(_, code)| code.parse().ok());
+        let since = Run::all_in(note).into_iter().filter(|run| token > 0 && run.token >= token);
+        if let Some(run) = since.min_by_key(|run| !run.is_of(&self.command)) {
+            let is_other_command = !run.is_of(&self.command);
+            let host = if run.host.is_empty() { self.host.clone() } else { run.host };
+            return Some(OtherRun { host, code: Some(run.code), is_other_command });
+        }
         // After a restart of the store, a live holder shows again within an expiry.
-        let is_over = code.is_some() || lease.standing == Standing::Free || now > self.held_at + expiry;
-        is_over.then(|| OtherRun { host: self.host.clone(), code })
+        let is_over = lease.standing == Standing::Free || now > self.held_at + expiry;
+        is_over.then(|| OtherRun { host: self.host.clone(), code: None, is_other_command: false })
     }
 }
 
 impl LastExit {
-    /// For this job; `None` if its id leaves no room for the note's.
-    pub fn new(lock: Arc<dyn Lock>, job: &Id, expiry: Duration, timeout: Duration) -> Option<Self> {
-        Some(Self { lock, job: job.clone(), id: record_id(job)?, expiry, timeout })
+    /// For this call; `None` if the job's id leaves no room for the note's.
+    pub fn new(config: &Config, job: &Id, once: &OnceConfig, host: &str) -> Option<Self> {
+        Some(Self {
+            lock: config.lock.clone(),
+            job: job.clone(),
+            id: record_id(job)?,
+            host: host.to_owned(),
+            command: fingerprint(&once.command),
+            stands_for: if once.leaves_early { once.at_least } else { Duration::ZERO },
+            is_needed: once.wait,
+            expiry: once.timing.expiry,
+            timeout: config.timeout,
+            before: Arc::default(),
+            earlier: Arc::default(),
+        })
     }
 
-    /// Records the exit code of the run with this token. Retries until the timeout.
-    pub async fn record(&self, token: u64, code: u8) {
-        let (lock, text) = (self.lock.as_ref(), format!("{token} {code}"));
+    /// Records the exit code of the run with this token. Returns whether the note now stands for late hosts, so that
+    /// the lease may be released.
+    pub async fn record(&self, token: u64, code: u8) -> bool {
+        let until = token.saturating_add(u64::try_from(self.stands_for.as_millis()).unwrap_or(u64::MAX));
+        let run = Run { token, code, command: self.command.clone(), until, host: self.host.clone() };
+        self.write(&run).await && until > token
+    }
+
+    /// Retries until the timeout.
+    async fn write(&self, run: &Run) -> bool {
+        let others = self.before.get().into_iter().flatten().filter(|other| !other.is_of(&run.command));
+        let runs: Vec<_> = [run].into_iter().chain(others).take(COMMANDS).map(Run::text).collect();
+        let (text, remark) = (format!("{} {}", run.token, run.code), runs.join(","));
+        let attempt =
+            || note::write(self.lock.as_ref(), &self.id, (&text, &remark), self.expiry, self.timeout);
         let recording = async {
-            while note::write(lock, &self.id, &text, self.expiry, self.timeout).await.is_err() {
+            while attempt().await.is_err() {
                 tokio::time::sleep(PAUSES.0).await;
             }
         };
-        if tokio::time::timeout(self.timeout, recording).await.is_err() {
-            tracing::warn!("the exit code was not recorded: hosts that wait for this run will fail");
+        let is_written = tokio::time::timeout(self.timeout, recording).await.is_ok();
+        if !is_written {
+            tracing::warn!(
+                target: "setup",
+                "the exit code was not recorded: hosts that wait for this run will fail; check that this login may \
+                 write the lease {}",
+                self.id
+            );
         }
+        is_written
+    }
+
+    /// Whether the holder of the lease with this token has to run the command. If an earlier result still stands,
+    /// [`Self::earlier`] returns it.
+    pub async fn is_due(&self, token: u64) -> bool {
+        let view = match keeper::look(self.lock.as_ref(), &self.id, false, self.timeout).await {
+            Ok(view) => view,
+            Err(error) if self.is_needed => {
+                tracing::error!(%error, "cannot read whether another host has just run the command");
+                return false;
+            }
+            Err(_) => return true,
+        };
+        let before = self.before.get_or_init(|| Run::all_in(&view));
+        let Some(run) = before.iter().find(|run| token < run.until && run.is_of(&self.command)) else {
+            return true;
+        };
+        // Hosts that have seen this lease wait for a note with its token.
+        self.write(&Run { token, ..run.clone() }).await;
+        self.earlier.get_or_init(|| OtherRun {
+            host: run.host.clone(),
+            code: Some(run.code),
+            is_other_command: false,
+        });
+        false
+    }
+
+    /// The run that made this call unnecessary.
+    pub fn earlier(&self) -> Option<OtherRun> {
+        self.earlier.get().cloned()
     }
 
     /// Waits for the end of the current run, for as long as its lease is renewed.
@@ -90,13 +209,14 @@ impl LastExit {
     /// # Errors
     /// When the store has not answered for an expiry and the timeout.
     pub async fn wait(&self) -> Result<OtherRun, LockError> {
-        let (began, mut waiter) = (Instant::now(), Waiter::default());
+        let began = Instant::now();
+        let mut waiter = Waiter { command: self.command.clone(), ..Waiter::default() };
         let (mut answered, mut pauses) = (began, Backoff::new(PAUSES.0, PAUSES.1));
         let look = |id| keeper::look(self.lock.as_ref(), id, false, self.timeout);
         loop {
             match async { Ok((look(&self.job).await?, look(&self.id).await?)) }.await {
                 Ok((lease, note)) => {
-                    if let Some(run) = waiter.update(began.elapsed(), self.expiry, &lease, &note.address) {
+                    if let Some(run) = waiter.update(began.elapsed(), self.expiry, &lease, &note) {
                         return Ok(run);
                     }
                     answered = Instant::now();
@@ -109,6 +229,11 @@ impl LastExit {
     }
 }
 
+fn fingerprint(words: &[String]) -> String {
+    let hash = words.iter().fold(Sha256::new(), |hash, word| hash.chain_update(word).chain_update([0]));
+    hash.finalize()[..4].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use gone::lease::rules::Seen;
@@ -118,28 +243,33 @@ mod tests {
     #[test]
     fn a_run_ends_with_its_own_note_or_with_its_lease() {
         let at = Duration::from_secs;
-        let (owner, address, seen) = (String::new(), "h".to_owned(), Seen(String::new()));
-        let held = View {
-            standing: Standing::Held,
+        let view = |standing, owner: &str, address: &str| View {
+            standing,
             token: 7,
-            owner,
-            address,
+            owner: owner.to_owned(),
+            address: address.to_owned(),
             expiry: at(10),
             remaining: at(1),
-            seen,
+            seen: Seen(String::new()),
         };
-        for (now, standing, note, expected) in [
-            (900, Standing::Held, "6 0", None),
-            (1, Standing::Held, "7 0", Some(Some(0))),
-            (1, Standing::Free, "8 3", Some(Some(3))),
-            (1, Standing::Free, "6 0", Some(None)),
-            (10, Standing::Quarantine, "", None),
-            (11, Standing::Quarantine, "6 0", Some(None)),
+        for (now, standing, (text, owner), expected) in [
+            (900, Standing::Held, ("6 0", "x"), None),
+            (1, Standing::Held, ("7 0", "x"), Some(("h", Some(0), false))),
+            (1, Standing::Free, ("8 3", "x"), Some(("h", Some(3), false))),
+            (1, Standing::Free, ("7 0", "x 7 0 mine 9 first"), Some(("first", Some(0), false))),
+            (1, Standing::Free, ("7 0", "x 7 0 other 9 h,6 0 mine 9 h"), Some(("h", Some(0), true))),
+            (1, Standing::Free, ("8 0", "x 8 0 other 9 h,7 3 mine 9 h"), Some(("h", Some(3), false))),
+            (1, Standing::Free, ("6 0", "x"), Some(("h", None, false))),
+            (10, Standing::Quarantine, ("", ""), None),
+            (11, Standing::Quarantine, ("6 0", "x"), Some(("h", None, false))),
         ] {
-            let mut waiter = Waiter::default();
-            assert_eq!(waiter.update(at(0), at(10), &held, ""), None);
-            let run = waiter.update(at(now), at(10), &View { standing, ..held.clone() }, note);
-            assert_eq!(run.map(|run| run.code), expected, "{now} {standing:?} {note}");
+            let mut waiter = Waiter { command: "mine".to_owned(), ..Waiter::default() };
+            let no_note = view(Standing::Unknown, "", "");
+            assert_eq!(waiter.update(at(0), at(10), &view(Standing::Held, "", "h"), &no_note), None);
+            let note = view(Standing::Free, owner, text);
+            let run = waiter.update(at(now), at(10), &view(standing, "", "h"), &note);
+            let found = run.as_ref().map(|run| (run.host.as_str(), run.code, run.is_other_command));
+            assert_eq!(found, expected, "{now} {standing:?} {text} {owner}");
         }
     }
 }

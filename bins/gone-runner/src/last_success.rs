@@ -97,7 +97,7 @@ impl LastSuccess {
         let text = self.run.text();
         let recording = async {
             while let Err(error) =
-                note::write(self.lock.as_ref(), &self.id, &text, self.expiry, self.timeout).await
+                note::write(self.lock.as_ref(), &self.id, (&text, ""), self.expiry, self.timeout).await
             {
                 tracing::warn!(%error, "cannot record the job's success yet, retrying");
                 tokio::time::sleep(RETRY_PAUSE).await;

@@ -4,26 +4,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gone::LockError;
-use gone::lease::rules::{Contender, Reply, Request};
+use gone::lease::rules::{Contender, Reply, Request, View};
 use gone::lock::{Id, Lock};
 
 /// Maximum number of requests to write a note.
 const MAX_ATTEMPTS: usize = 4;
 
 /// Replaces the note `id`. Only the holder of the job's lease may call this, so that there are no concurrent
-/// writes.
+/// writes. `remark` is kept in the owner's name, for readers that know of it: see [`remark`].
 ///
 /// # Errors
 /// When the store does not answer a request within `timeout`.
 pub async fn write(
     lock: &dyn Lock,
     id: &Id,
-    text: &str,
+    (text, remark): (&str, &str),
     expiry: Duration,
     timeout: Duration,
 ) -> Result<(), LockError> {
     let from = Contender {
-        owner: format!("{:032x}", rand::random::<u128>()),
+        owner: format!("{:032x} {remark}", rand::random::<u128>()).trim_end().to_owned(),
         address: text.to_owned(),
         expiry_ms: u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX),
         compat: false,
@@ -43,4 +43,9 @@ pub async fn write(
         request = Request::Acquire { observed: Some(view.seen), floor: 0, fresh: true };
     }
     Err(LockError::Answer { lock: lock.address(), what: "busy".to_owned() })
+}
+
+/// The remark of a note; empty if it has none.
+pub fn remark(note: &View) -> &str {
+    note.owner.split_once(' ').map_or("", |(_, remark)| remark)
 }

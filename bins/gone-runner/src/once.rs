@@ -39,7 +39,16 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
     };
     let runtime = threads::runtime(2)?;
     let release_timeout = start.loaded.values().duration(key!("drain-timeout"));
-    let ended = runtime.block_on(contend(config, id, once, release_timeout));
+    let ended = runtime.block_on(async {
+        supervise::reap_orphans()?;
+        let drain = Drain::new();
+        tokio::spawn(end_on_signal(Signals::install()?, drain.clone()));
+        loop {
+            if let Some(outcome) = contend(config, id, once, release_timeout, &drain).await? {
+                return anyhow::Ok(outcome);
+            }
+        }
+    });
     runtime.shutdown_background();
     match ended? {
         Outcome::Ran(0) => Ok(()),
@@ -60,24 +69,24 @@ enum Outcome {
     Elsewhere(String),
 }
 
+/// Returns `None` if the run that was waited for was of another command, so that this one is still to be run.
 async fn contend(
     config: &Config,
     id: &Id,
     once: &OnceConfig,
     release_timeout: Duration,
-) -> anyhow::Result<Outcome> {
+    drain: &Drain,
+) -> anyhow::Result<Option<Outcome>> {
     let deadline = Instant::now() + config.timeout;
-    supervise::reap_orphans()?;
-    let (signals, forwarded, drain) = (Signals::install()?, Forwarded::install()?, Drain::new());
-    tokio::spawn(end_on_signal(signals, drain.clone()));
+    let forwarded = Forwarded::install()?;
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let last_success = once.every.as_ref().map(|(id, every)| {
         LastSuccess::new(config.lock.clone(), id.clone(), &host, *every, once.timing.expiry, config.timeout)
     });
-    if let Some(who) = recent_success(id, last_success.as_ref(), &drain).await? {
-        return Ok(Outcome::Elsewhere(who));
+    if let Some(who) = recent_success(id, last_success.as_ref(), drain).await? {
+        return Ok(Some(Outcome::Elsewhere(who)));
     }
-    let last_exit = LastExit::new(config.lock.clone(), id, once.timing.expiry, config.timeout);
+    let last_exit = LastExit::new(config, id, once, &host);
     let options = Options { timing: once.timing, address: host.clone(), fresh: once.fresh, compat: false };
     let handle = Keeper::new(config.lock.clone(), id.as_str(), options)?.once().start()?;
     let states = handle.watch();
@@ -110,10 +119,10 @@ async fn contend(
     let code = event_loop.run().await;
     check_expiry_conflict(&states)?;
     if let Some(code) = code {
-        return Ok(Outcome::Ran(code));
+        return Ok(Some(Outcome::Ran(code)));
     }
+    unreachable.abort();
     let ended_by = if drain.is_draining() {
-        unreachable.abort();
         Some(unreachable.await.unwrap_or_else(|_| "interrupted by a signal".to_owned()))
     } else {
         None
@@ -123,30 +132,47 @@ async fn contend(
     if acquired
         && !started
         && ended_by.is_none()
-        && let Some(who) = recent_success(id, last_success.as_ref(), &drain).await?
+        && let Some(who) = recent_success(id, last_success.as_ref(), drain).await?
     {
-        return Ok(Outcome::Elsewhere(who));
+        return Ok(Some(Outcome::Elsewhere(who)));
     }
-    match (problem(started, acquired, ended_by), last_exit.filter(|_| once.wait)) {
-        (Some(problem), _) => Err(Failure::running(problem).into()),
-        (None, Some(last_exit)) => wait_for_other(id, &last_exit, last_success.as_ref(), &drain).await,
-        (None, None) => Ok(Outcome::Elsewhere(describe_holder(config, id).await)),
+    let other = match (last_exit.as_ref().and_then(LastExit::earlier), problem(started, acquired, ended_by)) {
+        (Some(earlier), _) if once.wait => earlier,
+        (Some(earlier), _) => {
+            return Ok(Some(Outcome::Elsewhere(format!("{id} ran on {} just now", earlier.host))));
+        }
+        (None, Some(problem)) => return Err(Failure::running(problem).into()),
+        (None, None) => match last_exit.filter(|_| once.wait) {
+            Some(last_exit) => wait_for_other(&last_exit, drain).await?,
+            None => return Ok(Some(Outcome::Elsewhere(describe_holder(config, id).await))),
+        },
+    };
+    if other.is_other_command {
+        tracing::info!(
+            host = other.host,
+            "another command has run under this id; this one is still to be run"
+        );
+        return Ok(None);
+    }
+    require_success(id, other, last_success.as_ref(), drain).await.map(Some)
+}
+
+async fn wait_for_other(last_exit: &LastExit, drain: &Drain) -> anyhow::Result<OtherRun> {
+    tokio::select! {
+        run = last_exit.wait() => run.context("cannot tell how the other host's run ended"),
+        () = drain.draining() => {
+            Err(Failure::running("the other host's run was not waited for: interrupted by a signal").into())
+        }
     }
 }
 
-/// Waits for the end of the other host's run, and fails unless it succeeded.
-async fn wait_for_other(
+/// Fails unless the other host's run succeeded.
+async fn require_success(
     id: &Id,
-    last_exit: &LastExit,
+    OtherRun { host, code, .. }: OtherRun,
     last_success: Option<&LastSuccess>,
     drain: &Drain,
 ) -> anyhow::Result<Outcome> {
-    let OtherRun { host, code } = tokio::select! {
-        run = last_exit.wait() => run.context("cannot tell how the other host's run ended")?,
-        () = drain.draining() => {
-            return Err(Failure::running("the other host's run was not waited for: interrupted by a signal").into());
-        }
-    };
     let problem = match code {
         Some(0) => return Ok(Outcome::Elsewhere(format!("{id} succeeded on {host}"))),
         Some(code) => format!("{id} failed on {host} with code {code}: see the output there"),

@@ -70,9 +70,12 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
 fn print(specs: &[&RenderSpec], views: &ServiceViews, diff: bool) -> anyhow::Result<()> {
     let (mut to, mut failure) = (io::stdout().lock(), None);
     for spec in specs {
-        let schedule = schedule(spec, views);
-        note_held(spec, &schedule);
-        let text = match snapshot(spec, &schedule) {
+        let mut schedule = schedule(spec);
+        schedule.update(Duration::ZERO, views);
+        for why in held(spec, &schedule) {
+            print_note(&format!("{}: {why}: keeping its last good list", spec.path.display()));
+        }
+        let text = match snapshot(spec, &schedule, Duration::ZERO) {
             Ok(snapshot) => render(&spec.format, &snapshot).map_err(Failure::running)?,
             // An empty difference is the truth about a file that stays.
             Err(stays) if diff && spec.path.exists() => {
@@ -99,13 +102,19 @@ fn print(specs: &[&RenderSpec], views: &ServiceViews, diff: bool) -> anyhow::Res
 
 /// Waits up to `wait` until all files have good lists, then writes them.
 async fn write(client: &Client, specs: &[&RenderSpec], wait: Duration) -> Result<(), Failure> {
-    let began = Instant::now();
+    let mut schedules: Vec<RenderSchedule> = specs.iter().map(|spec| schedule(spec)).collect();
+    let (began, mut now) = (Instant::now(), Duration::ZERO);
     let snapshots: Vec<ServicesSnapshot> = loop {
-        let of_all = |views| specs.iter().map(|spec| snapshot(spec, &schedule(spec, &views))).collect();
-        match read(client, specs).await.and_then(of_all) {
-            Err(_) if began.elapsed() < wait => tokio::time::sleep(PAUSE).await,
+        let read = read(client, specs).await;
+        // A list that could not be read has not been empty all the time.
+        let unknown = ServiceViews::default();
+        schedules.iter_mut().for_each(|schedule| schedule.update(now, read.as_ref().unwrap_or(&unknown)));
+        let all = specs.iter().zip(&schedules).map(|(spec, schedule)| current_snapshot(spec, schedule, now));
+        match read.and_then(|_| all.collect()) {
+            Err(_) if now < wait => tokio::time::sleep(PAUSE).await,
             found => break found?,
         }
+        now = began.elapsed();
     };
     for (spec, snapshot) in specs.iter().zip(&snapshots) {
         let written = write_once((*spec).clone(), snapshot).await;
@@ -141,21 +150,18 @@ async fn read(client: &Client, specs: &[&RenderSpec]) -> Result<ServiceViews, Fa
     Ok(ServiceViews { names, services: lists.buffer_unordered(AT_ONCE).try_collect().await? })
 }
 
-/// Applies the rules of `serve`, without its delays.
-fn schedule(spec: &RenderSpec, views: &ServiceViews) -> RenderSchedule {
+/// Has the rules of `serve`, without its debouncing.
+fn schedule(spec: &RenderSpec) -> RenderSchedule {
     let target = TargetFile::new(&spec.path, spec.in_place);
     let full = target.read().map_or(true, |found| found.is_some_and(|bytes| !bytes.is_empty()));
     let snapshot = target.remembered().and_then(|bytes| saved_lists::decode(&bytes));
     let rule = RenderRule { debounce: Duration::ZERO, debounce_max: Duration::ZERO, ..spec.rule.clone() };
-    let mut schedule =
-        RenderSchedule::new(rule, PreviousFile { full, unnotified: false, snapshot }, Duration::ZERO);
-    schedule.update(Duration::ZERO, views);
-    schedule
+    RenderSchedule::new(rule, PreviousFile { full, unnotified: false, snapshot }, Duration::ZERO)
 }
 
-fn note_held(spec: &RenderSpec, schedule: &RenderSchedule) {
-    let path = spec.path.display();
-    for (name, why) in schedule.held() {
+/// The services whose current list is not accepted, each with the reason.
+fn held(spec: &RenderSpec, schedule: &RenderSchedule) -> Vec<String> {
+    let describe = |(name, why)| {
         let why = match why {
             HoldReason::Few => {
                 format!("has fewer instances than min_instances ({})", spec.rule.held.min_instances)
@@ -165,13 +171,36 @@ fn note_held(spec: &RenderSpec, schedule: &RenderSchedule) {
             }
             HoldReason::Unconfirmed => "could not be read".to_owned(),
         };
-        print_note(&format!("{path}: {name} {why}: keeping its last good list"));
+        format!("{name} {why}")
+    };
+    schedule.held().into_iter().map(describe).collect()
+}
+
+/// Like [`snapshot`], but never with a list of an earlier run, whose instances may have died long ago.
+fn current_snapshot(
+    spec: &RenderSpec,
+    schedule: &RenderSchedule,
+    now: Duration,
+) -> Result<ServicesSnapshot, Failure> {
+    let snapshot = snapshot(spec, schedule, now)?;
+    let is_in_file = |name: &&str| snapshot.contains_key(*name);
+    if !schedule.held().keys().any(is_in_file) {
+        return Ok(snapshot);
     }
+    Err(Failure::running(format!(
+        "{} was not written, and may name instances that are gone: {}; register instances, or raise --wait",
+        spec.path.display(),
+        held(spec, schedule).join(", ")
+    )))
 }
 
 /// The lists for the file; an error if `serve` would still wait for one.
-fn snapshot(spec: &RenderSpec, schedule: &RenderSchedule) -> Result<ServicesSnapshot, Failure> {
-    if let Some(Action::Render(snapshot)) = schedule.due_action(Duration::ZERO) {
+fn snapshot(
+    spec: &RenderSpec,
+    schedule: &RenderSchedule,
+    now: Duration,
+) -> Result<ServicesSnapshot, Failure> {
+    if let Some(Action::Render(snapshot)) = schedule.due_action(now) {
         return Ok(snapshot);
     }
     let lacking = schedule.lacking().join(", ");

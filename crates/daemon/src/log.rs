@@ -8,7 +8,7 @@ use std::time::Duration;
 use tracing::field::Field;
 use tracing::{Dispatch, Metadata};
 use tracing_subscriber::field::MakeExt;
-use tracing_subscriber::filter::{LevelFilter, filter_fn};
+use tracing_subscriber::filter::{LevelFilter, Targets, filter_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
@@ -19,7 +19,7 @@ use crate::settings::{Values, key};
 /// Changes the level of the running log.
 #[derive(Debug, Clone)]
 pub struct LogControl {
-    level: Option<reload::Handle<LevelFilter, Registry>>,
+    level: Option<reload::Handle<Targets, Registry>>,
 }
 
 impl LogControl {
@@ -28,10 +28,15 @@ impl LogControl {
         Self { level: None }
     }
 
-    /// Logs only errors, unless `log-level` is set. For one-shot subcommands.
+    /// Logs only errors and the warnings with the target `setup`, unless `log-level` is set. For one-shot
+    /// subcommands. Those warnings are about a configuration that is unsafe until somebody changes it.
     pub fn quiet(&self, values: &Values) {
         if let Some(handle) = self.level.as_ref().filter(|_| !values.is_set(key!("log-level"))) {
-            drop(handle.modify(|level| *level = LevelFilter::ERROR));
+            drop(
+                handle.modify(|level| {
+                    *level = all_at(LevelFilter::ERROR).with_target("setup", LevelFilter::WARN)
+                }),
+            );
         }
     }
 
@@ -39,9 +44,13 @@ impl LogControl {
     pub fn apply(&self, values: &Values) {
         if let Some(handle) = &self.level {
             // Fails only when the subscriber is gone, and then there is no log.
-            drop(handle.modify(|level| *level = level_of(&values.choice(key!("log-level")))));
+            drop(handle.modify(|level| *level = all_at(level_of(&values.choice(key!("log-level"))))));
         }
     }
+}
+
+fn all_at(level: LevelFilter) -> Targets {
+    Targets::new().with_default(level)
 }
 
 /// Initializes the log of the process as configured. An existing global subscriber is left in place.
@@ -58,7 +67,7 @@ pub(crate) fn open(
     colour: bool,
 ) -> std::io::Result<(Dispatch, LogControl)> {
     let writer = Writer::start(to)?;
-    let (filter, handle) = reload::Layer::new(level_of(&values.choice(key!("log-level"))));
+    let (filter, handle) = reload::Layer::new(all_at(level_of(&values.choice(key!("log-level")))));
     let layer = lines(values.choice(key!("log-format")) == "json", colour, writer);
     // In this order the level becomes `LevelFilter::current()`, by which the second filter decides.
     let log = tracing_subscriber::registry().with(layer.and_then(filter)).with(filter_fn(is_of_interest));

@@ -15,6 +15,8 @@ use serde_json::json;
 use crate::error::EtcdError;
 use crate::login::{Login, Session, Token};
 
+/// For so long at most, a member is waited for while others are untried.
+const LONGEST_TRY: Duration = Duration::from_secs(3);
 /// gRPC status codes after which another endpoint may succeed: unavailable, deadline exceeded, cancelled.
 const TRY_ANOTHER: [u32; 3] = [14, 4, 1];
 /// gRPC status code of a login when authentication is disabled.
@@ -297,6 +299,8 @@ impl<'a> EndpointRotation<'a> {
         }
         self.at = self.etcd.first.load(Ordering::Relaxed) % endpoints.len();
         let share = self.etcd.timeout / u32::try_from(self.etcd.attempts).unwrap_or(u32::MAX);
+        // The timeout of a long lease must not be spent on one member that is gone. The last one gets its share.
+        let share = if self.failures.len() + 1 < self.etcd.attempts { share.min(LONGEST_TRY) } else { share };
         self.asking = true;
         Some((endpoints[self.at].clone(), share))
     }

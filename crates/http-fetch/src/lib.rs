@@ -34,7 +34,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 pub use error::FetchError;
 pub use lines::Lines;
-pub use tls::Tls;
+pub use tls::{Tls, explain_tls};
 
 /// Maximum idle connections per server: as many as a busy caller uses concurrently. A connection that is
 /// closed instead ties up its port for a minute.
@@ -163,6 +163,7 @@ impl Fetch {
     async fn head(&self, request: Request<Bytes>) -> Result<http::Response<Incoming>, FetchError> {
         self.client.request(request.map(Full::new)).await.map_err(|error| {
             let what = error::with_causes(&error);
+            let what = explain_tls(&what, "ca").unwrap_or(what);
             if error.is_connect() { FetchError::Connect { what } } else { FetchError::Broken { what } }
         })
     }

@@ -2,10 +2,12 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
-use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::{Error, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
@@ -18,6 +20,35 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let content = std::fs::read(path)?;
     let lines = content.split_inclusive(|byte| *byte == b'\n');
     Ok(lines.flat_map(|line| line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line)).copied().collect())
+}
+
+/// The certificates in the content of a PEM file; at least one.
+///
+/// # Errors
+/// A message that is worded to follow the file name.
+pub fn certificates(content: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    match CertificateDer::pem_slice_iter(content).collect::<Result<Vec<_>, _>>() {
+        Ok(found) if !found.is_empty() => Ok(found),
+        Ok(_) => Err("contains no certificate in the PEM format".to_owned()),
+        Err(error) => Err(format!("is not PEM: {error}")),
+    }
+}
+
+/// What a client presents. Only the server judges the certificate, which may be of version 1.
+///
+/// # Errors
+/// If the key is of no supported type, or not that of the certificate.
+pub fn identity(
+    chain: Vec<CertificateDer<'static>>,
+    key: &PrivateKeyDer<'_>,
+) -> Result<Arc<SingleCertAndKey>, String> {
+    let certified = CertifiedKey::new(chain, any_supported_type(key).map_err(|error| error.to_string())?);
+    match certified.keys_match() {
+        Err(rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch)) => {
+            Err("cannot use the client certificate: the key is that of another one".to_owned())
+        }
+        _ => Ok(Arc::new(certified.into())),
+    }
 }
 
 /// The private key in the content of a PEM file.

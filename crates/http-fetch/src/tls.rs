@@ -3,8 +3,6 @@
 use std::sync::Arc;
 
 use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::error::FetchError;
@@ -46,7 +44,9 @@ pub(crate) fn client_config(tls: Option<&Tls>) -> Result<ClientConfig, FetchErro
     match tls {
         None => {}
         Some(Tls { ca: Some(pem), .. }) => {
-            for certificate in certificates(pem)? {
+            for certificate in
+                pem::certificates(pem).map_err(|what| wrong(format!("the CA's file {what}")))?
+            {
                 roots.add(certificate).map_err(|error| wrong(format!("invalid CA certificate: {error}")))?;
             }
         }
@@ -66,18 +66,31 @@ pub(crate) fn client_config(tls: Option<&Tls>) -> Result<ClientConfig, FetchErro
         None => Ok(builder.with_no_client_auth()),
         Some((chain, key)) => {
             let key = pem::private_key(key).map_err(|what| wrong(format!("the key's file {what}")))?;
-            builder
-                .with_client_auth_cert(certificates(chain)?, key)
-                .map_err(|error| wrong(format!("cannot use the client certificate: {error}")))
+            let chain =
+                pem::certificates(chain).map_err(|what| wrong(format!("the certificate's file {what}")))?;
+            Ok(builder.with_client_cert_resolver(pem::identity(chain, &key).map_err(wrong)?))
         }
     }
 }
 
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, FetchError> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match read {
-        Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(FetchError::Tls { what: "no certificate in the PEM text".into() }),
-        Err(error) => Err(FetchError::Tls { what: format!("invalid PEM certificate: {error}") }),
-    }
+/// The likely mistake behind the message of a failed handshake, if it is a known one. `ca` is the option that names
+/// the file of CAs.
+pub fn explain_tls(message: &str, ca: &str) -> Option<String> {
+    let has = |parts: &[&str]| parts.iter().any(|part| message.contains(part));
+    Some(if has(&["UnknownIssuer", "BadSignature"]) {
+        format!("its certificate is not trusted; name the CA that issued it with {ca}=PATH")
+    } else if has(&["CaUsedAsEndEntity"]) {
+        format!(
+            "its certificate is not trusted, since it is that of a CA; give the server one with \
+             basicConstraints=CA:FALSE, and name its issuer with {ca}=PATH"
+        )
+    } else if has(&["NotValidForName", "not valid for name"]) {
+        "its certificate is for other names; use one of those in the address".to_owned()
+    } else if has(&["certificate: Expired", "certificate expired", "NotValidYet", "not valid yet"]) {
+        "its certificate has expired or is not valid yet; renew it, or check the clocks".to_owned()
+    } else if has(&["InvalidContentType"]) {
+        "it does not use TLS on this port; correct the port, or turn TLS off in the address".to_owned()
+    } else {
+        return None;
+    })
 }

@@ -24,8 +24,38 @@ impl UrlError {
     }
 }
 
-/// The byte range of the URL's password, if any, for masking it and keeping it out of process lists.
-pub fn password(url: &str) -> Option<Range<usize>> {
+/// Whether this is an address of PostgreSQL in the form `host=db user=app`.
+pub fn has_keywords(text: &str) -> bool {
+    let is_name = |name: &str| {
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_lowercase() || b"_-".contains(&byte))
+    };
+    text.split_once('=').is_some_and(|(name, _)| is_name(name.trim()))
+}
+
+/// The address with `***` for its passwords. One that is an option hides the rest too, since nothing says where it
+/// was meant to end.
+pub fn masked(url: &str) -> String {
+    let url = match password(url) {
+        Some(range) => format!("{}***{}", &url[..range.start], &url[range.end..]),
+        None => url.to_owned(),
+    };
+    match password_option(&url) {
+        Some(start) => format!("{}***", &url[..start]),
+        None => url,
+    }
+}
+
+/// Where the value of the first option `password` or `sslpassword` begins.
+fn password_option(url: &str) -> Option<usize> {
+    let lower = url.to_ascii_lowercase();
+    let value_after = |(at, name): (usize, &str)| {
+        Some(url.len() - url[at + name.len()..].trim_start().strip_prefix('=')?.len())
+    };
+    lower.match_indices("password").find_map(value_after)
+}
+
+/// The byte range of the password before the URL's hosts, if any.
+fn password(url: &str) -> Option<Range<usize>> {
     let info = user_info(url)?;
     let colon = info.start + url[info.clone()].find(':')?;
     (colon + 1 < info.end).then_some(colon + 1..info.end)
@@ -33,37 +63,47 @@ pub fn password(url: &str) -> Option<Range<usize>> {
 
 /// Whether the URL contains a password, which other users could read in a process list.
 pub fn has_password(url: &str) -> bool {
-    password(url).is_some()
+    password(url)
+        .or(password_option(url).map(|start| start..url.len()))
+        .is_some_and(|range| !range.is_empty())
 }
 
 /// The byte range of user and password, up to the `@`. Generated passwords are often pasted unescaped, with
 /// `/`, `?`, `#` or `@` in them. So the hosts begin where a valid host list can be parsed, and not at the
 /// first `@` or slash.
 fn user_info(url: &str) -> Option<Range<usize>> {
-    let start = url.find("://")? + 3;
+    let start = url.find("://").filter(|_| !has_keywords(url))? + 3;
     let rest = &url[start..];
     let head = &rest[..rest.find(['/', '?', '#']).unwrap_or(rest.len())];
     let path = rest[head.len()..].split('?').next().unwrap_or_default();
     // Paths may contain an `@` too, except for Redis, where the path is a number.
-    if head.is_empty() || are_hosts(head) && !(url.starts_with("redis") && path.contains('@')) {
+    if head.is_empty() || are_hosts(head, false) && !(url.starts_with("redis") && path.contains('@')) {
         return None;
     }
-    let found = rest.match_indices('@').map(|(at, _)| at).find(|at| is_host_part(&rest[at + 1..]));
+    let found = rest
+        .match_indices('@')
+        .map(|(at, _)| at)
+        .find(|at| is_host_part(&rest[at + 1..], url.starts_with("postgres")));
     // If no host list can be parsed, treat everything that could be a password as one.
     found.or_else(|| rest.rfind('@')).map(|at| start..start + at)
 }
 
 /// Whether this can follow a password: hosts, then a path and options that cannot be the rest of the
 /// password.
-fn is_host_part(text: &str) -> bool {
+fn is_host_part(text: &str, may_lack_host: bool) -> bool {
     let (text, query) = text.split_once('?').unwrap_or((text, ""));
     let (hosts, path) = text.split_once('/').unwrap_or((text, ""));
     let is_option = |option: &str| !option.split('=').next().unwrap_or_default().contains('@');
-    are_hosts(hosts) && !path.contains('@') && query.split('&').all(is_option)
+    are_hosts(hosts, may_lack_host) && !path.contains('@') && query.split('&').all(is_option)
 }
 
-fn are_hosts(text: &str) -> bool {
-    !text.contains(['@', '#']) && text.split(',').all(|host| split_host(host, 1).is_some())
+fn are_hosts(text: &str, may_lack_host: bool) -> bool {
+    // PostgreSQL's may be left out, with or without a port.
+    let is_left_out = |host: &str| {
+        host.is_empty() || host.strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok())
+    };
+    !text.contains(['@', '#'])
+        && text.split(',').all(|host| split_host(host, 1).is_some() || may_lack_host && is_left_out(host))
 }
 
 /// The URL for display: without user and password, and without options, which may contain a secret.
@@ -72,7 +112,7 @@ pub fn shown(url: &str) -> String {
         Some(info) => (&url[..info.start], &url[info.end + 1..]),
         None => ("", url),
     };
-    format!("{before}{}", after.split('?').next().unwrap_or_default())
+    masked(&format!("{before}{}", after.split('?').next().unwrap_or_default()))
 }
 
 /// A URL split into its parts, still percent-encoded.
@@ -284,6 +324,17 @@ mod tests {
         ] {
             assert_eq!(password(url), None, "{url}");
         }
+        for url in [
+            "host=h password = 'se cret' user=u",
+            "postgres://u:secret@/d?sslpassword=se&cret",
+            "pg;Password=secret",
+        ] {
+            assert!(
+                has_password(url) && !masked(url).contains("cret") && !shown(url).contains("cret"),
+                "{url}"
+            );
+        }
+        assert!(!has_password("host=h password-file=/a") && !has_password("host=h passfile=/a://b:c@d"));
         let parts = Parts::of("redis://u:p/q@h:1/3?x=1").unwrap();
         assert_eq!((parts.authority, parts.path), ("u:p/q@h:1", "3"));
         // No host can be parsed, so everything before the last `@` is hidden.

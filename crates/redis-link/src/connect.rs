@@ -91,12 +91,18 @@ async fn connect(
         Ok::<(), ()>(())
     };
     let config = settings(timeout).set_push_sender(sender);
-    let error = match client.get_multiplexed_async_connection_with_config(&config).await {
-        Ok(connection) => return Ok(connection),
-        Err(error) => error,
+    let error = tokio::select! {
+        connected = client.get_multiplexed_async_connection_with_config(&config) => match connected {
+            Ok(connection) => return Ok(connection),
+            Err(error) => error,
+        },
+        true = reason::lacks_tls(&host, port, timeout), if url.tls => return Err(failed(reason::PLAIN_ADVICE.to_owned())),
     };
     let message = reason::server_message(&error);
-    if url.tls || !reason::has_unknown_cause(&error) {
+    if url.tls {
+        return Err(failed(http_fetch::explain_tls(&message, "ca").unwrap_or(message)));
+    }
+    if !reason::has_unknown_cause(&error) {
         return Err(failed(message));
     }
     let own_reason = reason::probe(&host, port, timeout).await;

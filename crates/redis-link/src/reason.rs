@@ -12,6 +12,21 @@ const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(100);
 const LONGEST: usize = 300;
 /// A port for TLS answers plain text with an alert, or just hangs up.
 pub(crate) const TLS_ADVICE: &str = "if the server expects TLS, write rediss:// in place of redis://";
+pub(crate) const PLAIN_ADVICE: &str =
+    "the server does not use TLS on this port; write redis:// in place of rediss://, or use its TLS port";
+/// A handshake that takes longer may be with a server that waits for the end of a line.
+const SLOW_HANDSHAKE: Duration = Duration::from_secs(1);
+
+/// Waits for a while, and then tells whether the server answers a PING without TLS.
+pub(crate) async fn lacks_tls(host: &str, port: u16, within: Duration) -> bool {
+    tokio::time::sleep(SLOW_HANDSHAKE.min(within / 2)).await;
+    let asking = async {
+        let mut stream = TcpStream::connect((host, port)).await.ok()?;
+        stream.write_all(b"PING\r\n").await.ok()?;
+        stream.read_u8().await.ok()
+    };
+    matches!(asking.await, Some(b'+' | b'-'))
+}
 
 /// The server's own message in this error, without the text of the client library around it.
 pub fn server_message(error: &RedisError) -> String {

@@ -43,6 +43,8 @@ impl Pki {
     pub fn new(dir: &TempDir) -> Self {
         let mut params = CertificateParams::new(Vec::new()).expect("no names are good names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        // OpenSSL takes a certificate that has its issuer's name for a self-signed one.
+        params.distinguished_name.push(rcgen::DnType::CommonName, "test authority");
         let key = KeyPair::generate().expect("a key");
         let root = params.self_signed(&key).expect("an authority signs itself");
         let issuer = Issuer::new(params, key);

@@ -14,10 +14,15 @@ use crate::{Pki, Process, Program, TempDir, eventually, free_port};
 const LIMIT: Duration = Duration::from_secs(60);
 /// The user and group that run the servers for root, whom they refuse.
 const NOBODY: u32 = 65_534;
-const ACCESS: &str =
-    "host all,replication postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n";
+const ACCESS: &str = "host all,replication postgres 127.0.0.1/32 trust
+hostnossl all secure 127.0.0.1/32 reject
+hostssl all plain 127.0.0.1/32 reject
+host all all 127.0.0.1/32 scram-sha-256
+local all all scram-sha-256
+";
 
-/// A server on a free port that also speaks TLS. `postgres` needs no password; other users log in by SCRAM.
+/// A server on a free port that also speaks TLS. `postgres` needs no password; other users log in by SCRAM, `secure`
+/// only with TLS, and `plain` only without.
 #[derive(Debug)]
 pub struct PostgresServer {
     addr: SocketAddr,
@@ -61,7 +66,8 @@ impl PostgresServer {
         }
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let process = program("postgres")
-            .args(["-h", "127.0.0.1", "-p", &addr.port().to_string(), "-k", "", "--fsync=off", "--ssl=on"])
+            .args(["-h", "127.0.0.1", "-p", &addr.port().to_string(), "--fsync=off", "--ssl=on", "-k"])
+            .arg(folder.join(""))
             .arg(format!("--ssl_cert_file={}", pki.certificate.display()))
             .arg(format!("--ssl_key_file={}", pki.key.display()))
             .args(["--shared_buffers=8MB", "-D"])
@@ -80,6 +86,11 @@ impl PostgresServer {
     /// `postgres://postgres@127.0.0.1:PORT`.
     pub fn url(&self) -> String {
         format!("postgres://postgres@{}", self.addr)
+    }
+
+    /// The directory of its socket, `certificate.pem` and `key.pem`.
+    pub fn folder(&self) -> PathBuf {
+        self.folder.join("")
     }
 
     /// The certificate of the CA that signed the server's.

@@ -46,13 +46,25 @@ async fn on_change_runs_one_at_a_time_and_last_with_the_last_state() {
     has_metric(&n1, "cluster_node_on_change_failures_total 0\n").await;
     assert!(n1.process.stop().await.success());
     let expected = [
-        r#"n1 false [] {"node":"n1","quorum":false,"members":[]}"#,
-        r#"n1 true [n2 n3] {"node":"n1","quorum":true,"members":["n2","n3"]}"#,
-        r#"n1 false [n2 n3] {"node":"n1","quorum":false,"members":["n2","n3"]}"#,
-        r#"n1 false [n3] {"node":"n1","quorum":false,"members":["n3"]}"#,
+        r#"n1 false [] {"node":"n1","quorum":false,"members":[],"addresses":{}}"#,
+        r#"n1 true [n2 n3] {"node":"n1","quorum":true,"members":["n2","n3"],"addresses":{"n2":"@2","n3":"@3"}}"#,
+        r#"n1 false [n2 n3] {"node":"n1","quorum":false,"members":["n2","n3"],"addresses":{"n2":"@2","n3":"@3"}}"#,
+        r#"n1 false [n3] {"node":"n1","quorum":false,"members":["n3"],"addresses":{"n3":"@3"}}"#,
     ];
-    assert_eq!(lines(&runs), expected.map(|run| [run, "end"]).concat());
+    let expected = expected.map(|run| run.replace("@2", &plan.address(2)).replace("@3", &plan.address(3)));
+    assert_eq!(lines(&runs), expected.map(|run| [run, "end".to_owned()]).concat());
     drop(others);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_change_of_a_node_that_joins_a_healthy_cluster_starts_with_the_quorum() {
+    let plan = Plan::of(3);
+    let _others = [Node::start(&plan.program(1), 1).await, Node::start(&plan.program(3), 3).await];
+    let runs = plan.dir.join("runs");
+    let command = format!("echo $CLUSTER_QUORUM $CLUSTER_ADDRESSES >>{}", runs.display());
+    let _n2 = Node::spawn(&plan.program(2).args(["--on-change", &command]), 2).await;
+    let first = eventually("a run", SOON, async || lines(&runs).into_iter().next()).await;
+    assert_eq!(first, format!("true {} {}", plan.address(1), plan.address(3)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -82,6 +94,8 @@ async fn members_prints_the_state_and_logs_in_where_it_has_to() {
     );
     assert_eq!(rows[1..3], [&["n1", "Online", "(this", "node)"][..], &["n2", "Online", &plan.address(2)]]);
     assert_eq!(rows[3][..3], ["n3", "Offline", &plan.address(3)]);
+
+    assert_eq!(printed(&["members", "--api", &format!("http://{api}/")]).await.0, Some(0));
 
     // This also connects over loopback, but with a `Host` that does not count as local.
     let api = format!("127.1:{}", n1.api.port());

@@ -15,10 +15,11 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 fn lock_servers(lock: &str) -> Vec<&str> {
     let Some((_, rest)) = lock.split_once("://") else { return Vec::new() };
     if let Some((_, server)) = rest.split_once("?server=") {
-        return vec![server];
+        return server.split('/').take(1).collect();
     }
     let authority = rest.split(['/', '?']).next().unwrap_or_default();
-    authority.split(',').filter(|server| !server.is_empty()).collect()
+    // A socket of PostgreSQL begins with an escaped slash.
+    authority.split(',').filter(|server| !server.is_empty() && !server.starts_with('%')).collect()
 }
 
 /// Replaces `[::]` by `0.0.0.0` on a host without IPv6.
@@ -104,7 +105,10 @@ mod tests {
         assert_eq!(lock_servers("redis://a:1,b:2/0?sentinel=m"), ["a:1", "b:2"]);
         assert_eq!(lock_servers("rediss://[::1]:6379"), ["[::1]:6379"]);
         assert_eq!(lock_servers("kubernetes://jobs?server=a:443"), ["a:443"]);
-        assert!(lock_servers("file:/var/lib/x").is_empty());
+        assert_eq!(lock_servers("kubernetes://jobs?server=a:443/k8s/c-1"), ["a:443"]);
+        assert!(
+            lock_servers("file:/var/lib/x").is_empty() && lock_servers("postgres://%2Ftmp:5432/d").is_empty()
+        );
     }
 
     #[tokio::test]

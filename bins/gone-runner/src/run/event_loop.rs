@@ -21,7 +21,7 @@ use super::child::{self, ChildCommand};
 use super::messages::MessageDelivery;
 use super::state_machine::{Action, Event, StateMachine};
 use super::status::RunnerStatus;
-use crate::config::ReloadableConfig;
+use crate::config::{ChildPolicy, ReloadableConfig};
 use crate::last_exit::LastExit;
 use crate::last_success::LastSuccess;
 
@@ -101,7 +101,8 @@ impl EventLoop {
             let event = match self.next_wake(&mut current).await {
                 WakeReason::By(Event::Start { token }) => {
                     self.runner_status.metrics.acquisitions.inc();
-                    let due = is_due(self.last_success.as_ref(), &self.drain).await;
+                    let due =
+                        is_due(self.last_success.as_ref(), self.last_exit.as_ref(), token, &self.drain).await;
                     if due { Event::Start { token } } else { Event::Quit }
                 }
                 WakeReason::By(event) => event,
@@ -147,15 +148,18 @@ impl EventLoop {
     }
 
     /// Tells other hosts how the run of `once` ended.
-    async fn record_exit(&self, token: u64, status: Status, why: Why) {
+    async fn record_exit(&mut self, token: u64, status: Status, why: Why) {
         // A command that was stopped has not succeeded, whatever it exits with.
         let code = self.runner.exit_code(status).max(u8::from(why != Why::Exited));
         if let (Some(last_success), 0) = (&self.last_success, code) {
             last_success.record().await;
         }
         // Without the lease, another host may be writing.
-        if let (Some(last_exit), Some(_)) = (&self.last_exit, self.handle.held()) {
-            last_exit.record(token, code).await;
+        if let (Some(last_exit), Some(_)) = (&self.last_exit, self.handle.held())
+            && last_exit.record(token, code).await
+        {
+            self.runner
+                .set_policy(ChildPolicy { at_least: Duration::ZERO, ..self.reloadable.borrow().policy });
         }
     }
 
@@ -330,10 +334,24 @@ impl CurrentChild {
 
 /// Whether the job is still due. Another host may have succeeded between the first check and the acquisition
 /// of this lease.
-async fn is_due(last_success: Option<&LastSuccess>, drain: &Drain) -> bool {
-    let Some(last_success) = last_success else { return true };
+async fn is_due(
+    last_success: Option<&LastSuccess>,
+    last_exit: Option<&LastExit>,
+    token: u64,
+    drain: &Drain,
+) -> bool {
+    let is_due = async {
+        if let Some(last_success) = last_success
+            && !matches!(last_success.recent().await, Ok(None))
+        {
+            return false;
+        }
+        let Some(last_exit) = last_exit else { return true };
+        last_exit.is_due(token).await
+    };
     tokio::select! {
-        run = last_success.recent() => matches!(run, Ok(None)),
+        biased;
+        is_due = is_due => is_due,
         () = drain.draining() => false,
     }
 }

@@ -12,6 +12,7 @@ mod irc;
 mod leases;
 mod messages;
 mod once;
+mod psql;
 mod role;
 mod secrets;
 mod stores;

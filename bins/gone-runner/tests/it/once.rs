@@ -211,7 +211,7 @@ async fn those_who_wait_learn_how_the_other_run_ended() {
         let program = || testkit::Program::new(env!("CARGO_BIN_EXE_gone-runner"));
         let mut first = program().args(crontab(&lock, &flags, &script)).start();
         crate::harness::prints(&first, "began").await;
-        let mut waiter = program().args(crontab(&lock, &[&flags[..], &["--wait"]].concat(), "true")).start();
+        let mut waiter = program().args(crontab(&lock, &[&flags[..], &["--wait"]].concat(), &script)).start();
         // Each of these takes as long as the waiter needs to find the lease held.
         for _ in 0..3 {
             let skipped = done(&crontab(&lock, &flags, "true"), "").await;
@@ -225,4 +225,46 @@ async fn those_who_wait_learn_how_the_other_run_ended() {
         assert!(said.contains(part), "{lock}: {said}");
         first.ended(SOON).await;
     }
+}
+
+/// The first call returns at once, although `--at-least` is 30 s.
+pub(crate) async fn a_result_stands_for_late_hosts(lock: &str) {
+    let once =
+        |flag, script| ["once", "--id", "migrate", "--lock", lock, "--fresh", flag, "--", "sh", "-c", script];
+    assert_eq!(done(&once("--wait", "echo first"), "").await, "first\n");
+    assert!(done(&once("--wait", "echo first"), "").await.starts_with("migrate succeeded on "), "{lock}");
+    assert!(done(&once("--timeout=9s", "echo first"), "").await.starts_with("migrate ran on "), "{lock}");
+    assert_eq!(done(&once("--wait", "echo second"), "").await, "second\n");
+    fails(3, &once("--wait", "exit 3"), "").await;
+    assert!(fails(1, &once("--wait", "exit 3"), "").await.contains("migrate failed on "), "{lock}");
+}
+
+#[tokio::test]
+async fn with_wait_the_result_stands_for_late_hosts_in_every_store() {
+    let (redis, consul, etcd) =
+        (Store::Redis.share().await, Store::Consul.share().await, Store::Etcd.share().await);
+    let dir = TempDir::new();
+    for lock in [redis.url(), consul.url(), etcd.url(), folder_lock(&dir)] {
+        a_result_stands_for_late_hosts(&lock).await;
+    }
+}
+
+#[tokio::test]
+async fn of_many_hosts_that_wait_one_runs_each_command() {
+    let redis = Store::Redis.share().await;
+    let (_dir, file) = record();
+    let mut rng = Rng::from_env();
+    let mut hosts = JoinSet::new();
+    for name in ["old", "new"].repeat(HOSTS / 2) {
+        let (lock, late) = (redis.url(), Duration::from_millis(rng.within(0..APART_MS)));
+        let script = format!("sleep 0.2; echo {name} >> {}", file.display());
+        hosts.spawn(async move {
+            tokio::time::sleep(late).await;
+            done(&crontab(&lock, &["--wait"], &script), "").await
+        });
+    }
+    hosts.join_all().await;
+    let mut ran = lines(&file);
+    ran.sort();
+    assert_eq!(ran, ["new", "old"]);
 }

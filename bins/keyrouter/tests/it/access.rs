@@ -221,7 +221,10 @@ fn confirm_empty_fails_at_another_web_server_and_keeps_its_token() {
         token.to_str().unwrap(),
     ]);
     let said = text(&output.stderr);
-    assert!(output.status.code() == Some(1) && said.contains("is not the API of keyrouter"), "{said}");
+    assert!(
+        output.status.code() == Some(1) && said.contains("does not answer as the API of keyrouter"),
+        "{said}"
+    );
     let heads: Vec<String> = heads.try_iter().collect();
     assert!(heads.len() == 1 && !heads[0].contains(TOKEN), "{heads:?}");
 }

@@ -45,6 +45,19 @@ async fn lookup_prints_what_the_daemon_answers() {
 }
 
 #[test]
+fn padded_keys_get_one_warning() {
+    let dir = testkit::TempDir::new();
+    let (services, keys) = (dir.write("s", service("a", &["b:1"])), dir.write("k", "a\rb \rc\u{a0}\r"));
+    let output = keyrouter(&["diff", path(&services), path(&services), "--keys", path(&keys)]);
+    let said = text(&output.stderr);
+    assert!(
+        output.status.success() && said.contains("/k:2: the key \"b \" begins or ends with white space"),
+        "{said}"
+    );
+    assert_eq!(said.matches("warning").count(), 1);
+}
+
+#[test]
 fn diff_reports_moved_keys() {
     let dir = TempDir::new();
     let old = dir.write("old.toml", [service("s", &nodes("n", 10)), service("gone", &["a:1"])].concat());

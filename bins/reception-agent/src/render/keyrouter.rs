@@ -18,13 +18,16 @@ const MAX_WEIGHT_WITHOUT_NAMES: f64 = 1000.0;
 /// The attribute with an instance's relative share of the keys.
 const WEIGHT: &str = "weight";
 
+/// The attribute with an instance's zone.
+const ZONE: &str = "zone";
+
 /// The attribute with the Consul node of an instance that another tool registered. Its id is unique only on
 /// that node.
 const NODE: &str = "node";
 
 /// Returns the file's content and warnings about the snapshot. With `names`, each node is named after its
-/// instance's id, and nodes of weight 0 are listed. Without, they are omitted, because older keyrouter
-/// versions reject that weight.
+/// instance's id and has its zone, and nodes of weight 0 are listed. Without, all that is omitted, because older
+/// keyrouter versions reject it.
 pub fn render(snapshot: &ServicesSnapshot, names: bool) -> (String, Vec<String>) {
     let mut odd = Vec::new();
     let mut text = "# Written by reception-agent: what is edited here is lost.\n".to_owned();
@@ -33,6 +36,7 @@ pub fn render(snapshot: &ServicesSnapshot, names: bool) -> (String, Vec<String>)
         let _ = write!(text, "\n[[Services]]\nName = {}\nNodes = [", quoted(name));
         let mut nodes: BTreeMap<String, f64> = BTreeMap::new();
         let mut ids: BTreeMap<String, String> = BTreeMap::new();
+        let mut zones: BTreeMap<String, &str> = BTreeMap::new();
         for service in instances.iter() {
             let weight = weight(service, names).unwrap_or_else(|problem| {
                 odd.push(problem);
@@ -45,6 +49,16 @@ pub fn render(snapshot: &ServicesSnapshot, names: bool) -> (String, Vec<String>)
                 if *first != node {
                     odd.push(format!(
                         "two instances of {name} have the id {id:?}: writing one without a node name"
+                    ));
+                }
+            }
+            let zone = service.attributes.get(ZONE).map(|zone| zone.trim());
+            if let Some(zone) = zone.filter(|zone| names && !zone.is_empty()) {
+                let first = zones.entry(node.clone()).or_insert(zone);
+                if *first != zone {
+                    *first = zone.min(*first);
+                    odd.push(format!(
+                        "instances of {name} at {node} have different zones: writing {first:?}"
                     ));
                 }
             }
@@ -65,12 +79,13 @@ pub fn render(snapshot: &ServicesSnapshot, names: bool) -> (String, Vec<String>)
         for (node, weight) in &nodes {
             let id = ids.get(node).map(|id| format!("Name = {}, ", quoted(id)));
             let weight = (*weight != 1.0).then(|| format!(", Weight = {weight}"));
+            let zone = zones.get(node).map(|zone| format!(", Zone = {}", quoted(zone)));
             let node = quoted(node);
-            let _ = if id.is_none() && weight.is_none() {
+            let _ = if id.is_none() && zone.is_none() && weight.is_none() {
                 write!(text, "\n    {node},")
             } else {
-                let (id, weight) = (id.unwrap_or_default(), weight.unwrap_or_default());
-                write!(text, "\n    {{ {id}Address = {node}{weight} }},")
+                let [id, zone, weight] = [id, zone, weight].map(Option::unwrap_or_default);
+                write!(text, "\n    {{ {id}Address = {node}{zone}{weight} }},")
             };
         }
         text.push_str(if nodes.is_empty() { "]\n" } else { "\n]\n" });
@@ -111,6 +126,21 @@ mod tests {
 
     fn snapshot(name: &str, instances: Vec<Service>) -> ServicesSnapshot {
         [(name.to_owned(), std::sync::Arc::new(instances))].into()
+    }
+
+    #[test]
+    fn zones_come_with_names_and_an_address_has_only_one() {
+        let zoned = |id, address, zone: &str| {
+            let attributes = [(ZONE.to_owned(), zone.to_owned())].into();
+            instance("web", address, 80, None).with_id(id).unwrap().with_attributes(attributes).unwrap()
+        };
+        let all =
+            snapshot("web", vec![zoned("1", "a", "west"), zoned("1", "a", "east"), zoned("2", "b", " ")]);
+        let (text, odd) = render(&all, true);
+        let nodes = "{ Name = \"1\", Address = \"a:80\", Zone = \"east\" },\n    { Name = \"2\", Address = \"b:80\" },";
+        assert!(text.contains(nodes), "{text}");
+        assert_eq!(odd, ["instances of web at a:80 have different zones: writing \"east\""]);
+        assert!(!render(&all, false).0.contains("Zone"));
     }
 
     #[test]

@@ -165,6 +165,31 @@ async fn a_file_without_its_service_is_not_called_done_and_an_entry_point_waits_
 }
 
 #[tokio::test]
+async fn an_entry_point_never_succeeds_with_the_instances_of_an_earlier_run() {
+    let store = Folder::new();
+    store.dir().write("t.j2", "{{ services.web | length }}\n");
+    let text = "[[render]]\npath = 'HERE/web'\nservices = ['web']\ntemplate = 'HERE/t.j2'\n";
+    let (url, path) = (store.url(), store.dir().join("web"));
+    let once = async |more: &str, wait| {
+        let file = config(&store, &format!("{text}{more}\n"));
+        let mut once = self::agent(&url, &["render", "--once", "--wait", wait, "--config", &file]).start();
+        (once.ended(SOON).await.success(), std::fs::read_to_string(&path).unwrap(), once.log().concat())
+    };
+    let mut web = self::agent(&url, &["register", "web", "--address", "10.0.0.7", "--port", "80"]).start();
+    assert!(once("min_instances = 1", "30s").await.0);
+    web.stop().await;
+    for setting in ["min_instances = 1", "empty_grace = '1h'"] {
+        let (succeeded, file, said) = once(setting, "0s").await;
+        assert!(
+            !succeeded && file == "1\n" && said.contains("may name instances that are gone: web has"),
+            "{said}"
+        );
+    }
+    let (succeeded, file, _) = once("empty_grace = '1s'", "1s").await;
+    assert!(succeeded && file == "0\n");
+}
+
+#[tokio::test]
 async fn two_files_with_one_command_reload_once_after_both_are_written() {
     let store = Folder::new();
     store.dir().write("t.j2", "{{ services.web | length }}\n");

@@ -42,6 +42,8 @@ pub(super) struct OwnApi {
     pub(super) address: Address,
     /// The certificate file, if the API uses TLS.
     certificate: Option<PathBuf>,
+    /// It uses TLS, because that file is given or the address is an `https://` URL.
+    has_tls: bool,
 }
 
 impl OwnApi {
@@ -53,8 +55,18 @@ impl OwnApi {
         if status == "200" && version["name"] == program.name {
             return Ok(api);
         }
+        // What a server or a proxy before it says to plain HTTP on a port for TLS, or to a client that it does not trust.
+        let why = match body.to_lowercase() {
+            body if status != "200" && body.contains("certificate") => {
+                "it does not trust this client's certificate, or lacks one; use curl with --cert"
+            }
+            body if status == "400" && body.contains("https") => {
+                "it expects TLS; run this command with its TLS settings"
+            }
+            _ => "another program answers there; check the address",
+        };
         Err(Failure::running(format!(
-            "{} is not the API of {}: another program answers there; check the address",
+            "{} does not answer as the API of {}: {why}",
             api.address, program.name
         )))
     }
@@ -70,7 +82,8 @@ impl OwnApi {
                 (Address::new(&values.text(Key(host)), values.integer(Key(port))), certificates)
             }
         };
-        Ok(Self { address, certificate: certificates.iter().find_map(|key| values.opt_path(Key(key))) })
+        let certificate = certificates.iter().find_map(|key| values.opt_path(Key(key)));
+        Ok(Self { has_tls: certificate.is_some() || address.is_https(), address, certificate })
     }
 
     pub(super) fn ask(&self, method: &str, path: &str, token: Option<&str>) -> Result<Answer, Failure> {
@@ -81,9 +94,15 @@ impl OwnApi {
         let request = format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{authorization}\r\n");
         let stream = connect(address).map_err(silent)?;
         let text = match self.certificate.as_deref() {
-            None => send_and_read(stream, &request),
-            Some(file) => {
-                let stream = crate::tls::connect_to_own(stream, token.and(Some(file)))
+            _ if !self.has_tls => send_and_read(stream, &request),
+            None if token.is_some() => {
+                let advice = "so no token is sent there: name its certificate with --tls-cert";
+                return Err(Failure::running(format!(
+                    "the certificate of {address} is not trusted, {advice}"
+                )));
+            }
+            file => {
+                let stream = crate::tls::connect_to_own(stream, token.and(file))
                     .map_err(|error| Failure::running(format!("no TLS connection to {address}: {error}")))?;
                 send_and_read(stream, &request)
             }

@@ -1,4 +1,4 @@
-//! Addresses to listen on and to dial: `:8080`, `host:port`, `[::1]:8080`.
+//! Addresses to listen on and to dial: `:8080`, `host:port`, `[::1]:8080`, `http://host:port`.
 use std::fmt;
 use std::str::FromStr;
 
@@ -24,6 +24,8 @@ pub enum AddressError {
 pub struct Address {
     host: Option<String>,
     port: u16,
+    /// It was written as an `https://` URL.
+    is_https: bool,
 }
 
 impl Address {
@@ -32,7 +34,12 @@ impl Address {
     pub fn new(host: &str, port: u16) -> Self {
         let host = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
         let host = (!host.is_empty() && host != "*").then(|| host.to_owned());
-        Self { host, port }
+        Self { host, port, is_https: false }
+    }
+
+    /// Whether a client was told to use TLS.
+    pub const fn is_https(&self) -> bool {
+        self.is_https
     }
 
     /// The host without brackets; `None` for every interface.
@@ -47,7 +54,7 @@ impl Address {
 
     /// The same host with another port, such as the one that the kernel assigned.
     pub fn with_port(&self, port: u16) -> Self {
-        Self { host: self.host.clone(), port }
+        Self { port, ..self.clone() }
     }
 }
 
@@ -56,6 +63,16 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
         let text = text.trim();
+        if let Some((scheme @ ("http" | "https"), rest)) = text.split_once("://") {
+            let (server, is_https) = (rest.split('/').next().unwrap_or_default(), scheme == "https");
+            return match server.parse() {
+                Err(AddressError::NoPort(_)) => {
+                    format!("{server}:{}", if is_https { 443 } else { 80 }).parse()
+                }
+                address => address,
+            }
+            .map(|address| Self { is_https, ..address });
+        }
         let (host, port) = text.rsplit_once(':').ok_or_else(|| AddressError::NoPort(text.to_owned()))?;
         if text.matches(':').count() > 1 && !host.starts_with('[') {
             return Err(AddressError::NeedsBrackets(text.to_owned()));

@@ -1,10 +1,11 @@
 //! Prints settings: the effective values as TOML, and the table for the reference page.
+use http_fetch::url::masked;
+
 use super::duration::format_duration;
 use super::key::Key;
 use super::program::Program;
 use super::setting::{Kind, Setting};
 use super::size::format_size;
-use super::value::mask_password;
 use super::values::{Entry, Row, Source, Value, Values};
 
 /// The effective values as TOML, each with its source in a comment. Secrets are hidden.
@@ -40,17 +41,14 @@ fn shown(setting: &Setting, value: &Value, indent: &str) -> String {
     match value {
         _ if setting.secret => "\"(hidden)\"".to_owned(),
         Value::Switch(on) => on.to_string(),
-        Value::Text(text) => quoted(&mask_password(text)),
+        Value::Text(text) => quoted(&masked(text)),
         Value::Integer(number) => number.to_string(),
         Value::Number(number) => toml::Value::Float(*number).to_string(),
         Value::Duration(duration) => quoted(&format_duration(*duration)),
         Value::Size(bytes) => quoted(&format_size(*bytes)),
         Value::Address(address) => quoted(&address.to_string()),
         Value::Texts(texts) => {
-            format!(
-                "[{}]",
-                texts.iter().map(|text| quoted(&mask_password(text))).collect::<Vec<_>>().join(", ")
-            )
+            format!("[{}]", texts.iter().map(|text| quoted(&masked(text))).collect::<Vec<_>>().join(", "))
         }
         Value::Rows(rows) if rows.is_empty() => "[]".to_owned(),
         Value::Rows(rows) => {
@@ -62,7 +60,7 @@ fn shown(setting: &Setting, value: &Value, indent: &str) -> String {
 
 fn shown_row(row: &Row) -> String {
     match row {
-        Row::Text(row) => quoted(&mask_password(row.text())),
+        Row::Text(row) => quoted(&masked(row.text())),
         Row::Table(values) => {
             let set = values.settings.iter().filter_map(|setting| {
                 let entry = values.entries.get(setting.key)?;

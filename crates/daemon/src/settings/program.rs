@@ -79,6 +79,12 @@ impl Program {
         self.own_settings().chain(of_subcommands).chain(COMMON)
     }
 
+    /// Whether this program's file may have this key or table at its top.
+    #[must_use]
+    pub fn has_setting(&self, name: &str) -> bool {
+        self.file_settings().any(|setting| setting.key.split('.').next() == Some(name))
+    }
+
     /// Like `file_settings`, without duplicate keys.
     pub(crate) fn all_settings(&self) -> Vec<&'static Setting> {
         let mut keys = std::collections::BTreeSet::new();

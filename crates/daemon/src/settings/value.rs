@@ -1,6 +1,8 @@
 //! Parses and validates a string or a file node as the value of a setting.
 use std::time::Duration;
 
+use http_fetch::url::{has_keywords, masked};
+
 use super::address::is_host;
 use super::duration::{format_duration, parse_duration};
 use super::file::{Content, Node};
@@ -36,7 +38,7 @@ pub(crate) fn from_text(setting: &Setting, text: &str) -> Result<Value, String> 
         }
         Kind::Path if text.is_empty() => Err("is empty; name a file or directory".to_owned()),
         Kind::Path => Ok(Value::Text(text.to_owned())),
-        Kind::Url => url(text),
+        Kind::Url => url(setting, text),
         Kind::Regex => match regex::Regex::new(text) {
             Ok(_) => Ok(Value::Text(text.to_owned())),
             Err(error) => {
@@ -139,25 +141,19 @@ fn choice(words: &[&str], text: &str) -> Result<Value, String> {
     }
 }
 
-fn url(text: &str) -> Result<Value, String> {
+fn url(setting: &Setting, text: &str) -> Result<Value, String> {
     let scheme = text.split_once(':').map_or("", |(scheme, _)| scheme);
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.');
     let starts = scheme.starts_with(|c: char| c.is_ascii_alphabetic());
     // What follows `file:` is a plain path, not percent-encoded.
     let spaced = !scheme.eq_ignore_ascii_case("file") && text.contains(char::is_whitespace);
-    if !starts || !scheme.chars().all(good) || spaced {
-        let shown = mask_password(text);
+    // A lock store, whose own parser follows, may have this form.
+    let is_postgres = setting.key == "lock" && (has_keywords(text) || scheme.starts_with("postgres"));
+    if !is_postgres && (!starts || !scheme.chars().all(good) || spaced) {
+        let shown = masked(text);
         return Err(format!("'{shown}' is not a URL; write it as SCHEME://HOST:PORT"));
     }
     Ok(Value::Text(text.to_owned()))
-}
-
-/// The URL with its password hidden, fit for logs and `--print-config`.
-pub(crate) fn mask_password(text: &str) -> String {
-    match http_fetch::url::password(text) {
-        Some(range) => format!("{}***{}", &text[..range.start], &text[range.end..]),
-        None => text.to_owned(),
-    }
 }
 
 fn one_line(text: &str) -> String {
@@ -207,8 +203,8 @@ mod tests {
 
     #[test]
     fn passwords_are_hidden() {
-        assert_eq!(mask_password("redis://:p@h:1/0?x=y"), "redis://:***@h:1/0?x=y");
-        assert_eq!(mask_password("redis://:a/b@h:1"), "redis://:***@h:1");
-        assert_eq!(mask_password("http://h/"), "http://h/");
+        assert_eq!(masked("redis://:p@h:1/0?x=y"), "redis://:***@h:1/0?x=y");
+        assert_eq!(masked("redis://:a/b@h:1"), "redis://:***@h:1");
+        assert_eq!(masked("http://h/"), "http://h/");
     }
 }

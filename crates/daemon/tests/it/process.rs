@@ -225,7 +225,7 @@ fn healthcheck_fails_at_another_daemon() {
         }
     });
     let (code, _, error) = outcome(&call(&["healthcheck", "--api", &address]));
-    assert!(code == 1 && error.contains("is not the API of daemon-example"), "{error}");
+    assert!(code == 1 && error.contains("does not answer as the API of daemon-example"), "{error}");
 }
 
 /// A FIFO as the configuration file blocks startup at a point where nothing can be reloaded yet.

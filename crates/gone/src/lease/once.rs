@@ -26,8 +26,9 @@ impl Lease {
         self.once && self.takeover_state(sent).is_some() && self.is_owned_by_another(view)
     }
 
+    /// A record in quarantine shows no run: its owner is dead, or only a restart of the store has changed it.
     fn is_owned_by_another(&self, view: &View) -> bool {
-        !view.owner.is_empty() && view.owner != self.terms.owner
+        view.standing != Standing::Quarantine && !view.owner.is_empty() && view.owner != self.terms.owner
     }
 
     /// Whether the next request must be a read instead of an acquire. The contender must not acquire a lease

@@ -108,9 +108,15 @@ impl Timing {
         self.kill_after().saturating_sub(self.grace)
     }
 
-    /// Timeout for one request to the store or one connection attempt: a quarter of the renewal interval, from 100 ms
-    /// to 2 s.
+    /// Timeout for one request to the store or one connection attempt: a quarter of the time between a renewal
+    /// that is due and SIGTERM, which leaves time to connect and ask again twice.
     pub fn request_timeout(&self) -> Duration {
+        let spare = self.stop_after().saturating_sub(self.extend_every + self.longest_redial());
+        (spare / 4).max(self.least_request_timeout())
+    }
+
+    /// What a timing has to leave for a request at least.
+    fn least_request_timeout(&self) -> Duration {
         (self.extend_every / 4).clamp(Duration::from_millis(100), Duration::from_secs(2))
     }
 
@@ -144,11 +150,11 @@ impl Timing {
         }
         let stop_after = self.stop_after();
         // One attempt that times out, the pause, and a second attempt.
-        let second_try = self.request_timeout() * 2 + self.longest_redial();
+        let second_try = self.least_request_timeout() * 2 + self.longest_redial();
         if extend_every + second_try <= stop_after {
             return Vec::new();
         }
-        // request_timeout() is a quarter of the interval, unless it is clamped.
+        // That timeout is a quarter of the interval, unless it is clamped.
         let most = [
             (stop_after.saturating_sub(self.longest_redial())) * 2 / 3,
             stop_after.saturating_sub(self.longest_redial() + Duration::from_millis(200)),
@@ -268,6 +274,13 @@ mod tests {
                 || table.contains("nobody waited    30.100s"),
             "{table}"
         );
+    }
+
+    #[test]
+    fn a_longer_lease_waits_longer_for_the_store() {
+        let timeouts =
+            [1, 30, 60, 300].map(|seconds| Timing::of(ms(seconds * 1000)).request_timeout().as_millis());
+        assert_eq!(timeouts, [100, 3537, 8462, 47_862]);
     }
 
     #[test]

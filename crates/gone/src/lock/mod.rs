@@ -177,8 +177,8 @@ fn unless_whole_millis(timing: &Timing) -> Vec<Unsafe> {
 /// - `consul://HOST[:8500][/PREFIX]`: an agent, preferably the local one; records are in its KV store under
 ///   the prefix (`gone`). Options: `?token-file=PATH` (else the environment's `CONSUL_HTTP_TOKEN`), `?dc=NAME`
 /// - `etcd://HOST1[:2379],HOST2/PREFIX`: members of one cluster, by their client addresses
-/// - `postgres://USER@HOST1[:5432],HOST2/DATABASE`: the primary among the hosts; see `PostgresUrl`
-/// - `kubernetes://NAMESPACE`: Lease objects, with the Pod's account; see `KubernetesUrl`
+/// - `postgres://USER@HOST1[:5432],HOST2/DATABASE` or `host=HOST user=USER`: the primary among the hosts; see `PostgresUrl`
+/// - `kubernetes://NAMESPACE`: Lease objects, with the Pod's account or a kubeconfig; see `KubernetesUrl`
 /// - `file:DIR`: one host, in a directory of its own
 ///
 /// Options of both Redis kinds: `?password-file=PATH`, `?ca=PATH`, `?cert=PATH&key=PATH`; of Consul and etcd:

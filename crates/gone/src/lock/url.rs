@@ -35,7 +35,8 @@ pub(super) enum Parsed {
 }
 
 pub(super) fn parse(url: &str) -> Result<Parsed, UrlError> {
-    let Some((kind, rest)) = url.split_once(':') else { return Err(UrlError::NoKind(shown(url))) };
+    let split = if url::has_keywords(url) { Some(("postgres", url)) } else { url.split_once(':') };
+    let Some((kind, rest)) = split else { return Err(UrlError::NoKind(shown(url))) };
     match kind {
         #[cfg(feature = "consul")]
         "consul" => Ok(Parsed::Consul(ConsulUrl::parse(url, PREFIX)?)),
@@ -131,11 +132,15 @@ mod tests {
             ("etcd://a?tls=2", "tls=1"),
             ("etcd://a?ca=/dev/null", "tls=1"),
             ("etcd://a?frob", "the option \"frob\""),
-            ("postgres://h/db", "the user is missing"),
             ("postgres://u:topsecret@h?table=a;b", "SCHEMA.NAME"),
-            ("postgres://u:topsecret@h?sslmode=prefer", "either on or off"),
+            ("postgres://u:topsecret@h?sslmode=on", "sslmode is not one of"),
             ("postgres://u:topsecret@h?password-file=/dev/null", "twice"),
-            ("postgres://u@h?password=topsecret", "the option \"password\""),
+            ("postgres://u:topsecret@h?frob=1", "the option \"frob\""),
+            ("postgres://u@h?password=a&topsecret", "an option is neither"),
+            ("host=h password=a topsecret", "single quotes"),
+            ("host=h password=topsecret sslcrl=/a", "sslcrl=/a is not supported"),
+            ("host=a,b port=1,2,3 password=topsecret", "one port for all hosts"),
+            ("host=h target_session_attrs=standby", "takes writes"),
             ("kubernetes://Jobs?server=h", "kubernetes://NAMESPACE"),
             ("kubernetes://jobs?token=topsecret", "the option \"token\""),
             ("redis:host", "//HOST:PORT"),

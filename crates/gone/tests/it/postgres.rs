@@ -25,7 +25,7 @@ async fn through_pgbouncer_with_tls_and_scram_in_a_table_made_beforehand() {
     server
         .sql("CREATE ROLE job LOGIN PASSWORD 's/cret'; CREATE SCHEMA ops; GRANT USAGE ON SCHEMA ops TO job");
     let (_pooler, addr) = server.pooler("job", "s/cret").await;
-    let url = format!("postgres://job:s%2Fcret@{addr}/postgres?table=ops.locks&sslmode=require");
+    let url = format!("postgres://job:s%2Fcret@{addr}/postgres?table=ops.locks&sslmode=verify-full");
     let untrusted = look(&url).await.unwrap_err().to_string();
     assert!(untrusted.contains("certificate"), "{untrusted}");
     let url = format!("{url}&ca={}", server.authority().display());
@@ -39,6 +39,21 @@ async fn through_pgbouncer_with_tls_and_scram_in_a_table_made_beforehand() {
     look(&direct).await.unwrap();
     let wrong = look(&direct.replace("s%2Fcret", "other-secret")).await.unwrap_err().to_string();
     assert!(wrong.contains("check the user and the password") && !wrong.contains("secret"), "{wrong}");
+}
+
+#[tokio::test]
+async fn logins_with_schemas_of_their_own_share_one_table() {
+    let server = PostgresServer::start().await;
+    let [ann, bob] = ["ann", "bob"].map(|user| {
+        server.sql(&format!("CREATE USER {user} PASSWORD 'p'; CREATE SCHEMA AUTHORIZATION {user}"));
+        format!("postgres://{user}:p@{}/postgres", server.addr())
+    });
+    TestContender::new(&ann, "it", "a", 60_000).await.try_acquire(0).await.unwrap();
+    assert!(look(&bob).await.unwrap_err().to_string().contains("permission denied"));
+    server.sql("GRANT ann TO bob");
+    let second = TestContender::new(&bob, "it", "b", 60_000).await.try_acquire(0).await;
+    assert!(matches!(second, Err(Reply::Busy(_))), "{second:?}");
+    assert_eq!(server.sql("SELECT count(*) FROM pg_tables WHERE tablename = 'gone_leases'"), "1");
 }
 
 #[tokio::test]

@@ -10,11 +10,32 @@ use super::super::quote::quoted;
 use super::reader::Reader;
 use super::table::{Field, noun};
 use super::types::{ServiceSpec, Spec};
+use crate::settings::PROGRAM;
+
+/// Where a file without a list of services has a key that only a file of settings can have.
+fn settings_key(table: &DeTable<'_>) -> Option<usize> {
+    let has_list = table.iter().any(|(key, value)| {
+        key.get_ref().eq_ignore_ascii_case("Services") && matches!(value.get_ref(), DeValue::Array(_))
+    });
+    let is_setting = |name: &str, value: &DeValue<'_>| match name {
+        "algorithm" => false,
+        "services" => matches!(value, DeValue::String(_)),
+        _ => PROGRAM.has_setting(name),
+    };
+    let settings =
+        table.iter().filter(|(key, value)| !has_list && is_setting(key.get_ref(), value.get_ref()));
+    settings.map(|(key, _)| key.span().start).min()
+}
 
 impl Reader<'_, '_> {
     /// Parses the file into a spec.
     pub(super) fn read(mut self, default: Algorithm) -> Option<Spec> {
         let table = self.parse()?;
+        if let Some(at) = settings_key(table.get_ref()) {
+            let message = "this is a file of keyrouter's settings, not of services: pass it with --config";
+            self.findings.error(self.line_of(at), message.to_owned());
+            return None;
+        }
         let [algorithm, services] = self.fields(table.get_ref(), ["Algorithm", "Services"]);
         // `None` if the algorithm is invalid; checks that depend on it are then skipped.
         let top = algorithm.map(|field| self.algorithm(field));

@@ -166,6 +166,14 @@ fn problems_name_their_line() {
         ),
         ("colour = 1", &["f:1: unknown key 'colour'"]),
         (
+            "algorithm = 'ring'\nservices = 'a.toml'",
+            &["f:2: this is a file of keyrouter's settings, not of services"],
+        ),
+        (
+            "log-level = 'warn'\n[tls]\ncert = 'c'",
+            &["f:1: this is a file of keyrouter's settings, not of services"],
+        ),
+        (
             "[[Services]]\nName = 'a'\nname = 'a'",
             &["f:3: 'name' duplicates 'Name' on line 2 (keys ignore case): keep one"],
         ),

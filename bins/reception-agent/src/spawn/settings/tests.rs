@@ -80,7 +80,7 @@ fn all_problems_are_reported_with_their_lines() {
         "HERE/agent.toml:9: 'http://u:p@h:1' is not a valid API address",
         "HERE/agent.toml:10: HERE/none: No such file",
         "HERE/agent.toml:11: requires 'key_file'",
-        "HERE/agent.toml:14: TLS: no certificate",
+        "HERE/agent.toml:14: TLS: the CA's file contains no certificate",
         "HERE/agent.toml:21: another [[spawn]] already manages \"a\" at http://h:1",
     ] {
         assert!(problems.lines().any(|problem| problem.starts_with(line)), "{line} not in\n{problems}");

@@ -6,8 +6,11 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode};
 use http_fetch::{Fetch, FetchError, Limits, Lines};
 use serde_json::Value;
+use tokio::time::Instant;
 
-use super::KubernetesUrl;
+use super::kubeconfig::Token;
+use super::throttle::Throttle;
+use super::url::KubernetesUrl;
 use crate::error::LockError;
 use crate::lock::cas_store::millis;
 
@@ -20,6 +23,7 @@ pub(super) const WATCH_TIME: Duration = Duration::from_secs(300);
 pub(super) struct Api {
     url: KubernetesUrl,
     fetch: Fetch,
+    pub(super) throttle: Throttle,
     timeout: Duration,
 }
 
@@ -32,9 +36,10 @@ pub(super) struct Answer {
 
 impl Api {
     /// Checks the certificates and the token's file. Connects to nothing yet.
-    pub(super) fn new(url: &KubernetesUrl, timeout: Duration) -> Result<Self, String> {
+    pub(super) fn new(url: &KubernetesUrl, throttle: &Throttle, timeout: Duration) -> Result<Self, String> {
         let fetch = Fetch::new(url.tls.as_ref(), Limits { connect: timeout, body: LONGEST_ANSWER });
-        let api = Self { url: url.clone(), fetch: fetch.map_err(|error| error.to_string())?, timeout };
+        let fetch = fetch.map_err(|error| error.to_string())?;
+        let api = Self { url: url.clone(), fetch, throttle: throttle.clone(), timeout };
         api.request(Method::GET, "", Bytes::new()).map(|_| api)
     }
 
@@ -61,6 +66,7 @@ impl Api {
         let query = format!(
             "?watch=1&resourceVersion=0&timeoutSeconds={seconds}&fieldSelector=metadata.name%3D{name}"
         );
+        self.throttle.wait(Instant::now() + WATCH_TIME).await.map_err(|what| self.failed(&what))?;
         let request = self.request(Method::GET, &query, Bytes::new()).map_err(|what| self.failed(&what))?;
         self.fetch.lines(request, self.timeout).await.map_err(|error| match error {
             FetchError::Status { status, .. } => self.refused("watch", status, "the watch was refused"),
@@ -69,9 +75,25 @@ impl Api {
     }
 
     async fn send(&self, verb: &str, method: Method, rest: &str, body: Bytes) -> Result<Answer, LockError> {
-        let request = self.request(method, rest, body).map_err(|what| self.failed(&what))?;
-        let response = self.fetch.send(request, self.timeout).await;
-        let response = response.map_err(|error| self.failed(&error.to_string()))?;
+        let latest = Instant::now() + self.timeout / 2;
+        let response = loop {
+            self.throttle.wait(latest).await.map_err(|what| self.failed(&what))?;
+            let request =
+                self.request(method.clone(), rest, body.clone()).map_err(|what| self.failed(&what))?;
+            let response = self.fetch.send(request, self.timeout).await;
+            let response = response.map_err(|error| self.failed(&error.to_string()))?;
+            let (status, retry_after) = (response.status, response.header("retry-after"));
+            let refusal = format!("Kubernetes says {status}; waiting before the next request");
+            match status {
+                StatusCode::TOO_MANY_REQUESTS => self.throttle.pause(retry_after, refusal),
+                // Such a write may have been made, so it is not repeated here.
+                _ if status.is_server_error() && retry_after.is_some() => {
+                    self.throttle.pause(retry_after, refusal);
+                    break response;
+                }
+                _ => break response,
+            }
+        };
         let (status, clock_ms) = (response.status, millis(response.date()));
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         // For `create`, 404 is about the namespace.
@@ -80,9 +102,6 @@ impl Api {
             Some("Lease") if status.is_success() => Ok(Answer { object: Some(body), clock_ms }),
             Some("Status") if is_absent => Ok(Answer { object: None, clock_ms }),
             Some("Status") => Err(self.refused(verb, status, body["message"].as_str().unwrap_or_default())),
-            _ if status == StatusCode::TOO_MANY_REQUESTS => {
-                Err(self.refused(verb, status, &response.excerpt()))
-            }
             _ => {
                 let what = format!("{status}: {}; check the address", response.excerpt());
                 Err(LockError::Answer { lock: self.lock(), what })
@@ -90,16 +109,22 @@ impl Api {
         }
     }
 
-    /// Reads the token each time, because the kubelet replaces it before it expires.
     fn request(&self, method: Method, rest: &str, body: Bytes) -> Result<Request<Bytes>, String> {
-        let KubernetesUrl { server, namespace, token_file, .. } = &self.url;
-        let uri = format!("https://{server}/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases{rest}");
+        let KubernetesUrl { server, namespace, tls, token } = &self.url;
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let uri =
+            format!("{scheme}://{server}/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases{rest}");
         let mut request =
             Request::builder().method(method).uri(uri).header("content-type", "application/json");
-        if let Some(path) = token_file {
-            let token = text_file::secret::token(path).map_err(|error| format!("the token in {error}"))?;
+        if let Some(token) = token {
+            let token = match token {
+                Token::Given(token) => token.clone().into(),
+                Token::InFile(path) => {
+                    text_file::secret::token(path).map_err(|error| format!("the token in {error}"))?
+                }
+            };
             let mut header = HeaderValue::from_str(&format!("Bearer {}", token.as_str()))
-                .map_err(|_| format!("{} holds no token", path.display()))?;
+                .map_err(|_| "the token has characters that no token has")?;
             header.set_sensitive(true);
             request = request.header("authorization", header);
         }

@@ -1,8 +1,10 @@
 //! Leases in Kubernetes: one Lease object per id, changed by compare-and-set on its `resourceVersion`.
 
 mod api;
+mod kubeconfig;
 mod object;
 mod register;
+mod throttle;
 mod url;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,6 +21,7 @@ use super::register::{Reconnecting, Register};
 use super::{Id, Listener, Lock, LockFuture, Session};
 use api::{Answer, Api, WATCH_TIME};
 use register::RegisterObject;
+use throttle::Throttle;
 
 pub use url::KubernetesUrl;
 
@@ -31,6 +34,7 @@ const FAILURES_TO_LOG: u32 = 3;
 #[derive(Debug)]
 pub struct KubernetesLock {
     url: KubernetesUrl,
+    throttle: Throttle,
 }
 
 impl KubernetesLock {
@@ -39,8 +43,10 @@ impl KubernetesLock {
     /// # Errors
     /// When the token or a certificate cannot be used.
     pub fn new(url: KubernetesUrl) -> Result<Self, UrlError> {
-        Api::new(&url, WATCH_PAUSE).map_err(|what| http_fetch::url::UrlError::new(&url.to_string(), what))?;
-        Ok(Self { url })
+        let throttle = Throttle::default();
+        Api::new(&url, &throttle, WATCH_PAUSE)
+            .map_err(|what| http_fetch::url::UrlError::new(&url.to_string(), what))?;
+        Ok(Self { url, throttle })
     }
 }
 
@@ -69,7 +75,7 @@ impl Lock for KubernetesLock {
         listener: Listener,
     ) -> LockFuture<'a, Box<dyn Session>> {
         Box::pin(async move {
-            let api = Api::new(&self.url, timeout)
+            let api = Api::new(&self.url, &self.throttle, timeout)
                 .map_err(|what| LockError::unreachable(&self.address(), &what))?;
             let last = Mutex::new((Answer { object: None, clock_ms: 0 }, Instant::now()));
             let store = LeaseObject { api, id: id.clone(), name: object::name(id), last };
@@ -78,8 +84,8 @@ impl Lock for KubernetesLock {
     }
 
     fn register(&self, id: &Id, timeout: Duration) -> Option<Box<dyn Register>> {
-        let (url, id) = (self.url.clone(), id.clone());
-        let connect = move || std::future::ready(RegisterObject::new(&url, &id, timeout));
+        let (url, throttle, id) = (self.url.clone(), self.throttle.clone(), id.clone());
+        let connect = move || std::future::ready(RegisterObject::new(&url, &throttle, &id, timeout));
         Some(Reconnecting::boxed(self.address(), timeout, connect))
     }
 
@@ -150,6 +156,8 @@ impl CasStore for LeaseObject {
             self.api.update(&self.name, &new).await?
         };
         let written = answer.object.as_ref().map(object::version);
+        let is_held = written.is_some() && !record.owner.is_empty() && !record.released;
+        self.api.throttle.holds(is_held.then(|| Duration::from_millis(record.expiry_ms)));
         *self.last() = (answer, Instant::now());
         Ok(written)
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::api::Api;
+use super::throttle::Throttle;
 use super::{KubernetesUrl, object};
 use crate::error::LockError;
 use crate::lock::Id;
@@ -17,8 +18,14 @@ pub(super) struct RegisterObject {
 }
 
 impl RegisterObject {
-    pub(super) fn new(url: &KubernetesUrl, id: &Id, timeout: Duration) -> Result<Self, LockError> {
-        let api = Api::new(url, timeout).map_err(|what| LockError::unreachable(&url.to_string(), &what))?;
+    pub(super) fn new(
+        url: &KubernetesUrl,
+        throttle: &Throttle,
+        id: &Id,
+        timeout: Duration,
+    ) -> Result<Self, LockError> {
+        let api = Api::new(url, throttle, timeout)
+            .map_err(|what| LockError::unreachable(&url.to_string(), &what))?;
         // The name of every lease ends with a hash, so none has this one.
         Ok(Self { api, id: id.clone(), name: format!("{}-register", object::name(id)) })
     }

@@ -1,78 +1,113 @@
-//! Parses `kubernetes://[NAMESPACE][?OPTIONS]`. What it leaves out comes from the Pod.
+//! Parses `kubernetes://[NAMESPACE][?OPTIONS]`. What it leaves out comes from the Pod, or else from a kubeconfig.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use http_fetch::Tls;
-use http_fetch::url::{Parts, TlsOptions, UrlError, host_and_port, shown_host};
+use http_fetch::url::{Parts, UrlError, host_and_port, read, shown_host};
+
+use super::kubeconfig::{self, Context, Token};
 
 /// Where a Pod finds `token`, `ca.crt` and `namespace`.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-const PORT: u16 = 443;
+const OPTIONS: [&str; 8] = ["server", "token-file", "ca", "cert", "key", "kubeconfig", "context", "tls"];
 
 /// A namespace, and how to reach its API server.
 #[derive(Clone, Debug)]
 pub struct KubernetesUrl {
     pub(super) namespace: String,
-    /// `HOST:PORT`.
+    /// `HOST:PORT`, and the path before `/apis` if there is one.
     pub(super) server: String,
+    /// `None` for `kubectl proxy`.
     pub(super) tls: Option<Tls>,
-    pub(super) token_file: Option<PathBuf>,
+    pub(super) token: Option<Token>,
 }
 
 impl KubernetesUrl {
-    /// Parses the URL and reads the certificates. Options: `server=HOST:PORT`, `token-file`, `ca`, `cert` and
-    /// `key`. The Pod's token and CA are used only without `server`, so that they go to no other cluster.
+    /// Parses the URL and reads the certificates. Options: `server=HOST:PORT[/PATH]`, `token-file`, `ca`, `cert`,
+    /// `key`, `kubeconfig` and `context`. The credentials of the Pod or the kubeconfig are used only without
+    /// `server`, so that they go to no other cluster.
     ///
     /// # Errors
     /// [`UrlError`].
     pub fn parse(url: &str) -> Result<Self, UrlError> {
-        let (parts, account) = (Parts::of(url)?, Path::new(ACCOUNT));
-        let (mut server, mut token_file, mut tls) = (None, None, TlsOptions::default());
-        let given: Vec<_> = parts.options().collect::<Result<_, _>>()?;
-        tls.take(url, "tls", "1")?;
-        for (name, value) in &given {
-            match *name {
-                "server" => {
-                    let host = value.strip_prefix("https://").unwrap_or(value).trim_end_matches('/');
-                    server = Some(host_and_port(url, host, PORT)?);
-                }
-                "token-file" => token_file = Some(PathBuf::from(value)),
-                _ if tls.take(url, name, value)? => {}
-                _ => {
-                    return Err(parts.unknown(
-                        name,
-                        "server=HOST:PORT, token-file=PATH, ca=PATH, cert=PATH and key=PATH",
-                    ));
-                }
-            }
+        let (parts, wrong) = (Parts::of(url)?, |what: String| UrlError::new(url, what));
+        let given: BTreeMap<_, _> = parts.options().collect::<Result<_, _>>()?;
+        if let Some(name) = given.keys().find(|name| !OPTIONS.contains(name)) {
+            return Err(parts.unknown(name, &OPTIONS[..7].join(", ")));
         }
-        let namespace = match parts.authority {
-            "" => std::fs::read_to_string(account.join("namespace")).unwrap_or_default().trim().to_owned(),
-            given => given.to_owned(),
+        let file = |name| given.get(name).map(|path| read(url, path)).transpose();
+        let (mut ca, mut client) = (file("ca")?, [file("cert")?, file("key")?]);
+        let mut token = given.get("token-file").map(|path| Token::InFile(path.into()));
+        let account = Path::new(ACCOUNT);
+        let mut namespace =
+            std::fs::read_to_string(account.join("namespace")).unwrap_or_default().trim().to_owned();
+        let wants_kubeconfig = given.contains_key("kubeconfig") || given.contains_key("context");
+        let server = match (given.get("server"), pod_server()) {
+            (Some(_), _) if wants_kubeconfig => {
+                return Err(wrong("give either server, or kubeconfig and context".into()));
+            }
+            (Some(server), _) => server.clone(),
+            (None, Some(server)) if !wants_kubeconfig => {
+                token.get_or_insert_with(|| Token::InFile(account.join("token")));
+                ca = Some(ca.map_or_else(|| read(url, &format!("{ACCOUNT}/ca.crt")), Ok)?);
+                server
+            }
+            (None, _) => {
+                let context = context(&given).map_err(wrong)?;
+                if token.is_none() && client[0].is_none() {
+                    (token, client) = context.credentials().map_err(wrong)?;
+                }
+                (namespace, ca) = (context.namespace, ca.or(context.ca));
+                context.server
+            }
         };
+        if !parts.authority.is_empty() {
+            parts.authority.clone_into(&mut namespace);
+        }
         let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         if namespace.is_empty() || !namespace.bytes().all(is_plain) || !parts.path.is_empty() {
-            return Err(UrlError::new(url, "write kubernetes://NAMESPACE, with a name of a-z, 0-9 and -"));
+            return Err(wrong("write kubernetes://NAMESPACE, with a name of a-z, 0-9 and -".into()));
         }
-        if server.is_none() {
-            server = pod_server();
-            token_file.get_or_insert_with(|| account.join("token"));
-            if server.is_some() && given.iter().all(|(name, _)| *name != "ca") {
-                tls.take(url, "ca", &format!("{ACCOUNT}/ca.crt"))?;
-            }
-        }
-        let outside = "this is not a Pod (KUBERNETES_SERVICE_HOST is not set): add \
-            ?server=HOST:PORT&ca=PATH&token-file=PATH";
-        let server = shown_host(&server.ok_or_else(|| UrlError::new(url, outside))?);
-        Ok(Self { namespace, server, tls: tls.done(url)?, token_file })
+        let client = match client {
+            [Some(certificate), Some(key)] => Some((certificate, key)),
+            [None, None] => None,
+            _ => return Err(wrong("cert and key go together".into())),
+        };
+        let (is_open, server) = split_server(url, &server)?;
+        // As with kubectl, no token is sent in the open.
+        let (tls, token) = if is_open { (None, None) } else { (Some(Tls { ca, client }), token) };
+        Ok(Self { namespace, server, tls, token })
     }
 }
 
-fn pod_server() -> Option<(String, u16)> {
+fn context(given: &BTreeMap<&str, String>) -> Result<Context, String> {
+    let files =
+        given.get("kubeconfig").map_or_else(kubeconfig::usual_files, |path| vec![PathBuf::from(path)]);
+    if files.is_empty() {
+        return Err(
+            "this is not a Pod (KUBERNETES_SERVICE_HOST is not set), and there is no kubeconfig: set \
+                    KUBECONFIG, or add ?server=HOST:PORT&ca=PATH&token-file=PATH"
+                .to_owned(),
+        );
+    }
+    Context::read(&files, given.get("context").map(String::as_str))
+}
+
+/// Whether it is plain HTTP, and `HOST:PORT[/PATH]`.
+fn split_server(url: &str, server: &str) -> Result<(bool, String), UrlError> {
+    let open = server.strip_prefix("http://");
+    let rest = open.or(server.strip_prefix("https://")).unwrap_or(server).trim_end_matches('/');
+    let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let host = shown_host(&host_and_port(url, host, if open.is_some() { 80 } else { 443 })?);
+    Ok((open.is_some(), host + path))
+}
+
+fn pod_server() -> Option<String> {
     let host = std::env::var("KUBERNETES_SERVICE_HOST").ok().filter(|host| !host.is_empty())?;
     let port = std::env::var("KUBERNETES_SERVICE_PORT").ok().and_then(|port| port.parse().ok());
-    Some((host, port.unwrap_or(PORT)))
+    Some(shown_host(&(host, port.unwrap_or(443))))
 }
 
 impl fmt::Display for KubernetesUrl {

@@ -3,18 +3,17 @@
 //! Each request is one unnamed statement without a transaction or session settings, so that it passes a pooler
 //! in transaction mode. Such a pooler delivers no notifications, so waiters poll.
 
+mod connection;
+mod conninfo;
+mod schema;
 mod table;
+mod tls;
 mod url;
+mod verifier;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Once};
 use std::time::Duration;
-
-use http_fetch::Tls;
-use http_fetch::url::shown_host;
-use tokio_postgres::config::SslMode;
-use tokio_postgres::{Config, NoTls};
-use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::error::{LockError, UrlError};
 use crate::lease::rules::Contender;
@@ -23,7 +22,7 @@ use crate::lease::{Failover, Timing, Unsafe};
 use super::cas_store::CasSession;
 use super::register::{Reconnecting, Register};
 use super::{Id, Listener, Lock, LockFuture, Session};
-use table::{Connection, LeaseRow, RegisterRow, describe};
+use table::{LeaseRow, RegisterRow};
 
 pub use url::PostgresUrl;
 
@@ -33,74 +32,34 @@ const POLL: Duration = Duration::from_millis(250);
 /// Leases in PostgreSQL, over TCP or TLS, directly or through a pooler.
 #[derive(Clone, Debug)]
 pub struct PostgresLock {
-    url: PostgresUrl,
-    tls: Option<rustls::ClientConfig>,
-    /// The host to try first: the one after the last that failed.
+    url: Arc<PostgresUrl>,
+    /// The server to try first.
     first: Arc<AtomicUsize>,
+    /// The warnings about the address, and that about several tables. There is no log yet when it is parsed.
+    warned: [Arc<Once>; 2],
 }
 
 impl PostgresLock {
     /// A lock at this address; nothing is connected yet.
     ///
     /// # Errors
-    /// When a certificate cannot be used.
+    /// None today.
     pub fn new(url: PostgresUrl) -> Result<Self, UrlError> {
-        let tls = url.tls.as_ref().map(Tls::client_config).transpose();
-        let tls = tls.map_err(|error| http_fetch::url::UrlError::new(&url.to_string(), error.to_string()))?;
-        Ok(Self { url, tls, first: Arc::default() })
+        Ok(Self {
+            url: Arc::new(url),
+            first: Arc::default(),
+            warned: [(); 2].map(|()| Arc::new(Once::new())),
+        })
     }
 
-    /// Tries the hosts in turn until `open` succeeds, which it must not do on a standby.
-    async fn on_primary<T, F>(
-        &self,
-        timeout: Duration,
-        open: impl Fn(Connection) -> F,
-    ) -> Result<T, LockError>
-    where
-        F: Future<Output = Result<T, LockError>>,
-    {
-        let (hosts, first) = (&self.url.hosts, self.first.load(Ordering::Relaxed));
-        let within = timeout / u32::try_from(hosts.len()).unwrap_or(u32::MAX);
-        let mut failures = Vec::new();
-        for at in (first..first + hosts.len()).map(|at| at % hosts.len()) {
-            // Beforehand, because the caller may give up first.
-            self.first.store(at + 1, Ordering::Relaxed);
-            let opening = async {
-                let session = open(self.connect(&hosts[at]).await?).await;
-                session.map_err(|error| error.to_string().replacen(&format!("{}: ", self.url), "", 1))
-            };
-            let what = match tokio::time::timeout(within, opening).await {
-                Ok(Ok(session)) => {
-                    self.first.store(at, Ordering::Relaxed);
-                    return Ok(session);
-                }
-                Ok(Err(what)) => what,
-                Err(_) => format!("no answer within {within:?}"),
-            };
-            failures.push(if hosts.len() > 1 { format!("{}: {what}", shown_host(&hosts[at])) } else { what });
-        }
-        Err(LockError::unreachable(&self.address(), &failures.join("; ")))
-    }
-
-    async fn connect(&self, (host, port): &(String, u16)) -> Result<Connection, String> {
-        let mut config = Config::new();
-        config
-            .host(host)
-            .port(*port)
-            .user(&self.url.user)
-            .dbname(&self.url.database)
-            .application_name("gone");
-        if let Some(password) = self.url.password()? {
-            config.password(password);
-        }
-        let connected = match &self.tls {
-            Some(tls) => {
-                let tls = MakeRustlsConnect::new(tls.clone());
-                config.ssl_mode(SslMode::Require).connect(tls).await.map(Connection::drive)
-            }
-            None => config.ssl_mode(SslMode::Disable).connect(NoTls).await.map(Connection::drive),
-        };
-        connected.map_err(|error| describe(&error))
+    async fn row(&self, id: String, timeout: Duration) -> Result<LeaseRow, LockError> {
+        self.warned[0].call_once(|| {
+            self.url.warnings.iter().for_each(|warning| tracing::warn!(target: "setup", "{warning}"))
+        });
+        let connection = connection::to_primary(&self.url, &self.first, timeout).await.map_err(|what| {
+            LockError::unreachable(&self.address(), &[&[what], &self.url.warnings[..]].concat().join("; "))
+        })?;
+        Ok(LeaseRow::new(connection, &self.url, id, timeout, self.warned[1].clone()))
     }
 }
 
@@ -131,20 +90,17 @@ impl Lock for PostgresLock {
         timeout: Duration,
         listener: Listener,
     ) -> LockFuture<'a, Box<dyn Session>> {
-        Box::pin(self.on_primary(timeout, move |connection| {
-            let row = LeaseRow::new(connection, &self.url, id, timeout);
-            CasSession::open(row, from.clone(), timeout, listener.clone())
-        }))
+        Box::pin(async move {
+            CasSession::open(self.row(id.to_string(), timeout).await?, from.clone(), timeout, listener).await
+        })
     }
 
     fn register(&self, id: &Id, timeout: Duration) -> Option<Box<dyn Register>> {
         let (lock, id) = (self.clone(), id.clone());
         Some(Reconnecting::boxed(self.address(), timeout, move || {
             let (lock, id) = (lock.clone(), id.clone());
-            async move {
-                lock.on_primary(timeout, |connection| RegisterRow::open(connection, &lock.url, &id, timeout))
-                    .await
-            }
+            // No lease's id has a control character.
+            async move { lock.row(format!("{id}\tregister"), timeout).await.map(RegisterRow) }
         }))
     }
 

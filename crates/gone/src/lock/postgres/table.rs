@@ -7,59 +7,31 @@
 //! | `server` | the start time of the server that wrote it; another server may have lost later writes |
 //! | `written` | the time of that write, which shows whether the holder is alive |
 
-use std::error::Error as _;
-use std::future::Future;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Error, Row};
+use tokio_postgres::{Error, Row};
 
-use super::PostgresUrl;
+use super::connection::{Connection, IS_STANDBY, describe};
+use super::schema;
+use super::url::PostgresUrl;
 use crate::error::LockError;
-use crate::lock::Id;
 use crate::lock::cas_store::{CasStore, LeaseRecord, StoredState, WriteMode};
 use crate::lock::register::{RegisterStore, Versioned};
 
-const COLUMNS: &str = "(id text PRIMARY KEY, version bigint NOT NULL, record text NOT NULL, \
-    server bigint NOT NULL, written timestamptz NOT NULL)";
 const SERVER: &str = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint";
 const NOW_MS: &str = "(extract(epoch FROM clock_timestamp()) * 1000)::bigint";
 const AGE_MS: &str = "(extract(epoch FROM clock_timestamp() - written) * 1000)::bigint";
 
-/// A connection that closes when it is dropped, even if a request is unanswered.
-pub(super) struct Connection {
-    client: Client,
-    task: JoinHandle<Result<(), Error>>,
-}
-
-impl Connection {
-    pub(super) fn drive(
-        (client, io): (Client, impl Future<Output = Result<(), Error>> + Send + 'static),
-    ) -> Self {
-        Self { client, task: tokio::spawn(io) }
-    }
-}
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        // An idle connection says goodbye first, or the server would log each one as broken.
-        let task = self.task.abort_handle();
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                task.abort();
-            });
-        }
-    }
-}
-
 pub(super) struct LeaseRow {
     connection: Connection,
     id: String,
-    table: String,
+    /// The table as the address names it, and as statements do once it was found.
+    table: (String, OnceLock<String>),
+    has_warned: Arc<Once>,
     /// The server that answered the last read. A pooler may change it within a connection.
     server: AtomicI64,
     /// Without it, each retry would leave another server process waiting for a row that somebody has locked.
@@ -69,41 +41,62 @@ pub(super) struct LeaseRow {
 }
 
 impl LeaseRow {
-    pub(super) fn new(connection: Connection, url: &PostgresUrl, id: &Id, timeout: Duration) -> Self {
-        let (id, table, lock) = (id.to_string(), url.quoted_table(), url.to_string());
+    pub(super) fn new(
+        connection: Connection,
+        url: &PostgresUrl,
+        id: String,
+        timeout: Duration,
+        has_warned: Arc<Once>,
+    ) -> Self {
+        let (table, lock) = ((url.table.clone(), OnceLock::new()), url.to_string());
         let lock_timeout = format!("{}ms", timeout.as_millis());
-        Self { connection, id, table, server: AtomicI64::new(0), lock_timeout, lock }
+        Self { connection, id, table, has_warned, server: AtomicI64::new(0), lock_timeout, lock }
     }
 
     fn failed(&self, error: &Error) -> LockError {
-        LockError::unreachable(&self.lock, &describe(error))
+        let mut what = describe(error);
+        if let (Some(table), Some(&SqlState::INSUFFICIENT_PRIVILEGE)) = (self.table.1.get(), error.code()) {
+            what += &format!(" {table} and USAGE on its schema, or name another with table=SCHEMA.NAME");
+        }
+        LockError::unreachable(&self.lock, &what)
+    }
+
+    /// The name of the table for a statement; `None` if it does not exist yet.
+    async fn table(&self) -> Result<Option<&String>, LockError> {
+        let (named, known) = &self.table;
+        if known.get().is_some() {
+            return Ok(known.get());
+        }
+        let found = schema::find(&self.connection.client, named, &self.has_warned).await;
+        Ok(found
+            .map_err(|what| LockError::unreachable(&self.lock, &what))?
+            .map(|name| known.get_or_init(|| name)))
     }
 
     fn unexpected(&self, what: impl ToString) -> LockError {
         LockError::Answer { lock: self.lock.clone(), what: what.to_string() }
     }
 
-    async fn select(&self) -> Result<Row, Error> {
+    async fn select(&self, table: Option<&String>) -> Result<Row, Error> {
         let (client, head) =
             (&self.connection.client, format!("SELECT pg_is_in_recovery(), {SERVER}, {NOW_MS}"));
-        let select = format!(
-            "{head}, record, version, server, {AGE_MS} FROM (SELECT) AS one LEFT JOIN {} ON id = $1",
-            self.table
-        );
-        match client.query_typed_one(&select, &[(&self.id, Type::TEXT)]).await {
-            // The first write creates the table, so that a reader needs no right to do so.
-            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
-                client.query_typed_one(&format!("{head}, NULL::text"), &[]).await
+        if let Some(table) = table {
+            let select = format!(
+                "{head}, record, version, server, {AGE_MS} FROM (SELECT) AS one LEFT JOIN {table} ON id = $1"
+            );
+            match client.query_typed_one(&select, &[(&self.id, Type::TEXT)]).await {
+                Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {}
+                found => return found,
             }
-            found => found,
         }
+        // The first write creates the table, so that a reader needs no right to do so.
+        client.query_typed_one(&format!("{head}, NULL::text"), &[]).await
     }
 
     async fn select_on_primary(&self) -> Result<Row, LockError> {
-        let row = self.select().await.map_err(|error| self.failed(&error))?;
+        let row = self.select(self.table().await?).await.map_err(|error| self.failed(&error))?;
         if row.try_get(0).map_err(|error| self.failed(&error))? {
-            let what = "the server is a standby, whose leases may be out of date; name the primary, or both";
-            return Err(LockError::unreachable(&self.lock, what));
+            return Err(LockError::unreachable(&self.lock, IS_STANDBY));
         }
         Ok(row)
     }
@@ -111,19 +104,32 @@ impl LeaseRow {
     /// Writes the row if it has this version and the SQL `condition` holds. Returns the new version.
     async fn replace(&self, version: u64, record: &str, condition: &str) -> Result<Option<u64>, LockError> {
         let (old, new) = (version.cast_signed(), rand::random_range(1..i64::MAX));
-        let written = match self.put(old, new, record, condition).await {
-            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
-                self.create_table().await?;
-                self.put(old, new, record, condition).await
+        for _ in 0..2 {
+            if let Some(table) = self.table().await? {
+                match self.put(table, old, new, record, condition).await {
+                    Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {}
+                    written => {
+                        return Ok(written
+                            .map_err(|error| self.failed(&error))?
+                            .then_some(new.cast_unsigned()));
+                    }
+                }
             }
-            written => written,
-        };
-        Ok(written.map_err(|error| self.failed(&error))?.then_some(new.cast_unsigned()))
+            let created = schema::create(&self.connection.client, &self.table.0).await;
+            created.map_err(|what| LockError::unreachable(&self.lock, &what))?;
+        }
+        Err(LockError::unreachable(&self.lock, "the table of leases was dropped or moved"))
     }
 
     /// Returns whether the row was written.
-    async fn put(&self, old: i64, new: i64, record: &str, condition: &str) -> Result<bool, Error> {
-        let table = &self.table;
+    async fn put(
+        &self,
+        table: &str,
+        old: i64,
+        new: i64,
+        record: &str,
+        condition: &str,
+    ) -> Result<bool, Error> {
         let guard = format!("{condition} AND (SELECT set_config('lock_timeout', $5, true)) IS NOT NULL");
         let statement = if old == 0 {
             format!(
@@ -147,21 +153,6 @@ impl LeaseRow {
         ];
         Ok(self.connection.client.execute_typed(&statement, &parameters).await? == 1)
     }
-
-    async fn create_table(&self) -> Result<(), LockError> {
-        let create = format!("CREATE TABLE IF NOT EXISTS {} {COLUMNS}", self.table);
-        let Err(error) = self.connection.client.batch_execute(&create).await else { return Ok(()) };
-        let raced = [SqlState::UNIQUE_VIOLATION, SqlState::DUPLICATE_TABLE, SqlState::DUPLICATE_OBJECT];
-        if error.code().is_some_and(|code| raced.contains(code)) {
-            return Ok(());
-        }
-        let what = format!(
-            "cannot create the table of leases ({}); let an administrator run `{create}` and grant SELECT, \
-             INSERT and UPDATE on it",
-            error.as_db_error().map_or_else(|| describe(&error), |error| error.message().to_owned())
-        );
-        Err(LockError::unreachable(&self.lock, &what))
-    }
 }
 
 impl CasStore for LeaseRow {
@@ -177,8 +168,10 @@ impl CasStore for LeaseRow {
         };
         let record =
             LeaseRecord::from_json(&self.id, text.as_bytes()).map_err(|what| self.unexpected(what))?;
-        let record = if number(5)? == server { record } else { doubted(record, server) };
-        let is_alive = number(6)?.max(0).unsigned_abs() < record.expiry_ms;
+        // A write before this server's start does not show that the holder has lived through that.
+        let is_own = number(5)? == server;
+        let record = if is_own { record } else { doubted(record, server) };
+        let is_alive = is_own && number(6)?.max(0).unsigned_abs() < record.expiry_ms;
         let (version, ttl_session) = (number(4)?.cast_unsigned(), is_alive.then(String::new));
         Ok(StoredState { record: Some(record), version, ttl_session, index: 0, clock_ms })
     }
@@ -202,21 +195,7 @@ impl CasStore for LeaseRow {
 }
 
 /// The register of one id: another row of the same table, so that the grants for leases cover it.
-pub(super) struct RegisterRow(LeaseRow);
-
-impl RegisterRow {
-    pub(super) async fn open(
-        connection: Connection,
-        url: &PostgresUrl,
-        id: &Id,
-        timeout: Duration,
-    ) -> Result<Self, LockError> {
-        // No lease's id has a control character.
-        let row = LeaseRow { id: format!("{id}\tregister"), ..LeaseRow::new(connection, url, id, timeout) };
-        row.select_on_primary().await?;
-        Ok(Self(row))
-    }
-}
+pub(super) struct RegisterRow(pub(super) LeaseRow);
 
 impl RegisterStore for RegisterRow {
     async fn get(&self) -> Result<Option<Versioned>, LockError> {
@@ -241,24 +220,4 @@ fn doubted(mut record: LeaseRecord, server: i64) -> LeaseRecord {
         record.owner.clear();
     }
     record
-}
-
-/// The server's own message, or else the cause, with advice where there is any.
-pub(super) fn describe(error: &Error) -> String {
-    let Some(refusal) = error.as_db_error() else {
-        return match error.source() {
-            Some(cause) if error.to_string().contains("connecting") => format!("cannot connect: {cause}"),
-            Some(cause) => format!("{error}: {cause}"),
-            None => error.to_string(),
-        };
-    };
-    let advice = match *refusal.code() {
-        SqlState::INSUFFICIENT_PRIVILEGE => "; grant SELECT, INSERT and UPDATE on the table",
-        SqlState::INVALID_PASSWORD => "; check the user and the password",
-        SqlState::UNDEFINED_COLUMN => "; the table is not one of leases, so name another with table=NAME",
-        SqlState::LOCK_NOT_AVAILABLE => "; end the transaction that has locked the lease's row",
-        _ if refusal.message().contains("no encryption") => "; if the server requires TLS, add tls=1",
-        _ => "",
-    };
-    format!("PostgreSQL says: {}{advice}", refusal.message())
 }
