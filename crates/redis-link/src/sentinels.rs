@@ -156,7 +156,9 @@ fn standing(all: &[Option<Heard>], run: &str, now: Instant) -> Standing {
     {
         Standing::Secure
     } else {
-        Standing::InQuestion(reports().map(|report| report.replicas).max())
+        // A Sentinel that has just started counts no replicas, until the master's first answer gives it the run id too.
+        let informed = reports().filter(|report| !report.run.is_empty());
+        Standing::InQuestion(informed.map(|report| report.replicas).max())
     }
 }
 
@@ -200,6 +202,12 @@ mod tests {
             after(|all, now| all[..2].iter_mut().flatten().for_each(|own| own.asked = now - FRESH)),
             IN_QUESTION
         );
+    }
+
+    #[test]
+    fn one_that_has_not_heard_the_master_yet_does_not_know_the_number_of_replicas() {
+        let just_started = after(|all, _| all.iter_mut().for_each(|own| *report(own) = Report::default()));
+        assert_eq!(just_started, Standing::InQuestion(None));
     }
 
     #[test]
