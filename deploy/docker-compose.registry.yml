@@ -18,7 +18,7 @@ x-copy: &copy
   # The image's data directory belongs to root.
   user: "0:0"
   environment:
-    # It signs the addresses of uploads. Without it, a copy invents one at each start and forgets its open uploads.
+    # It signs the addresses of uploads. Without it, a copy generates one at each start and forgets its open uploads.
     REGISTRY_HTTP_SECRET: ${REGISTRY_SECRET:?give the copies a secret}
 
 services:

@@ -1,4 +1,4 @@
-"""Measures the daemons against their peers in one sitting. Called by scripts/bench."""
+"""Measures the daemons against their peers in one run. Called by scripts/bench."""
 
 import argparse
 import datetime

@@ -16,7 +16,7 @@ A ratio of requests, such as `1.10 x haproxy nbthread 2`, is our median rate div
 
 
 def section(name, facts, parts):
-    """A daemon's section: the machine and the sitting, then its cases."""
+    """A daemon's section: the machine and the run, then its cases."""
     return "\n\n".join([f"## {name}", facts, *parts]) + "\n"
 
 

@@ -139,7 +139,7 @@ class Server:
 
 
 class Bench:
-    """Everything that was started in this sitting, and is ended with it."""
+    """Everything that was started in this run, and is ended with it."""
 
     def __init__(self, folder, binaries):
         self.folder, self.binaries = folder, binaries

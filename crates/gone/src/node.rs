@@ -180,7 +180,7 @@ impl Gone {
         .await
     }
 
-    /// Sends a message with custom options, for example to wait out a fail-over.
+    /// Sends a message with custom options, for example to wait out a failover.
     ///
     /// # Errors
     /// [`SendError`].

@@ -138,7 +138,7 @@ impl Finding {
         let first = match self.reason {
             Reason::DeadLetter => "Repair the node and retry its dead letters, or copy",
             Reason::Ids => {
-                "If the service invents these ids, use --mode primary, with a translate.min-length that covers them. Then copy"
+                "If the service generates these ids, use --mode primary, with a translate.min-length that covers them. Then copy"
             }
             Reason::TableFull => "Raise translate.max-ids, then copy",
             _ => "Copy",

@@ -62,8 +62,8 @@ pub(crate) struct Ruling {
     /// One for each vote.
     pub(crate) verdicts: SmallVec<[Verdict; 4]>,
     pub(crate) bodies: Bodies,
-    /// Every node has other ids, so the service invents them.
-    pub(crate) invented: bool,
+    /// Every node has other ids, so the service generates them.
+    pub(crate) generated: bool,
     /// What an operator should be told once.
     pub(crate) advice: Option<&'static str>,
 }
@@ -145,16 +145,16 @@ pub(crate) fn rule(case: &Case, policy: &Policy) -> Ruling {
             !votes[*at].evidence.unchecked || votes[*at].evidence.told && votes[*at].is_accepted()
         });
     }
-    let invented = !policy.has_primary && are_ids_invented(case, &voters);
-    let reference =
-        acknowledged(case, policy, &voters, !invented).or_else(|| majority(case, policy, &voters, !invented));
+    let generated = !policy.has_primary && are_ids_generated(case, &voters);
+    let reference = acknowledged(case, policy, &voters, !generated)
+        .or_else(|| majority(case, policy, &voters, !generated));
     let verdict = |vote: &Vote| {
         let Some((reference, support)) = reference else {
             // A node on probation waits until it is admitted, and may then be the reference itself.
             let waits = case.awaited > 0 || !vote.is_out_of_sync;
             return if waits { Verdict::Undecided } else { Verdict::Agrees };
         };
-        let Some(reason) = objection(policy, vote, &votes[reference], invented) else {
+        let Some(reason) = objection(policy, vote, &votes[reference], generated) else {
             return Verdict::Agrees;
         };
         let is_own_fault = !matches!(reason, Reason::Status | Reason::Ids | Reason::Body);
@@ -166,10 +166,10 @@ pub(crate) fn rule(case: &Case, policy: &Policy) -> Ruling {
     };
     let verdicts: SmallVec<_> = votes.iter().map(verdict).collect();
     let all_agree =
-        !invented && case.awaited == 0 && verdicts.iter().all(|verdict| *verdict == Verdict::Agrees);
+        !generated && case.awaited == 0 && verdicts.iter().all(|verdict| *verdict == Verdict::Agrees);
     voters.retain(|at| all_agree && votes[*at].is_accepted() && !votes[*at].evidence.late);
-    let advice = if invented {
-        Some("every node answered a write with other ids: the service invents them, so use --mode primary")
+    let advice = if generated {
+        Some("every node answered a write with other ids: the service generates them, so use --mode primary")
     } else if all_agree
         && votes.len() > 1
         && votes.iter().all(|vote| vote.status.is_none_or(|status| status >= 500))
@@ -182,12 +182,12 @@ pub(crate) fn rule(case: &Case, policy: &Policy) -> Ruling {
             |pair: &[usize]| votes[pair[0]].fingerprint().has_other_fields_than(votes[pair[1]].fingerprint());
         voters.windows(2).any(differs).then_some("nodes answer a write with different fields, as they do during an upgrade: such answers are compared only in part")
     };
-    Ruling { verdicts, bodies: compare_bodies(votes, &voters), invented, advice }
+    Ruling { verdicts, bodies: compare_bodies(votes, &voters), generated, advice }
 }
 
 /// Whether all nodes that accepted the write have different ids. Two counters that differ are no proof of it,
 /// and two nodes that agree are proof of the opposite.
-fn are_ids_invented(case: &Case, voters: &[usize]) -> bool {
+fn are_ids_generated(case: &Case, voters: &[usize]) -> bool {
     let is_clean = |vote: &&Vote| {
         vote.is_accepted() && !vote.evidence.in_doubt && !vote.evidence.resent && !vote.evidence.broken
     };
@@ -259,7 +259,7 @@ fn majority(case: &Case, policy: &Policy, voters: &[usize], compare_ids: bool) -
     Some((*best, support))
 }
 
-fn objection(policy: &Policy, vote: &Vote, reference: &Vote, invented: bool) -> Option<Reason> {
+fn objection(policy: &Policy, vote: &Vote, reference: &Vote, generated: bool) -> Option<Reason> {
     if vote.status.is_none() {
         return reference.may_have_applied().then_some(Reason::DeadLetter);
     }
@@ -269,7 +269,7 @@ fn objection(policy: &Policy, vote: &Vote, reference: &Vote, invented: bool) -> 
     // A repeat that fails does not overwrite what the first attempt may have stored.
     let is_harmless = vote.is_harmless_repeat() && vote.status < Some(500);
     let is_in_doubt = vote.evidence.in_doubt && !vote.evidence.votes && !is_harmless;
-    if let Some(reason) = vote.difference(reference, !invented || is_in_doubt) {
+    if let Some(reason) = vote.difference(reference, !generated || is_in_doubt) {
         return Some(if is_in_doubt { Reason::Repeated } else { reason });
     }
     let (own, theirs) = (vote.fingerprint(), reference.fingerprint());

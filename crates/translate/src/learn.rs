@@ -40,7 +40,7 @@ pub fn learn(
     if candidates.is_empty() {
         return lesson;
     }
-    // A value that both nodes know, or that the client chose, was not invented. If it stands at another
+    // A value that both nodes know, or that the client chose, was not generated. If it stands at another
     // place on this node, the node differs, and a pair would hide that or let a client redirect others.
     let (in_public, in_own) = (all_tokens(public, shortest), all_tokens(own, shortest));
     let in_request = sent(&candidates, request);

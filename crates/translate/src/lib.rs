@@ -1,4 +1,4 @@
-//! Translates the values that each copy of a service invents: ids, tokens, cookies and validators. Pure.
+//! Translates the values that each copy of a service generates: ids, tokens, cookies and validators. Pure.
 //!
 //! Clients see one set of values, the *public* ones: those in the answer that they got. Each node has a
 //! [`Table`] of public values and its own. The [`Values`] of two answers to one write show which belong

@@ -1,4 +1,4 @@
-//! Finds the values in an answer that its node may have invented, each with its place.
+//! Finds the values in an answer that its node may have generated, each with its place.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -54,7 +54,7 @@ pub(crate) enum Pairing {
     Field,
     /// An item of a list begins. The place is a hash of the plain values in it, which must agree.
     ItemStart,
-    /// The item has a value that may be invented, and that counts only if both answers have it. The place is its hash.
+    /// The item has a value that may be generated, and that counts only if both answers have it. The place is its hash.
     Evidence,
     /// The item ends.
     ItemEnd,

@@ -1,4 +1,4 @@
-"""gone-runner: messages against bare libzmq, and how long a fail-over takes against `etcdctl lock`."""
+"""gone-runner: messages against bare libzmq, and how long a failover takes against `etcdctl lock`."""
 
 import os
 import random
@@ -100,7 +100,7 @@ def failover(bench, rounds, _seconds):
             lines.append([f"{name}, {word}", *[f"{value * 1000:,.0f}" for value in
                                                (min(gaps), statistics.median(gaps), max(gaps))]])
     return (
-        "### Fail-over\n\nMilliseconds from the signal to the holder until the job starts elsewhere, with an expiry of "
+        "### Failover\n\nMilliseconds from the signal to the holder until the job starts elsewhere, with an expiry of "
         f"{EXPIRY} s. "
         "After `kill -9` of etcdctl its child keeps running beside the new one; SIGTERM has to be sent to the child "
         "too.\n\n"
@@ -108,4 +108,4 @@ def failover(bench, rounds, _seconds):
     )
 
 
-CASES = {"messages": messages, "fail-over": failover}
+CASES = {"messages": messages, "failover": failover}

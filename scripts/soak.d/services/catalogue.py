@@ -62,7 +62,7 @@ def caldav_work(client: Client, name: str, _: Path) -> Recall:
 
 
 def couchdb_copy(home: Path, port: int) -> Command:
-    # The hash is given, because session cookies are signed with its salt, which each copy would invent.
+    # The hash is given, because session cookies are signed with its salt, which each copy would generate.
     hashed = hashlib.pbkdf2_hmac("sha1", SECRET.encode(), b"salt", 10).hex()
     settings = file(
         home / "local.ini",
@@ -226,7 +226,7 @@ def registry_work(client: Client, name: str, _: Path) -> Recall:
         upload = client.ok("POST", f"/v2/{name}/blobs/uploads/").headers["Location"]
         return blob, client.ok("PATCH", upload, blob).headers["Location"]
 
-    # One upload is always open, so that a fail-over falls into the middle of it.
+    # One upload is always open, so that a failover falls into the middle of it.
     uploads = [begin()]
 
     def recall() -> None:
@@ -272,7 +272,7 @@ SERVICES = [
     Service("caldav", "Radicale", "pypi", ["radicale"], ["radicale"],
             "calendars, and events changed by their ETags", caldav_copy, caldav_work),
     Service("couchdb", "CouchDB", "conda", ["couchdb"], ["couchdb"],
-            "sessions, invented ids and revisions, queries", couchdb_copy, couchdb_work, "/_up"),
+            "sessions, generated ids and revisions, queries", couchdb_copy, couchdb_work, "/_up"),
     Service("django", "Django", "pypi", ["django", "gunicorn"], ["django-admin", "gunicorn"],
             "the admin's login, sessions and forms", django_copy, django_work),
     Service("git", "Git", "debian", ["git", "apache2-bin"], ["git", "apache2"],
@@ -280,11 +280,11 @@ SERVICES = [
     Service("influxdb", "InfluxDB", "debian", ["influxdb"], ["influxd"],
             "databases, points with their times, queries", influxdb_copy, influxdb_work, "/ping"),
     Service("meilisearch", "Meilisearch", "conda", ["meilisearch"], ["meilisearch"],
-            "invented API keys, documents, tasks, searches", meilisearch_copy, meilisearch_work, "/health"),
+            "generated API keys, documents, tasks, searches", meilisearch_copy, meilisearch_work, "/health"),
     Service("pushgateway", "Pushgateway", "debian", ["prometheus-pushgateway"], ["prometheus-pushgateway"],
             "pushes and scrapes", pushgateway_copy, pushgateway_work, "/-/ready"),
     Service("registry", "Distribution (registry)", "debian", ["docker-registry"], ["docker-registry"],
-            "pushes and pulls, with an upload open during the fail-over", registry_copy, registry_work, "/v2/"),
+            "pushes and pulls, with an upload open during the failover", registry_copy, registry_work, "/v2/"),
     Service("webdav", "Apache mod_dav", "debian", ["apache2-bin"], ["apache2"],
             "files, folders and lock tokens", webdav_copy, webdav_work),
 ]  # fmt: skip

@@ -1,4 +1,4 @@
-//! Mutual exclusion and fail-over, with real runners and real locks.
+//! Mutual exclusion and failover, with real runners and real locks.
 
 use std::time::Duration;
 
@@ -83,7 +83,7 @@ async fn a_killed_runners_child_is_dead_before_the_next_starts() {
         eventually("the child to be gone", SOON, async || is_gone(child).then_some(())).await;
         let successor = beats.next(killed).await;
         let took = since(killed, successor.first);
-        assert!(took < (EXPIRY + Duration::from_millis(100)) * SHARED, "{lock}: fail-over took {took:?}");
+        assert!(took < (EXPIRY + Duration::from_millis(100)) * SHARED, "{lock}: failover took {took:?}");
         second.stop().await;
         assert!(beats.assert_one_at_a_time() >= 2, "{lock}");
     }
@@ -157,7 +157,7 @@ async fn a_stopped_guard_releases_the_lease_whether_its_child_lives_or_not() {
         }
         let successor = beats.next(stopped).await;
         let took = since(stopped, successor.first);
-        assert!(took < (EXPIRY + Duration::from_millis(100)) * SHARED, "fail-over took {took:?}");
+        assert!(took < (EXPIRY + Duration::from_millis(100)) * SHARED, "failover took {took:?}");
         first.logs("GuardLost").await;
         first.stop().await;
         second.stop().await;
@@ -227,7 +227,7 @@ async fn fails_over(lock: &str, expiry: &str, within: Duration) {
     let next = async || beats.lives().into_iter().find(|life| life.first > killed);
     let successor = eventually("another child to beat", within * SHARED, next).await;
     let took = since(killed, successor.first);
-    assert!(took < within * SHARED, "fail-over took {took:?}");
+    assert!(took < within * SHARED, "failover took {took:?}");
     assert!(status(&mut second).await["token"].as_u64() == Some(successor.token));
     assert!(second.stop().await.success());
     assert!(beats.assert_one_at_a_time() >= 2);

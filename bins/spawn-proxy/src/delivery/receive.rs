@@ -27,7 +27,7 @@ use crate::upstream::translation::{Translation, Translator};
 
 /// Answers up to this size are kept in the log, and can be given to a client at once.
 const MAX_KEPT: usize = 64 * 1024;
-/// Answers up to this size are searched for invented values.
+/// Answers up to this size are searched for generated values.
 const MAX_LEARNT_FROM: usize = 1024 * 1024;
 /// A connection that no client reads from is closed after this many times `updates.timeout`.
 pub(super) const TIMEOUTS_UNTIL_CUT: u32 = 10;

@@ -57,7 +57,7 @@ async fn watch_lag(shared: Arc<Shared>) {
         if let Some(slow) = table.entries().iter().find(is_behind) {
             pause = WARNING_INTERVAL;
             tracing::warn!(node = %slow.node.id, seconds = slow.live.lag().as_secs(),
-                "the node is far behind the primary, and a fail-over would wait for it: --ack quorum or all slows clients to its pace");
+                "the node is far behind the primary, and a failover would wait for it: --ack quorum or all slows clients to its pace");
         }
     }
 }

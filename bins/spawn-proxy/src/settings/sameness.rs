@@ -49,7 +49,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting::new(
         "translate.fields",
         Kind::Texts,
-        "Fields and headers with invented values, besides ids, tokens and keys",
+        "Fields and headers with generated values, besides ids, tokens and keys",
     )
     .group(TRANSLATING),
     Setting::new("translate.ignore-cookies", Kind::Texts, "Cookies that every node accepts as they are")
@@ -63,7 +63,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting::new(
         "translate.min-length",
         Kind::Integer { min: translate::SHORTEST_TOKEN as i64, max: 256 },
-        "The length of the shortest value that is taken to be invented",
+        "The length of the shortest value that is taken to be generated",
     )
     .group(TRANSLATING)
     .default("12"),

@@ -23,9 +23,9 @@ use testkit::http::{Ask, Response, ask};
 use crate::harness::{Flags, Proxy, SOON};
 use service::Service;
 
-/// Three copies. With `invents`, each makes up its own ids.
-fn three(invents: bool) -> [Service; 3] {
-    [(); 3].map(|()| Service::start(invents))
+/// Three copies. With `generates`, each makes up its own ids.
+fn three(generates: bool) -> [Service; 3] {
+    [(); 3].map(|()| Service::start(generates))
 }
 
 /// Flags for a proxy in front of these copies.

@@ -33,7 +33,7 @@ pub fn command(program: &'static Program) -> Command {
             ),
         )
         .subcommand(Command::new("man").about("Print the manual page"))
-        .subcommand(Command::new("reference").about("Print the table of settings").hide(true))
+        .subcommand(Command::new("reference").about("Print the table of all settings"))
         .subcommand(Command::new("routes").about("Print the routes of the API").hide(true))
         .subcommand(
             Command::new("healthcheck")
@@ -49,11 +49,24 @@ pub fn command(program: &'static Program) -> Command {
             };
         }
     }
-    if !program.examples.is_empty() {
-        let lines = program.examples.trim().lines().map(|line| format!("\n  {}", line.trim()));
-        root = root.after_help(format!("Examples:{}", lines.collect::<String>()));
-    }
-    root
+    let examples: String =
+        program.examples.trim().lines().map(|line| format!("\n  {}", line.trim())).collect();
+    let examples = (!examples.is_empty()).then(|| format!("Examples:{examples}"));
+    root.after_help(
+        settings_without_flag(program).into_iter().chain(examples).collect::<Vec<_>>().join("\n\n"),
+    )
+}
+
+/// Says where the settings are that the help cannot show.
+fn settings_without_flag(program: &Program) -> Option<String> {
+    let count = program.all_settings().iter().filter(|setting| setting.flag.is_none()).count();
+    (count > 0).then(|| {
+        format!(
+            "Settings without a flag ({count}) go into the file of --config, and most have a variable too. \
+             `{} reference` lists all settings.",
+            program.name
+        )
+    })
 }
 
 /// The command tree for shell completion, with the values of each choice. The parser's tree omits them, so

@@ -54,9 +54,9 @@ fn the_reference_has_the_settings_of_the_programs_and_no_others() {
         let (own, told) = (rows(&table), rows(&page));
         assert!(own.len() > 10, "{name} printed no table");
         let missing: Vec<_> = own.difference(&told).collect();
-        let invented: Vec<_> = told.difference(&own).collect();
+        let made_up: Vec<_> = told.difference(&own).collect();
         assert!(missing.is_empty(), "docs/reference/{name}.md lacks\n{missing:#?}");
-        assert!(invented.is_empty(), "docs/reference/{name}.md has what {name} has not:\n{invented:#?}");
+        assert!(made_up.is_empty(), "docs/reference/{name}.md has what {name} has not:\n{made_up:#?}");
     }
 }
 

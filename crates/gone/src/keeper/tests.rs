@@ -11,7 +11,7 @@ use crate::lock::memory::{Kind, Link, Memory};
 
 const KINDS: [Kind; 2] = [Kind::Rules, Kind::Cas];
 const EXPIRY: Duration = Duration::from_secs(30);
-/// How much longer than the expiry a fail-over may take.
+/// How much longer than the expiry a failover may take.
 const SLACK: Duration = Duration::from_millis(100);
 
 fn contend_with(store: &Memory, expiry: Duration, fresh: bool) -> Handle {

@@ -1,6 +1,6 @@
 //! The rules of the store: how each request changes the record.
 //!
-//! A lease never expires by the store's clock, which can be stepped and changes with a fail-over. A runner
+//! A lease never expires by the store's clock, which can be stepped and changes with a failover. A runner
 //! takes over an unreleased lease only after it has seen the record unchanged for one expiry, on its own
 //! clock.
 //!

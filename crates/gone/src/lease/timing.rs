@@ -164,7 +164,7 @@ impl Timing {
     }
 }
 
-/// How long a fail-over takes with a kind of lock.
+/// How long a failover takes with a kind of lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failover {
     /// The lock's URL scheme.
@@ -218,17 +218,17 @@ impl Failover {
             ),
             ("grace", timing.grace, "from SIGTERM to SIGKILL"),
             ("deadline", timing.kill_after(), "without a renewal: SIGKILL, expiry - margin"),
-            ("fail-over, holder killed", self.after_death, "at most, from its death"),
-            ("fail-over, holder stops", self.after_release, "at most, from its child's exit"),
+            ("failover, holder killed", self.after_death, "at most, from its death"),
+            ("failover, holder stops", self.after_release, "at most, from its child's exit"),
             (
-                "fail-over, store lost",
+                "failover, store lost",
                 self.after_store_loss,
                 "at most, from the store's return, if no holder survived",
             ),
         ];
         let mut table = format!("lock: {}\n", self.kind);
         let late = self.after_start.map(|time| {
-            ("fail-over, nobody waited", time, "at most, from the start of a runner after the holder's death")
+            ("failover, nobody waited", time, "at most, from the start of a runner after the holder's death")
         });
         for (name, time, how) in rows.into_iter().chain(late) {
             table.push_str(&format!("{name:<26}{:>10}  {how}\n", Seconds(time).to_string()));
@@ -270,7 +270,7 @@ mod tests {
         assert!(!table.contains("nobody waited"));
         let table = Failover::observed("etcd", &timing).table(&timing);
         assert!(
-            table.contains("fail-over, nobody waited     30.100s")
+            table.contains("failover, nobody waited      30.100s")
                 || table.contains("nobody waited    30.100s"),
             "{table}"
         );

@@ -73,7 +73,7 @@ pub trait Lock: fmt::Debug + Send + Sync + 'static {
     /// Its address for display, without secrets.
     fn address(&self) -> String;
 
-    /// How long a fail-over takes.
+    /// How long a failover takes.
     fn failover(&self, timing: &Timing) -> Failover;
 
     /// Why this store cannot work with this timing, in addition to [`Timing::problems`].

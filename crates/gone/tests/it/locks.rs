@@ -303,7 +303,7 @@ fn each_lock_says_what_expiry_it_cannot_do_and_how_long_its_failover_takes() {
             assert_eq!(lock.problems(&expiry), [], "{url} {expiry:?}");
             let table = lock.failover(&expiry).table(&expiry);
             assert_eq!(lock.failover(&expiry).after_death, expiry.expiry + ms(100));
-            assert!(table.contains("fail-over, holder killed") && table.contains("nobody waited"), "{table}");
+            assert!(table.contains("failover, holder killed") && table.contains("nobody waited"), "{table}");
         }
         for expiry in bad.map(|expiry| Timing::of(ms(expiry))) {
             let problem = lock.problems(&expiry);

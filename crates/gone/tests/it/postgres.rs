@@ -1,4 +1,4 @@
-//! Leases in a real PostgreSQL: directly, through PgBouncer, and after a fail-over.
+//! Leases in a real PostgreSQL: directly, through PgBouncer, and after a failover.
 
 use std::time::Duration;
 

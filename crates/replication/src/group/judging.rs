@@ -57,7 +57,7 @@ impl Step<'_> {
         if ruling.verdicts.iter().all(|own| *own == Verdict::Agrees) {
             self.align_counters(sequence, &case.votes);
         }
-        if ruling.invented {
+        if ruling.generated {
             self.group.sample.remove(|probe| probe.sequence == sequence);
         }
         ruling.advice.into_iter().for_each(|advice| self.advise(advice));

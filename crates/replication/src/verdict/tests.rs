@@ -107,12 +107,12 @@ fn a_refusal_of_the_primary_stands_and_its_failure_does_not() {
 }
 
 #[test]
-fn invented_ids_take_no_node_out_in_broadcast_mode() {
+fn generated_ids_take_no_node_out_in_broadcast_mode() {
     let three = [TOLD_ONE, TWO, r#"201 {"id":3}"#];
     let random = [r#"201 {"id":"3f2a9c1e"} told"#, r#"201 {"id":"b81d44e0"} probation"#];
     for votes in [&three[..], &random] {
         let broadcast = ruling(votes, 0, false);
-        assert!(broadcast.invented && !marks(&broadcast).contains('x'), "{votes:?}");
+        assert!(broadcast.generated && !marks(&broadcast).contains('x'), "{votes:?}");
         assert!(marks(&ruling(votes, 0, true)).starts_with(".x"), "{votes:?}");
     }
     check(&[(&[random[0], r#"201 {"id":"b81d44e0"}"#, "404 a"], 0, "..x")], false);

@@ -248,7 +248,7 @@ impl World {
             machine.data.is_damaged && in_flight.is_some_and(|own| machine.data.rows.contains(&own));
         machine.probed_at = [machine.probed_at[1], self.now];
         let ask = |probe: &Probe| {
-            assert_ne!(probe.target, ACTION, "the proxy invented a request with an effect");
+            assert_ne!(probe.target, ACTION, "the proxy generated a request with an effect");
             let (status, body) = match machine.data.get(&probe.target, self.now) {
                 _ if is_down => (0, String::new()),
                 _ if machine.has_logged_out && probe.target.starts_with("/private") => (401, String::new()),

@@ -2,9 +2,9 @@
 
 use super::*;
 
-/// An answer in which `@1` is an id that this node invented.
+/// An answer in which `@1` is an id that this node generated.
 fn body_of(node: &str, template: &str) -> String {
-    format!("\n\n{}", template.replace('@', &format!("{node}-invented-x")))
+    format!("\n\n{}", template.replace('@', &format!("{node}-generated-x")))
 }
 
 /// The number of pairs, which must all be right, and whether ids are reported as left over.

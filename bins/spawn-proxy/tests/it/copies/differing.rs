@@ -161,7 +161,7 @@ async fn a_body_that_differs_five_times_in_a_row_takes_its_node_out() {
 }
 
 #[tokio::test]
-async fn ids_that_every_node_invents_name_the_mode_and_take_nobody_out() {
+async fn ids_that_every_node_generates_name_the_mode_and_take_nobody_out() {
     let copies = three(true);
     let mut proxy = in_front_of(&copies).spawn().await;
     proxy.create("1").await;

@@ -1,4 +1,4 @@
-//! Primary mode: one node answers, the others follow, and what each invents is translated.
+//! Primary mode: one node answers, the others follow, and what each generates is translated.
 
 use std::time::Duration;
 

@@ -47,7 +47,7 @@ struct State {
     faults: VecDeque<Fault>,
     /// How long each write waits before it is applied.
     delay: Duration,
-    invents: bool,
+    generates: bool,
     writes: usize,
     read_paths: BTreeSet<String>,
     item_refusal: Option<u16>,
@@ -61,8 +61,8 @@ pub(super) struct Service {
 }
 
 impl Service {
-    pub(super) fn start(invents: bool) -> Self {
-        let state = Arc::new(Mutex::new(State { invents, ..State::default() }));
+    pub(super) fn start(generates: bool) -> Self {
+        let state = Arc::new(Mutex::new(State { generates, ..State::default() }));
         let copy = Self { addr: ([127, 0, 0, 1], free_port()).into(), state, server: Mutex::default() };
         copy.resume();
         copy
@@ -243,14 +243,14 @@ fn token() -> String {
 impl State {
     /// Status, header lines and body.
     fn answer(&mut self, request: &Request) -> (u16, String, String) {
-        let Self { data, invents, item_refusal, .. } = self;
+        let Self { data, generates, item_refusal, .. } = self;
         let noted = |mut answer: serde_json::Value| {
             answer["created"] = jiff::Timestamp::try_from(SystemTime::now()).unwrap().to_string().into();
             (answer["took"], answer["request_id"]) =
                 (format!("{} ms", rand::random::<u8>()).into(), token().into());
             answer.to_string()
         };
-        let etag = |body: &str| format!("\"{}\"", if *invents { token() } else { body.len().to_string() });
+        let etag = |body: &str| format!("\"{}\"", if *generates { token() } else { body.len().to_string() });
         let ok = |body: String| (200, String::new(), body);
         let id = request.path.strip_prefix("/items/").map(str::to_owned);
         match (&*request.method, &*request.path, id) {
@@ -267,7 +267,7 @@ impl State {
                 })
             }
             ("POST", "/items", _) => {
-                let id = if *invents { token() } else { (data.items.len() + 1).to_string() };
+                let id = if *generates { token() } else { (data.items.len() + 1).to_string() };
                 data.items.insert(id.clone(), (request.body.clone(), etag(&request.body)));
                 (
                     201,

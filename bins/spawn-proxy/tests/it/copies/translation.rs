@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 
 use crate::harness::Flags;
 
-/// A node that invents values, in an answer of the kind that the path names.
+/// A node that generates values, in an answer of the kind that the path names.
 async fn node() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();

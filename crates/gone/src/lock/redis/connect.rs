@@ -59,7 +59,7 @@ fn check(url: &RedisUrl, server: &Server) -> Result<(), LockError> {
         return Ok(());
     }
     let what = format!(
-        "{server} ignores min-replicas-to-write in scripts, so after a fail-over two runners could hold one lease: \
+        "{server} ignores min-replicas-to-write in scripts, so after a failover two runners could hold one lease: \
          use Redis 7 or later, or Valkey"
     );
     Err(LockError::Unreachable { lock: url.to_string(), what })
