@@ -35,7 +35,11 @@ pub(crate) async fn restore(config: &Config, dir: &Path) -> anyhow::Result<()> {
         }
         LogLocation::Redis(options) => connect(options).await?.restore(&from).await?,
     }
-    Ok(writeln!(std::io::stdout(), "The log is a copy of {} now. Start the proxies.", dir.display())?)
+    Ok(writeln!(
+        std::io::stdout(),
+        "The log is a copy of {} now. Start the proxies. If this was a backup, keep the other nodes stopped until they are cloned.",
+        dir.display()
+    )?)
 }
 
 /// Refuses to begin an empty log in Redis while the data directory has a log with translations. Clients would notice

@@ -72,7 +72,9 @@ pub fn has_password(url: &str) -> bool {
 /// `/`, `?`, `#` or `@` in them. So the hosts begin where a valid host list can be parsed, and not at the
 /// first `@` or slash.
 fn user_info(url: &str) -> Option<Range<usize>> {
-    let start = url.find("://").filter(|_| !has_keywords(url))? + 3;
+    // Among keywords, only the name of the database may be mistaken for a place for a URL.
+    let is_url = |at: &usize| !has_keywords(url) || url[..*at].trim_end_matches("ql").ends_with("postgres");
+    let start = url.find("://").filter(is_url)? + 3;
     let rest = &url[start..];
     let head = &rest[..rest.find(['/', '?', '#']).unwrap_or(rest.len())];
     let path = rest[head.len()..].split('?').next().unwrap_or_default();
@@ -328,6 +330,7 @@ mod tests {
             "host=h password = 'se cret' user=u",
             "postgres://u:secret@/d?sslpassword=se&cret",
             "pg;Password=secret",
+            "host=h dbname=postgresql://u:secret@h/d",
         ] {
             assert!(
                 has_password(url) && !masked(url).contains("cret") && !shown(url).contains("cret"),

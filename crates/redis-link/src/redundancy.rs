@@ -31,7 +31,7 @@ impl Redundancy {
     /// That of a master of which each write must reach `needed` replicas.
     pub fn of(url: &RedisUrl, master: &Server, sentinels: &Sentinels, needed: u32) -> Self {
         let hosts: Vec<_> = url.hosts.iter().map(|(host, port)| format!("{host}:{port}")).collect();
-        let address = url.sentinel.as_deref().unwrap_or(&hosts[0]);
+        let address = if url.sentinel.is_some() { "unknown" } else { &hosts[0] };
         judge(address, master, hosts.iter().zip(sentinels.reports()).collect(), needed as usize)
     }
 }
@@ -81,8 +81,8 @@ fn judge(
         ))
     } else if voters <= votes.unwrap_or(1) {
         Some(format!(
-            "{voters} of the Sentinels in --log are ready, and a failover needs {} after the loss of one",
-            votes.unwrap_or(1)
+            "{voters} of the Sentinels in --log are ready, and it takes {} to fail over without one",
+            votes.unwrap_or(1) + 1
         ))
     } else {
         reports().any(|report| report.is_failing_over).then(|| "Redis is in a failover".to_owned())

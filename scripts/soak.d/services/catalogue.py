@@ -274,7 +274,7 @@ SERVICES = [
     Service("couchdb", "CouchDB", "conda", ["couchdb"], ["couchdb"],
             "sessions, generated ids and revisions, queries", couchdb_copy, couchdb_work, "/_up"),
     Service("django", "Django", "pypi", ["django", "gunicorn"], ["django-admin", "gunicorn"],
-            "the admin's login, sessions and forms", django_copy, django_work),
+            "the admin's login, and simple forms", django_copy, django_work),
     Service("git", "Git", "debian", ["git", "apache2-bin"], ["git", "apache2"],
             "pushes and clones over HTTP", git_copy, git_work),
     Service("influxdb", "InfluxDB", "debian", ["influxdb"], ["influxd"],

@@ -53,6 +53,9 @@ PGPASSWORD | postgres://app@localhost:$B/shop?sslmode=verify-ca&sslrootcert=a.pe
 PGPASSWORD | postgres://app@localhost:$X,localhost:$R,localhost:$A/shop?target_session_attrs=read-write | A shop app t
 PGPASSWORD | host=localhost,localhost port=$R,$A user=app target_session_attrs=primary | A app app t
 PGPASSWORD | postgres://app@localhost:$A/shop?colour=red | -
+PGPASSWORD | postgres://app@localhost:$A/shop&password=pass%204711 | -
+| host=localhost port=$A user=app;password=pass%204711 | -
+| host=localhost port=$A user=app dbname=postgres://app:pass%204711@localhost/shop | -
 ";
 
 async fn server() -> PostgresServer {

@@ -60,7 +60,8 @@ fn node(entry: &NodeEntry, queue: Option<&QueueView>) -> Part {
     let part = |ok, state, detail| Part { kind: "node", name: entry.node.id.to_string(), ok, state, detail };
     let Some(queue) = queue else { return part(false, "inactive", String::new()) };
     let sync = queue.sync.as_ref();
-    let backlog = format!("{} write(s) wait, for up to {:.0} s", queue.pending, queue.oldest_seconds);
+    let backlog =
+        format!("{} write(s) wait, the oldest for {:.0} s now", queue.pending, queue.oldest_seconds);
     let message = sync.map(|sync| match sync.next_step() {
         Some(next) => format!("{}. {next}", sync.message),
         None => sync.message.clone(),

@@ -109,7 +109,7 @@ impl OwnApi {
         };
         let text = text.map_err(silent)?;
         if text.starts_with(TLS_ALERT) {
-            let advice = "run this command with the daemon's TLS settings";
+            let advice = "write its address with https://, or give this command the daemon's TLS settings";
             return Err(Failure::running(format!("{address} expects TLS: {advice}")));
         }
         Ok(Answer::parse(&text))

@@ -46,7 +46,8 @@ pub(crate) fn connect_to_own(
 fn handshake_failure(error: &io::Error) -> String {
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {
         Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => {
-            "it does not use TLS, so run this command without the TLS settings".to_owned()
+            "it does not use TLS, so run this command without https:// and without the TLS settings"
+                .to_owned()
         }
         _ => error.to_string(),
     }

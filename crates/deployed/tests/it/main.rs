@@ -13,6 +13,7 @@ mod metrics;
 mod openapi;
 mod package;
 mod pages;
+mod recipes;
 mod release;
 mod schema;
 mod session;

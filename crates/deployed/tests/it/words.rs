@@ -103,7 +103,7 @@ fn is_route(all: &BTreeSet<(String, String)>, method: &str, path: &str) -> bool 
 fn pages() -> Vec<PathBuf> {
     let folders = ["docs/guide", "docs/operations", "docs/reference"];
     let mut pages: Vec<PathBuf> = folders.iter().flat_map(|folder| files(folder, ".md")).collect();
-    pages.push("README.md".into());
+    pages.extend(["README.md".into(), "docs/promises.md".into()]);
     pages
 }
 
@@ -190,5 +190,21 @@ fn what_pages_name_exists() {
     // Check that unknown names are detected.
     for wrong in ["--no-such-flag", "updates.no-such", "KEYROUTER_NO_SUCH", "GET /no/such", "PUT /no/such"] {
         assert_eq!(known.strangers(wrong), [wrong]);
+    }
+}
+
+#[test]
+fn the_tests_that_the_promises_name_exist() {
+    let page = read("docs/promises.md");
+    let cells =
+        page.lines().filter_map(|row| row.strip_suffix("` |")?.rsplit_once('`')).map(|(_, test)| test);
+    let tests: Vec<&str> = cells.filter(|test| !test.starts_with("scripts/")).collect();
+    assert!(tests.len() > 15, "{tests:?}");
+    for test in tests {
+        let declaration =
+            test.strip_suffix("::").map_or_else(|| format!("fn {test}("), |name| format!("mod {name};"));
+        let mut grep = Command::new("grep");
+        grep.args(["-rqF", "--include=*.rs", &declaration, "bins", "crates"]).current_dir(root());
+        assert!(grep.status().unwrap().success(), "there is no test {test}");
     }
 }

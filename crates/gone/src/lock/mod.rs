@@ -198,7 +198,7 @@ pub fn dial(url: &str) -> Result<Arc<dyn Lock>, UrlError> {
         #[cfg(feature = "kubernetes")]
         url::Parsed::Kubernetes(url) => Ok(Arc::new(KubernetesLock::new(url)?)),
         #[cfg(feature = "postgres")]
-        url::Parsed::Postgres(url) => Ok(Arc::new(PostgresLock::new(url)?)),
+        url::Parsed::Postgres(url) => Ok(Arc::new(PostgresLock::new(*url)?)),
         url::Parsed::File(folder) => Ok(Arc::new(FileLock::new(folder))),
     }
 }

@@ -31,7 +31,7 @@ pub(super) enum Parsed {
     #[cfg(feature = "kubernetes")]
     Kubernetes(super::KubernetesUrl),
     #[cfg(feature = "postgres")]
-    Postgres(super::PostgresUrl),
+    Postgres(Box<super::PostgresUrl>),
 }
 
 pub(super) fn parse(url: &str) -> Result<Parsed, UrlError> {
@@ -47,7 +47,7 @@ pub(super) fn parse(url: &str) -> Result<Parsed, UrlError> {
         #[cfg(feature = "kubernetes")]
         "kubernetes" => Ok(Parsed::Kubernetes(super::KubernetesUrl::parse(url)?)),
         #[cfg(feature = "postgres")]
-        "postgres" | "postgresql" => Ok(Parsed::Postgres(super::PostgresUrl::parse(url)?)),
+        "postgres" | "postgresql" => Ok(Parsed::Postgres(super::PostgresUrl::parse(url)?.into())),
         _ if FEATURES.iter().any(|feature| kind.starts_with(feature)) && !cfg!(feature = "default") => {
             Err(wrong(url, "this program was built without that store: turn on its feature of `gone`").into())
         }

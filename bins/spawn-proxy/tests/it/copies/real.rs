@@ -13,21 +13,21 @@ fn works(profile: &str) {
 }
 
 #[test]
-fn git_takes_pushes_through_a_fail_over() {
+fn git_takes_pushes_through_a_failover() {
     works("git");
 }
 
 #[test]
-fn a_pushgateway_keeps_its_metrics_through_a_fail_over() {
+fn a_pushgateway_keeps_its_metrics_through_a_failover() {
     works("pushgateway");
 }
 
 #[test]
-fn a_registry_finishes_an_upload_after_a_fail_over() {
+fn a_registry_finishes_an_upload_after_a_failover() {
     works("registry");
 }
 
 #[test]
-fn a_webdav_lock_holds_after_a_fail_over() {
+fn a_webdav_lock_holds_after_a_failover() {
     works("webdav");
 }

@@ -11,6 +11,9 @@ const LARGEST: u64 = 16 << 20;
 const UNSUPPORTED_OF_CLUSTER: [&str; 3] = ["insecure-skip-tls-verify", "tls-server-name", "proxy-url"];
 const UNSUPPORTED_OF_USER: [&str; 4] = ["exec", "auth-provider", "username", "as"];
 
+/// A certificate and its key, in PEM.
+type Identity = [Option<Vec<u8>>; 2];
+
 /// What proves who we are, beside a certificate.
 #[derive(Clone)]
 pub(super) enum Token {
@@ -75,7 +78,7 @@ impl Context {
     }
 
     /// The user's token, certificate and key.
-    pub(super) fn credentials(&self) -> Result<(Option<Token>, [Option<Vec<u8>>; 2]), String> {
+    pub(super) fn credentials(&self) -> Result<(Option<Token>, Identity), String> {
         let Some(user) = &self.user else { return Ok(Default::default()) };
         user.refuse(&UNSUPPORTED_OF_USER, "add ?token-file=PATH with the token of a service account")?;
         let token = (user.path("tokenFile").map(Token::InFile))

@@ -85,6 +85,7 @@ impl PostgresUrl {
         let warnings = if is_of_0_2 { keep_target(&given, &mut options) } else { Vec::new() };
         options.extend(given.clone());
         check_names(url, &options)?;
+        check_separators(&options)?;
         options.retain(|_, value| !value.is_empty());
 
         let get = |name: &str| options.get(name).map(String::as_str);
@@ -173,8 +174,8 @@ fn keep_target(given: &Options, defaults: &mut Options) -> Vec<String> {
             && !given.contains_key(name)
         {
             warnings.push(format!(
-                "{} is ignored for an address that names its user and host, so that no upgrade moves a lease: state \
-                 `{name}` in the address",
+                "{} is ignored for an address that names its user and host, and so is `{name}` of a service file, so \
+                 that no upgrade moves a lease: state `{name}` in the address",
                 variable_of(name)
             ));
         }
@@ -227,6 +228,18 @@ fn check_names(url: &str, options: &Options) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// With a wrong separator, a password becomes a part of a name, and names appear in messages.
+fn check_separators(options: &Options) -> Result<(), String> {
+    let is_merged = |value: &String| value.contains("://") || masked(value) != *value;
+    match ["host", "dbname", "user"].into_iter().find(|name| options.get(*name).is_some_and(is_merged)) {
+        Some(name) => Err(format!(
+            "the {name} contains another part of the address; begin a URL's options with ?, and separate keywords \
+             by spaces"
+        )),
+        None => Ok(()),
+    }
 }
 
 fn servers(options: &Options) -> Result<Vec<Server>, String> {
