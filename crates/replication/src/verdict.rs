@@ -270,7 +270,8 @@ fn objection(policy: &Policy, vote: &Vote, reference: &Vote, generated: bool) ->
     let is_harmless = vote.is_harmless_repeat() && vote.status < Some(500);
     let is_in_doubt = vote.evidence.in_doubt && !vote.evidence.votes && !is_harmless;
     if let Some(reason) = vote.difference(reference, !generated || is_in_doubt) {
-        return Some(if is_in_doubt { Reason::Repeated } else { reason });
+        // What `compare-body` selects tells a refusal, and not a second copy.
+        return Some(if is_in_doubt && reason != Reason::Body { Reason::Repeated } else { reason });
     }
     let (own, theirs) = (vote.fingerprint(), reference.fingerprint());
     if vote.evidence.votes || reference.evidence.broken || matches!(vote.status, Some(400..500)) {

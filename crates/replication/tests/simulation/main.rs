@@ -28,6 +28,9 @@ use world::World;
 /// The time with requests and faults, in milliseconds.
 const BUSY: u64 = 30_000;
 
+/// Seeds of rare histories, in which the last node that was up had refused a form on its repeat.
+const ONCE_FAILED: [u64; 3] = [9789, 56_906, 95_072];
+
 fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
     let mut rng = SmallRng::seed_from_u64(seed);
     let nodes = [2, 3, 3, 3, 4][rng.random_range(0..5)];
@@ -75,7 +78,7 @@ fn simulate(weather: Weather) {
         return println!("{:?}", history(seed, weather, true));
     }
     let (mut all, mut failed) = (Vec::new(), Vec::new());
-    for seed in 0..number("MUSTER_HISTORIES").unwrap_or(2000) {
+    for seed in ONCE_FAILED.into_iter().chain(0..number("MUSTER_HISTORIES").unwrap_or(2000)) {
         match catch_unwind(|| history(seed, weather, false)) {
             Ok(counts) => all.push(counts),
             Err(_) => failed.push(seed),
