@@ -68,9 +68,9 @@ def named(kind, env):
     return f"{name} {version}"
 
 
-def suite(packages, env, tests):
+def suite(env, tests):
     """How many of these tests pass, and the names of those that do not."""
-    command = ["cargo", "nextest", "run", "--no-fail-fast", "--ignore-default-filter", *packages, "-E", tests]
+    command = ["cargo", "nextest", "run", "--no-fail-fast", "--ignore-default-filter", "--workspace", "-E", tests]
     run = subprocess.run(command, env=env, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     results = {found[2].strip(): found[1] for line in run.stdout.splitlines() if (found := RESULT.match(line))}
     if not results:
@@ -106,7 +106,6 @@ def main():
     asked = parser.parse_args()
     # Tests run in folders of their own.
     tools = asked.tools.resolve()
-    packages = [word for package in ("gone", "reception", "update-log", "etcd-gateway", "consul-client") for word in ("-p", package)]
     failures = []
     for kind in asked.kinds:
         rows = []
@@ -123,7 +122,7 @@ def main():
                 if not tests or refused:
                     cells.append(refused or "")
                     continue
-                passed, failed = suite(packages, env, tests)
+                passed, failed = suite(env, tests)
                 cells.append(f"{passed} of {passed + len(failed)}" if failed else f"all {passed}")
                 failures += [f"{name}: {test}" for test in failed]
             rows.append("| " + " | ".join(cells) + " |")
