@@ -22,6 +22,8 @@ pub struct Record {
     pub(crate) has_blind_spot: bool,
     /// There was a sign that it has lost data, though too weak for a verdict. Probes no longer vouch for it.
     pub(crate) is_suspect: bool,
+    /// The first write that has failed since counters last agreed. It may have used up an id on some nodes.
+    pub(crate) first_failed: Option<u64>,
 }
 
 /// The state of a node that differs.

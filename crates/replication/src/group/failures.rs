@@ -59,6 +59,10 @@ impl Step<'_> {
 
     fn note_failure(&mut self, at: usize, sequence: u64, status: u16) -> &mut Failure {
         self.group.unaligned_at = self.group.unaligned_at.max(Some(sequence));
+        for own in &mut self.group.replicas {
+            own.record.first_failed =
+                Some(own.record.first_failed.map_or(sequence, |first| first.min(sequence)));
+        }
         let failures = &mut self.group.replicas[at].writes.failures;
         self.resumes |= failures.get(&sequence).is_none_or(|known| known.status != status);
         let failure = failures.entry(sequence).or_insert(Failure { since: self.now, status, unanswered: 0 });

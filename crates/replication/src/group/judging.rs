@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 
 use super::{Outcome, Outcomes, Step};
 use crate::finding::{Finding, Reason};
+use crate::fingerprint::Fingerprint;
 use crate::replica::OpenCase;
 use crate::verdict::{self, Bodies, Case, Verdict, Vote};
 
@@ -69,14 +70,23 @@ impl Step<'_> {
             tracing::error!(node = %replicas[own.at].id, sequence, "a client got the answer of a node that the others have outvoted");
         }
         let other = Some((replicas[reference.at].id.to_string(), reference.progress.status));
-        self.take_out(
+        let (status, known) = (is_delivered.then_some(own.progress.status), &replicas[own.at].record);
+        // Only a success shows that it has the write at all: a redirect may be the refusal of a form.
+        let lacks_nothing = matches!(status, Some(200..300))
+            && match reason {
+                Reason::Unproven => true,
+                // If its counter was off before, a different id may be that of its only copy, and not of a second one.
+                Reason::Repeated => {
+                    let may_be_off =
+                        known.is_suspect || known.first_failed.is_some_and(|first| first < sequence);
+                    !(may_be_off && Fingerprint(reference.progress.evidence.fingerprint).has_counters())
+                }
+                _ => false,
+            };
+        self.take_out_unless_last(
             own.at,
-            Finding {
-                reason,
-                sequence: Some(sequence),
-                status: is_delivered.then_some(own.progress.status),
-                other,
-            },
+            Finding { reason, sequence: Some(sequence), status, other },
+            lacks_nothing,
         );
     }
 
@@ -100,6 +110,9 @@ impl Step<'_> {
                 .iter_mut()
                 .for_each(|own| own.record.is_suspect &= own.writes.newest_answered > sequence);
             group.unaligned_at.take_if(|failed| *failed < sequence);
+            if group.unaligned_at.is_none() {
+                group.replicas.iter_mut().for_each(|own| own.record.first_failed = None);
+            }
         }
     }
 

@@ -161,10 +161,11 @@ impl Step<'_> {
 
     /// Takes a replica out of sync, unless it is the last one.
     pub(super) fn take_out(&mut self, at: usize, finding: Finding) {
-        // One that may have a write twice lacks nothing, so it is better than nodes that may never return. Only
-        // a success shows that it has the write at all: a redirect may be the refusal of a form.
-        let lacks_nothing =
-            matches!((finding.reason, finding.status), (Reason::Repeated | Reason::Unproven, Some(200..300)));
+        self.take_out_unless_last(at, finding, false);
+    }
+
+    /// One that `lacks_nothing` is better than nodes that may never return, so it stays if it is the last that is up.
+    pub(super) fn take_out_unless_last(&mut self, at: usize, finding: Finding, lacks_nothing: bool) {
         let others = self
             .group
             .replicas

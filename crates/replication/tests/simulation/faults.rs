@@ -68,7 +68,14 @@ impl World {
         let is_current = |other: &usize| {
             *other != node && self.log.first_pending(*other) + 1 >= self.log.first_pending(node)
         };
-        if self.facts.doubles_nothing || serving.iter().any(is_current) {
+        // Nor can a second row be told from a counter that a failed write has put off, until a later row has agreed.
+        let everywhere = (0..self.machines.len()).map(|node| self.log.first_pending(node)).min().unwrap_or(0);
+        let last_row = self.facts.acknowledged.range(..everywhere).rfind(|(_, row)| row.is_some());
+        let may_fail =
+            |(_, (write, _)): &(&u64, &(Write, _))| matches!(write, Write::FailsLate | Write::Crashes);
+        let are_aligned =
+            !self.writes.range(last_row.map_or(0, |row| *row.0)..).any(|write| may_fail(&write));
+        if self.facts.doubles_nothing || are_aligned && serving.iter().any(is_current) {
             self.after(40_000..40_001, |world| assert!(world.serving().count() > 0, "no node serves"));
         }
     }

@@ -28,8 +28,8 @@ use world::World;
 /// The time with requests and faults, in milliseconds.
 const BUSY: u64 = 30_000;
 
-/// Seeds of rare histories, in which the last node that was up had refused a form on its repeat.
-const ONCE_FAILED: [u64; 3] = [9789, 56_906, 95_072];
+/// Seeds of rare histories, in which the last node that was up lacked the write that it seemed to have twice.
+const ONCE_FAILED: [u64; 6] = [9789, 56_906, 67_619, 95_072, 121_236, 137_647];
 
 fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
     let mut rng = SmallRng::seed_from_u64(seed);
