@@ -7,7 +7,9 @@ for _, command in ipairs({
 }) do
   local reply = redis.pcall(unpack(command))
   local reason = type(reply) == 'table' and reply.err
-  if reason and (string.find(reason, 'NOPERM') or string.find(reason, 'user executing the script')) then
+  -- Each version of Redis has its own words for it.
+  local function says(words) return reason and string.find(reason, words) end
+  if says('NOPERM') or says('user executing the script') or says('ACL failure') then
     redis.pcall('UNLINK', key)
     return { command[1], reason }
   end
