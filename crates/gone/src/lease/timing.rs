@@ -112,7 +112,8 @@ impl Timing {
     /// that is due and SIGTERM, which leaves time to connect and ask again twice.
     pub fn request_timeout(&self) -> Duration {
         let spare = self.stop_after().saturating_sub(self.extend_every + self.longest_redial());
-        (spare / 4).max(self.least_request_timeout())
+        // Without a limit, a lease of an hour would wait for a quarter of one on a connection that is dead.
+        (spare / 4).min(Duration::from_secs(30)).max(self.least_request_timeout())
     }
 
     /// What a timing has to leave for a request at least.
@@ -280,7 +281,7 @@ mod tests {
     fn a_longer_lease_waits_longer_for_the_store() {
         let timeouts =
             [1, 30, 60, 300].map(|seconds| Timing::of(ms(seconds * 1000)).request_timeout().as_millis());
-        assert_eq!(timeouts, [100, 3537, 8462, 47_862]);
+        assert_eq!(timeouts, [100, 3537, 8462, 30_000]);
     }
 
     #[test]

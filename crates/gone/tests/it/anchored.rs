@@ -137,7 +137,9 @@ async fn lost_data_is_waited_out(mut server: Server) {
 }
 
 async fn a_dead_link_is_noticed_and_replaced(server: Server) {
-    let (link, timing) = (FaultLink::to(server.addr()), renewed_often());
+    // The timeout of a request follows from the expiry, and is 8 s here.
+    let timing = Timing::of(Duration::from_secs(45)).extend_every(Duration::from_secs(4));
+    let link = FaultLink::to(server.addr());
     let mut a = contend_for(&server.url_at(link.addr()), timing);
     let first = held(&mut a).await;
     let mut b = contend_for(&server.url_at(link.addr()), timing);

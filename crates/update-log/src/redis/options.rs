@@ -81,7 +81,9 @@ impl RedisOptions {
 
     pub(super) fn failed(&self, doing: &str, error: &redis::RedisError) -> StoreError {
         let reason = redis_link::server_message(error);
-        if error.code() == Some("NOPERM") || reason.contains("user executing the script") {
+        if error.code() == Some("NOPERM")
+            || ["user executing the script", "ACL failure"].iter().any(|words| reason.contains(words))
+        {
             return self.forbidden(format!("a command for {doing}"), reason);
         }
         self.unavailable(format!("{doing}: {reason}"))
