@@ -211,8 +211,8 @@ fn the_deadline_counts_from_the_sending_and_late_answers_count_nothing() {
     // The store goes silent: the request times out, the runner reconnects, and the clock alone stops the
     // child.
     driven.input(20_000, Input::Tick);
-    assert_eq!(driven.input(22_000, Input::Tick), [Command::Hangup]);
-    assert_eq!(driven.reply(22_001, renewal + 1, Reply::Renewed { end_us: 3 }), []);
+    assert_eq!(driven.input(23_538, Input::Tick), [Command::Hangup]);
+    assert_eq!(driven.reply(23_539, renewal + 1, Reply::Renewed { end_us: 3 }), []);
     assert!(matches!(driven.0.state(ms(34_649)), State::Held { token: 7, .. }));
     assert!(matches!(driven.0.state(ms(34_650)), State::Stopping { token: 7, .. }), "before any tick");
     assert!(driven.input(34_650, Input::Tick).contains(&arm(10_000)));
