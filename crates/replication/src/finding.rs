@@ -159,6 +159,7 @@ mod tests {
     fn a_record_without_the_newer_fields_opens_whole() {
         let stored = r#"{"out_of_sync":{"finding":{"reason":"status","sequence":18,"status":404,"other":["h:1",201]},"found_ms":5,"first_wrong":18,"retried_before":null},"probation":true,"unchecked":true,"since":3,"primary":true}"#;
         let again = serde_json::to_string(&serde_json::from_str::<Record>(stored).unwrap()).unwrap();
-        assert_eq!(again.replace(r#","left_at":null,"has_blind_spot":false,"is_suspect":false"#, ""), stored);
+        let newer = r#","left_at":null,"has_blind_spot":false,"is_suspect":false,"first_failed":null"#;
+        assert_eq!(again.replace(newer, ""), stored);
     }
 }
