@@ -14,7 +14,7 @@ use runner::health::HealthConfig;
 use runner::{command, lease};
 use zmq_link::{KeyPair, key_file};
 
-use crate::last_exit;
+use crate::note;
 
 const COMMAND_VARIABLE: &str = "GONE_RUNNER_COMMAND";
 
@@ -288,7 +288,7 @@ fn once(
         None => None,
     };
     let (at_most, wait) = (values.opt_duration(key!("at-most")), values.switch(key!("wait")));
-    if wait && id.iter().flatten().any(|id| last_exit::record_id(id).is_none()) {
+    if wait && id.iter().flatten().any(|id| note::exit_id(id).is_none()) {
         problems.report(values, key!("id"), "is too long for --wait, which appends 5 bytes to it");
     }
     let fresh = values.switch(key!("fresh"));

@@ -24,11 +24,6 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from
 /// The most commands whose last run is kept.
 const COMMANDS: usize = 8;
 
-/// The id of the note for this job; `None` if that would be too long.
-pub fn record_id(job: &Id) -> Option<Id> {
-    Id::new(&format!("{job}:exit")).ok()
-}
-
 /// Reads and writes the note.
 #[derive(Clone, Debug)]
 pub struct LastExit {
@@ -130,7 +125,7 @@ impl LastExit {
         Some(Self {
             lock: config.lock.clone(),
             job: job.clone(),
-            id: record_id(job)?,
+            id: note::exit_id(job)?,
             host: host.to_owned(),
             command: fingerprint(&once.command),
             stands_for: if once.leaves_early { once.at_least } else { Duration::ZERO },

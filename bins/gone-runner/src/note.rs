@@ -10,6 +10,11 @@ use gone::lock::{Id, Lock};
 /// Maximum number of requests to write a note.
 const MAX_ATTEMPTS: usize = 4;
 
+/// The id of the note on how this job's last run ended; `None` if that would be too long.
+pub fn exit_id(job: &Id) -> Option<Id> {
+    Id::new(&format!("{job}:exit")).ok()
+}
+
 /// Replaces the note `id`. Only the holder of the job's lease may call this, so that there are no concurrent
 /// writes. `remark` is kept in the owner's name, for readers that know of it: see [`remark`].
 ///
