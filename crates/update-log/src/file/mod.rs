@@ -2,8 +2,10 @@
 
 mod api;
 mod batch;
+mod clock;
 mod clone;
 mod core;
+mod dead_letter_writer;
 mod dead_letters;
 mod divergences;
 pub(crate) mod files;
@@ -44,9 +46,10 @@ use tokio::sync::oneshot;
 
 pub use open::{FileLogOptions, OpenError};
 
+use self::clock::LogClock;
 use self::inbox::{Command, Reply};
 use self::shared::Shared;
-use self::writer::{LogClock, Writer};
+use self::writer::Writer;
 use crate::{LogError, LogFuture};
 
 /// The update log, which one process at a time has open.

@@ -8,6 +8,7 @@ use common::queue::Sequence;
 use daemon::state_dir::{StateDir, StateDirError};
 
 use super::FileLog;
+use super::clock::LogClock;
 use super::core::Core;
 use super::divergences::Divergences;
 use super::files::{ANSWERS, LOG, RecoverError};
@@ -15,7 +16,7 @@ use super::frame;
 use super::journal::Journal;
 use super::recover::{self, Recovered};
 use super::shared::Shared;
-use super::writer::{Limits, LogClock, Writer};
+use super::writer::{Limits, Writer};
 use crate::LogError;
 use crate::disk::{Disk, RealDisk};
 

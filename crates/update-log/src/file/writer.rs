@@ -6,19 +6,19 @@
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use super::batch::Batch;
-use super::dead_letters;
+use super::clock::LogClock;
 use super::frame;
 use super::inbox::Command;
 use super::journal::Journal;
 use super::pages::Pages;
-use super::shared::{Shared, disk_error};
+use super::shared::Shared;
 use crate::disk::DiskFile;
 use crate::format::encode;
-use crate::format::record::{self, Record};
-use crate::{DeadLetter, LogError, Write, WriteBody};
+use crate::format::record::Record;
+use crate::{LogError, WriteBody};
 
 /// A frame is closed when it has grown to this.
 pub(super) const FRAME_BYTES: usize = 4 << 20;
@@ -33,7 +33,7 @@ const QUEUED: u64 = 128;
 /// The writer then waits this long to batch more of them.
 const QUEUED_GATHER: Duration = Duration::from_millis(2);
 /// Interval between maintenance runs.
-const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The limits of the writer.
 #[derive(Debug, Clone, Copy)]
@@ -46,26 +46,6 @@ pub(crate) struct Limits {
     pub(crate) remember_ms: u64,
     /// How long delivery records wait to be written together with an append.
     pub(crate) lazy: Duration,
-}
-
-/// Log time: starts at the wall clock, then advances monotonically.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct LogClock {
-    base_ms: u64,
-    start: Instant,
-}
-
-impl LogClock {
-    /// Starts no earlier than `newest_ms`, the newest timestamp in the log.
-    pub(crate) fn new(newest_ms: u64) -> Self {
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
-        Self { base_ms: wall.max(newest_ms), start: Instant::now() }
-    }
-
-    /// Milliseconds since the Unix epoch.
-    pub(crate) fn now_ms(&self) -> u64 {
-        self.base_ms + self.start.elapsed().as_millis() as u64
-    }
 }
 
 pub(crate) struct Writer {
@@ -87,7 +67,7 @@ pub(crate) struct Writer {
     /// After a disk error: the earliest time to retry.
     retry: Option<Instant>,
     /// The same for dead letters.
-    dead_letters_at: Option<Instant>,
+    pub(super) dead_letters_at: Option<Instant>,
     last_maintenance: Instant,
     /// Requests in the last batch.
     crowd: usize,
@@ -460,47 +440,5 @@ impl Writer {
         if let (Some(segment), Some((_, len))) = (core.state.last_segment(), self.log.current()) {
             segment.len = len;
         }
-    }
-
-    /// Copies dead letters to their files, and only then releases the writes in the log.
-    pub(super) fn write_dead_letters(&mut self) -> Result<(), LogError> {
-        while !self.shared.core().pending_dead_letters.is_empty() {
-            // The lock makes a concurrent drop happen either before the lookup, or after the dead letter is
-            // marked as written.
-            let _alone = self.shared.letters();
-            let Some((slot, sequence, letter, write)) = self.next_dead() else { break };
-            if let Err(error) = dead_letters::write(&*self.shared.disk, slot, &letter, &write, None) {
-                let error =
-                    disk_error(&*self.shared.disk, "write", &dead_letters::name(slot, sequence), error);
-                if self.dead_letters_at.replace(Instant::now() + MAINTENANCE_INTERVAL).is_none() {
-                    tracing::error!(%error, "a dead letter cannot be written");
-                }
-                return Err(error);
-            }
-            self.shared.core().dead_letter_written(slot, sequence, letter);
-        }
-        self.dead_letters_at = None;
-        self.remove_gone();
-        Ok(())
-    }
-
-    /// Deletes the files of obsolete dead letters. Leftovers are removed when the log is opened.
-    pub(super) fn remove_gone(&self) {
-        let gone = std::mem::take(&mut self.shared.core().gone);
-        if !gone.is_empty() {
-            let _alone = self.shared.letters();
-            let _ = dead_letters::remove(&*self.shared.disk, &gone);
-        }
-    }
-
-    fn next_dead(&self) -> Option<(record::Slot, u64, DeadLetter, Arc<Write>)> {
-        let core = self.shared.core();
-        let ((slot, sequence), dead_letter) = core.pending_dead_letters.first_key_value()?;
-        let known = core.dead.get(&(*slot, *sequence));
-        let node =
-            core.state.node(*slot).map(|node| &node.name).or(known.map(|letter| &letter.node))?.clone();
-        let mut letter = dead_letters::letter(node, dead_letter, self.clock.now_ms());
-        letter.overtaken = known.and_then(|letter| letter.overtaken);
-        Some((*slot, *sequence, letter, dead_letter.write.clone()))
     }
 }
