@@ -101,7 +101,7 @@ def as_crate(module, files):
 
 
 def circles(src, files):
-    """One sentence for each circle, the shortest first. No module is in two: mending one may end the other."""
+    """One sentence for each circle, the shortest first. No module is in two: breaking one may end the other."""
     found, named, sentences = module_imports(files), set(), []
     for circle in sorted(filter(None, (shortest_circle(found, module) for module in found)), key=len):
         if named.isdisjoint(circle):

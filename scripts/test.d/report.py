@@ -27,7 +27,7 @@ def main():
             if line.startswith("SKIPPED:"):
                 print(f"{case.get('classname')} {case.get('name')} {line}")
     if again := [name for _, name, flaky in tests if flaky]:
-        print("\nDEFECTS TO MEND: these failed, and passed when they were tried again:")
+        print("\nDEFECTS TO FIX: these failed, and passed when they were tried again:")
         print("\n".join(f"  {name}" for name in again))
 
 

@@ -49,7 +49,7 @@ pub(crate) async fn check_nothing_is_left_behind(
     redis: &RedisConnection,
 ) -> anyhow::Result<()> {
     let dir = config.data_dir.join("log");
-    if !dir.exists() || !redis.look(None).await.is_ok_and(|sight| sight.is_unused()) {
+    if !dir.exists() || !redis.look(None).await.is_ok_and(|observation| observation.is_unused()) {
         return Ok(());
     }
     let log = storage::open_log(&dir, config.log)?;

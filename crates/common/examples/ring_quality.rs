@@ -52,7 +52,7 @@ fn tables(
     );
     println!(
         "| nodes | moved on add / ideal | on remove / ideal | between others | load max / mean | min / mean \
-         | dead node: heir max / mean | heirs | after rebuild: max / mean | heirs |"
+         | dead node: successor max / mean | successors | after rebuild: max / mean | successors |"
     );
     println!("| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |");
     for &n in sizes {
@@ -70,12 +70,12 @@ fn tables(
             least[TROUGH],
             mean[HEIR_PEAK],
             most[HEIR_PEAK],
-            mean[HEIRS],
-            least[HEIRS],
+            mean[SUCCESSORS],
+            least[SUCCESSORS],
             mean[REBUILT_PEAK],
             most[REBUILT_PEAK],
-            mean[REBUILT_HEIRS],
-            least[REBUILT_HEIRS],
+            mean[REBUILT_SUCCESSORS],
+            least[REBUILT_SUCCESSORS],
         );
         let mut bound = |holds: bool, what: &str| {
             if !holds {
@@ -89,8 +89,11 @@ fn tables(
             if n <= 10 {
                 bound(most[HEIR_PEAK].max(most[REBUILT_PEAK]) <= 2.0, "spread of a dead node's keys");
             }
-            let heirs = (n as f64 - 1.0).min(64.0);
-            bound(least[HEIRS].min(least[REBUILT_HEIRS]) >= heirs, "heirs of a dead node");
+            let successors = (n as f64 - 1.0).min(64.0);
+            bound(
+                least[SUCCESSORS].min(least[REBUILT_SUCCESSORS]) >= successors,
+                "successors of a dead node",
+            );
         }
         if algorithm == Algorithm::Rendezvous {
             bound(most[STRAY] == 0.0, "keys moved that were not the node's own");

@@ -10,7 +10,7 @@ use crate::{Answer, Direction, Kind, Pair, Selection, Table, Values};
 
 /// What two answers show. The pairs may explain what else differs: add them, and ask again.
 #[derive(Default)]
-pub struct Lesson {
+pub struct Comparison {
     /// The pairs to add to the table.
     pub pairs: Vec<Pair>,
     /// Fields whose tokens differ too, but which are not selected.
@@ -30,15 +30,15 @@ pub fn learn(
     request: &[&[u8]],
     selection: &Selection,
     now: u64,
-) -> Lesson {
+) -> Comparison {
     let own = &Values::of_node(own, selection, table, !public.has_fields());
-    let (mut lesson, shortest) = (Lesson::default(), selection.shortest);
-    let mut candidates = candidates(table, public, own, shortest, &mut lesson);
+    let (mut comparison, shortest) = (Comparison::default(), selection.shortest);
+    let mut candidates = candidates(table, public, own, shortest, &mut comparison);
     candidates.retain(|(_, theirs, ours)| {
         theirs != ours && table.of_public(theirs).is_none_or(|(_, own)| own != &ours[..])
     });
     if candidates.is_empty() {
-        return lesson;
+        return comparison;
     }
     // A value that both nodes know, or that the client chose, was not generated. If it stands at another
     // place on this node, the node differs, and a pair would hide that or let a client redirect others.
@@ -53,7 +53,7 @@ pub fn learn(
         let is_taken = bound.any(|(other, _)| kind == Kind::Id || other == Kind::Id);
         if !is_shared && !is_chosen && !is_taken && !paired.contains(&theirs) && !paired.contains(&ours) {
             paired.extend([theirs.clone(), ours.clone()]);
-            lesson.pairs.push(Pair {
+            comparison.pairs.push(Pair {
                 kind,
                 public: Bytes::from(theirs),
                 own: Bytes::from(ours),
@@ -61,19 +61,19 @@ pub fn learn(
             });
         }
     }
-    lesson
+    comparison
 }
 
 /// A kind, a public value and the node's.
 type Candidate = (Kind, Vec<u8>, Vec<u8>);
 
-/// What stands at the same places of two answers. Notes in the `lesson` what cannot be paired.
+/// What stands at the same places of two answers. Notes in the `comparison` what cannot be paired.
 fn candidates(
     table: &Table,
     public: &Values,
     own: &Values,
     shortest: usize,
-    lesson: &mut Lesson,
+    comparison: &mut Comparison,
 ) -> Vec<Candidate> {
     let (public, own) = (public.placed(own), own.placed(public));
     let (public_at, own_at) = (by_place(&public), by_place(&own));
@@ -81,7 +81,7 @@ fn candidates(
     let mut candidates = Vec::new();
     for (place, pairing, theirs) in public {
         let Some(ours) = public_at[&place].and(own_at.get(&place).copied().flatten()) else {
-            lesson.has_unmatched |= pairing == Pairing::Field && !in_own.contains(&theirs[..]);
+            comparison.has_unmatched |= pairing == Pairing::Field && !in_own.contains(&theirs[..]);
             continue;
         };
         let by_token = |kind| {
@@ -101,8 +101,8 @@ fn candidates(
                 candidates.extend(by_token(Kind::Id));
             }
             Pairing::Unlisted => match String::from_utf8_lossy(theirs).rsplit_once('=') {
-                Some(("", _)) | None => lesson.has_unselectable = true,
-                Some((name, _)) => lesson.unlisted.push(name.to_owned()),
+                Some(("", _)) | None => comparison.has_unselectable = true,
+                Some((name, _)) => comparison.unlisted.push(name.to_owned()),
             },
             Pairing::ItemStart | Pairing::Evidence | Pairing::ItemEnd => {}
         }

@@ -23,7 +23,7 @@ mod xml;
 
 pub use content::Content;
 pub use headers::without_validators;
-pub use learn::{Lesson, learn};
+pub use learn::{Comparison, learn};
 pub use rewriter::Rewriter;
 pub use table::{Direction, Kind, Limits, Pair, Table, TableFull};
 pub use tokens::SHORTEST_TOKEN;

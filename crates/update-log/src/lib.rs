@@ -35,7 +35,9 @@ pub use error::{AppendError, LogError, RewindError, UnsubscribeError};
 pub use file::{FileLog, FileLogOptions, OpenError};
 
 pub use common::delivery::{DeliveryState, Evidence, Progress};
-pub use redis::{Contender, Durability, RedisConnection, RedisOptions, Reservation, Sight, StoreError, Term};
+pub use redis::{
+    Contender, Durability, Observation, RedisConnection, RedisOptions, Reservation, StoreError, Term,
+};
 pub use redis_link::UrlError as RedisUrlError;
 pub use tracker::{ReadCounter, Report, ResponseBody, Tracker, WriteResponse};
 pub use unanswered::Unanswered;

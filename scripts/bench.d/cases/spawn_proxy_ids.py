@@ -38,7 +38,7 @@ class Inventor(BaseHTTPRequestHandler):
         pass
 
 
-class Inventors(Nodes):
+class IdGenerators(Nodes):
     """Three of them, in this process."""
 
     def __init__(self, bench: Bench) -> None:
@@ -57,7 +57,7 @@ def write(proxy: Server, ids: int) -> float:
     return (time.monotonic() - began) * 1000
 
 
-def row(name: str, nodes: Inventors, flags: list[str]) -> list[object]:
+def row(name: str, nodes: IdGenerators, flags: list[str]) -> list[object]:
     """Fills the tables of one proxy, and then writes single ids."""
     config = nodes.bench.file("ids.toml", 'mode = "primary"\nupdates.retain = "4s"\n')
     proxy = nodes.spawn_proxy("spawn-proxy-ids", "--config", config, *flags)
@@ -80,7 +80,7 @@ def row(name: str, nodes: Inventors, flags: list[str]) -> list[object]:
 
 def ids(bench: Bench, _rounds: int, _seconds: int) -> str:
     """With the log in files, and at a leader on Redis."""
-    nodes = Inventors(bench)
+    nodes = IdGenerators(bench)
     redis = nodes.redis()
     body = [row("files", nodes, []), row("Redis, leader", nodes, ["--log", f"redis://127.0.0.1:{redis.port}"])]
     bench.stop(redis)

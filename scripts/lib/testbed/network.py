@@ -93,7 +93,7 @@ class Router:
         subprocess.run(["tc", "qdisc", "add", "dev", receiver.name, "root", *limit], check=True)
         self.throttled.append(receiver)
 
-    def mend(self) -> None:
+    def restore(self) -> None:
         ip(f"rule del {rule}" for rule in self.rules)
         for host in self.throttled:
             subprocess.run(["tc", "qdisc", "del", "dev", host.name, "root"], check=True)

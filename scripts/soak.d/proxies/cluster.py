@@ -87,8 +87,8 @@ class Cluster:
         host.run("redis", "redis-server", str(folder / "redis.conf"))
         host.run("sentinel", "redis-server", str(folder / "sentinel.conf"), "--sentinel")
 
-    def mend(self) -> None:
-        self.router.mend()
+    def restore(self) -> None:
+        self.router.restore()
         self.isolated = None
         for host in self.hosts:
             host.revive()

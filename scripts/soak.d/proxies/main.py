@@ -81,12 +81,12 @@ class Soak:
             if not fault.brief:
                 cluster.wait(lambda: unserved(requests, spared, struck, reads=False))
             time.sleep(fault.seconds)
-            cluster.mend()
-            mended = time.monotonic()
+            cluster.restore()
+            restored = time.monotonic()
             cluster.wait(lambda: cluster.redis_trouble() or cluster.proxy_trouble())
-            cluster.wait(lambda: unserved(requests, cluster.proxies, mended, reads=True))
+            cluster.wait(lambda: unserved(requests, cluster.proxies, restored, reads=True))
         pause = max(longest_pause(requests, proxy, struck) for proxy in spared)
-        print(f"for {mended - struck:.1f} s: writes paused for {pause:.1f} s, Sentinel took {delays.sentinel:.1f} s")
+        print(f"for {restored - struck:.1f} s: writes paused for {pause:.1f} s, Sentinel took {delays.sentinel:.1f} s")
         self.run.pauses[fault.kind].append(pause - delays.sentinel)
         allowed = TAKEOVER + delays.sentinel + fault.needs_health_check * (CHECK_EVERY + CHECK_TIMEOUT)
         if pause > allowed + self.slack + delays.stall:

@@ -64,8 +64,8 @@ class Cluster:
         self._full = machine
         disks.fill(machine.disk / "ballast")
 
-    def mend(self) -> None:
-        self.router.mend()
+    def restore(self) -> None:
+        self.router.restore()
         if self._full:
             (self._full.disk / "ballast").unlink()
             # It may have ended for lack of space, or be about to.

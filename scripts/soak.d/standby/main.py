@@ -49,15 +49,15 @@ class Soak:
             if spared:
                 self.await_writes(requests, spared)
             cluster.linger(fault.rng.uniform(0, 0.5))
-            mended = time.monotonic()
-            cluster.mend()
-            print(f"for {mended - struck:.1f} s:", end=" ", flush=True)
+            restored = time.monotonic()
+            cluster.restore()
+            print(f"for {restored - struck:.1f} s:", end=" ", flush=True)
             self.await_writes(requests, cluster.machines)
             cluster.settle()
         pause = max(longest_pause(requests, door, struck) for door in self.doors(spared or cluster.machines))
-        print(f"writes paused for {pause:.1f} s, three copies after {time.monotonic() - mended:.1f} s")
+        print(f"writes paused for {pause:.1f} s, three copies after {time.monotonic() - restored:.1f} s")
         self.run.pauses[fault.kind].append(pause)
-        self.check_ledgers(requests, power_back=mended if fault.kind == POWER_CUT else None)
+        self.check_ledgers(requests, power_back=restored if fault.kind == POWER_CUT else None)
         self.check_copies()
 
     def read_ledgers(self) -> str | None:

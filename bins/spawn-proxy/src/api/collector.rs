@@ -82,7 +82,8 @@ fn per_node(
 fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
     let flag = |on: bool| Some(f64::from(u8::from(on)));
     // Inactive nodes are not checked, so it is not known whether they are up.
-    let up = |row: &NodeRow| row.entry.node.active.then(|| f64::from(u8::from(row.entry.live.is_healthy())));
+    let up =
+        |row: &NodeRow| row.entry.node.active.then(|| f64::from(u8::from(row.entry.node_state.is_healthy())));
     per_node(encoder, ("node_up", "Whether an active node passed its last check and answers"), rows, up)?;
     per_node(encoder, ("node_active", "Whether the node is active"), rows, |row| {
         flag(row.entry.node.active)
@@ -94,7 +95,7 @@ fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
         flag(row.entry.draining)
     })?;
     let role = |row: &NodeRow, is: fn(&Role) -> bool| {
-        row.entry.node.active.then(|| f64::from(u8::from(is(&row.entry.live.role))))
+        row.entry.node.active.then(|| f64::from(u8::from(is(&row.entry.node_state.role))))
     };
     let help = "Whether the node differs from the others, and so serves no clients";
     per_node(encoder, ("node_out_of_sync", help), rows, |row| role(row, Role::is_out_of_sync))?;
@@ -106,22 +107,25 @@ fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
     let help = "Pairs in the node's table of translated values, by kind: id, validator or cookie";
     let mut metric = encoder.encode_descriptor("node_translations", help, None, MetricType::Gauge)?;
     for NodeRow { entry, .. } in rows.iter().filter(|row| row.entry.node.active) {
-        for (kind, count) in entry.live.dictionary.table().counts() {
+        for (kind, count) in entry.node_state.dictionary.table().counts() {
             ConstGauge::new(count as u64).encode(
                 metric.encode_family(&[("node", entry.node.id.as_str()), ("kind", kind.as_str())])?,
             )?;
         }
     }
     let lag = |row: &NodeRow| {
-        let known = row.entry.node.active && row.entry.live.has_position();
-        known.then(|| row.entry.live.lag()).filter(|lag| *lag != Duration::MAX).map(|lag| lag.as_secs_f64())
+        let known = row.entry.node.active && row.entry.node_state.has_position();
+        known
+            .then(|| row.entry.node_state.lag())
+            .filter(|lag| *lag != Duration::MAX)
+            .map(|lag| lag.as_secs_f64())
     };
     per_node(encoder, ("node_lag_seconds", "Lag of the node, as used for routing reads"), rows, lag)?;
     let help = "Answers (success) and failed requests by node and kind: get is reads, set is writes other than DELETE";
     let mut metric = encoder.encode_descriptor("node_requests", help, None, MetricType::Counter)?;
     for row in rows {
-        let live = &row.entry.live;
-        for (result, kinds) in [("success", &live.success), ("failure", &live.failure)] {
+        let node_state = &row.entry.node_state;
+        for (result, kinds) in [("success", &node_state.success), ("failure", &node_state.failure)] {
             for (kind, count) in by_kind(kinds) {
                 let labels = [("node", row.entry.node.id.as_str()), ("kind", kind), ("result", result)];
                 ConstCounter::new(count).encode(metric.encode_family(&labels)?)?;
@@ -148,16 +152,18 @@ fn queues(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow], now_ms: u64) ->
     let oldest = |row: &NodeRow| row.queue.as_ref().map(|queue| oldest_seconds(queue, now_ms));
     per_node(encoder, ("queue_oldest_seconds", "Age of the node's oldest pending write"), rows, oldest)?;
     let waiting =
-        |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.live.is_waiting())));
-    let parked = |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.live.is_parked())));
+        |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.node_state.is_waiting())));
+    let parked =
+        |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.node_state.is_parked())));
     per_node(
         encoder,
         ("queue_parked", "Whether the node is parked: nothing is kept for it until a sync or a discard"),
         rows,
         parked,
     )?;
-    let limited =
-        |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.live.is_limited_by_order())));
+    let limited = |row: &NodeRow| {
+        row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.node_state.is_limited_by_order())))
+    };
     let help = "Whether write ordering, not the node, limits delivery";
     per_node(encoder, ("queue_limited_by_order", help), rows, limited)?;
     per_node(encoder, ("queue_waiting", "Whether the queue waits for the node to be healthy"), rows, waiting)
@@ -219,8 +225,8 @@ mod tests {
         fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
             let row = |port: u16, active| {
                 let node = Node { active, ..Node::new(format!("h:{port}").parse().unwrap()) };
-                let live = NodeState::new(node.id.clone(), std::time::Instant::now());
-                live.answered(RequestKind::Get);
+                let node_state = NodeState::new(node.id.clone(), std::time::Instant::now());
+                node_state.answered(RequestKind::Get);
                 let queue = NodeQueue {
                     cursor: Cursor::new(Sequence(1)),
                     pending: 2,
@@ -229,7 +235,7 @@ mod tests {
                     oldest_ms: Some(1_000),
                 };
                 NodeRow {
-                    entry: NodeEntry { node, live: Arc::new(live), draining: false },
+                    entry: NodeEntry { node, node_state: Arc::new(node_state), draining: false },
                     queue: active.then_some(queue),
                 }
             };

@@ -37,13 +37,17 @@ impl From<&RequestCounts> for KindCounts {
 
 impl Counters {
     /// The counters of a node and of its queue, if it has one.
-    pub(super) fn new(live: &NodeState, queue: Option<&NodeQueue>) -> Self {
+    pub(super) fn new(node_state: &NodeState, queue: Option<&NodeQueue>) -> Self {
         let queued = queue.map_or_else(KindCounts::default, |queue| KindCounts {
             get: 0,
             set: queue.pending.saturating_sub(queue.deletes),
             delete: queue.deletes,
         });
-        Self { success: KindCounts::from(&live.success), failure: KindCounts::from(&live.failure), queued }
+        Self {
+            success: KindCounts::from(&node_state.success),
+            failure: KindCounts::from(&node_state.failure),
+            queued,
+        }
     }
 }
 
@@ -81,13 +85,13 @@ mod tests {
 
     fn counters() -> (NodeId, Counters) {
         let id: NodeId = "h:80".parse().unwrap();
-        let live = NodeState::new(id.clone(), std::time::Instant::now());
-        live.answered(RequestKind::Get);
-        live.failed(RequestKind::Set);
-        live.failed(RequestKind::Delete);
+        let node_state = NodeState::new(id.clone(), std::time::Instant::now());
+        node_state.answered(RequestKind::Get);
+        node_state.failed(RequestKind::Set);
+        node_state.failed(RequestKind::Delete);
         let queue =
             NodeQueue { cursor: Cursor::new(Sequence(1)), pending: 5, deletes: 2, bytes: 0, oldest_ms: None };
-        (id, Counters::new(&live, Some(&queue)))
+        (id, Counters::new(&node_state, Some(&queue)))
     }
 
     #[test]

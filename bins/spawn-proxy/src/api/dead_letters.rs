@@ -164,7 +164,7 @@ async fn drop_one(shared: &Arc<Shared>, node: &NodeId, sequence: Sequence) -> Re
     let work = async move { own.log.drop_dead_letter(&id, sequence).await };
     let gone = finish_detached(work).await?.map_err(|error| Fault::log(&error))?;
     if let Some(entry) = shared.table.load().get(node) {
-        entry.live.remove_missing(sequence.0);
+        entry.node_state.remove_missing(sequence.0);
     }
     Ok(gone)
 }

@@ -203,8 +203,8 @@ impl StreamState {
     fn poll_health(&mut self, table: &NodeTable, text: &mut String) {
         let active = table.entries().iter().filter(|entry| entry.node.active);
         let health = |entry: &NodeEntry| {
-            let (id, up) = (&entry.node.id, entry.live.is_healthy());
-            let error = entry.live.checks().borrow().error.clone().filter(|_| !up);
+            let (id, up) = (&entry.node.id, entry.node_state.is_healthy());
+            let error = entry.node_state.checks().borrow().error.clone().filter(|_| !up);
             (id.clone(), json!({ "node": id.as_str(), "up": up, "error": error }))
         };
         let now: HashMap<NodeId, Value> = active.map(health).collect();
@@ -275,7 +275,7 @@ impl StreamState {
         let mut counts = HashMap::new();
         for entry in table.entries() {
             let id = &entry.node.id;
-            let now = counted(&entry.live);
+            let now = counted(&entry.node_state);
             let before = self.counts.get(id).copied();
             counts.insert(id.clone(), now);
             let (Some(before), Some(since)) = (before, since) else { continue };
@@ -297,8 +297,8 @@ impl StreamState {
 
 /// Counts of reads, non-DELETE writes, DELETEs, and failures of all three. They restart at zero when a node
 /// becomes active.
-fn counted(live: &NodeState) -> [u64; 4] {
-    let sum = |of: fn(&RequestCounts) -> u64| of(&live.success) + of(&live.failure);
+fn counted(node_state: &NodeState) -> [u64; 4] {
+    let sum = |of: fn(&RequestCounts) -> u64| of(&node_state.success) + of(&node_state.failure);
     let failed = |kinds: &RequestCounts| {
         kinds.get.load(Relaxed) + kinds.set.load(Relaxed) + kinds.delete.load(Relaxed)
     };
@@ -306,7 +306,7 @@ fn counted(live: &NodeState) -> [u64; 4] {
         sum(|kinds| kinds.get.load(Relaxed)),
         sum(|kinds| kinds.set.load(Relaxed)),
         sum(|kinds| kinds.delete.load(Relaxed)),
-        failed(&live.failure),
+        failed(&node_state.failure),
     ]
 }
 

@@ -221,7 +221,7 @@ fn counted<L>(shared: &Shared<L>) -> Vec<(NodeId, Counters)> {
     let table = shared.table.load();
     let count = |entry: &NodeEntry| {
         let queue = shared.queue(&entry.node.id);
-        (entry.node.id.clone(), Counters::new(&entry.live, queue.as_ref()))
+        (entry.node.id.clone(), Counters::new(&entry.node_state, queue.as_ref()))
     };
     in_order(shared, &table).into_iter().map(count).collect()
 }

@@ -117,7 +117,7 @@ impl From<&Node> for NodeView {
 impl NodeView {
     /// The configuration and the current state.
     pub(super) fn new(nodes: &Nodes, entry: &NodeEntry) -> Self {
-        let role = &entry.live.role;
+        let role = &entry.node_state.role;
         let sync = role.is_out_of_sync().then(|| SyncView::of(&nodes.shared, entry)).flatten();
         Self { clone: CloneView::of(nodes, entry), sync, ..Self::of_entry(entry) }
     }
@@ -126,7 +126,7 @@ impl NodeView {
     pub(super) fn of_entry(entry: &NodeEntry) -> Self {
         Self {
             draining: entry.draining,
-            primary: entry.node.active && entry.live.role.is_primary(),
+            primary: entry.node.active && entry.node_state.role.is_primary(),
             ..Self::from(&entry.node)
         }
     }
@@ -195,7 +195,7 @@ impl QueueView {
         id: &NodeId,
         queue: &NodeQueue,
         state: QueueState,
-        live: &NodeState,
+        node_state: &NodeState,
         now_ms: u64,
     ) -> Self {
         Self {
@@ -206,8 +206,8 @@ impl QueueView {
             oldest_seconds: oldest_seconds(queue, now_ms),
             // Up to this `Spawn-Sequence`, every write is finished at this node.
             cursor: queue.cursor.low().0.saturating_sub(1),
-            last_error: live.queue_error(),
-            limited_by: live.is_limited_by_order().then_some("order"),
+            last_error: node_state.queue_error(),
+            limited_by: node_state.is_limited_by_order().then_some("order"),
             sync: None,
         }
     }
@@ -247,9 +247,9 @@ mod tests {
             bytes: 30,
             oldest_ms: Some(1_000),
         };
-        let live = NodeState::new(id(), std::time::Instant::now());
-        live.set_queue_error(Some("refused".into()));
-        let view = QueueView::new(&id(), &queue, QueueState::Waiting, &live, 3_500);
+        let node_state = NodeState::new(id(), std::time::Instant::now());
+        node_state.set_queue_error(Some("refused".into()));
+        let view = QueueView::new(&id(), &queue, QueueState::Waiting, &node_state, 3_500);
         let text = serde_json::to_string(&view).unwrap();
         let want = r#"{"node":"[::1]:80","state":"waiting","pending":2,"bytes":30,"oldest_seconds":2.5,"cursor":7,"last_error":"refused","limited_by":null}"#;
         assert_eq!(text, want);

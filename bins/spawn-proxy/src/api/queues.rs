@@ -33,10 +33,10 @@ pub(super) fn queues<L>(shared: &Shared<L>) -> Vec<QueueView> {
             false => state(
                 entry,
                 queue.pending,
-                log.map_or(entry.live.is_parked(), |log| log.is_parked(&entry.node.id)),
+                log.map_or(entry.node_state.is_parked(), |log| log.is_parked(&entry.node.id)),
             ),
         };
-        let mut view = QueueView::new(&entry.node.id, &queue, state, &entry.live, now_ms);
+        let mut view = QueueView::new(&entry.node.id, &queue, state, &entry.node_state, now_ms);
         view.sync = SyncView::of(shared, entry);
         Some(view)
     };
@@ -48,9 +48,9 @@ fn state(entry: &NodeEntry, pending: u64, parked: bool) -> QueueState {
         QueueState::Parked
     } else if entry.node.maintenance {
         QueueState::Maintenance
-    } else if entry.node.active && entry.live.role.is_out_of_sync() {
+    } else if entry.node.active && entry.node_state.role.is_out_of_sync() {
         QueueState::OutOfSync
-    } else if !entry.live.is_healthy() || (entry.live.is_waiting() && pending > 0) {
+    } else if !entry.node_state.is_healthy() || (entry.node_state.is_waiting() && pending > 0) {
         QueueState::Waiting
     } else {
         QueueState::Flowing

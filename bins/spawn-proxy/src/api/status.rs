@@ -67,13 +67,13 @@ fn node(entry: &NodeEntry, queue: Option<&QueueView>) -> Part {
         None => sync.message.clone(),
     });
     let (state, detail) = match (queue.state, sync.map(|sync| sync.state)) {
-        ("flowing" | "waiting", _) if !entry.live.is_healthy() => ("down", queue.last_error.clone()),
+        ("flowing" | "waiting", _) if !entry.node_state.is_healthy() => ("down", queue.last_error.clone()),
         ("flowing", Some(Status::InDoubt)) => ("in-doubt", message),
         ("flowing", _) if entry.draining => ("draining", Some(backlog)),
         ("flowing", _) if !entry.serves_clients() => ("probation", message),
         ("flowing", _) if queue.oldest_seconds >= MAX_LAG_SECONDS => ("behind", Some(backlog)),
         ("flowing", _) => {
-            let state = if entry.live.role.is_primary() { "primary" } else { "serving" };
+            let state = if entry.node_state.role.is_primary() { "primary" } else { "serving" };
             return part(true, state, message.unwrap_or_default());
         }
         (state, _) => (state, message.or_else(|| queue.last_error.clone()).or(Some(backlog))),
@@ -123,7 +123,7 @@ fn proxies<L>(shared: &Shared<L>, peers: Option<&LeaderClient>) -> Section {
         .load()
         .entries()
         .iter()
-        .filter(|entry| entry.node.active && entry.live.is_healthy())
+        .filter(|entry| entry.node.active && entry.node_state.is_healthy())
         .count();
     let part = |Proxy { name, is_own, reach }| {
         let (ok, state, detail) = match reach {

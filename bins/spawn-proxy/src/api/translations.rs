@@ -28,18 +28,18 @@ struct PairView<'a> {
 }
 
 pub(super) fn export(nodes: &Nodes, id: &NodeId) -> Result<Reply, Fault> {
-    let live = nodes.shared.table.load().get(id).ok_or_else(Fault::no_record)?.live.clone();
-    let frames = batches(live).map(|pairs| Ok(Frame::data(lines(&pairs))));
+    let node_state = nodes.shared.table.load().get(id).ok_or_else(Fault::no_record)?.node_state.clone();
+    let frames = batches(node_state).map(|pairs| Ok(Frame::data(lines(&pairs))));
     Ok(Reply::new(StatusCode::OK, Content::Lines(StreamBody::new(stream::iter(frames)).boxed_unsync())))
 }
 
-fn batches(live: Arc<NodeState>) -> impl Iterator<Item = Vec<Pair>> {
+fn batches(node_state: Arc<NodeState>) -> impl Iterator<Item = Vec<Pair>> {
     // Their number is bounded, and their order changes.
-    let others: Vec<_> = live.dictionary.table().cookies_and_validators().cloned().collect();
+    let others: Vec<_> = node_state.dictionary.table().cookies_and_validators().cloned().collect();
     let (mut others, mut next) = (others.into_iter(), 0);
     std::iter::from_fn(move || {
         let mut batch = Vec::new();
-        for (number, pair) in live.dictionary.table().ids_from(next).take(BATCH) {
+        for (number, pair) in node_state.dictionary.table().ids_from(next).take(BATCH) {
             next = number + 1;
             batch.push(pair);
         }

@@ -24,7 +24,7 @@ impl Attempt {
     ) -> AttemptResult {
         let shared = self.shared().clone();
         for (write, dead) in &self.refused {
-            shared.driver().give_up(&self.live, write, dead.clone());
+            shared.driver().give_up(&self.node_state, write, dead.clone());
         }
         self.overtake().await;
         self.report(receiver, streamed).await;
@@ -39,11 +39,11 @@ impl Attempt {
         let log = &self.shared().log;
         while !self.overtakes.is_empty() {
             let Err(error) =
-                log.overtake_dead_letters(&self.live.id, &self.overtakes, self.write.sequence).await
+                log.overtake_dead_letters(&self.node_state.id, &self.overtakes, self.write.sequence).await
             else {
                 return;
             };
-            tracing::error!(node = %self.live.id, %error, "cannot record that dead letters are overtaken, retrying");
+            tracing::error!(node = %self.node_state.id, %error, "cannot record that dead letters are overtaken, retrying");
             if is_lasting(&error) {
                 return;
             }
@@ -54,14 +54,16 @@ impl Attempt {
     /// If a client is getting a streamed answer: whether it is this node's. The log then keeps that one for
     /// repeated requests, too, even if its node has fallen behind meanwhile.
     pub(super) fn is_streamed(&self) -> Option<bool> {
-        let is_ours = |reports: &[Report]| answers::streaming_node(reports).map(|node| *node == self.live.id);
+        let is_ours =
+            |reports: &[Report]| answers::streaming_node(reports).map(|node| *node == self.node_state.id);
         self.write.tracker.as_ref()?.look(is_ours)
     }
 
     async fn report(&self, receiver: &mut Receiver, streamed: Option<WriteResponse>) {
         let (driver, has_primary) = (self.shared().driver(), self.config.mode == Mode::Primary);
         let (broken, status) = (receiver.ending == Ending::BrokeOff, receiver.status.as_u16());
-        let leads = has_primary && (broken && self.live.role.is_primary() || self.leads_in_the_end().await);
+        let leads =
+            has_primary && (broken && self.node_state.role.is_primary() || self.leads_in_the_end().await);
         if has_primary && !leads && status < 400 {
             self.learn(receiver);
         }
@@ -88,10 +90,10 @@ impl Attempt {
             is_for_client,
         };
         if broken {
-            self.live.ask_for_check();
+            self.node_state.ask_for_check();
         }
         self.shared().metrics.rejected.inc_by((leads && status >= 500).into());
-        driver.send_from(&self.live, Event::Answered(self.delivery(), answered), |decision| {
+        driver.send_from(&self.node_state, Event::Answered(self.delivery(), answered), |decision| {
             self.record(streamed.unwrap_or(answer), decision == Some(Decision::Deliver(true)));
         });
     }
@@ -154,6 +156,6 @@ impl Attempt {
         }
         let finished =
             DeliveryOutcome::Delivered { attempt: self.number, answer: Arc::new(answer), digest, caught_up };
-        self.shared().log.record_outcome(&self.live.id, &self.write, finished);
+        self.shared().log.record_outcome(&self.node_state.id, &self.write, finished);
     }
 }

@@ -9,7 +9,7 @@ use crate::upstream::table::{NodeEntry, NodeTable};
 
 /// Whether the client may get this node's answer: not while the node is behind and another one is not.
 pub fn may_answer_client(table: &NodeTable, node: &NodeId, max_lag: Duration) -> bool {
-    let behind = |entry: &&NodeEntry| entry.live.lag() > max_lag;
+    let behind = |entry: &&NodeEntry| entry.node_state.lag() > max_lag;
     let speaker = table.get(node);
     speaker.is_none_or(|entry| !behind(&entry))
         || table.entries().iter().filter(|entry| entry.serves_clients()).all(|entry| behind(&entry))

@@ -33,7 +33,7 @@ pub(super) struct Attempt {
     /// The worker thread that runs it.
     pub worker: Rc<Worker>,
     /// The node.
-    pub live: Arc<NodeState>,
+    pub node_state: Arc<NodeState>,
     /// The write.
     pub write: Arc<Write>,
     pub lockstep: Rc<Lockstep>,
@@ -75,7 +75,7 @@ pub(super) struct AttemptResult {
 pub(super) async fn run(attempt: Attempt) -> AttemptResult {
     let span = tracing::debug_span!(
         "delivery",
-        node = %attempt.live.id,
+        node = %attempt.node_state.id,
         sequence = attempt.write.sequence.0,
         attempt = attempt.number,
         trace = trace::trace_of(attempt.write.headers.text(trace::TRACEPARENT)),
@@ -103,7 +103,7 @@ impl Attempt {
 
     async fn make(self) -> AttemptResult {
         let (sequence, log) = (self.write.sequence, &self.worker.shared.log);
-        if !log.begin_attempt(&self.live.id, sequence).await {
+        if !log.begin_attempt(&self.node_state.id, sequence).await {
             return self.result(AttemptOutcome::Finished, 0, String::new());
         }
         self.take_baton().await;
@@ -124,14 +124,14 @@ impl Attempt {
             }
         };
         let (status, kind) = (receiver.status, RequestKind::of_write(&self.write.method));
-        let (shared, live) = (self.shared().clone(), self.live.clone());
+        let (shared, node_state) = (self.shared().clone(), self.node_state.clone());
         let result = if self.is_refusal(status, leads) {
             tracing::debug!(status = status.as_u16(), "refused");
             self.pass_baton();
             if is_final(status) {
-                live.answered(kind)
+                node_state.answered(kind)
             } else {
-                live.failed(kind)
+                node_state.failed(kind)
             }
             if self.refusal_stands(status, leads).await {
                 self.accepted(&mut receiver, large_refusal).await
@@ -139,7 +139,7 @@ impl Attempt {
                 self.refused(large_refusal.unwrap_or_else(|| receiver.take_answer().0), sent_before).await
             }
         } else if receiver.ending == Ending::BrokeOff && self.is_worth_repeating() {
-            let (node, reason) = (live.id.clone(), format!("its answer ({status}) broke off"));
+            let (node, reason) = (node_state.id.clone(), format!("its answer ({status}) broke off"));
             self.unanswered(
                 &ExchangeError::Broken { node, reason, status: None, is_malformed: false },
                 sent_before,
@@ -147,10 +147,10 @@ impl Attempt {
             .await
         } else {
             tracing::debug!(status = status.as_u16(), "delivered");
-            live.answered(kind);
+            node_state.answered(kind);
             self.accepted(&mut receiver, None).await
         };
-        receiver.release(&shared, &live);
+        receiver.release(&shared, &node_state);
         result
     }
 
@@ -159,7 +159,7 @@ impl Attempt {
     }
 
     pub(super) fn delivery(&self) -> Delivery<'_> {
-        Delivery { node: &self.live.id, sequence: self.write.sequence.0 }
+        Delivery { node: &self.node_state.id, sequence: self.write.sequence.0 }
     }
 
     /// The node's turn at the write, in primary mode.
@@ -184,11 +184,11 @@ impl Attempt {
     /// that the node may have applied before.
     async fn announce(&self) -> u64 {
         let log = &self.shared().log;
-        log.announce_attempt(&self.live.id, self.write.sequence);
+        log.announce_attempt(&self.node_state.id, self.write.sequence);
         // Before the record is written, so that other proxies learn of it with the same commit.
         let is_one_order = self.config.writes.ordering_rules.is_one_order();
         let sent_before =
-            self.live.role.sent.fetch_max(if is_one_order { self.write.sequence.0 } else { 0 }, SeqCst);
+            self.node_state.role.sent.fetch_max(if is_one_order { self.write.sequence.0 } else { 0 }, SeqCst);
         let written = log.write_records();
         // A node that waits for its turn would let the commit that it has reserved wait in vain.
         self.lockstep
@@ -218,8 +218,8 @@ impl Attempt {
                 large_refusal = Some(answer);
                 return true;
             }
-            let (node, attempt, answer) = (self.live.id.clone(), self.number, Some(Arc::new(answer)));
-            let caught_up = self.live.role.is_trusted() && (leads || self.may_answer_client());
+            let (node, attempt, answer) = (self.node_state.id.clone(), self.number, Some(Arc::new(answer)));
+            let caught_up = self.node_state.role.is_trusted() && (leads || self.may_answer_client());
             tracker.report(Report {
                 node,
                 attempt,
@@ -247,7 +247,7 @@ impl Attempt {
     }
 
     pub(super) fn may_answer_client(&self) -> bool {
-        answers::may_answer_client(&self.shared().table.load(), &self.live.id, self.config.max_lag)
+        answers::may_answer_client(&self.shared().table.load(), &self.node_state.id, self.config.max_lag)
     }
 
     /// Whether it is no use to wait for the end of a stream: its client has left, and it has not ended on any node.

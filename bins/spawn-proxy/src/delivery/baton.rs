@@ -40,7 +40,7 @@ impl Attempt {
             let table = self.shared().table.load();
             let by_priority = table.by_priority().iter().map(|at| &table.entries()[*at]);
             let mut serving = by_priority.filter(|entry| entry.serves_clients()).take(NODES);
-            serving.any(|entry| Arc::ptr_eq(&entry.live, &self.live))
+            serving.any(|entry| Arc::ptr_eq(&entry.node_state, &self.node_state))
         }
     }
 
@@ -49,9 +49,9 @@ impl Attempt {
         if let Some(held) = self.baton.take() {
             self.baton.set(Some(held));
             let began = Instant::now();
-            while self.live.is_healthy() && began.elapsed() < LONGEST_TURN {
+            while self.node_state.is_healthy() && began.elapsed() < LONGEST_TURN {
                 sleep(LOOK_EVERY).await;
-                self.live.ask_for_check();
+                self.node_state.ask_for_check();
             }
             self.pass_baton();
         }

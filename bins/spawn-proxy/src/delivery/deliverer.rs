@@ -76,7 +76,7 @@ impl State {
 /// Delivers to one node until it is stopped.
 pub struct Deliverer {
     worker: Rc<Worker>,
-    live: Arc<NodeState>,
+    node_state: Arc<NodeState>,
     mode: watch::Receiver<DeliveryMode>,
     jobs: mpsc::Receiver<IdleJob>,
     /// The next job. It waits until no attempt is in flight.
@@ -113,7 +113,7 @@ impl Deliverer {
     /// A deliverer for a node that has a queue in the log.
     pub fn new(
         worker: Rc<Worker>,
-        live: Arc<NodeState>,
+        node_state: Arc<NodeState>,
         mode: watch::Receiver<DeliveryMode>,
         jobs: mpsc::Receiver<IdleJob>,
     ) -> Self {
@@ -125,7 +125,7 @@ impl Deliverer {
             dead_letters: DeadLetterIndex::default(),
             retried: BTreeSet::new(),
             tail: worker.shared.log.tail(),
-            checks: live.checks(),
+            checks: node_state.checks(),
             resumed: worker.shared.driver().resumed.subscribe(),
             is_held: false,
             has_records: false,
@@ -139,9 +139,9 @@ impl Deliverer {
             // The window has to be read from the log first, as after a pause.
             state: State::Paused { since: Instant::now() },
             ordering_rules,
-            generation: live.generation(),
+            generation: node_state.generation(),
             worker,
-            live,
+            node_state,
         }
     }
 
@@ -206,7 +206,7 @@ impl Deliverer {
     fn follow_config(&mut self) {
         let (policy, ordering_rules) = bounds(&self.worker);
         self.schedule.set_policy(policy);
-        let generation = self.live.generation();
+        let generation = self.node_state.generation();
         if ordering_rules != self.ordering_rules || generation != self.generation {
             self.ordering_rules = ordering_rules;
             self.generation = generation;
@@ -224,7 +224,7 @@ impl Deliverer {
         }
         job.await;
         let tail = *self.tail.borrow();
-        let low = self.worker.shared.log.queue(&self.live.id).map_or(tail, |queue| queue.cursor.low());
+        let low = self.worker.shared.log.queue(&self.node_state.id).map_or(tail, |queue| queue.cursor.low());
         if low < tail {
             // The job may have made older writes pending again. The node counts as behind until the window is
             // read again. A node in maintenance stays behind until its maintenance ends.
@@ -269,7 +269,7 @@ impl Deliverer {
                 .worker
                 .shared
                 .log
-                .read(&self.live.id, self.read_from, WINDOW - self.schedule.len())
+                .read(&self.node_state.id, self.read_from, WINDOW - self.schedule.len())
                 .await;
             let before_tail = |mut pending: Vec<PendingWrite>| {
                 pending.retain(|one| one.write.sequence < tail);
@@ -287,7 +287,7 @@ impl Deliverer {
                 }
                 Ok(pending) => pending.into_iter().for_each(|one| self.insert(one)),
                 Err(error) => {
-                    tracing::error!(node = %self.live.id, %error, "cannot read the update log, retrying");
+                    tracing::error!(node = %self.node_state.id, %error, "cannot read the update log, retrying");
                     return false;
                 }
             }
@@ -297,21 +297,21 @@ impl Deliverer {
 
     /// The first write that the node must not get yet, because it is the source of a clone.
     fn held_from(&self) -> Option<Sequence> {
-        self.worker.shared.log.held_from(&self.live.id)
+        self.worker.shared.log.held_from(&self.node_state.id)
     }
 
     /// The end of the range to deliver. Writes from here on are not in the log yet, or are not for this node
     /// because it is leaving.
     fn end(&mut self) -> Sequence {
-        (*self.tail.borrow_and_update()).min(Sequence(self.live.last().saturating_add(1)))
+        (*self.tail.borrow_and_update()).min(Sequence(self.node_state.last().saturating_add(1)))
     }
 
     /// Reads the dead letters of the node; false if the log could not be read.
     async fn load_dead_letters(&mut self) -> bool {
-        match self.worker.shared.log.dead_letters(Some(&self.live.id)).await {
+        match self.worker.shared.log.dead_letters(Some(&self.node_state.id)).await {
             Ok(letters) => {
                 self.dead_letters = DeadLetterIndex::default();
-                self.live.set_missing(letters.iter().map(|letter| letter.sequence.0));
+                self.node_state.set_missing(letters.iter().map(|letter| letter.sequence.0));
                 for letter in letters.iter().filter(|letter| letter.overtaken.is_none()) {
                     let key = self.ordering_rules.key_of(&letter.target, Unanswered::NONE);
                     self.dead_letters.insert(key, letter.sequence);
@@ -319,7 +319,7 @@ impl Deliverer {
                 true
             }
             Err(error) => {
-                tracing::error!(node = %self.live.id, %error, "cannot read the dead letters, retrying");
+                tracing::error!(node = %self.node_state.id, %error, "cannot read the dead letters, retrying");
                 false
             }
         }
@@ -330,7 +330,7 @@ impl Deliverer {
         let key = self.ordering_rules.key(&write);
         if progress.state == DeliveryState::Dead {
             self.retried.insert(sequence);
-            self.live.add_missing(sequence.0);
+            self.node_state.add_missing(sequence.0);
         }
         self.schedule.insert(sequence, key, progress.attempts, progress.failures, self.now());
         let received = self.received(&write);
@@ -366,7 +366,7 @@ impl Deliverer {
 
     fn take_out(&mut self, sequence: Sequence) -> Option<WindowEntry> {
         if self.retried.remove(&sequence) {
-            self.live.remove_missing(sequence.0);
+            self.node_state.remove_missing(sequence.0);
         }
         self.window.remove(sequence)
     }
@@ -406,13 +406,13 @@ impl Deliverer {
                 .then_some(since),
         };
         let applied_before = self.first().unwrap_or(self.read_from);
-        self.live.set_position(oldest, applied_before.0);
+        self.node_state.set_position(oldest, applied_before.0);
         let has = |sequence| sequence < self.read_from.0 && self.schedule.key(Sequence(sequence)).is_none();
-        self.worker.shared.floor.advance(&self.live.role, has);
+        self.worker.shared.floor.advance(&self.node_state.role, has);
         self.worker.shared.signals.progressed();
         self.worker.shared.driver().refresh();
         let pending = !self.schedule.is_empty();
-        self.live.set_limited_by_order(self.schedule.is_limited_by_order());
-        self.live.set_waiting(pending && (!self.live.is_healthy() || self.schedule.is_probing()));
+        self.node_state.set_limited_by_order(self.schedule.is_limited_by_order());
+        self.node_state.set_waiting(pending && (!self.node_state.is_healthy() || self.schedule.is_probing()));
     }
 }

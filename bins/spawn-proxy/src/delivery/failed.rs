@@ -19,12 +19,16 @@ impl Attempt {
     /// Whether a refusal is the node's final answer, because the other nodes fail too.
     pub(super) async fn refusal_stands(&self, status: StatusCode, leads: bool) -> bool {
         if leads && status.is_server_error() {
-            self.live.check(self.config.health.timeout * 2).await;
+            self.node_state.check(self.config.health.timeout * 2).await;
         }
         let driver = self.shared().driver();
         let mut resumed = driver.resumed.subscribe();
         loop {
-            match driver.send_from(&self.live, Event::Refused(self.delivery(), status.as_u16()), identity) {
+            match driver.send_from(
+                &self.node_state,
+                Event::Refused(self.delivery(), status.as_u16()),
+                identity,
+            ) {
                 Some(Decision::Wait) => drop(resumed.changed().await),
                 decision => return decision == Some(Decision::Final),
             }
@@ -36,7 +40,7 @@ impl Attempt {
         let backoff = self.config.writes.delivery.backoff;
         let retry_after = retry::retry_after(&answer.headers, SystemTime::now(), self.ordering, backoff);
         let (status, answer) = (answer.status, Arc::new(answer));
-        let error = format!("{} answered {status}", self.live.id);
+        let error = format!("{} answered {status}", self.node_state.id);
         let decision = self.record_failure(status.as_u16(), error.clone(), Some(answer.clone())).await;
         let outcome = if decision == Some(Decision::Reject)
             && self
@@ -59,15 +63,15 @@ impl Attempt {
             return self.unsent(error, sent_before).await;
         }
         tracing::debug!(%error, "failed");
-        self.live.failed(RequestKind::of_write(&self.write.method));
+        self.node_state.failed(RequestKind::of_write(&self.write.method));
         if matches!(error, ExchangeError::Broken { is_malformed: false, .. }) {
             // It may have crashed, and be back before any check notices.
-            self.live.role.went_away();
+            self.node_state.role.went_away();
         }
-        self.shared().driver().send_from(&self.live, Event::Unanswered(self.delivery()), drop);
+        self.shared().driver().send_from(&self.node_state, Event::Unanswered(self.delivery()), drop);
         let gives_up = self.record_failure(0, error.to_string(), None).await == Some(Decision::GiveUp);
         // A forwarded port drops every connection while its service is down, which must not count against the write.
-        self.live.check(self.config.health.timeout * 2).await;
+        self.node_state.check(self.config.health.timeout * 2).await;
         AttemptResult {
             gives_up,
             ..self.result(AttemptOutcome::Failed { retry_after: None }, 0, error.to_string())
@@ -75,17 +79,17 @@ impl Attempt {
     }
 
     async fn unsent(self, error: &ExchangeError, sent_before: u64) -> AttemptResult {
-        let (shared, live) = (self.shared(), &self.live);
+        let (shared, node_state) = (self.shared(), &self.node_state);
         self.take_back(sent_before);
-        live.set_queue_error(Some(error.to_string()));
-        shared.log.end_attempt(&live.id, self.write.sequence);
+        node_state.set_queue_error(Some(error.to_string()));
+        shared.log.end_attempt(&node_state.id, self.write.sequence);
         if matches!(error, ExchangeError::Body(_)) {
             // That does not count as a failure of the node.
-            tracing::error!(node = %live.id, %error, "cannot read the body of the stored write, retrying");
+            tracing::error!(node = %node_state.id, %error, "cannot read the body of the stored write, retrying");
             tokio::time::sleep(RECORD_RETRY_DELAY).await;
         } else {
             tracing::debug!(%error, "not sent");
-            live.unreachable();
+            node_state.unreachable();
             shared.nodes_changed();
         }
         self.result(AttemptOutcome::Unsent, 0, String::new())
@@ -93,7 +97,7 @@ impl Attempt {
 
     /// The node has not applied this attempt, so its reads cannot show it.
     fn take_back(&self, sent_before: u64) {
-        self.live.role.sent.store(sent_before, SeqCst);
+        self.node_state.role.sent.store(sent_before, SeqCst);
         self.shared().signals.progressed();
     }
 
@@ -104,19 +108,19 @@ impl Attempt {
         error: String,
         answer: Option<Arc<WriteResponse>>,
     ) -> Option<Decision> {
-        self.live.set_queue_error(Some(error.clone()));
+        self.node_state.set_queue_error(Some(error.clone()));
         let failure = FailedAttempt { attempt: self.number, failures: self.failures, status, error, answer };
         while let Err(error) =
-            self.shared().log.failed(&self.live.id, self.write.sequence, failure.clone()).await
+            self.shared().log.failed(&self.node_state.id, self.write.sequence, failure.clone()).await
         {
-            tracing::error!(node = %self.live.id, %error, "cannot record a failed delivery, retrying");
+            tracing::error!(node = %self.node_state.id, %error, "cannot record a failed delivery, retrying");
             if is_lasting(&error) {
                 return None;
             }
             tokio::time::sleep(RECORD_RETRY_DELAY).await;
         }
         self.shared().driver().send_from(
-            &self.live,
+            &self.node_state,
             Event::Failed(self.delivery(), self.client_still_waits()),
             identity,
         )

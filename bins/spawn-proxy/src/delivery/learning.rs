@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use http1::Fields;
 use replication::Event;
-use translate::{Answer, Content, Kind, Lesson, Pair, Values};
+use translate::{Answer, Comparison, Content, Kind, Pair, Values};
 use update_log::WriteBody;
 
 use super::attempt::Attempt;
@@ -34,7 +34,7 @@ impl Attempt {
     /// Names the write by its number, since a path may hold a secret.
     fn warn_once(&self, problem: &str) {
         self.shared().hints.once(problem, || {
-            tracing::warn!(node = %self.live.id, sequence = %self.write.sequence, "{problem} {ONE_COPY}");
+            tracing::warn!(node = %self.node_state.id, sequence = %self.write.sequence, "{problem} {ONE_COPY}");
         });
     }
 
@@ -47,14 +47,14 @@ impl Attempt {
         }
     }
 
-    fn lesson(&self, public: &Values, own: &Answer<'_>) -> Lesson {
+    fn compare(&self, public: &Values, own: &Answer<'_>) -> Comparison {
         let mut request: Vec<&[u8]> = self.write.headers.iter().map(|(_, value)| value).collect();
         request.push(self.write.target.as_bytes());
         if let WriteBody::Memory(body) = &self.write.body {
             request.push(body);
         }
         translate::learn(
-            &self.live.dictionary.table(),
+            &self.node_state.dictionary.table(),
             public,
             own,
             &request,
@@ -72,26 +72,27 @@ impl Attempt {
             return;
         }
         let (public, own) = (Values::decode(&reference), self.readable(&answer.headers, answer.own_body()));
-        let lesson = self.lesson(&public, &own);
-        self.add_pairs(&lesson.pairs);
-        let differs = lesson.has_unmatched || lesson.has_unselectable || !lesson.unlisted.is_empty();
-        if differs && answer.own_body().is_some() && self.live.role.is_trusted() {
-            self.warn_of(if lesson.pairs.is_empty() { lesson } else { self.lesson(&public, &own) });
+        let comparison = self.compare(&public, &own);
+        self.add_pairs(&comparison.pairs);
+        let differs =
+            comparison.has_unmatched || comparison.has_unselectable || !comparison.unlisted.is_empty();
+        if differs && answer.own_body().is_some() && self.node_state.role.is_trusted() {
+            self.warn_of(if comparison.pairs.is_empty() { comparison } else { self.compare(&public, &own) });
         }
     }
 
     fn renew_cookies(&self) {
         for cookies in self.write.headers.all("cookie") {
-            let renewals = self.live.dictionary.table().renewals(cookies, now());
+            let renewals = self.node_state.dictionary.table().renewals(cookies, now());
             self.add_pairs(&renewals);
         }
     }
 
     fn add_pairs(&self, pairs: &[Pair]) {
-        let (shared, node, limits) = (self.shared(), &self.live.id, self.config.translate.limits);
+        let (shared, node, limits) = (self.shared(), &self.node_state.id, self.config.translate.limits);
         for pair in pairs {
             match self
-                .live
+                .node_state
                 .dictionary
                 .add(pair, limits, |key, value| self.shared().log.set_note(node, key, value))
             {
@@ -102,23 +103,25 @@ impl Attempt {
                         tracing::warn!(%node, "old cookies or validators are no longer translated: see translate.max-cookies and translate.cookie-age");
                     });
                 }
-                Err(_) => shared.driver().send_from(&self.live, Event::TableFull(self.delivery()), drop),
+                Err(_) => {
+                    shared.driver().send_from(&self.node_state, Event::TableFull(self.delivery()), drop)
+                }
             }
         }
         let is_filling = |(kind, count): (Kind, usize)| kind == Kind::Id && count > limits.ids / 5 * 4;
-        if !pairs.is_empty() && self.live.dictionary.table().counts().into_iter().any(is_filling) {
+        if !pairs.is_empty() && self.node_state.dictionary.table().counts().into_iter().any(is_filling) {
             shared.hints.once("filling table", || tracing::warn!(%node, "the node's table of ids is over 80 % full: raise translate.max-ids"));
         }
     }
 
-    fn warn_of(&self, lesson: Lesson) {
-        if lesson.has_unmatched {
+    fn warn_of(&self, comparison: Comparison) {
+        if comparison.has_unmatched {
             self.warn_once("cannot pair the ids in an answer, because its items differ between nodes or cannot be told apart: add fields that may differ to updates.ignore-fields, create one item with each write, or");
         }
-        if lesson.has_unselectable {
+        if comparison.has_unselectable {
             self.warn_once("each node generates its own value in an answer, and no setting can translate it: if clients send it back,");
         }
-        for field in lesson.unlisted {
+        for field in comparison.unlisted {
             self.shared().hints.once(&format!("field {field}"), || {
                 tracing::warn!(field, "each node generates its own value for this field: if clients send it back, add it to translate.fields");
             });

@@ -76,7 +76,7 @@ struct Stream {
 }
 
 impl Receiver {
-    pub(super) fn new(answer: NodeAnswer, live: &NodeState, translation: Option<Translation>) -> Self {
+    pub(super) fn new(answer: NodeAnswer, node_state: &NodeState, translation: Option<Translation>) -> Self {
         let NodeAnswer { mut head, body } = answer;
         headers::prepare_answer(&mut head.fields);
         head.fields.remove(SPAWN_TRAILER);
@@ -84,22 +84,22 @@ impl Receiver {
         if let Some(reason) = &head.reason {
             head.fields.push(SPAWN_REASON, &**reason);
         }
-        head.fields.set(SPAWN_NODE, &live.header);
+        head.fields.set(SPAWN_NODE, &node_state.header);
         let held = Some(BytesMut::new());
         Self {
             headers: head.fields,
             body: Some(body),
             held,
             translation,
-            ..Self::of_status(live, head.status, Ending::Endless)
+            ..Self::of_status(node_state, head.status, Ending::Endless)
         }
     }
 
     /// An answer of which only the status could be read.
-    pub(super) fn of_status(live: &NodeState, status: StatusCode, ending: Ending) -> Self {
+    pub(super) fn of_status(node_state: &NodeState, status: StatusCode, ending: Ending) -> Self {
         let (headers, body, held, trailers, error, translation, client) = Default::default();
         Self {
-            node: live.id.clone(),
+            node: node_state.id.clone(),
             status,
             headers,
             ending,
@@ -253,14 +253,14 @@ impl Receiver {
     }
 
     /// Called once the attempt is on record: lets the client have the end, and reads on if there is more.
-    pub(super) fn release(self, shared: &Arc<Shared>, live: &Arc<NodeState>) {
+    pub(super) fn release(self, shared: &Arc<Shared>, node_state: &Arc<NodeState>) {
         if self.body.is_some() || self.client.is_some() {
-            tokio::task::spawn_local(self.read_rest(shared.clone(), live.clone()));
+            tokio::task::spawn_local(self.read_rest(shared.clone(), node_state.clone()));
         }
     }
 
-    async fn read_rest(mut self, shared: Arc<Shared>, live: Arc<NodeState>) {
-        let (timeout, overdue) = (shared.config.load().writes.timeout, live.overdue.clone());
+    async fn read_rest(mut self, shared: Arc<Shared>, node_state: Arc<NodeState>) {
+        let (timeout, overdue) = (shared.config.load().writes.timeout, node_state.overdue.clone());
         let cut_at = Instant::now() + timeout * (TIMEOUTS_UNTIL_CUT - 1);
         while self.body.is_some() {
             let deadline = if self.client.is_some() { Instant::now() + timeout } else { cut_at };

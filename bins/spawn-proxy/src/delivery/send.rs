@@ -27,13 +27,13 @@ const SLOW_PRIMARY: Duration = Duration::from_secs(1);
 impl Attempt {
     pub(super) async fn send(&self, leads: bool) -> Result<Receiver, ExchangeError> {
         let (config, write) = (&self.config, &self.write);
-        let translation = (config.mode == Mode::Primary || self.live.dictionary.is_in_use())
-            .then(|| Translation::new(&self.live, &config.translate, &write.method, &write.target));
+        let translation = (config.mode == Mode::Primary || self.node_state.dictionary.is_in_use())
+            .then(|| Translation::new(&self.node_state, &config.translate, &write.method, &write.target));
         let request = self.request(translation.as_ref(), leads).await?;
         if let Some(tracker) = &self.write.tracker {
-            tracker.sent(&self.live.reads);
+            tracker.sent(&self.node_state.reads);
             // A leader does not see the reads that may show the write.
-            if self.live.is_watched() || self.shared().term.is_some() {
+            if self.node_state.is_watched() || self.shared().term.is_some() {
                 tracker.mark_answered();
             }
         }
@@ -48,12 +48,12 @@ impl Attempt {
             answer = self.head(request).await;
         }
         match answer {
-            Ok(answer) => Ok(Receiver::new(answer, &self.live, translation)),
+            Ok(answer) => Ok(Receiver::new(answer, &self.node_state, translation)),
             // The status decides the outcome even if the rest of the answer cannot be read.
             Err(ExchangeError::Broken { status: Some(status), reason, is_malformed, .. }) => {
-                tracing::warn!(node = %self.live.id, sequence = %self.write.sequence, %status, reason, "the rest of an answer cannot be read");
+                tracing::warn!(node = %self.node_state.id, sequence = %self.write.sequence, %status, reason, "the rest of an answer cannot be read");
                 Ok(Receiver::of_status(
-                    &self.live,
+                    &self.node_state,
                     status,
                     if is_malformed { Ending::Malformed } else { Ending::BrokeOff },
                 ))
@@ -68,7 +68,7 @@ impl Attempt {
         status == StatusCode::PRECONDITION_FAILED
             && self.config.mode == Mode::Primary
             && CONDITIONS.iter().any(|name| self.write.headers.has(name))
-            && (self.is_idempotent() && !self.live.role.is_primary() || !self.is_in_doubt())
+            && (self.is_idempotent() && !self.node_state.role.is_primary() || !self.is_in_doubt())
     }
 
     async fn request(
@@ -89,10 +89,10 @@ impl Attempt {
         let body = body.map_err(|error| {
             ExchangeError::Body(format!("write {} cannot be sent: {error}", write.sequence))
         })?;
-        let speaks = leads || self.config.mode == Mode::Broadcast && self.live.role.is_trusted();
+        let speaks = leads || self.config.mode == Mode::Broadcast && self.node_state.role.is_trusted();
         let early = write.tracker.clone().filter(|_| speaks).map_or(Early::NONE, |tracker| {
-            let live = self.live.clone();
-            Early::to(move |head| tracker.report_interim(&live.id, head))
+            let node_state = self.node_state.clone();
+            Early::to(move |head| tracker.report_interim(&node_state.id, head))
         });
         let (method, target, fields) =
             (write.method.clone(), write.target.clone(), write.headers.copy(|_| true));
@@ -110,7 +110,7 @@ impl Attempt {
             fields.push(SPAWN_TERM, term.number().to_string());
         }
         if self.config.host_of_node || !fields.has("host") {
-            fields.set("host", &self.live.header);
+            fields.set("host", &self.node_state.header);
         }
         Ok(request)
     }
@@ -118,9 +118,9 @@ impl Attempt {
     /// Waits for the head of the answer. A slow node is checked, and not sent the write again: it may still be working.
     async fn head(&self, request: NodeRequest) -> Result<NodeAnswer, ExchangeError> {
         let (after, connecting, began) = (self.config.writes.timeout, Cell::new(true), Instant::now());
-        let mut open = pin!(self.worker.pool.attempt(&self.live, request, &connecting));
+        let mut open = pin!(self.worker.pool.attempt(&self.node_state, request, &connecting));
         let timed_out = |after| ExchangeError::TimedOut {
-            node: self.live.id.clone(),
+            node: self.node_state.id.clone(),
             after,
             connecting: connecting.get(),
         };
@@ -129,7 +129,7 @@ impl Attempt {
             term.until_lapsed(true).await;
         });
         loop {
-            let slow = if self.live.role.is_primary() { after.min(SLOW_PRIMARY) } else { after };
+            let slow = if self.node_state.role.is_primary() { after.min(SLOW_PRIMARY) } else { after };
             tokio::select! {
                 biased;
                 // Dropping it resets the connection, so that the write cannot arrive after those of a successor.
@@ -138,11 +138,11 @@ impl Attempt {
                     return ended;
                 },
             }
-            self.live.ask_for_check();
+            self.node_state.ask_for_check();
             if began.elapsed() >= after * if connecting.get() { 1 } else { TIMEOUTS_UNTIL_CUT } {
                 return Err(timed_out(after));
             } else if began.elapsed() >= after {
-                self.live.set_queue_error(Some(timed_out(after).to_string()));
+                self.node_state.set_queue_error(Some(timed_out(after).to_string()));
             }
         }
     }

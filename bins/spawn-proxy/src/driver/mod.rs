@@ -65,12 +65,12 @@ struct State {
 
 impl State {
     /// False also if a later node has taken its name.
-    fn has(&self, live: &NodeState) -> bool {
-        self.members.iter().any(|entry| std::ptr::eq(&*entry.live, live))
+    fn has(&self, node_state: &NodeState) -> bool {
+        self.members.iter().any(|entry| std::ptr::eq(&*entry.node_state, node_state))
     }
 
     fn node(&self, id: &NodeId) -> &Arc<NodeState> {
-        &self.members.iter().find(|entry| entry.node.id == *id).expect("effects name only members").live
+        &self.members.iter().find(|entry| entry.node.id == *id).expect("effects name only members").node_state
     }
 }
 
@@ -99,11 +99,13 @@ impl Driver {
         let mut state = self.refreshed();
         let by_priority = table.by_priority().iter().map(|at| &table.entries()[*at]);
         let members: Vec<_> = by_priority.filter(|entry| entry.node.active).cloned().collect();
-        for new in members.iter().filter(|entry| !state.has(&entry.live)) {
-            new.live.dictionary.load(&self.log.notes(&new.node.id));
+        for new in members.iter().filter(|entry| !state.has(&entry.node_state)) {
+            new.node_state.dictionary.load(&self.log.notes(&new.node.id));
         }
-        for old in std::mem::replace(&mut state.members, members).iter().filter(|old| !state.has(&old.live)) {
-            self.floor.forget(&old.live.role);
+        for old in
+            std::mem::replace(&mut state.members, members).iter().filter(|old| !state.has(&old.node_state))
+        {
+            self.floor.forget(&old.node_state.role);
         }
         state.observed =
             state.members.iter().map(|entry| (entry.node.id.clone(), Observation::default())).collect();
@@ -124,18 +126,18 @@ impl Driver {
     /// what it records.
     pub fn send_from<T>(
         &self,
-        live: &NodeState,
+        node_state: &NodeState,
         event: Event<'_>,
         then: impl FnOnce(Option<Decision>) -> T,
     ) -> T {
         let mut state = self.refreshed();
-        then(if state.has(live) { self.step(&mut state, event) } else { None })
+        then(if state.has(node_state) { self.step(&mut state, event) } else { None })
     }
 
     /// Makes a write a dead letter of a node.
-    pub fn give_up(&self, live: &NodeState, write: &Arc<Write>, dead: DeliveryOutcome) {
-        let event = Event::GaveUp(Delivery { node: &live.id, sequence: write.sequence.0 });
-        self.send_from(live, event, |_| self.log.record_outcome(&live.id, write, dead));
+    pub fn give_up(&self, node_state: &NodeState, write: &Arc<Write>, dead: DeliveryOutcome) {
+        let event = Event::GaveUp(Delivery { node: &node_state.id, sequence: write.sequence.0 });
+        self.send_from(node_state, event, |_| self.log.record_outcome(&node_state.id, write, dead));
     }
 
     /// Looks at the state, without changing it.
@@ -163,7 +165,7 @@ impl Driver {
             self.send(Event::Rejected(sequence.0));
             // Their deliverers may be in a long back-off.
             if overrules && self.config.load().mode == Mode::Broadcast {
-                members.iter().for_each(|entry| entry.live.refresh());
+                members.iter().for_each(|entry| entry.node_state.refresh());
             }
         }
         is_rejected
@@ -190,18 +192,19 @@ impl Driver {
 
     fn observe(&self, state: &mut State, mut has_changed: bool) {
         let (mut observed, max_lag) = (std::mem::take(&mut state.observed), self.config.load().max_lag);
-        for ((_, known), NodeEntry { node, live, draining }) in observed.iter_mut().zip(&state.members) {
-            let copied_at = live.copied_at.load(SeqCst);
+        for ((_, known), NodeEntry { node, node_state, draining }) in observed.iter_mut().zip(&state.members)
+        {
+            let copied_at = node_state.copied_at.load(SeqCst);
             let now = Observation {
-                is_up: live.is_healthy() && !live.is_parked(),
+                is_up: node_state.is_healthy() && !node_state.is_parked(),
                 in_maintenance: node.maintenance,
-                absences: live.role.absences(),
+                absences: node_state.role.absences(),
                 is_draining: *draining,
                 is_copied: copied_at != u64::MAX,
-                last: live.last().min(copied_at),
-                applied_before: live.applied_before(),
-                is_behind: live.lag() > max_lag,
-                has_dead_letters: live.has_dead_letters(),
+                last: node_state.last().min(copied_at),
+                applied_before: node_state.applied_before(),
+                is_behind: node_state.lag() > max_lag,
+                has_dead_letters: node_state.has_dead_letters(),
             };
             has_changed |= std::mem::replace(known, now) != now;
         }
@@ -248,7 +251,10 @@ impl Driver {
         // There is no receiver once the workers have stopped.
         jobs.into_iter().for_each(|job| drop(self.jobs.send(job)));
         self.floor.review(|role| {
-            state.members.iter().any(|entry| Arc::ptr_eq(&entry.live.role, role) && entry.serves_clients())
+            state
+                .members
+                .iter()
+                .any(|entry| Arc::ptr_eq(&entry.node_state.role, role) && entry.serves_clients())
         });
         self.signals.progressed();
         decision

@@ -78,20 +78,20 @@ pub fn is_allowed(config: &ReloadableConfig, kind: ProbeKind, target: &str) -> b
 pub async fn ask(
     pool: &Pool,
     config: &ReloadableConfig,
-    live: &Arc<NodeState>,
+    node_state: &Arc<NodeState>,
     probe: &Probe,
 ) -> Option<Seen> {
     // The settings may have changed since the probe was taken.
-    (live.is_healthy() && is_allowed(config, probe.kind, &probe.target)).then_some(())?;
+    (node_state.is_healthy() && is_allowed(config, probe.kind, &probe.target)).then_some(())?;
     let (is_state, deadline) = (probe.kind == ProbeKind::State, Instant::now() + config.health.timeout);
     let mut request = NodeRequest::get(&*probe.target, fields(probe));
     if config.host_of_node && !is_state || probe.host.is_none() {
-        request.fields.set("host", &live.header);
+        request.fields.set("host", &node_state.header);
     }
-    let translation = Translation::new(live, &config.translate, &request.method, &request.target);
+    let translation = Translation::new(node_state, &config.translate, &request.method, &request.target);
     translation.request(&mut request);
-    let answer = pool.exchange(live, request, config.health.timeout).await;
-    let NodeAnswer { head, mut body } = answer.inspect_err(|_| live.ask_for_check()).ok()?;
+    let answer = pool.exchange(node_state, request, config.health.timeout).await;
+    let NodeAnswer { head, mut body } = answer.inspect_err(|_| node_state.ask_for_check()).ok()?;
     let mut translator = translation.translator(Direction::ToClient, &head.fields);
     let (mut seen, mut whole) = (Seen { status: head.status.as_u16(), ..Seen::default() }, Vec::new());
     while whole.len() <= MAX_BODY {

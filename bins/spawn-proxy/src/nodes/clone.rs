@@ -88,7 +88,7 @@ impl Nodes {
         let known = |id: &NodeId| self.shared.table.load().get(id).map(|entry| entry.node.clone());
         let copied = known(from).ok_or_else(|| CloneError::Unknown(from.clone()))?;
         let is_out_of_sync =
-            |id| self.shared.table.load().get(id).is_some_and(|entry| entry.live.role.is_out_of_sync());
+            |id| self.shared.table.load().get(id).is_some_and(|entry| entry.node_state.role.is_out_of_sync());
         match known(to) {
             Some(node) if node.active && is_out_of_sync(to) => {
                 self.check_source(&copied, to)?;

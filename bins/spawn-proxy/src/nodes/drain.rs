@@ -104,7 +104,7 @@ impl Nodes {
 
     /// Whether the node is healthy. An unknown one counts as healthy.
     fn is_healthy(&self, id: &NodeId) -> bool {
-        self.shared.table.load().get(id).is_none_or(|entry| entry.live.is_healthy())
+        self.shared.table.load().get(id).is_none_or(|entry| entry.node_state.is_healthy())
     }
 
     /// Sets drained nodes to maintenance or removes them. If that fails, the next call tries again.

@@ -22,19 +22,19 @@ const MAX_MATCHED_BODY: usize = 1024 * 1024;
 const RESOLVE_EVERY: Duration = Duration::from_secs(30);
 
 /// Checks a node until it is stopped.
-pub async fn watch<L>(worker: Rc<Worker<L>>, live: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
-    let resolving = resolve(&live);
+pub async fn watch<L>(worker: Rc<Worker<L>>, node_state: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
+    let resolving = resolve(&node_state);
     let checking = async {
         loop {
             let begun = Instant::now();
             let config = worker.shared.config.load().health.clone();
-            let error = check(&live, &config).await.err();
-            if report(&live, error) {
+            let error = check(&node_state, &config).await.err();
+            if report(&node_state, error) {
                 worker.shared.nodes_changed();
             }
             tokio::select! {
                 () = tokio::time::sleep_until(begun + config.interval) => {}
-                () = live.check_requested(begun) => {}
+                () = node_state.check_requested(begun) => {}
             }
         }
     };
@@ -46,27 +46,28 @@ pub async fn watch<L>(worker: Rc<Worker<L>>, live: Arc<NodeState>, mut stop: wat
 }
 
 /// Returns whether the node's health has changed.
-fn report(live: &NodeState, error: Option<String>) -> bool {
-    let changed = live.checked(error.clone());
+fn report(node_state: &NodeState, error: Option<String>) -> bool {
+    let changed = node_state.checked(error.clone());
     match error {
         _ if !changed => {}
-        None => tracing::info!(node = %live.id, "node is healthy"),
+        None => tracing::info!(node = %node_state.id, "node is healthy"),
         Some(error) => {
-            tracing::warn!(node = %live.id, %error, "node failed its health check: no more traffic")
+            tracing::warn!(node = %node_state.id, %error, "node failed its health check: no more traffic")
         }
     }
     changed
 }
 
 /// Runs one check, always on a new connection, to verify that the node accepts connections.
-async fn check(live: &NodeState, config: &HealthConfig) -> Result<(), String> {
+async fn check(node_state: &NodeState, config: &HealthConfig) -> Result<(), String> {
     let mut fields = Fields::default();
-    fields.push("host", config.host.as_ref().unwrap_or(&live.header));
+    fields.push("host", config.host.as_ref().unwrap_or(&node_state.header));
     fields.push("user-agent", "spawn-proxy health check");
     let request = NodeRequest::get(config.target.to_string(), fields);
     let (pool, mut rest) = (Pool::default(), None);
     let verdict = async {
-        let answer = pool.exchange(live, request, config.timeout).await.map_err(|error| error.to_string())?;
+        let answer =
+            pool.exchange(node_state, request, config.timeout).await.map_err(|error| error.to_string())?;
         let body = rest.insert(Limited::new(answer.body, MAX_MATCHED_BODY));
         check_status(answer.head.status, config.strict)?;
         let Some(regexp) = &config.regexp else { return Ok(()) };
@@ -96,16 +97,16 @@ fn check_status(status: StatusCode, strict: bool) -> Result<(), String> {
 
 /// Resolves the name of a node periodically, so that pools close connections to addresses that it no longer
 /// has.
-async fn resolve(live: &NodeState) {
-    if live.id.host().parse::<IpAddr>().is_ok() {
+async fn resolve(node_state: &NodeState) {
+    if node_state.id.host().parse::<IpAddr>().is_ok() {
         return std::future::pending().await;
     }
     loop {
-        match tokio::net::lookup_host((live.id.host(), live.id.port())).await {
+        match tokio::net::lookup_host((node_state.id.host(), node_state.id.port())).await {
             Ok(addresses) => {
-                live.addresses.store(Some(Arc::new(addresses.map(|address| address.ip()).collect())))
+                node_state.addresses.store(Some(Arc::new(addresses.map(|address| address.ip()).collect())))
             }
-            Err(error) => tracing::debug!(node = %live.id, %error, "cannot resolve the node's name"),
+            Err(error) => tracing::debug!(node = %node_state.id, %error, "cannot resolve the node's name"),
         }
         tokio::time::sleep(RESOLVE_EVERY).await;
     }

@@ -63,7 +63,7 @@ impl Nodes {
                 .table
                 .load()
                 .get(id)
-                .is_some_and(|entry| Arc::strong_count(&entry.live.overdue) > 1)
+                .is_some_and(|entry| Arc::strong_count(&entry.node_state.overdue) > 1)
             {
                 tokio::time::sleep(JOB_RETRY_DELAY).await;
             }

@@ -30,7 +30,7 @@ pub async fn run(worker: Rc<Worker>, nodes: Arc<Nodes>) {
             }
             job = jobs.recv() => match job {
                 Some(Job::WakeAt(time)) => wake_at = time,
-                Some(Job::Probe(live, round, probes)) => drop(spawn_local(probe(worker.clone(), live, round, probes))),
+                Some(Job::Probe(node_state, round, probes)) => drop(spawn_local(probe(worker.clone(), node_state, round, probes))),
                 Some(Job::Heal(from, to)) => drop(spawn_local(heal(nodes.clone(), from, to))),
                 // The log reports a disk that fails, and keeps the records for its next write.
                 Some(Job::Sync) => drop(driver.log.sync_records().await),
@@ -40,11 +40,11 @@ pub async fn run(worker: Rc<Worker>, nodes: Arc<Nodes>) {
     }
 }
 
-async fn probe(worker: Rc<Worker>, live: Arc<NodeState>, round: u64, probes: Vec<Probe>) {
+async fn probe(worker: Rc<Worker>, node_state: Arc<NodeState>, round: u64, probes: Vec<Probe>) {
     let config = worker.config();
-    let answers = stream::iter(&probes).map(|probe| probes::ask(&worker.pool, &config, &live, probe));
+    let answers = stream::iter(&probes).map(|probe| probes::ask(&worker.pool, &config, &node_state, probe));
     let seen = answers.buffered(AT_A_TIME).map(Option::unwrap_or_default).collect().await;
-    worker.shared.driver().send_from(&live, Event::Probed(&live.id, round, seen), drop);
+    worker.shared.driver().send_from(&node_state, Event::Probed(&node_state.id, round, seen), drop);
 }
 
 async fn heal(nodes: Arc<Nodes>, from: NodeId, to: NodeId) {

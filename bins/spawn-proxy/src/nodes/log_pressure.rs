@@ -157,14 +157,15 @@ impl Nodes {
 
 fn backlogs(shared: &Shared, max_lag: Duration) -> Vec<NodeBacklog> {
     let (table, clones) = (shared.table.load(), shared.log.clones());
-    let active = table.entries().iter().filter(|entry| entry.node.active && !entry.live.is_parked());
+    let active = table.entries().iter().filter(|entry| entry.node.active && !entry.node_state.is_parked());
     let backlog = |entry: &NodeEntry| {
-        let live = &entry.live;
+        let node_state = &entry.node_state;
         let clone = clones.iter().find(|clone| clone.from.as_ref() == Some(&entry.node.id));
         let copied_to = clone.map(|clone| clone.to.clone());
-        let is_out_of_sync = live.role.is_out_of_sync();
-        let served = !entry.node.maintenance && live.is_healthy() && !live.is_waiting() && !is_out_of_sync;
-        let lag = live.lag();
+        let is_out_of_sync = node_state.role.is_out_of_sync();
+        let served =
+            !entry.node.maintenance && node_state.is_healthy() && !node_state.is_waiting() && !is_out_of_sync;
+        let lag = node_state.lag();
         let flows = served && copied_to.is_none() && lag <= max_lag;
         let bytes = shared.log.queue(&entry.node.id)?.bytes;
         Some(NodeBacklog { id: entry.node.id.clone(), bytes, lag, served, flows, is_out_of_sync, copied_to })

@@ -166,7 +166,7 @@ impl Nodes {
         let _editor = self.editor.lock().await;
         self.upstream_tls.store(upstream_tls.clone());
         let table = self.shared.table.load();
-        table.entries().iter().for_each(|entry| entry.live.set_tls(upstream_tls.of(&entry.node)));
+        table.entries().iter().for_each(|entry| entry.node_state.set_tls(upstream_tls.of(&entry.node)));
     }
 
     /// Merges the configured nodes into the current ones, at start and at each reload. Changes through the
@@ -352,24 +352,24 @@ impl Nodes {
     fn install(&self, editor: &mut Editor, nodes: Vec<Node>, renamed: &[(NodeId, NodeId)]) {
         let before = self.shared.table.load_full();
         // A node that becomes active starts with fresh state, because earlier observations are stale.
-        let live = |node: &Node| match before.get(&node.id) {
-            Some(entry) if entry.node.active || !node.active => entry.live.clone(),
+        let node_state = |node: &Node| match before.get(&node.id) {
+            Some(entry) if entry.node.active || !node.active => entry.node_state.clone(),
             _ => Arc::new(NodeState::new(node.id.clone(), self.epoch)),
         };
         let draining = |id: &NodeId| editor.stored.draining.iter().find(|draining| draining.id == *id);
         let some_remain = drain::some_remain(&nodes, &editor.stored.draining);
         let entry = |node: Node| {
-            let (live, draining) = (live(&node), draining(&node.id));
+            let (node_state, draining) = (node_state(&node), draining(&node.id));
             let last =
                 draining.filter(|draining| draining.leaves && some_remain).map(|draining| draining.last);
-            let changed = live.set_last(last);
-            (NodeEntry { live, draining: draining.is_some(), node }, changed)
+            let changed = node_state.set_last(last);
+            (NodeEntry { node_state, draining: draining.is_some(), node }, changed)
         };
         let (entries, changed): (Vec<NodeEntry>, Vec<bool>) = nodes.into_iter().map(entry).unzip();
         let upstream_tls = self.upstream_tls.load();
         for entry in &entries {
-            entry.live.set_parked(self.shared.log.is_parked(&entry.node.id));
-            entry.live.set_tls(upstream_tls.of(&entry.node));
+            entry.node_state.set_parked(self.shared.log.is_parked(&entry.node.id));
+            entry.node_state.set_tls(upstream_tls.of(&entry.node));
         }
         let table = Arc::new(NodeTable::new(entries));
         self.shared.driver().set_nodes(&table);
@@ -396,9 +396,9 @@ impl Nodes {
     /// Publishes which nodes are parked or being copied.
     pub fn publish_queues(&self) {
         for entry in self.shared.table.load().entries() {
-            entry.live.set_parked(self.shared.log.is_parked(&entry.node.id));
+            entry.node_state.set_parked(self.shared.log.is_parked(&entry.node.id));
             let held_from = self.shared.log.held_from(&entry.node.id);
-            entry.live.copied_at.store(held_from.map_or(u64::MAX, |first| first.0 - 1), SeqCst);
+            entry.node_state.copied_at.store(held_from.map_or(u64::MAX, |first| first.0 - 1), SeqCst);
         }
         self.shared.nodes_changed();
     }
@@ -410,7 +410,8 @@ impl Nodes {
     pub async fn discard(&self, id: &NodeId) -> Result<u64, LogError> {
         let editor = self.editor.lock().await;
         let discarded = self.shared.log.discard(id).await?;
-        if discarded > 0 || self.shared.table.load().get(id).is_some_and(|entry| entry.live.is_parked()) {
+        if discarded > 0 || self.shared.table.load().get(id).is_some_and(|entry| entry.node_state.is_parked())
+        {
             self.shared.driver().send(Event::Operator(id, Command::Discard));
         }
         self.publish_queues();
@@ -420,7 +421,7 @@ impl Nodes {
 
     /// Waits until each node's position in the log is known, so that no read goes to a node that is behind.
     pub async fn placed(&self) {
-        let is_placed = |entry: &NodeEntry| !entry.node.active || entry.live.has_position();
+        let is_placed = |entry: &NodeEntry| !entry.node.active || entry.node_state.has_position();
         let begun = Instant::now();
         // If the log cannot be read, clients are served anyway, and the deliverers retry.
         while !self.shared.table.load().entries().iter().all(is_placed) && begun.elapsed() < PLACING_TIMEOUT {

@@ -29,7 +29,7 @@ struct NodeTasks {
     mode: watch::Sender<DeliveryMode>,
     jobs: mpsc::Sender<IdleJob>,
     stop_checks: watch::Sender<bool>,
-    live: Arc<NodeState>,
+    node_state: Arc<NodeState>,
 }
 
 impl TaskSet {
@@ -67,23 +67,23 @@ impl TaskSet {
         let thread = self.next_thread;
         self.next_thread += 1;
         let (stop_checks, stopped) = watch::channel(false);
-        let live = entry.live.clone();
+        let node_state = entry.node_state.clone();
         self.spawner.run_on(thread, move |worker| {
-            drop(tokio::task::spawn_local(health_check::watch(worker, live, stopped)))
+            drop(tokio::task::spawn_local(health_check::watch(worker, node_state, stopped)))
         });
         let (mode, modes) = watch::channel(mode_for(entry));
         let (jobs, jobs_in) = mpsc::channel(MAX_QUEUED_JOBS);
-        let live = entry.live.clone();
+        let node_state = entry.node_state.clone();
         self.spawner.run_on(thread, move |worker| {
             tokio::task::spawn_local(async move {
                 if let Some(predecessor) = predecessor {
                     predecessor.closed().await;
                 }
-                Deliverer::new(worker, live, modes, jobs_in).run().await;
+                Deliverer::new(worker, node_state, modes, jobs_in).run().await;
             });
         });
-        let live = entry.live.clone();
-        self.tasks.insert(entry.node.id.clone(), NodeTasks { mode, jobs, stop_checks, live });
+        let node_state = entry.node_state.clone();
+        self.tasks.insert(entry.node.id.clone(), NodeTasks { mode, jobs, stop_checks, node_state });
     }
 
     /// The job queue of a node's deliverer; `None` if the node has no deliverer.
@@ -94,7 +94,7 @@ impl TaskSet {
     /// Makes a deliverer read its queue again once the attempts in flight have ended.
     pub(super) fn refresh(&self, id: &NodeId) {
         if let Some(tasks) = self.tasks.get(id) {
-            tasks.live.refresh();
+            tasks.node_state.refresh();
             tasks.mode.send_modify(|_| {});
         }
     }

@@ -48,15 +48,16 @@ async fn watch_lag(shared: Arc<Shared>) {
     loop {
         tokio::time::sleep(std::mem::replace(&mut pause, SLOW_FOLLOWER)).await;
         let table = shared.table.load();
-        let Some(primary) = table.entries().iter().find(|entry| entry.live.role.is_primary()) else {
+        let Some(primary) = table.entries().iter().find(|entry| entry.node_state.role.is_primary()) else {
             continue;
         };
         let is_behind = |entry: &&NodeEntry| {
-            entry.serves_clients() && entry.live.lag().saturating_sub(primary.live.lag()) > SLOW_FOLLOWER
+            entry.serves_clients()
+                && entry.node_state.lag().saturating_sub(primary.node_state.lag()) > SLOW_FOLLOWER
         };
         if let Some(slow) = table.entries().iter().find(is_behind) {
             pause = WARNING_INTERVAL;
-            tracing::warn!(node = %slow.node.id, seconds = slow.live.lag().as_secs(),
+            tracing::warn!(node = %slow.node.id, seconds = slow.node_state.lag().as_secs(),
                 "the node is far behind the primary, and a failover would wait for it: --ack quorum or all slows clients to its pace");
         }
     }
@@ -100,7 +101,7 @@ pub fn watch_nodes<L>(shared: &Shared<L>, condition: &ConditionHandle) {
     let unusable: Vec<&str> = table
         .entries()
         .iter()
-        .filter(|entry| !entry.serves_reads() || entry.live.role.is_out_of_sync())
+        .filter(|entry| !entry.serves_reads() || entry.node_state.role.is_out_of_sync())
         .map(|entry| entry.node.id.as_str())
         .collect();
     match table.entries().len() {
@@ -114,8 +115,12 @@ pub fn watch_nodes<L>(shared: &Shared<L>, condition: &ConditionHandle) {
             } else {
                 format!(", without {}", unusable.join(", "))
             };
-            let parked: Vec<&str> =
-                table.entries().iter().filter(|e| e.live.is_parked()).map(|e| e.node.id.as_str()).collect();
+            let parked: Vec<&str> = table
+                .entries()
+                .iter()
+                .filter(|e| e.node_state.is_parked())
+                .map(|e| e.node.id.as_str())
+                .collect();
             let parked = match parked.as_slice() {
                 [] => String::new(),
                 ids => format!("; parked until a sync or a discard: {}", ids.join(", ")),

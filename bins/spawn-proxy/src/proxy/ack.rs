@@ -31,7 +31,7 @@ impl RequiredAcks {
             let resting = table
                 .entries()
                 .iter()
-                .filter(|entry| entry.node.maintenance || entry.live.last() != u64::MAX);
+                .filter(|entry| entry.node.maintenance || entry.node_state.last() != u64::MAX);
             let copied = shared.log.clones().into_iter().filter_map(|clone| clone.from);
             resting.map(|entry| entry.node.id.clone()).chain(copied).collect()
         });
@@ -57,9 +57,10 @@ impl RequiredAcks {
     ) -> T {
         let table = shared.table.load();
         let recipient = |node| {
-            let replaced = self.table.get(node).filter(|entry| entry.live.role.is_out_of_sync());
-            let state =
-                replaced.or(table.get(node)).map(|entry| (entry.live.role.access(), entry.serves_reads()));
+            let replaced = self.table.get(node).filter(|entry| entry.node_state.role.is_out_of_sync());
+            let state = replaced
+                .or(table.get(node))
+                .map(|entry| (entry.node_state.role.access(), entry.serves_reads()));
             let (access, is_up) = state.unwrap_or((Access::Trusted, true));
             Recipient {
                 node,

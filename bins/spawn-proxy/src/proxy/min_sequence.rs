@@ -32,11 +32,11 @@ pub(super) fn requested(fields: &Fields) -> Result<Option<Sequence>, Refusal> {
 
 /// Whether a node has applied a write, according to its deliverer or to the log.
 pub(super) fn has_applied<L>(shared: &Shared<L>, entry: &NodeEntry, min_sequence: Sequence) -> bool {
-    if entry.live.is_missing(min_sequence.0) {
+    if entry.node_state.is_missing(min_sequence.0) {
         return false;
     }
     // The deliverer's position is newer than the log's, and the log knows of writes that are finished out of order.
-    entry.live.applied_before() > min_sequence.0
+    entry.node_state.applied_before() > min_sequence.0
         || shared.local_driver().is_some_and(|driver| driver.log.has_applied(&entry.node.id, min_sequence))
 }
 

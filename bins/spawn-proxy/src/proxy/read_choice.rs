@@ -95,22 +95,22 @@ impl<'a, L> ReadChoice<'a, L> {
             let showing = floor.showing();
             let is_settled = level.settle(floor);
             let is_usable =
-                |entry: &&NodeEntry| entry.live.is_healthy() && !self.failed.contains(&entry.node.id);
+                |entry: &&NodeEntry| entry.node_state.is_healthy() && !self.failed.contains(&entry.node.id);
             showing.filter(|role| {
                 !is_settled
                     || table
                         .entries()
                         .iter()
                         .filter(is_usable)
-                        .any(|entry| Arc::ptr_eq(&entry.live.role, role))
+                        .any(|entry| Arc::ptr_eq(&entry.node_state.role, role))
             })
         });
         let only = showing.or_else(|| self.primary(table));
         move |entry| {
-            entry.live.role.is_trusted()
+            entry.node_state.role.is_trusted()
                 && !self.failed.contains(&entry.node.id)
-                && only.as_ref().is_none_or(|only| Arc::ptr_eq(only, &entry.live.role))
-                && level.is_none_or(|level| level.is_reached_by(&entry.live.role))
+                && only.as_ref().is_none_or(|only| Arc::ptr_eq(only, &entry.node_state.role))
+                && level.is_none_or(|level| level.is_reached_by(&entry.node_state.role))
                 && self.min_sequence.is_none_or(|least| min_sequence::has_applied(self.shared, entry, least))
         }
     }
@@ -120,9 +120,9 @@ impl<'a, L> ReadChoice<'a, L> {
         if self.config.mode == Mode::Broadcast || self.config.query_mode.round_robin {
             return None;
         }
-        let primary = table.entries().iter().find(|entry| entry.live.role.is_primary())?;
+        let primary = table.entries().iter().find(|entry| entry.node_state.role.is_primary())?;
         (primary.serves_clients() && !self.failed.contains(&primary.node.id))
-            .then(|| primary.live.role.clone())
+            .then(|| primary.node_state.role.clone())
     }
 
     /// The node is not tried again.
@@ -134,7 +134,7 @@ impl<'a, L> ReadChoice<'a, L> {
     /// between two health checks. Its 404 is replaced only if all others have the target, since it may have expired.
     pub(super) fn wants_another_opinion(
         &mut self,
-        live: &Arc<NodeState>,
+        node_state: &Arc<NodeState>,
         target: &str,
         status: StatusCode,
     ) -> bool {
@@ -147,14 +147,14 @@ impl<'a, L> ReadChoice<'a, L> {
                     && self.shared.is_probed(target)
             }
         };
-        goes_on && self.turn_to_next(live)
+        goes_on && self.turn_to_next(node_state)
     }
 
-    fn turn_to_next(&mut self, live: &Arc<NodeState>) -> bool {
-        self.exclude(&live.id);
+    fn turn_to_next(&mut self, node_state: &Arc<NodeState>) -> bool {
+        self.exclude(&node_state.id);
         let table = self.shared.table.load();
         if table.entries().iter().any(|entry| entry.serves_reads() && self.fits(&table)(entry)) {
-            self.lacking.get_or_insert_with(|| live.clone());
+            self.lacking.get_or_insert_with(|| node_state.clone());
             return true;
         }
         self.failed.clear();
@@ -196,7 +196,9 @@ impl<'a, L> ReadChoice<'a, L> {
         let is_ready = || any(&|table, entry| self.fits(table)(entry));
         let has_hope = || {
             self.min_sequence.is_some() && self.failed.is_empty()
-                || any(&|_, entry| !entry.live.role.is_out_of_sync() && !self.failed.contains(&entry.node.id))
+                || any(&|_, entry| {
+                    !entry.node_state.role.is_out_of_sync() && !self.failed.contains(&entry.node.id)
+                })
         };
         self.wait_until(deadline, || is_ready() || !has_hope()).await;
         if has_hope() && Instant::now() < deadline {
@@ -231,32 +233,37 @@ impl<'a, L> ReadChoice<'a, L> {
     }
 
     /// Whether the client may get at once what this node has just answered.
-    pub(super) fn may_show(&self, live: &Arc<NodeState>) -> bool {
+    pub(super) fn may_show(&self, node_state: &Arc<NodeState>) -> bool {
         let floor = &self.shared.floor;
         let may_show = || {
             if self.shared.peers.is_some() {
-                floor.is_let_show(&live.role)
+                floor.is_let_show(&node_state.role)
             } else {
-                floor.may_show(&live.role)
+                floor.may_show(&node_state.role)
             }
         };
-        live.role.is_trusted() && (self.level.is_none() || may_show())
+        node_state.role.is_trusted() && (self.level.is_none() || may_show())
     }
 
     /// Holds an answer that may show more than later reads would see. False if the read should be repeated.
     ///
     /// # Errors
     /// 503 after `--timeout`.
-    pub(super) async fn hold(&mut self, live: &Arc<NodeState>, can_repeat: bool) -> Result<bool, Refusal> {
-        let (deadline, sent) = (self.deadline(), live.role.sent.load(SeqCst));
+    pub(super) async fn hold(
+        &mut self,
+        node_state: &Arc<NodeState>,
+        can_repeat: bool,
+    ) -> Result<bool, Refusal> {
+        let (deadline, sent) = (self.deadline(), node_state.role.sent.load(SeqCst));
         let until = if can_repeat { deadline.min(Instant::now() + BRIEFLY) } else { deadline };
-        let is_free =
-            || live.role.is_trusted() && self.shared.floor.sequence() >= sent || self.may_show(live);
+        let is_free = || {
+            node_state.role.is_trusted() && self.shared.floor.sequence() >= sent || self.may_show(node_state)
+        };
         self.wait_until(until, is_free).await;
         match is_free() {
             false if self.has_lost_leader() => {
                 (self.is_stale, self.level) = (true, None);
-                Ok(self.may_show(live))
+                Ok(self.may_show(node_state))
             }
             false if Instant::now() >= deadline => Err(self.unavailable(true)),
             is_free => Ok(is_free),

@@ -78,7 +78,7 @@ pub(super) async fn serve<L: 'static>(
     loop {
         let table = worker.table();
         let choices = choice.nodes(&table);
-        let Some(Choice { entry: NodeEntry { live, .. }, lag }) = choices.first() else {
+        let Some(Choice { entry: NodeEntry { node_state, .. }, lag }) = choices.first() else {
             Box::pin(choice.wait(&mut last)).await?;
             continue;
         };
@@ -87,62 +87,65 @@ pub(super) async fn serve<L: 'static>(
             .then(|| Sample::begin(worker, &config, &choices, request_to))
             .flatten();
         attempt += 1;
-        span.record("node", live.id.as_str());
+        span.record("node", node_state.id.as_str());
         span.record("attempt", attempt);
         outgoing.has_others = table.entries().len() > 1;
         let NodeRequest { method, target, fields, .. } = &outgoing.request;
-        let translation = live
+        let translation = node_state
             .dictionary
             .is_in_use()
-            .then(|| Box::new(Translation::new(live, &config.translate, method, target)));
+            .then(|| Box::new(Translation::new(node_state, &config.translate, method, target)));
         // Most reads go to every node as they are, and need no copy for the next one.
         let mut changed = (translation.is_some() || config.host_of_node || !fields.has("host")).then(|| {
-            let mut request = Box::new(outgoing.request_to(live, config.host_of_node));
+            let mut request = Box::new(outgoing.request_to(node_state, config.host_of_node));
             translation.iter().for_each(|translation| translation.request(&mut request));
             request
         });
         let request = changed.as_deref_mut().unwrap_or(&mut outgoing.request);
         let answer = match &outgoing.relay {
-            None => pool.send(live, request, config.timeout, None).await,
-            Some(relay) => Box::pin(pass_on(pool, live, request, relay, config.timeout)).await?,
+            None => pool.send(node_state, request, config.timeout, None).await,
+            Some(relay) => Box::pin(pass_on(pool, node_state, request, relay, config.timeout)).await?,
         };
         let answer = match answer {
             Ok(answer) => answer,
             Err(error) => {
-                let (refusal, another) = classify_failure(live, error, &outgoing);
+                let (refusal, another) = classify_failure(node_state, error, &outgoing);
                 worker.shared.nodes_changed();
                 if !another {
                     return Err(refusal);
                 }
                 last = Some(refusal);
-                choice.exclude(&live.id);
+                choice.exclude(&node_state.id);
                 continue;
             }
         };
         if is_final(answer.head.status) {
-            live.answered(RequestKind::Get)
+            node_state.answered(RequestKind::Get)
         } else {
-            live.failed(RequestKind::Get)
+            node_state.failed(RequestKind::Get)
         }
         let is_plain_get = is_plain && outgoing.request.method == Method::GET;
-        if is_plain_get && choice.wants_another_opinion(live, &outgoing.request.target, answer.head.status) {
+        if is_plain_get
+            && choice.wants_another_opinion(node_state, &outgoing.request.target, answer.head.status)
+        {
             continue;
         }
         if let Some(peers) = &worker.shared.peers {
             Box::pin(choice.end_with(peers)).await;
         }
-        if !choice.may_show(live) && !Box::pin(choice.hold(live, outgoing.can_go_again())).await? {
+        if !choice.may_show(node_state) && !Box::pin(choice.hold(node_state, outgoing.can_go_again())).await?
+        {
             continue;
         }
-        let NodeAnswer { mut head, body } = match tunnel::join(answer, live, &worker.shared) {
-            Ok((head, join)) => return Ok(switched(head, live, join)),
+        let NodeAnswer { mut head, body } = match tunnel::join(answer, node_state, &worker.shared) {
+            Ok((head, join)) => return Ok(switched(head, node_state, join)),
             Err(answer) => answer,
         };
         if !config.safe_reads.is_empty() && is_plain_get && head.status.is_success() {
-            outgoing.offer_as_probe(worker, &config, live);
+            outgoing.offer_as_probe(worker, &config, node_state);
         }
-        let (is_open, body) = (body.size_hint().upper().is_none(), body.read_by_client(live));
-        let mut body = match (translation, sample.filter(|sample| sample.includes(&live.id, &head))) {
+        let (is_open, body) = (body.size_hint().upper().is_none(), body.read_by_client(node_state));
+        let mut body = match (translation, sample.filter(|sample| sample.includes(&node_state.id, &head))) {
             (Some(translation), _) => {
                 Box::pin(translated(&translation, &mut head.fields, body, config.timeout)).await?
             }
@@ -150,9 +153,9 @@ pub(super) async fn serve<L: 'static>(
             (None, None) => ClientBody::Node(body),
         };
         if is_open {
-            body = ClientBody::Open(Box::new(body), live.role.clone());
+            body = ClientBody::Open(Box::new(body), node_state.role.clone());
         }
-        let mut head = to_client(head, live, *lag);
+        let mut head = to_client(head, node_state, *lag);
         if choice.is_stale {
             head.fields.set(SPAWN_STALE, "true");
         }
@@ -189,26 +192,30 @@ async fn translated(
 
 /// Handles a failed exchange with a node. Returns the error to send if no other node answers, and whether to
 /// try another node.
-fn classify_failure(live: &NodeState, error: ExchangeError, outgoing: &OutgoingRead) -> (Refusal, bool) {
+fn classify_failure(
+    node_state: &NodeState,
+    error: ExchangeError,
+    outgoing: &OutgoingRead,
+) -> (Refusal, bool) {
     let info = error.to_string();
     let replayable = outgoing.can_go_again();
     match error {
         ExchangeError::Connect { .. } => {
-            live.failed(RequestKind::Get);
-            live.unreachable();
+            node_state.failed(RequestKind::Get);
+            node_state.unreachable();
             (Refusal::new(StatusCode::BAD_GATEWAY, "The node could not be reached", info), replayable)
         }
         ExchangeError::Broken { .. } => {
-            live.failed(RequestKind::Get);
-            live.ask_for_check();
+            node_state.failed(RequestKind::Get);
+            node_state.ask_for_check();
             (Refusal::new(StatusCode::BAD_GATEWAY, "The node broke the connection", info), replayable)
         }
         ExchangeError::TimedOut { connecting, .. } => {
-            live.failed(RequestKind::Get);
+            node_state.failed(RequestKind::Get);
             if connecting {
-                live.unreachable();
+                node_state.unreachable();
             } else {
-                live.ask_for_check();
+                node_state.ask_for_check();
             }
             (
                 Refusal::new(StatusCode::GATEWAY_TIMEOUT, "The node did not answer in time", info),
@@ -221,9 +228,9 @@ fn classify_failure(live: &NodeState, error: ExchangeError, outgoing: &OutgoingR
     }
 }
 
-fn to_client(mut head: AnswerHead, live: &NodeState, lag: Option<Duration>) -> AnswerHead {
+fn to_client(mut head: AnswerHead, node_state: &NodeState, lag: Option<Duration>) -> AnswerHead {
     headers::prepare_answer(&mut head.fields);
-    head.fields.set(SPAWN_NODE, &live.header);
+    head.fields.set(SPAWN_NODE, &node_state.header);
     if let Some(lag) = lag {
         head.fields.set(SPAWN_LAG, lag.as_millis().to_string());
     }
@@ -231,9 +238,9 @@ fn to_client(mut head: AnswerHead, live: &NodeState, lag: Option<Duration>) -> A
 }
 
 /// The answer when the node has switched to another protocol.
-fn switched(head: AnswerHead, live: &NodeState, join: Upgrade) -> Answer {
+fn switched(head: AnswerHead, node_state: &NodeState, join: Upgrade) -> Answer {
     let protocol = head.fields.get("upgrade").map(<[u8]>::to_vec);
-    let mut head = to_client(head, live, None);
+    let mut head = to_client(head, node_state, None);
     tunnel::name(&mut head.fields, protocol.as_deref().unwrap_or_default());
     Answer { head, body: ClientBody::Whole(None), upgrade: Some(join) }
 }
@@ -282,21 +289,21 @@ impl OutgoingRead {
     }
 
     /// A copy for one node. It takes a streamed body with it.
-    fn request_to(&mut self, live: &NodeState, host_of_node: bool) -> NodeRequest {
+    fn request_to(&mut self, node_state: &NodeState, host_of_node: bool) -> NodeRequest {
         let NodeRequest { method, target, fields, body, again, early } = &mut self.request;
         let body = body.copy().unwrap_or_else(|| std::mem::replace(body, OutBody::empty()));
         let mut fields = fields.clone();
         if host_of_node || !fields.has("host") {
-            fields.set("host", &live.header);
+            fields.set("host", &node_state.header);
         }
         let (method, target, early) = (method.clone(), target.clone(), early.clone());
         NodeRequest { method, target, fields, body, again: *again, early }
     }
 
-    fn offer_as_probe<L>(&self, worker: &Worker<L>, config: &ReloadableConfig, live: &NodeState) {
+    fn offer_as_probe<L>(&self, worker: &Worker<L>, config: &ReloadableConfig, node_state: &NodeState) {
         let NodeRequest { target, fields, .. } = &self.request;
         if worker.may_sample_read() && probes::is_allowed(config, ProbeKind::Read, target) {
-            let probe = Probe::new(ProbeKind::Read, target, live.applied_before().saturating_sub(1));
+            let probe = Probe::new(ProbeKind::Read, target, node_state.applied_before().saturating_sub(1));
             worker.shared.offer_probe(probes::with_fields(probe, fields));
         }
     }
@@ -310,15 +317,15 @@ impl OutgoingRead {
 /// blame for a slow client.
 async fn pass_on(
     pool: &Pool,
-    live: &NodeState,
+    node_state: &NodeState,
     request: &mut NodeRequest,
     relay: &RelayState,
     timeout: Duration,
 ) -> Result<Result<NodeAnswer, ExchangeError>, Refusal> {
     let answer = tokio::select! {
-        answer = pool.send(live, request, Duration::MAX, None) => answer,
+        answer = pool.send(node_state, request, Duration::MAX, None) => answer,
         () = relay.stalled(timeout) => {
-            Err(ExchangeError::TimedOut { node: live.id.clone(), after: timeout, connecting: false })
+            Err(ExchangeError::TimedOut { node: node_state.id.clone(), after: timeout, connecting: false })
         }
     };
     match relay.fault() {

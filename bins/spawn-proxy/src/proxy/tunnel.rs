@@ -24,7 +24,7 @@ pub fn name(fields: &mut Fields, protocols: &[u8]) {
 /// of them is closed, or the node goes out of sync.
 pub fn join<L>(
     answer: NodeAnswer,
-    live: &NodeState,
+    node_state: &NodeState,
     shared: &Shared<L>,
 ) -> Result<(http1::AnswerHead, Upgrade), NodeAnswer> {
     if answer.head.status != StatusCode::SWITCHING_PROTOCOLS {
@@ -35,8 +35,8 @@ pub fn join<L>(
             tracing::warn!("a client has opened a WebSocket or another tunnel, which reaches only one node: if clients change data through it, run this service under standby-runner");
         });
     }
-    let (role, mut changes) = (live.role.clone(), shared.signals.watch_nodes());
-    let (stream, open) = (answer.body.into_stream(), live.tunnels.clone());
+    let (role, mut changes) = (node_state.role.clone(), shared.signals.watch_nodes());
+    let (stream, open) = (answer.body.into_stream(), node_state.tunnels.clone());
     let join: Upgrade = Box::new(move |mut client| {
         tokio::task::spawn_local(async move {
             if let Some(mut node) = stream {

@@ -81,12 +81,12 @@ pub async fn store(
         });
     }
     let may_lead = |entry: &NodeEntry| {
-        let NodeEntry { node, live, .. } = entry;
+        let NodeEntry { node, node_state, .. } = entry;
         node.active
             && !node.maintenance
-            && live.is_healthy()
-            && !live.is_parked()
-            && !live.role.is_out_of_sync()
+            && node_state.is_healthy()
+            && !node_state.is_parked()
+            && !node_state.role.is_out_of_sync()
     };
     if !takes_202 && !shared.table.load().entries().iter().any(may_lead) {
         let info = "No node can be primary: each is inactive, in maintenance, out of sync or failing its health check";

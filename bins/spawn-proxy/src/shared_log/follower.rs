@@ -38,7 +38,7 @@ pub(super) struct State {
 
 /// What this proxy keeps for an active node.
 pub(super) struct ActiveNode {
-    pub(super) live: Arc<NodeState>,
+    pub(super) node_state: Arc<NodeState>,
     /// Its absences that the leader knows of.
     pub(super) reported_absences: u64,
     /// The version of its table of values here, and the term and position for which that is enough.
@@ -52,8 +52,8 @@ pub(super) struct ActiveNode {
 impl ActiveNode {
     /// Whether this proxy reaches it. If the leader does not, only a later check proves that.
     pub(super) fn is_reached(&self) -> bool {
-        self.live.is_healthy()
-            && self.down_after_check.is_none_or(|number| self.live.checks().borrow().number > number)
+        self.node_state.is_healthy()
+            && self.down_after_check.is_none_or(|number| self.node_state.checks().borrow().number > number)
     }
 }
 
@@ -120,8 +120,8 @@ impl Follower {
             let own = state
                 .active
                 .values()
-                .find(|own| view.nodes.get(at).is_some_and(|node| node.id == own.live.id.as_str()));
-            Some((shown, own?.live.role.clone()))
+                .find(|own| view.nodes.get(at).is_some_and(|node| node.id == own.node_state.id.as_str()));
+            Some((shown, own?.node_state.role.clone()))
         });
         self.shared.floor.follow(view.floor, view.answers, showing);
         // Last, so that no request sees a node without its role.
@@ -141,27 +141,27 @@ impl Follower {
         state.active.retain(|id, _| view.node(id).is_some_and(|node| node.active));
         let mut entries = Vec::new();
         for (node, draining) in nodes() {
-            let known = state.active.get(&node.id).map(|own| own.live.clone());
-            let live = known.unwrap_or_else(|| Arc::new(NodeState::new(node.id.clone(), self.epoch)));
-            live.set_tls(tls.of(&node));
+            let known = state.active.get(&node.id).map(|own| own.node_state.clone());
+            let node_state = known.unwrap_or_else(|| Arc::new(NodeState::new(node.id.clone(), self.epoch)));
+            node_state.set_tls(tls.of(&node));
             if node.active {
                 state
                     .active
                     .entry(node.id.clone())
-                    .or_insert_with(|| self.begin_checks(&live, entries.len()));
+                    .or_insert_with(|| self.begin_checks(&node_state, entries.len()));
             }
-            entries.push(NodeEntry { node, live, draining });
+            entries.push(NodeEntry { node, node_state, draining });
         }
         Some(NodeTable::new(entries))
     }
 
-    fn begin_checks(&self, live: &Arc<NodeState>, thread: usize) -> ActiveNode {
-        let ((stop_checks, stopped), own) = (watch::channel(false), live.clone());
+    fn begin_checks(&self, node_state: &Arc<NodeState>, thread: usize) -> ActiveNode {
+        let ((stop_checks, stopped), own) = (watch::channel(false), node_state.clone());
         self.spawner.run_on(thread, move |worker| {
             drop(tokio::task::spawn_local(health_check::watch(worker, own, stopped)))
         });
         ActiveNode {
-            live: live.clone(),
+            node_state: node_state.clone(),
             reported_absences: 0,
             pairs: Default::default(),
             down_after_check: None,
@@ -171,7 +171,7 @@ impl Follower {
     }
 
     fn apply_to(&self, own: &mut ActiveNode, node: &NodeView, term: u64) {
-        let (live, (version, covered_term, covered)) = (&own.live, own.pairs);
+        let (node_state, (version, covered_term, covered)) = (&own.node_state, own.pairs);
         // The node has ids that this proxy cannot translate yet, so here it has not got that far.
         let position = match version.includes(node.pairs) {
             true => {
@@ -186,32 +186,33 @@ impl Follower {
         let lacks_table = version.is_empty() && !node.pairs.is_empty() && position.applied_before == 0;
         let access =
             if lacks_table && node.standing == Access::Trusted { Access::Unproven } else { node.standing };
-        if live.role.set(
+        if node_state.role.set(
             access,
             node.primary,
             self.shared.config.load().takes_out.then_some(own.reported_absences),
         ) {
             self.shared.signals.nodes_changed();
         }
-        live.role.sent.store(node.sent, SeqCst);
-        live.role.has_answers.store(position.has_answers, SeqCst);
-        live.set_missing(node.dead_letters.iter().copied());
+        node_state.role.sent.store(node.sent, SeqCst);
+        node_state.role.has_answers.store(position.has_answers, SeqCst);
+        node_state.set_missing(node.dead_letters.iter().copied());
         if let Some(lag) = node.lag_ms.map(Duration::from_millis) {
             let oldest = (!lag.is_zero()).then(|| Instant::now().checked_sub(lag).unwrap_or(self.epoch));
-            live.set_position(oldest, position.applied_before);
+            node_state.set_position(oldest, position.applied_before);
         }
         if node.down != own.down_after_check.is_some() {
-            own.down_after_check = node.down.then(|| live.checks().borrow().number);
-            live.ask_for_check();
+            own.down_after_check = node.down.then(|| node_state.checks().borrow().number);
+            node_state.ask_for_check();
         }
-        live.set_parked(node.parked);
-        live.set_waiting(node.waiting);
-        live.set_limited_by_order(node.limited_by_order);
+        node_state.set_parked(node.parked);
+        node_state.set_waiting(node.waiting);
+        node_state.set_limited_by_order(node.limited_by_order);
         if std::mem::replace(&mut own.generation, node.generation) != node.generation {
-            live.refresh();
+            node_state.refresh();
         }
         if self.peers.leads.load(SeqCst) {
-            live.write_counts()
+            node_state
+                .write_counts()
                 .into_iter()
                 .zip(node.writes)
                 .for_each(|(count, now)| count.store(now, SeqCst));

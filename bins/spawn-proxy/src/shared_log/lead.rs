@@ -11,7 +11,7 @@ use common::queue::Sequence;
 use replication::Event;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
-use update_log::{RedisOptions, Sight, Term};
+use update_log::{Observation, RedisOptions, Term};
 
 use super::reports::{self, Rivals};
 use super::{configured, loss, tables, views};
@@ -54,7 +54,7 @@ pub(super) struct Candidate {
 
 impl Candidate {
     /// Tries to begin a term at each chance, until the proxy stops.
-    pub(super) async fn run(self, mut chances: mpsc::Receiver<Sight>) {
+    pub(super) async fn run(self, mut chances: mpsc::Receiver<Observation>) {
         let (mut stopping, this) = (self.stopping.clone(), Arc::new(self));
         loop {
             let begin = async { Some(Term::begin(this.options.clone(), &chances.recv().await?).await) };

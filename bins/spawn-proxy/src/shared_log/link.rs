@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
-use update_log::{Contender, RedisConnection, RedisOptions, Sight, StoreError};
+use update_log::{Contender, Observation, RedisConnection, RedisOptions, StoreError};
 
 use super::follower::Follower;
 use crate::leader_client::{Leader, LeaderClient};
@@ -28,12 +28,12 @@ pub(super) async fn connect(
     RedisConnection::open(options.clone(), move |message| pipes.receive(message)).await
 }
 
-/// Never returns. `chances` gets the sights with which a term may begin, and `refusal` what rules out a start.
+/// Never returns. `chances` gets the observations with which a term may begin, and `refusal` what rules out a start.
 pub(super) async fn run(
     options: Arc<RedisOptions>,
     first: RedisConnection,
     follower: Arc<Follower>,
-    chances: mpsc::Sender<Sight>,
+    chances: mpsc::Sender<Observation>,
     refusal: mpsc::Sender<StoreError>,
 ) {
     let (peers, mut connected) = (&follower.peers, Ok(first));
@@ -91,7 +91,7 @@ struct Link<'a> {
     options: &'a RedisOptions,
     follower: &'a Follower,
     contender: Contender,
-    chances: mpsc::Sender<Sight>,
+    chances: mpsc::Sender<Observation>,
 }
 
 impl Link<'_> {
@@ -100,30 +100,32 @@ impl Link<'_> {
         loop {
             peers.begin_look();
             let asked = Instant::now();
-            let sight = match connection.look(self.contender.sight()).await {
-                Ok(sight) => sight,
+            let observation = match connection.look(self.contender.observation()).await {
+                Ok(observation) => observation,
                 Err(error) => return error,
             };
-            self.follower.follow(&sight.view);
-            self.contender.see(sight.clone(), asked.into(), Instant::now().into());
+            self.follower.follow(&observation.view);
+            self.contender.see(observation.clone(), asked.into(), Instant::now().into());
             let (view, current_until) =
                 (peers.view.load(), self.contender.current_until().map(Instant::from));
             peers.end_look(current_until);
 
-            let is_in_office = view.term == sight.term && !sight.lease.is_zero() && sight.is_continuous;
+            let is_led =
+                view.term == observation.term && !observation.lease.is_zero() && observation.is_continuous;
             // A commit that was held up may renew the lease of a term that is over. Only its own proxy knows.
-            let is_abandoned =
-                sight.is_continuous && sight.term > 0 && sight.term == peers.expired_term.load(SeqCst);
+            let is_abandoned = observation.is_continuous
+                && observation.term > 0
+                && observation.term == peers.expired_term.load(SeqCst);
             let may_lead = is_abandoned || self.contender.may_lead(connection.address());
-            let has_leader = is_in_office && peers.is_current() && view.leader != 0;
+            let has_leader = is_led && peers.is_current() && view.leader != 0;
             set_leader(
                 peers,
                 if has_leader { Ok(view.leader) } else { Err("no proxy leads at present".to_owned()) },
             );
             // A leader that is only slow may still answer.
-            peers.pipes.keep_calls_to(if is_in_office && !may_lead { view.leader } else { 0 });
+            peers.pipes.keep_calls_to(if is_led && !may_lead { view.leader } else { 0 });
             if may_lead {
-                let _ = self.chances.try_send(sight);
+                let _ = self.chances.try_send(observation);
             }
             drop(view);
             let interval = match self.follower.shared.signals.has_waiters() {

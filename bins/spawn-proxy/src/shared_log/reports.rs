@@ -31,9 +31,9 @@ pub(super) async fn send(follower: Arc<Follower>) {
         // may have been away only for this proxy, and passed its probation meanwhile.
         let (mut gone, mut back) = (Vec::new(), Vec::new());
         for (id, own) in &follower.lock().active {
-            match own.live.role.absences() {
+            match own.node_state.role.absences() {
                 absences if absences == own.reported_absences => drop(announced.remove(id)),
-                absences if own.live.is_healthy() => back.push((id.clone(), absences)),
+                absences if own.node_state.is_healthy() => back.push((id.clone(), absences)),
                 absences if announced.get(id).is_none_or(|(known, _)| *known != absences) => {
                     announced.insert(id.clone(), (absences, Instant::now()));
                     gone.push(id.to_string());
@@ -56,7 +56,7 @@ pub(super) async fn send(follower: Arc<Follower>) {
         // If every node was away, it was this proxy. Doubting them all would leave none to compare with.
         let was_cut_off = |state: &State| {
             state.active.len() > 1
-                && state.active.values().all(|own| own.live.role.absences() != own.reported_absences)
+                && state.active.values().all(|own| own.node_state.role.absences() != own.reported_absences)
         };
         if was_cut_off(&follower.lock()) {
             report.suspects.clear();
@@ -71,11 +71,11 @@ pub(super) async fn send(follower: Arc<Follower>) {
         let table = follower.shared.table.load_full();
         counted.retain(|id, _| table.get(id).is_some());
         announced.retain(|id, _| table.get(id).is_some());
-        for live in table.entries().iter().map(|entry| &entry.live) {
-            let now = [&live.success.get, &live.failure.get].map(|count| count.load(SeqCst));
-            let before = counted.insert(live.id.clone(), now).unwrap_or_default();
+        for node_state in table.entries().iter().map(|entry| &entry.node_state) {
+            let now = [&node_state.success.get, &node_state.failure.get].map(|count| count.load(SeqCst));
+            let before = counted.insert(node_state.id.clone(), now).unwrap_or_default();
             report.reads.push((
-                live.id.to_string(),
+                node_state.id.to_string(),
                 now[0].saturating_sub(before[0]),
                 now[1].saturating_sub(before[1]),
             ));
@@ -108,11 +108,14 @@ fn long_absence<L>(shared: &Shared<L>) -> Duration {
 /// At the leader: whether the proxy of this report reaches more nodes.
 pub(super) fn is_better(shared: &Shared, report: &Report) -> bool {
     let table = shared.table.load();
-    let (up, down): (Vec<_>, Vec<_>) =
-        table.entries().iter().filter(|entry| entry.node.active).partition(|entry| entry.live.is_healthy());
+    let (up, down): (Vec<_>, Vec<_>) = table
+        .entries()
+        .iter()
+        .filter(|entry| entry.node.active)
+        .partition(|entry| entry.node_state.is_healthy());
     let is_better = report.reach > up.len();
     // They may just be back.
-    down.iter().filter(|_| is_better).for_each(|entry| entry.live.ask_for_check());
+    down.iter().filter(|_| is_better).for_each(|entry| entry.node_state.ask_for_check());
     is_better
 }
 
@@ -121,15 +124,15 @@ pub(super) fn take(shared: &Shared, led: Duration, report: &Report, targets: Byt
     // A reload reaches the leader with the next report of its own proxy.
     shared.driver().refresh();
     let table = shared.table.load();
-    let live = |id: &String| Some(&table.get(&id.parse().ok()?)?.live);
+    let node_state = |id: &String| Some(&table.get(&id.parse().ok()?)?.node_state);
     let unseen = report.long_away.iter().filter(|_| led < long_absence(shared));
-    for live in report.suspects.iter().chain(unseen).filter_map(live) {
-        shared.driver().send(Event::Suspected(&live.id));
+    for node_state in report.suspects.iter().chain(unseen).filter_map(node_state) {
+        shared.driver().send(Event::Suspected(&node_state.id));
     }
     for (id, answered, failed) in &report.reads {
-        if let Some(live) = live(id) {
-            live.success.get.fetch_add(*answered, SeqCst);
-            live.failure.get.fetch_add(*failed, SeqCst);
+        if let Some(node_state) = node_state(id) {
+            node_state.success.get.fetch_add(*answered, SeqCst);
+            node_state.failure.get.fetch_add(*failed, SeqCst);
         }
     }
     for Message { what: (target, sequence), fields, data } in

@@ -34,9 +34,9 @@ pub(super) async fn fetch(follower: Arc<Follower>) {
         let view = follower.peers.view.load_full();
         let behind: Vec<_> = (follower.lock().active.iter())
             .filter(|(id, own)| view.node(id).is_some_and(|node| !own.pairs.0.includes(node.pairs)))
-            .map(|(_, own)| (own.live.clone(), own.pairs.0))
+            .map(|(_, own)| (own.node_state.clone(), own.pairs.0))
             .collect();
-        let fetches = behind.into_iter().map(|(live, known)| fetch_one(&follower, live, known));
+        let fetches = behind.into_iter().map(|(node_state, known)| fetch_one(&follower, node_state, known));
         if futures_util::future::join_all(fetches).await.contains(&None) {
             tokio::time::sleep(RETRY_DELAY).await;
         }
@@ -44,20 +44,20 @@ pub(super) async fn fetch(follower: Arc<Follower>) {
     }
 }
 
-async fn fetch_one(follower: &Follower, live: Arc<NodeState>, known: Version) -> Option<()> {
-    let call = Message::new(Call::Pairs { node: live.id.to_string(), known }, "");
+async fn fetch_one(follower: &Follower, node_state: Arc<NodeState>, known: Version) -> Option<()> {
+    let call = Message::new(Call::Pairs { node: node_state.id.to_string(), known }, "");
     let (_, coverage, data) = follower.peers.call(&call, Duration::ZERO).await.ok()?.whole_answer().await?;
     let Coverage { is_whole, version, term, position } = serde_json::from_str(&coverage?).ok()?;
     let mut items = unpack(data);
     let notes = std::iter::from_fn(move || items.next().zip(items.next()));
     if is_whole {
-        let live = live.clone();
-        threads::blocking(move || live.dictionary.load(&notes.collect::<Vec<_>>())).await;
+        let node_state = node_state.clone();
+        threads::blocking(move || node_state.dictionary.load(&notes.collect::<Vec<_>>())).await;
     } else {
-        live.dictionary.add_notes(notes, follower.shared.config.load().translate.limits);
+        node_state.dictionary.add_notes(notes, follower.shared.config.load().translate.limits);
     }
     let mut state = follower.lock();
-    state.active.get_mut(&live.id).filter(|own| Arc::ptr_eq(&own.live, &live))?.pairs =
+    state.active.get_mut(&node_state.id).filter(|own| Arc::ptr_eq(&own.node_state, &node_state))?.pairs =
         (version, term, position);
     Some(())
 }
@@ -71,9 +71,9 @@ pub(super) async fn serve(
     known: Version,
 ) -> Option<()> {
     let id: NodeId = node.parse().ok()?;
-    let live = shared.table.load().get(&id)?.live.clone();
-    let position = views::position(&live);
-    let (version, added) = live.dictionary.added_since(known);
+    let node_state = shared.table.load().get(&id)?.node_state.clone();
+    let position = views::position(&node_state);
+    let (version, added) = node_state.dictionary.added_since(known);
     let coverage = Coverage { is_whole: added.is_none(), version, term, position };
     let packed =
         |notes: Vec<(Bytes, Bytes)>| pack(notes.iter().flat_map(|(key, value)| [&key[..], &value[..]]));

@@ -21,11 +21,12 @@ pub(super) fn of(shared: &Shared) -> View {
     // The leader sees no reads, so it has to name the node that may show a write in flight before any does.
     let serving =
         table.by_priority().iter().map(|at| &table.entries()[*at]).filter(|entry| entry.serves_clients());
-    let mut candidates = floor.showing().into_iter().chain(serving.map(|entry| entry.live.role.clone()));
+    let mut candidates =
+        floor.showing().into_iter().chain(serving.map(|entry| entry.node_state.role.clone()));
     candidates
         .find(|role| role.sent.load(SeqCst) > floor.sequence())
         .inspect(|role| _ = floor.may_show(role));
-    let place = |role| table.entries().iter().position(|entry| Arc::ptr_eq(&entry.live.role, &role));
+    let place = |role| table.entries().iter().position(|entry| Arc::ptr_eq(&entry.node_state.role, &role));
     let mut view = View {
         showing: floor.shown_by().and_then(|(shown, role)| Some((shown, place(role)?))),
         answers: floor.answers(),
@@ -40,11 +41,14 @@ pub(super) fn of(shared: &Shared) -> View {
     view
 }
 
-pub(super) fn position(live: &NodeState) -> Position {
-    Position { applied_before: live.applied_before(), has_answers: live.role.has_answers.load(SeqCst) }
+pub(super) fn position(node_state: &NodeState) -> Position {
+    Position {
+        applied_before: node_state.applied_before(),
+        has_answers: node_state.role.has_answers.load(SeqCst),
+    }
 }
 
-fn node(shared: &Shared, NodeEntry { node, live, draining }: &NodeEntry) -> NodeView {
+fn node(shared: &Shared, NodeEntry { node, node_state, draining }: &NodeEntry) -> NodeView {
     let rounded = |lag: Duration| match u64::try_from(lag.as_millis()).unwrap_or(u64::MAX) {
         0 => 0,
         lag => (lag - lag % LAG_STEP_MS).max(1),
@@ -56,22 +60,22 @@ fn node(shared: &Shared, NodeEntry { node, live, draining }: &NodeEntry) -> Node
         maintenance: node.maintenance,
         tls: node.tls,
         draining: *draining,
-        parked: live.is_parked(),
-        down: !live.is_healthy(),
-        position: position(live),
-        pairs: live.dictionary.version(),
-        standing: live.role.access(),
-        primary: live.role.is_primary(),
-        sent: live.role.sent.load(SeqCst),
-        lag_ms: live.has_position().then(|| rounded(live.lag())),
-        dead_letters: live.newest_missing(MAX_DEAD_LETTERS),
-        generation: live.generation(),
-        waiting: live.is_waiting(),
-        limited_by_order: live.is_limited_by_order(),
+        parked: node_state.is_parked(),
+        down: !node_state.is_healthy(),
+        position: position(node_state),
+        pairs: node_state.dictionary.version(),
+        standing: node_state.role.access(),
+        primary: node_state.role.is_primary(),
+        sent: node_state.role.sent.load(SeqCst),
+        lag_ms: node_state.has_position().then(|| rounded(node_state.lag())),
+        dead_letters: node_state.newest_missing(MAX_DEAD_LETTERS),
+        generation: node_state.generation(),
+        waiting: node_state.is_waiting(),
+        limited_by_order: node_state.is_limited_by_order(),
         queue: shared
             .log
             .queue(&node.id)
             .map(|queue| (queue.pending, queue.deletes, queue.bytes, queue.oldest_ms)),
-        writes: live.write_counts().map(|count| count.load(SeqCst)),
+        writes: node_state.write_counts().map(|count| count.load(SeqCst)),
     }
 }

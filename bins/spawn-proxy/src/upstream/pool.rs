@@ -133,8 +133,8 @@ struct Upstream {
 }
 
 impl Upstream {
-    async fn connect(live: &NodeState) -> io::Result<Self> {
-        let Connected { stream, peer, tls } = stream::connect(live).await?;
+    async fn connect(node_state: &NodeState) -> io::Result<Self> {
+        let Connected { stream, peer, tls } = stream::connect(node_state).await?;
         Ok(Self {
             client: Client::new(stream),
             peer,
@@ -203,9 +203,9 @@ struct Idle {
 
 impl Idle {
     /// A connection that still works.
-    fn take(&self, live: &NodeState, now: Instant, idle_for: Duration) -> Option<Box<Upstream>> {
+    fn take(&self, node_state: &NodeState, now: Instant, idle_for: Duration) -> Option<Box<Upstream>> {
         let mut waiting = self.waiting.borrow_mut();
-        let (tls, addresses) = (live.tls(), live.addresses.load());
+        let (tls, addresses) = (node_state.tls(), node_state.addresses.load());
         while let Some(mut upstream) = waiting.pop() {
             if upstream.is_current(tls.as_ref(), addresses.as_ref())
                 && now < upstream.idle_since + idle_for
@@ -258,15 +258,15 @@ impl Pool {
     }
 
     /// Opens a connection. If there is no free file descriptor, closes idle ones.
-    async fn connect(&self, live: &NodeState) -> Result<Box<Upstream>, ExchangeError> {
+    async fn connect(&self, node_state: &NodeState) -> Result<Box<Upstream>, ExchangeError> {
         loop {
-            match Upstream::connect(live).await {
+            match Upstream::connect(node_state).await {
                 Ok(upstream) => return Ok(Box::new(upstream)),
                 Err(source) if is_out_of_files(&source) => {
                     self.0.idle.borrow().values().for_each(|idle| idle.waiting.borrow_mut().clear());
                     tokio::time::sleep(DESCRIPTOR_RETRY_INTERVAL).await;
                 }
-                Err(source) => return Err(ExchangeError::Connect { node: live.id.clone(), source }),
+                Err(source) => return Err(ExchangeError::Connect { node: node_state.id.clone(), source }),
             }
         }
     }
@@ -289,11 +289,11 @@ impl Pool {
     /// [`ExchangeError`], which says whether anything was sent.
     pub async fn exchange(
         &self,
-        live: &NodeState,
+        node_state: &NodeState,
         mut request: NodeRequest,
         timeout: Duration,
     ) -> Result<NodeAnswer, ExchangeError> {
-        self.send(live, &mut request, timeout, None).await
+        self.send(node_state, &mut request, timeout, None).await
     }
 
     /// As [`exchange`](Self::exchange), without a timeout. `connecting` says at any time whether nothing has
@@ -303,11 +303,11 @@ impl Pool {
     /// [`ExchangeError`].
     pub async fn attempt(
         &self,
-        live: &NodeState,
+        node_state: &NodeState,
         mut request: NodeRequest,
         connecting: &Cell<bool>,
     ) -> Result<NodeAnswer, ExchangeError> {
-        self.send(live, &mut request, Duration::MAX, Some(connecting)).await
+        self.send(node_state, &mut request, Duration::MAX, Some(connecting)).await
     }
 
     /// As [`exchange`](Self::exchange), but the caller keeps the request. If it may go `again` and its body is
@@ -317,7 +317,7 @@ impl Pool {
     /// [`ExchangeError`].
     pub async fn send(
         &self,
-        live: &NodeState,
+        node_state: &NodeState,
         request: &mut NodeRequest,
         timeout: Duration,
         connecting: Option<&Cell<bool>>,
@@ -325,20 +325,23 @@ impl Pool {
         let now = Instant::now();
         let deadline = now.checked_add(timeout);
         let timed_out =
-            |connecting| ExchangeError::TimedOut { node: live.id.clone(), after: timeout, connecting };
+            |connecting| ExchangeError::TimedOut { node: node_state.id.clone(), after: timeout, connecting };
         let upgrade = request.fields.has("upgrade");
         let logs_in = headers::logs_in_connection(&request.fields);
-        let idle = self.idle(&live.id);
+        let idle = self.idle(&node_state.id);
         let idle_for = if request.again { IDLE_FOR } else { IDLE_FOR_WRITES };
         // Neither an upgraded connection nor one with a login returns to a shared pool, so open a new one.
-        let mut taken =
-            if upgrade || logs_in && !self.0.of_one_client { None } else { idle.take(live, now, idle_for) };
+        let mut taken = if upgrade || logs_in && !self.0.of_one_client {
+            None
+        } else {
+            idle.take(node_state, now, idle_for)
+        };
         loop {
             let mut upstream = match (taken.take(), deadline) {
                 (Some(upstream), _) => upstream,
                 // Boxed, because connecting is rare and its future is large.
-                (None, None) => Box::pin(self.connect(live)).await?,
-                (None, Some(deadline)) => Box::pin(timeout_at(deadline, self.connect(live)))
+                (None, None) => Box::pin(self.connect(node_state)).await?,
+                (None, Some(deadline)) => Box::pin(timeout_at(deadline, self.connect(node_state)))
                     .await
                     .map_err(|_| timed_out(true))??,
             };
@@ -356,7 +359,7 @@ impl Pool {
             match head.ok_or_else(|| timed_out(false))? {
                 Ok(head) if head.status == StatusCode::SWITCHING_PROTOCOLS && !upgrade => {
                     let (node, reason) =
-                        (live.id.clone(), "it switched protocols without being asked".into());
+                        (node_state.id.clone(), "it switched protocols without being asked".into());
                     return Err(ExchangeError::Broken { node, reason, status: None, is_malformed: true });
                 }
                 Ok(head) => {
@@ -375,7 +378,7 @@ impl Pool {
                 }
                 Err(error) => {
                     return Err(ExchangeError::Broken {
-                        node: live.id.clone(),
+                        node: node_state.id.clone(),
                         reason: error.to_string(),
                         status: upstream.client.status(),
                         is_malformed: is_malformed(&error),
@@ -405,9 +408,9 @@ impl NodeBody {
     /// For an answer that goes to a client: counts each part, because the client may then depend on what the
     /// node has applied.
     #[must_use]
-    pub fn read_by_client(self, live: &NodeState) -> Self {
-        live.reads.fetch_add(1, SeqCst);
-        Self { reads: self.upstream.is_some().then(|| live.reads.clone()), ..self }
+    pub fn read_by_client(self, node_state: &NodeState) -> Self {
+        node_state.reads.fetch_add(1, SeqCst);
+        Self { reads: self.upstream.is_some().then(|| node_state.reads.clone()), ..self }
     }
 
     /// The connection itself, after the node has switched protocols.

@@ -36,7 +36,7 @@ pub fn candidates<'a>(
     let (mut chosen, mut behind) = (Choices::new(), Vec::new());
     for entry in (0..entries.len()).map(in_order) {
         if entry.serves_reads() && fits(entry) {
-            match entry.live.lag() {
+            match entry.node_state.lag() {
                 lag if lag > max_lag => behind.push(Choice { entry, lag: Some(lag) }),
                 _ => chosen.push(Choice { entry, lag: None }),
             }
@@ -86,16 +86,16 @@ mod tests {
         let epoch = Instant::now().checked_sub(Duration::from_secs(60)).unwrap();
         let row = |(index, spec): (usize, &Spec)| {
             let id = NodeId::new("n", 1 + u16::try_from(index).unwrap()).unwrap();
-            let live = Arc::new(NodeState::new(id.clone(), epoch));
+            let node_state = Arc::new(NodeState::new(id.clone(), epoch));
             if !spec.healthy {
-                live.unreachable();
+                node_state.unreachable();
             }
             let behind_since =
                 (spec.behind_s > 0).then(|| Instant::now() - Duration::from_secs(spec.behind_s));
-            live.set_position(behind_since, 0);
+            node_state.set_position(behind_since, 0);
             let Spec { active, maintenance, .. } = *spec;
             let node = Node { priority: Priority(spec.priority), active, maintenance, ..Node::new(id) };
-            NodeEntry { node, live, draining: false }
+            NodeEntry { node, node_state, draining: false }
         };
         NodeTable::new(specs.iter().enumerate().map(row).collect())
     }

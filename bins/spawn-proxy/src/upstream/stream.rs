@@ -57,10 +57,10 @@ pub struct Connected {
 ///
 /// # Errors
 /// The error of the last address, or what is wrong with the node's certificate.
-pub async fn connect(live: &NodeState) -> io::Result<Connected> {
-    let stream = connect_tcp(&live.id).await?;
+pub async fn connect(node_state: &NodeState) -> io::Result<Connected> {
+    let stream = connect_tcp(&node_state.id).await?;
     let peer = stream.peer_addr()?.ip();
-    let tls = live.tls().clone();
+    let tls = node_state.tls().clone();
     let stream = match &tls {
         None => Either::Left(stream),
         Some(tls) => Either::Right(Box::new(handshake(stream, tls).await?)),

@@ -12,7 +12,7 @@ pub struct NodeEntry {
     /// The desired configuration.
     pub node: Node,
     /// The observed state.
-    pub live: Arc<NodeState>,
+    pub node_state: Arc<NodeState>,
     /// Whether the node is being drained: it gets no more reads, and then goes into maintenance or is
     /// removed.
     pub draining: bool,
@@ -25,13 +25,13 @@ impl NodeEntry {
         self.node.active
             && !self.node.maintenance
             && !self.draining
-            && !self.live.is_parked()
-            && self.live.is_healthy()
+            && !self.node_state.is_parked()
+            && self.node_state.is_healthy()
     }
 
     /// Whether it may, and nothing says that it differs from the others.
     pub fn serves_clients(&self) -> bool {
-        self.serves_reads() && self.live.role.is_trusted()
+        self.serves_reads() && self.node_state.role.is_trusted()
     }
 }
 

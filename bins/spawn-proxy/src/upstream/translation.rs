@@ -26,17 +26,17 @@ const SEALS: [&str; 6] = ["content-encoding", "content-range", "digest", "md5", 
 /// The translation of one exchange with a node.
 #[derive(Clone)]
 pub struct Translation {
-    live: Arc<NodeState>,
+    node_state: Arc<NodeState>,
     /// The direction in which the body is a file, if it is one.
     stored: Option<Direction>,
 }
 
 impl Translation {
     /// The translation for this request.
-    pub fn new(live: &Arc<NodeState>, config: &TranslateConfig, method: &Method, target: &str) -> Self {
+    pub fn new(node_state: &Arc<NodeState>, config: &TranslateConfig, method: &Method, target: &str) -> Self {
         let is_stored = config.stored.iter().any(|rule| rule.matches(method, target, Class::Write));
         let direction = if method == Method::GET { Direction::ToClient } else { Direction::ToNode };
-        Self { live: live.clone(), stored: is_stored.then_some(direction) }
+        Self { node_state: node_state.clone(), stored: is_stored.then_some(direction) }
     }
 
     /// Translates a request whose body, if it has one, is in memory, and asks for an answer that can be read.
@@ -44,13 +44,13 @@ impl Translation {
         if self.stored != Some(Direction::ToClient) && request.fields.has("accept-encoding") {
             request.fields.set("accept-encoding", "identity");
         }
-        if !self.live.dictionary.is_in_use() {
+        if !self.node_state.dictionary.is_in_use() {
             return;
         }
         if let OutBody::Whole(Some(body)) = &mut request.body {
             *body = self.body(Direction::ToNode, &request.fields, body);
         }
-        let target = self.live.dictionary.table().url(Direction::ToNode, request.target.as_bytes());
+        let target = self.node_state.dictionary.table().url(Direction::ToNode, request.target.as_bytes());
         if let Cow::Owned(target) = target {
             request.target = String::from_utf8_lossy(&target).into();
         }
@@ -59,10 +59,10 @@ impl Translation {
 
     /// Translates header fields.
     pub fn fields(&self, direction: Direction, fields: &Fields) -> Fields {
-        if !self.live.dictionary.is_in_use() {
+        if !self.node_state.dictionary.is_in_use() {
             return fields.copy(|_| true);
         }
-        let (table, mut translated) = (self.live.dictionary.table(), Fields::default());
+        let (table, mut translated) = (self.node_state.dictionary.table(), Fields::default());
         for (name, value) in fields.iter() {
             translated.take(name, &table.header(direction, name, value));
         }
@@ -72,7 +72,8 @@ impl Translation {
     /// Translates a complete body that comes with these fields.
     pub fn body(&self, direction: Direction, fields: &Fields, body: &Bytes) -> Bytes {
         if let content @ Some(_) = self.content(direction, fields)
-            && let Cow::Owned(translated) = self.live.dictionary.table().escaped(direction, content, body)
+            && let Cow::Owned(translated) =
+                self.node_state.dictionary.table().escaped(direction, content, body)
         {
             return translated.into();
         }
@@ -82,12 +83,12 @@ impl Translation {
     /// The translator for a body that comes with these fields; `None` if the body stays as it is.
     pub fn translator(&self, direction: Direction, fields: &Fields) -> Option<Translator> {
         let rewriter = Rewriter::new(direction, Some(self.content(direction, fields)?));
-        Some(Translator { live: self.live.clone(), rewriter })
+        Some(Translator { node_state: self.node_state.clone(), rewriter })
     }
 
     /// The kind of a body that is to be translated.
     fn content(&self, direction: Direction, fields: &Fields) -> Option<Content> {
-        if self.stored == Some(direction) || !self.live.dictionary.is_in_use() {
+        if self.stored == Some(direction) || !self.node_state.dictionary.is_in_use() {
             return None;
         }
         let is_seal = |(name, _): (&[u8], &[u8])| {
@@ -102,7 +103,7 @@ impl Translation {
 
 /// Translates a body part by part.
 pub struct Translator {
-    live: Arc<NodeState>,
+    node_state: Arc<NodeState>,
     rewriter: Rewriter,
 }
 
@@ -110,7 +111,12 @@ impl Translator {
     /// Translates the next part, but for a value at its end; for `None`, returns that value.
     pub fn next(&mut self, part: Option<&[u8]>) -> Bytes {
         let mut out = Vec::new();
-        self.rewriter.feed(&self.live.dictionary.table(), part.unwrap_or_default(), part.is_none(), &mut out);
+        self.rewriter.feed(
+            &self.node_state.dictionary.table(),
+            part.unwrap_or_default(),
+            part.is_none(),
+            &mut out,
+        );
         out.into()
     }
 

@@ -27,9 +27,9 @@ impl QuietPoint {
     ) -> Option<Self> {
         // The tail is read first, so that a write after this line makes the moments differ.
         let tail = shared.tail();
-        let changes = nodes.into_iter().map(|live| {
-            let queue = shared.queue(&live.id)?;
-            (queue.pending == 0 && !live.is_parked()).then(|| live.generation())
+        let changes = nodes.into_iter().map(|node_state| {
+            let queue = shared.queue(&node_state.id)?;
+            (queue.pending == 0 && !node_state.is_parked()).then(|| node_state.generation())
         });
         Some(Self { tail, changes: changes.collect::<Option<_>>()? })
     }

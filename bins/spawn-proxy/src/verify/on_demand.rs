@@ -99,47 +99,47 @@ async fn ask(worker: &Rc<Worker>, target: &Uri, headers: &HeaderMap) -> Vec<Comp
     let shared = &worker.shared;
     let table = shared.table.load_full();
     let nodes: Vec<&Arc<NodeState>> =
-        table.entries().iter().filter(|entry| entry.node.active).map(|entry| &entry.live).collect();
-    let rest = || nodes.iter().map(|live| QuietPoint::of(shared, [&***live])).collect::<Vec<_>>();
+        table.entries().iter().filter(|entry| entry.node.active).map(|entry| &entry.node_state).collect();
+    let rest = || nodes.iter().map(|node_state| QuietPoint::of(shared, [&***node_state])).collect::<Vec<_>>();
     let before = rest();
-    let answers = join_all(nodes.iter().map(|live| ask_one(worker, live, target, headers))).await;
+    let answers = join_all(nodes.iter().map(|node_state| ask_one(worker, node_state, target, headers))).await;
     let moments = before.into_iter().zip(rest());
     let rows = nodes.iter().zip(answers).zip(moments);
-    rows.map(|((live, answer), (before, after))| {
+    rows.map(|((node_state, answer), (before, after))| {
         let behind = before.is_none() || before != after;
-        ComparisonRow { node: live.id.clone(), answer, behind }
+        ComparisonRow { node: node_state.id.clone(), answer, behind }
     })
     .collect()
 }
 
 async fn ask_one(
     worker: &Worker,
-    live: &Arc<NodeState>,
+    node_state: &Arc<NodeState>,
     target: &Uri,
     headers: &HeaderMap,
 ) -> Result<Summary, String> {
     let config = worker.shared.config.load_full();
     let mut fields = Fields::from(headers);
     if !fields.has("host") {
-        fields.push("host", config.health.host.as_ref().unwrap_or(&live.header));
+        fields.push("host", config.health.host.as_ref().unwrap_or(&node_state.header));
     }
     let mut request = NodeRequest::get(target.to_string(), fields);
-    let translation = live
+    let translation = node_state
         .dictionary
         .is_in_use()
-        .then(|| Translation::new(live, &config.translate, &request.method, &request.target));
+        .then(|| Translation::new(node_state, &config.translate, &request.method, &request.target));
     translation.iter().for_each(|translation| translation.request(&mut request));
     let answer = async {
-        let answer = worker.pool.exchange(live, request, config.timeout).await;
+        let answer = worker.pool.exchange(node_state, request, config.timeout).await;
         let mut answer = answer.map_err(|error| error.to_string())?;
         let translator = translation.and_then(|translation| {
             answer.head.fields = translation.fields(Direction::ToClient, &answer.head.fields);
             translation.translator(Direction::ToClient, &answer.head.fields)
         });
         let read = summarize(answer, translator, &config.verify.headers).await;
-        read.map_err(|error| format!("{} sent an incomplete answer: {error}", live.id))
+        read.map_err(|error| format!("{} sent an incomplete answer: {error}", node_state.id))
     };
-    let late = |_| Err(format!("{} gave no complete answer within {LONGEST:?}", live.id));
+    let late = |_| Err(format!("{} gave no complete answer within {LONGEST:?}", node_state.id));
     tokio::time::timeout(LONGEST, answer).await.unwrap_or_else(late)
 }
 

@@ -55,11 +55,11 @@ impl Sample {
         let ready = || {
             let (first, others) = choices.split_first()?;
             let second = others.get(rand::rng().random_range(0..others.len().max(1)))?;
-            let nodes = [first, second].map(|choice| choice.entry.live.clone());
-            if nodes.iter().any(|live| live.dictionary.is_in_use()) {
+            let nodes = [first, second].map(|choice| choice.entry.node_state.clone());
+            if nodes.iter().any(|node_state| node_state.dictionary.is_in_use()) {
                 return None;
             }
-            let before = QuietPoint::of(shared, nodes.iter().map(|live| &**live))?;
+            let before = QuietPoint::of(shared, nodes.iter().map(|node_state| &**node_state))?;
             Some((nodes, before, shared.comparisons.begin()?))
         };
         let Some((nodes, before, permit)) = ready() else {
@@ -130,7 +130,7 @@ impl<L> Comparison<L> {
                 return;
             }
             shared.metrics.read_divergences.inc();
-            let answers = nodes.iter().map(|live| live.id.clone()).zip([first, second]).collect();
+            let answers = nodes.iter().map(|node_state| node_state.id.clone()).zip([first, second]).collect();
             shared.comparisons.add(&method, &path, answers);
             if method == "GET" {
                 shared.offer_probe(probe);
@@ -148,10 +148,10 @@ async fn are_alike<L>(shared: &Shared<L>, nodes: &[Arc<NodeState>; 2], before: &
     {
         return false;
     }
-    if QuietPoint::of(shared, nodes.iter().map(|live| &**live)).as_ref() != Some(before) {
+    if QuietPoint::of(shared, nodes.iter().map(|node_state| &**node_state)).as_ref() != Some(before) {
         return false;
     }
     // A node that never got a dead-lettered write differs for a known reason.
-    let lacks = |live: &NodeState| live.newest_missing(usize::MAX);
+    let lacks = |node_state: &NodeState| node_state.newest_missing(usize::MAX);
     lacks(&nodes[0]) == lacks(&nodes[1])
 }

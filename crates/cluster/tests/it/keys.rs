@@ -244,7 +244,7 @@ async fn failed_rebind_after_a_key_change_is_retried() {
     std::fs::rename(&inner, &moved).unwrap();
     let both = || Keyring::new([OTHER, SECRET]).unwrap();
     assert!(n2.set_keyring(both()).await.is_err(), "the folder of its socket is gone");
-    assert!(n2.set_keyring(both()).await.is_err(), "and it is not taken for mended");
+    assert!(n2.set_keyring(both()).await.is_err(), "and it is not taken for repaired");
     std::fs::rename(&moved, &inner).unwrap();
     let n1 = with_secrets("n1", &[OTHER]).start().unwrap();
     n1.add_node(Node::new("n2", addr)).unwrap();

@@ -23,8 +23,11 @@ fn ring_keeps_its_bounds() {
         if n <= 10 {
             assert!(spread.most[HEIR_PEAK] <= 2.0 && spread.most[REBUILT_PEAK] <= 2.0, "{n} nodes");
         }
-        let heirs = (n as f64 - 1.0).min(64.0);
-        assert!(spread.least[HEIRS] >= heirs && spread.least[REBUILT_HEIRS] >= heirs, "{n} nodes");
+        let successors = (n as f64 - 1.0).min(64.0);
+        assert!(
+            spread.least[SUCCESSORS] >= successors && spread.least[REBUILT_SUCCESSORS] >= successors,
+            "{n} nodes"
+        );
     }
 }
 

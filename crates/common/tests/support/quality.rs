@@ -18,13 +18,13 @@ pub(crate) struct Sample {
     /// Lowest load, relative to the mean.
     pub(crate) trough: f64,
     /// The most keys that one node inherits from a dead node, relative to the mean of the n - 1 others. The
-    /// heir is the second node in each ranking.
-    pub(crate) heir_peak: f64,
+    /// successor is the second node in each ranking.
+    pub(crate) successor_peak: f64,
     /// How many others get any of a dead node's keys.
-    pub(crate) heirs: f64,
-    /// `heir_peak` and `heirs` again, but the heir is the owner in a ring rebuilt without the node.
+    pub(crate) successors: f64,
+    /// `successor_peak` and `successors` again, but the successor is the owner in a ring rebuilt without the node.
     pub(crate) rebuilt_peak: f64,
-    pub(crate) rebuilt_heirs: f64,
+    pub(crate) rebuilt_successors: f64,
 }
 
 impl Sample {
@@ -35,10 +35,10 @@ impl Sample {
             self.stray,
             self.peak,
             self.trough,
-            self.heir_peak,
-            self.heirs,
+            self.successor_peak,
+            self.successors,
             self.rebuilt_peak,
-            self.rebuilt_heirs,
+            self.rebuilt_successors,
         ]
     }
 }
@@ -74,9 +74,9 @@ pub(crate) const STRAY: usize = 2;
 pub(crate) const PEAK: usize = 3;
 pub(crate) const TROUGH: usize = 4;
 pub(crate) const HEIR_PEAK: usize = 5;
-pub(crate) const HEIRS: usize = 6;
+pub(crate) const SUCCESSORS: usize = 6;
 pub(crate) const REBUILT_PEAK: usize = 7;
-pub(crate) const REBUILT_HEIRS: usize = 8;
+pub(crate) const REBUILT_SUCCESSORS: usize = 8;
 
 pub(crate) fn build(algorithm: Algorithm, nodes: &[(String, f64)]) -> Rings {
     Rings::build(algorithm, nodes).expect("a good set")
@@ -96,7 +96,7 @@ pub(crate) fn set(algorithm: Algorithm, n: usize, keys_per_node: usize, random: 
 
     let keys = n * keys_per_node;
     let salt = random.next();
-    let (mut loads, mut heirs, mut rebuilt) = (vec![0.0; n], vec![0.0; n], vec![0.0; n]);
+    let (mut loads, mut successors, mut rebuilt) = (vec![0.0; n], vec![0.0; n], vec![0.0; n]);
     let (mut added, mut removed, mut stray) = (0.0, 0.0, 0.0);
     let mut ranking = Ranking::new();
     for key in 0..keys as u64 {
@@ -113,26 +113,26 @@ pub(crate) fn set(algorithm: Algorithm, n: usize, keys_per_node: usize, random: 
         removed += f64::from(u8::from(without != owner));
         stray += f64::from(u8::from(after != owner && after as usize != n));
         if owner as usize == dead {
-            heirs[second as usize] += 1.0;
+            successors[second as usize] += 1.0;
             rebuilt[without as usize] += 1.0;
         } else {
             stray += f64::from(u8::from(without != owner));
         }
     }
     let keys = keys as f64;
-    let [heir_peak, rebuilt_peak] =
-        [&heirs, &rebuilt].map(|heirs| most(heirs) / (heirs.iter().sum::<f64>() / (n as f64 - 1.0)));
-    let count = |heirs: &[f64]| heirs.iter().filter(|&&keys| keys > 0.0).count() as f64;
+    let [successor_peak, rebuilt_peak] = [&successors, &rebuilt]
+        .map(|successors| most(successors) / (successors.iter().sum::<f64>() / (n as f64 - 1.0)));
+    let count = |successors: &[f64]| successors.iter().filter(|&&keys| keys > 0.0).count() as f64;
     Sample {
         added: added / (keys / (n as f64 + 1.0)),
         removed: removed / (keys / n as f64),
         stray: stray / keys,
         peak: most(&loads) * n as f64 / keys,
         trough: least(&loads) * n as f64 / keys,
-        heir_peak,
-        heirs: count(&heirs),
+        successor_peak,
+        successors: count(&successors),
         rebuilt_peak,
-        rebuilt_heirs: count(&rebuilt),
+        rebuilt_successors: count(&rebuilt),
     }
 }
 

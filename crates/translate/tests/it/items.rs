@@ -12,7 +12,7 @@ fn outcome(table: &mut Table, public: &str, own: &str) -> (usize, bool) {
     let (public, own) = (body_of("public", public), body_of("own", own));
     let count = teach(table, "", &public, &own);
     assert!(table.pairs().all(|pair| pair.public.last() == pair.own.last()), "{public}");
-    (count, lesson(table, &public, &own).has_unmatched)
+    (count, comparison(table, &public, &own).has_unmatched)
 }
 
 #[test]
@@ -94,6 +94,6 @@ fn an_answer_with_too_many_items_is_reported_and_not_stored() {
     let template = format!(r#"{{"ids":[{}"@1"]}}"#, r#"[[[[[[[[[["@1"]]]]]]]]]],"#.repeat(12_000));
     let (public, own) = (body_of("public", &template), body_of("own", &template));
     assert!(
-        values(&public).encode().len() < 100 && lesson(&Table::default(), &public, &own).has_unselectable
+        values(&public).encode().len() < 100 && comparison(&Table::default(), &public, &own).has_unselectable
     );
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use translate::Direction::{ToClient, ToNode};
 use translate::{
-    Answer, Content, Kind, Lesson, Limits, Pair, Rewriter, Selection, Table, TableFull, Values, learn,
+    Answer, Comparison, Content, Kind, Limits, Pair, Rewriter, Selection, Table, TableFull, Values, learn,
     without_validators,
 };
 
@@ -40,7 +40,7 @@ fn values(text: &str) -> Values {
     Values::decode(&Values::of(&answer(text), &selection()).encode())
 }
 
-fn lesson(table: &Table, public: &str, own: &str) -> Lesson {
+fn comparison(table: &Table, public: &str, own: &str) -> Comparison {
     learn(table, &values(public), &answer(own), &[], &selection(), 1)
 }
 
@@ -138,7 +138,7 @@ fn a_field_that_is_not_selected_is_named() {
         let answer = |value, at| format!("\n\n{}", body.replace('@', value).replace('#', at));
         let (mut table, public, own) = (Table::default(), answer(public, "10:59"), answer(own, "11:00"));
         teach(&mut table, "", &public, &own);
-        assert_eq!(lesson(&table, &public, &own).unlisted, named);
+        assert_eq!(comparison(&table, &public, &own).unlisted, named);
     }
 }
 

@@ -14,7 +14,7 @@ use crate::file::journal::random;
 
 /// The state of a log in Redis at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Sight {
+pub struct Observation {
     /// Tells this log from another one of the same name.
     pub id: String,
     /// The server's run id.
@@ -28,12 +28,12 @@ pub struct Sight {
     /// The lease of the last term; zero if it was released.
     pub lease: Duration,
     /// The address of the process that the lease was released to; 0 for any.
-    pub heir: u64,
+    pub successor: u64,
     /// What the leader stored for the others with its last commit.
     pub view: Bytes,
 }
 
-impl Sight {
+impl Observation {
     /// Whether the log is still as it was created.
     pub fn is_unused(&self) -> bool {
         (self.term, self.position) == (0, 0)
@@ -109,13 +109,13 @@ impl RedisConnection {
     }
 
     /// The state of the log. It creates or converts the log if necessary, and reports the commits of `before`, the
-    /// last sight of this process, that Redis has lost.
+    /// last observation of this process, that Redis has lost.
     ///
     /// # Errors
     /// [`StoreError`], also while a conversion has to wait, and if the log is not that of `before`.
-    pub async fn look(&self, before: Option<&Sight>) -> Result<Sight, StoreError> {
+    pub async fn look(&self, before: Option<&Observation>) -> Result<Observation, StoreError> {
         let (options, mut connection) = (&*self.options, self.connection.clone());
-        let (mut format, mut sight) = self.read().await?;
+        let (mut format, mut observation) = self.read().await?;
         if format != "2" {
             match (format.as_str(), before) {
                 ("", Some(_)) => return Err(options.unavailable(
@@ -127,31 +127,31 @@ impl RedisConnection {
                     let created = create.arg(format!("{:016x}", random())).exec_async(&mut connection).await;
                     created.map_err(|error| options.failed("creating the log", &error))?;
                 }
-                ("1" | "converting", _) => convert::convert(&mut connection, options, &sight.run).await?,
+                ("1" | "converting", _) => convert::convert(&mut connection, options, &observation.run).await?,
                 _ => return Err(StoreError::Newer { log: options.address(), found: format }),
             }
-            (format, sight) = self.read().await?;
+            (format, observation) = self.read().await?;
         }
         if format != "2" {
             return Err(options.unavailable("the log is being converted from format 1"));
         }
-        let Some(before) = before else { return Ok(sight) };
-        if before.id != sight.id {
+        let Some(before) = before else { return Ok(observation) };
+        if before.id != observation.id {
             return Err(options.unavailable(
                 "the log was replaced by a different one: restart this process to use that one",
             ));
         }
         // The leader sends a commit only when the replicas have the one before, so the last may not have counted.
-        if before.position > sight.position + u64::from(options.replicas > 0) {
+        if before.position > observation.position + u64::from(options.replicas > 0) {
             let mut report = scripts::call(options, scripts::REPORT_LOSS);
             report.arg(before.position).arg(before.term).arg(&before.view[..]);
             report
                 .exec_async(&mut connection)
                 .await
                 .map_err(|error| options.failed("reporting a loss", &error))?;
-            sight.is_continuous = false;
+            observation.is_continuous = false;
         }
-        Ok(sight)
+        Ok(observation)
     }
 
     /// The servers and Sentinels of the log, and whether one of each can be lost.
@@ -166,25 +166,26 @@ impl RedisConnection {
         Ok(Redundancy::of(url, &master, sentinels, *replicas))
     }
 
-    async fn read(&self) -> Result<(String, Sight), StoreError> {
+    async fn read(&self) -> Result<(String, Observation), StoreError> {
         let (run, fields): (String, [Option<Vec<u8>>; 8]) = scripts::call(&self.options, scripts::LOOK)
             .query_async(&mut self.connection.clone())
             .await
             .map_err(|error| self.options.failed("reading the log's state", &error))?;
-        let [format, id, term_run, term, position, lease, heir, view] = fields.map(Option::unwrap_or_default);
+        let [format, id, term_run, term, position, lease, successor, view] =
+            fields.map(Option::unwrap_or_default);
         let text = |bytes| String::from_utf8(bytes).unwrap_or_default();
         let number = |bytes| text(bytes).parse().unwrap_or_default();
-        let sight = Sight {
+        let observation = Observation {
             id: text(id),
             is_continuous: term_run == run.as_bytes(),
             run,
             term: number(term),
             position: number(position),
             lease: Duration::from_millis(number(lease)),
-            heir: number(heir),
+            successor: number(successor),
             view: view.into(),
         };
-        Ok((text(format), sight))
+        Ok((text(format), observation))
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::connection::Sight;
+use super::connection::Observation;
 
-/// Follows the sights of one process.
+/// Follows the observations of one process.
 #[derive(Debug)]
 pub struct Contender {
     /// This process's own lease.
@@ -15,7 +15,7 @@ pub struct Contender {
 
 #[derive(Debug)]
 struct Seen {
-    sight: Sight,
+    observation: Observation,
     /// When the answer came that first showed this commit, term and server.
     since: Instant,
     /// When it was last asked for.
@@ -28,28 +28,30 @@ impl Contender {
         Self { lease, last: None, current_until: None }
     }
 
-    /// The last sight.
-    pub fn sight(&self) -> Option<&Sight> {
-        self.last.as_ref().map(|last| &last.sight)
+    /// The last observation.
+    pub fn observation(&self) -> Option<&Observation> {
+        self.last.as_ref().map(|last| &last.observation)
     }
 
-    /// Takes a sight that was asked for and came at these times.
-    pub fn see(&mut self, sight: Sight, asked: Instant, came: Instant) {
+    /// Takes an observation that was asked for and came at these times.
+    pub fn see(&mut self, observation: Observation, asked: Instant, came: Instant) {
         let mut since = came;
-        match self.last.as_ref().filter(|last| last.sight.run == sight.run) {
+        match self.last.as_ref().filter(|last| last.observation.run == observation.run) {
             // The commit was made after the last look began, and that may be long ago.
-            Some(last) if sight.position > last.sight.position => {
-                self.current_until = Some(last.asked + self.lease.max(sight.lease) / 4 * 3);
+            Some(last) if observation.position > last.observation.position => {
+                self.current_until = Some(last.asked + self.lease.max(observation.lease) / 4 * 3);
             }
             // While Redis was away, no leader could have renewed its lease.
-            Some(last) if sight.term == last.sight.term && came < last.asked + self.lease / 4 * 3 => {
+            Some(last)
+                if observation.term == last.observation.term && came < last.asked + self.lease / 4 * 3 =>
+            {
                 since = last.since;
             }
             Some(_) => {}
             None => self.current_until = None,
         }
-        self.current_until.take_if(|_| !sight.is_continuous);
-        self.last = Some(Seen { sight, since, asked });
+        self.current_until.take_if(|_| !observation.is_continuous);
+        self.last = Some(Seen { observation, since, asked });
     }
 
     /// Until when no other server can have a leader, so that the view on this one is the newest.
@@ -59,10 +61,12 @@ impl Contender {
 
     /// Whether the process with this address may try to begin a term.
     pub fn may_lead(&self, address: u64) -> bool {
-        let Some(Seen { sight, since, asked }) = &self.last else { return false };
+        let Some(Seen { observation, since, asked }) = &self.last else { return false };
         // On another server, a release may be older than a term that still goes on elsewhere.
-        let is_free = sight.lease.is_zero() && (sight.is_continuous || sight.view.is_empty());
-        is_free && [0, address].contains(&sight.heir) || *asked >= *since + sight.lease.max(self.lease)
+        let is_free =
+            observation.lease.is_zero() && (observation.is_continuous || observation.view.is_empty());
+        is_free && [0, address].contains(&observation.successor)
+            || *asked >= *since + observation.lease.max(self.lease)
     }
 }
 
@@ -72,42 +76,43 @@ mod tests {
 
     const LEASE: Duration = Duration::from_secs(4);
 
-    fn held(position: u64) -> Sight {
-        Sight {
+    fn held(position: u64) -> Observation {
+        Observation {
             is_continuous: true,
             term: 1,
             position,
             lease: LEASE,
             view: "view".into(),
-            ..Sight::default()
+            ..Observation::default()
         }
     }
 
-    /// A contender after these sights, each at its second.
-    fn after(start: Instant, sights: &[(u64, Sight)]) -> Contender {
+    /// A contender after these observations, each at its second.
+    fn after(start: Instant, observations: &[(u64, Observation)]) -> Contender {
         let mut contender = Contender::new(LEASE);
-        for (second, sight) in sights {
+        for (second, observation) in observations {
             let at = start + Duration::from_secs(*second);
-            contender.see(sight.clone(), at, at);
+            contender.see(observation.clone(), at, at);
         }
         contender
     }
 
     #[test]
     fn a_lease_is_taken_only_after_a_whole_lease_without_a_commit_on_one_server() {
-        let may_lead = |sights: &[(u64, Sight)]| after(Instant::now(), sights).may_lead(7);
+        let may_lead = |observations: &[(u64, Observation)]| after(Instant::now(), observations).may_lead(7);
         assert!(!may_lead(&[(0, held(1)), (2, held(1)), (3, held(1))]));
         assert!(may_lead(&[(0, held(1)), (2, held(1)), (4, held(1))]));
         assert!(!may_lead(&[(0, held(1)), (2, held(1)), (4, held(2))]));
         assert!(!may_lead(&[(0, held(1)), (5, held(1)), (7, held(1))]), "Redis itself was silent");
-        let elsewhere = Sight { run: "other".into(), is_continuous: false, lease: Duration::ZERO, ..held(1) };
+        let elsewhere =
+            Observation { run: "other".into(), is_continuous: false, lease: Duration::ZERO, ..held(1) };
         assert!(!may_lead(&[(0, held(1)), (2, held(1)), (4, elsewhere.clone())]));
         assert!(may_lead(&[0, 2, 4].map(|second| (second, elsewhere.clone()))));
     }
 
     #[test]
     fn a_released_lease_is_for_its_heir_first() {
-        let released = Sight { lease: Duration::ZERO, heir: 7, ..held(1) };
+        let released = Observation { lease: Duration::ZERO, successor: 7, ..held(1) };
         let now = after(Instant::now(), &[(0, released.clone())]);
         assert!(now.may_lead(7) && !now.may_lead(8));
         assert!(after(Instant::now(), &[0, 2, 4].map(|second| (second, released.clone()))).may_lead(8));

@@ -17,7 +17,7 @@ mod term_disk;
 mod transfer;
 
 pub use commits::Reservation;
-pub use connection::{RedisConnection, Sight};
+pub use connection::{Observation, RedisConnection};
 pub use contender::Contender;
 pub use options::{Durability, RedisOptions, StoreError};
 pub use term::Term;

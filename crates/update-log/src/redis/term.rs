@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::commits::{self, Commits, Committer, Reservation};
-use super::connection::Sight;
+use super::connection::Observation;
 use super::options::{RedisOptions, StoreError};
 use super::scripts;
 use super::term_disk::TermDisk;
@@ -56,17 +56,20 @@ impl fmt::Debug for Term {
 }
 
 impl Term {
-    /// Takes the lease and downloads the log. `None` if the log has changed since `sight`, for which a
+    /// Takes the lease and downloads the log. `None` if the log has changed since `observation`, for which a
     /// [`Contender`](super::Contender) must have allowed this.
     ///
     /// # Errors
     /// [`StoreError`]. The lease may have been taken, and then expires.
-    pub async fn begin(options: Arc<RedisOptions>, sight: &Sight) -> Result<Option<Self>, StoreError> {
+    pub async fn begin(
+        options: Arc<RedisOptions>,
+        observation: &Observation,
+    ) -> Result<Option<Self>, StoreError> {
         let commits = Arc::new(Commits::default());
         let (reply, granted) = oneshot::channel();
-        let (own_options, own_commits, sight) = (options.clone(), commits.clone(), sight.clone());
+        let (own_options, own_commits, observation) = (options.clone(), commits.clone(), observation.clone());
         let renew = async move {
-            match acquire(own_options, own_commits, sight).await {
+            match acquire(own_options, own_commits, observation).await {
                 Ok(Some((granted, committer))) => {
                     if reply.send(Ok(Some(granted))).is_ok() {
                         committer.run().await;
@@ -119,7 +122,7 @@ impl Term {
         FileLog::open_from(self.disk.clone(), options, None, next)
     }
 
-    /// Sets what makes the [view](Sight::view) for each commit. It must not block for long. While it returns `None`,
+    /// Sets what makes the [view](Observation::view) for each commit. It must not block for long. While it returns `None`,
     /// the stored view stays.
     pub fn show(&self, view: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) {
         self.lease.commits.lock().view = Some(Arc::new(view));
@@ -179,11 +182,15 @@ impl Term {
         self.lease.commits.end("it was given up".to_owned());
     }
 
-    /// Ends the term, and lets the process with the address `heir` begin the next at once; any process if it is 0.
+    /// Ends the term, and lets the process with the address `successor` begin the next at once; any process if it is 0.
     /// Nothing may be in flight to a node.
-    pub async fn release(&self, heir: u64) {
-        let heir = heir.to_string();
-        self.lease.commits.lock().batch.push("HSET", "meta", &[b"lease", b"0", b"heir", heir.as_bytes()]);
+    pub async fn release(&self, successor: u64) {
+        let successor = successor.to_string();
+        self.lease.commits.lock().batch.push(
+            "HSET",
+            "meta",
+            &[b"lease", b"0", b"heir", successor.as_bytes()],
+        );
         tokio::select! {
             () = self.commit() => self.end(),
             _ = self.ended() => {}
@@ -199,11 +206,14 @@ pub(super) fn boot(losses: u64) -> String {
 async fn acquire(
     options: Arc<RedisOptions>,
     commits: Arc<Commits>,
-    sight: Sight,
+    observation: Observation,
 ) -> Result<Option<(Granted, Committer)>, StoreError> {
     let mut connection = commits::dial(&options).await?;
     let mut call = scripts::call(&options, scripts::ACQUIRE);
-    call.arg(&sight.run).arg(sight.term).arg(sight.position).arg(options.lease().as_millis() as u64);
+    call.arg(&observation.run)
+        .arg(observation.term)
+        .arg(observation.position)
+        .arg(options.lease().as_millis() as u64);
     let (owner, renewed) = (format!("{:016x}", random()), Instant::now());
     call.arg(&owner);
     let reply: Option<(u64, u64, u64, Option<Vec<u8>>)> = call
@@ -211,7 +221,7 @@ async fn acquire(
         .await
         .map_err(|error| options.failed("taking the lease", &error))?;
     let Some((term, position, losses, lost_view)) = reply else { return Ok(None) };
-    commits::wait_for_replicas(&options, &mut connection, &sight.run).await?;
+    commits::wait_for_replicas(&options, &mut connection, &observation.run).await?;
     let connection = Some(connection);
     let committer =
         Committer { options, commits, connection, owner, term, position, renewed, memory_checked: None };

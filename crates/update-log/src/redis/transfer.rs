@@ -79,8 +79,8 @@ impl RedisConnection {
         let (options, mut connection) = (&*self.options, self.connection.clone());
         let is_used =
             || options.unavailable("it is in use already, and is not overwritten: choose another stream");
-        let sight = self.look(None).await?;
-        if !sight.is_unused() {
+        let observation = self.look(None).await?;
+        if !observation.is_unused() {
             return Err(is_used());
         }
         let attempt = random();
@@ -97,7 +97,7 @@ impl RedisConnection {
             self.unlink(&files).await;
             return Err(is_used());
         }
-        commits::wait_for_replicas(options, &mut connection, &sight.run).await
+        commits::wait_for_replicas(options, &mut connection, &observation.run).await
     }
 
     async fn upload(&self, from: &StoppedLog, files: &[(&String, String)]) -> Result<(), StoreError> {

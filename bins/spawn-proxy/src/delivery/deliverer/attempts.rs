@@ -18,23 +18,26 @@ use crate::delivery::window::WindowEntry;
 impl Deliverer {
     /// Sends the writes that are due. Returns the time until the next one is due.
     pub(super) fn send_due(&mut self) -> Option<Duration> {
-        let (worker, live) = (self.worker.clone(), self.live.clone());
+        let (worker, node_state) = (self.worker.clone(), self.node_state.clone());
         self.resumed.mark_unchanged();
         let producers = self.producers();
         let may_send = |write: &Write| {
             // It may contain a value that the node has yet to learn, whatever the ordering says.
             let mut earlier = producers.iter().take_while(|producer| **producer < write.sequence);
             earlier.all(|producer| write.unanswered.contains(*producer))
-                && worker.shared.driver().may_send(Delivery { node: &live.id, sequence: write.sequence.0 })
+                && worker
+                    .shared
+                    .driver()
+                    .may_send(Delivery { node: &node_state.id, sequence: write.sequence.0 })
         };
-        while live.is_healthy() {
+        while node_state.is_healthy() {
             let now = self.now();
             let may_go = |sequence| {
                 let passes = self.window.get(sequence).is_none_or(|one| may_send(&one.write));
                 self.is_held |= !passes;
                 passes
             };
-            match self.schedule.next(now, live.outcome_counts(), may_go) {
+            match self.schedule.next(now, node_state.outcome_counts(), may_go) {
                 NextAction::Send(sequence, number) => self.send(sequence, number, Vec::new()),
                 NextAction::Instead(sequence, number) => {
                     let before = self.schedule.unfinished().take_while(|earlier| *earlier < sequence);
@@ -72,7 +75,7 @@ impl Deliverer {
             refused,
             ordering: key.ordering,
             worker: self.worker.clone(),
-            live: self.live.clone(),
+            node_state: self.node_state.clone(),
             write: write.clone(),
             lockstep: self.lockstep.clone(),
             baton: None.into(),
@@ -100,7 +103,7 @@ impl Deliverer {
             if !overtaken.is_empty() {
                 self.dead_letters.remove(&overtaken);
             }
-            self.live.set_queue_error(None);
+            self.node_state.set_queue_error(None);
         } else if gives_up {
             self.record_dead_letter(sequence);
         }
@@ -118,18 +121,18 @@ impl Deliverer {
     pub(super) fn apply_health_check(&mut self) {
         let error = self.checks.borrow_and_update().error.clone();
         if error.is_some() {
-            self.live.set_queue_error(error);
-            self.schedule.node_failed_check(self.live.outcome_counts());
+            self.node_state.set_queue_error(error);
+            self.schedule.node_failed_check(self.node_state.outcome_counts());
             return;
         }
-        for sequence in self.schedule.node_passed_check(self.now(), self.live.outcome_counts()) {
+        for sequence in self.schedule.node_passed_check(self.now(), self.node_state.outcome_counts()) {
             self.record_dead_letter(sequence);
         }
     }
 
     fn record_dead_letter(&mut self, sequence: Sequence) {
         if let Some((write, dead)) = self.as_dead_letter(sequence) {
-            self.worker.shared.driver().give_up(&self.live, &write, dead);
+            self.worker.shared.driver().give_up(&self.node_state, &write, dead);
         }
         self.give_up(sequence);
     }
@@ -144,9 +147,9 @@ impl Deliverer {
         let (attempts, key) = (self.schedule.attempts(sequence), self.schedule.key(sequence).cloned());
         self.schedule.finish(sequence, self.now());
         let Some(one) = self.take_out(sequence) else { return };
-        self.live.add_missing(sequence.0);
+        self.node_state.add_missing(sequence.0);
         key.into_iter().for_each(|key| self.dead_letters.insert(key, sequence));
-        tracing::error!(node = %self.live.id, %sequence, attempts, error = %one.last_error,
+        tracing::error!(node = %self.node_state.id, %sequence, attempts, error = %one.last_error,
             "giving up on a write: it is now a dead letter");
     }
 }

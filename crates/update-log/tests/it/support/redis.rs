@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use common::queue::Sequence;
 use testkit::{RedisServer, TempDir};
-use update_log::{FileLog, FileLogOptions, RedisConnection, RedisOptions, Sight, StoreError, Term};
+use update_log::{FileLog, FileLogOptions, Observation, RedisConnection, RedisOptions, StoreError, Term};
 
 use super::LIMIT;
 
@@ -19,15 +19,15 @@ pub(crate) async fn connect(options: &RedisOptions) -> Result<RedisConnection, S
     RedisConnection::open(Arc::new(options.clone()), drop).await
 }
 
-pub(crate) async fn look(options: &RedisOptions) -> Result<Sight, StoreError> {
+pub(crate) async fn look(options: &RedisOptions) -> Result<Observation, StoreError> {
     connect(options).await?.look(None).await
 }
 
 /// Begins a term without waiting for the lease of the last one.
 pub(crate) async fn lead(options: &RedisOptions) -> Term {
     loop {
-        let sight = look(options).await.unwrap();
-        if let Some(term) = Term::begin(Arc::new(options.clone()), &sight).await.unwrap() {
+        let observation = look(options).await.unwrap();
+        if let Some(term) = Term::begin(Arc::new(options.clone()), &observation).await.unwrap() {
             return term;
         }
     }
