@@ -71,8 +71,11 @@ pub struct Report {
     /// A random number of the caller's process, and its name for people.
     #[serde(default)]
     pub from: (u32, String),
-    /// The number of active nodes that pass the caller's health checks.
+    /// The number of active nodes that pass the caller's health checks, without those that the leader has lost since.
     pub reach: usize,
+    /// The same number, with those.
+    #[serde(default)]
+    pub healthy: usize,
     /// Nodes that have gone or are back, or that lacked a target.
     pub suspects: Vec<String>,
     /// Nodes that it reaches again after a time in which the leader has checked them too.

@@ -283,10 +283,10 @@ impl Calls {
             Call::Report(report) => {
                 reports::take(&nodes.shared, self.began.elapsed(), &report, data);
                 self.executor.peers.iter().for_each(|peers| peers.roster.note(&report));
-                let is_better = reports::is_better(&nodes.shared, &report);
+                let advantage = reports::advantage(&nodes.shared, &report);
                 let should_lead = (self.rivals.lock().unwrap_or_else(PoisonError::into_inner)).should_lead(
                     pipe.peer(),
-                    is_better,
+                    advantage,
                     Instant::now(),
                     (self.takeover / 2).max(LEAST_RIVALRY),
                 );

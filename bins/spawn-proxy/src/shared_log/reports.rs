@@ -47,9 +47,11 @@ pub(super) async fn send(follower: Arc<Follower>) {
         last = Instant::now();
 
         let reach = follower.lock().active.values().filter(|own| own.is_reached()).count();
+        let healthy = follower.lock().active.values().filter(|own| own.node_state.is_healthy()).count();
         let mut report = Report {
             from: peers.roster.own(&follower.shared.api_url),
             reach,
+            healthy,
             suspects: gone,
             ..Report::default()
         };
@@ -105,18 +107,29 @@ fn long_absence<L>(shared: &Shared<L>) -> Duration {
     shared.config.load().health.interval * 2
 }
 
-/// At the leader: whether the proxy of this report reaches more nodes.
-pub(super) fn is_better(shared: &Shared, report: &Report) -> bool {
+/// Whether a proxy reaches more nodes than the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Advantage {
+    No,
+    /// Its checks may only be older than the leader's.
+    Apparent,
+    Proven,
+}
+
+/// At the leader: compares the reach of this report's proxy with its own.
+pub(super) fn advantage(shared: &Shared, report: &Report) -> Advantage {
     let table = shared.table.load();
-    let (up, down): (Vec<_>, Vec<_>) = table
-        .entries()
-        .iter()
-        .filter(|entry| entry.node.active)
-        .partition(|entry| entry.node_state.is_healthy());
-    let is_better = report.reach > up.len();
-    // They may just be back.
-    down.iter().filter(|_| is_better).for_each(|entry| entry.node_state.ask_for_check());
-    is_better
+    let active = table.entries().iter().filter(|entry| entry.node.active);
+    let (up, down): (Vec<_>, Vec<_>) = active.partition(|entry| entry.node_state.is_healthy());
+    if report.reach > up.len() {
+        // They may just be back.
+        down.iter().for_each(|entry| entry.node_state.ask_for_check());
+        Advantage::Proven
+    } else if report.healthy > up.len() {
+        Advantage::Apparent
+    } else {
+        Advantage::No
+    }
 }
 
 /// At a leader whose checks have run for the time `led`: acts on a report.
@@ -148,43 +161,48 @@ pub(super) fn take(shared: &Shared, led: Duration, report: &Report, targets: Byt
 pub(super) struct Rivals(HashMap<u64, (Instant, Instant)>);
 
 impl Rivals {
-    /// Takes one report. Returns whether its proxy has been better for all of `patience`.
+    /// Takes one report. Returns whether its proxy has been better for all of `patience`. The time runs while the
+    /// proxy waits for the check that proves it, since clients wait for both.
     pub(super) fn should_lead(
         &mut self,
         proxy: u64,
-        is_better: bool,
+        advantage: Advantage,
         now: Instant,
         patience: Duration,
     ) -> bool {
+        let is_better = advantage != Advantage::No;
         self.0.retain(|known, (_, last)| now < *last + INTERVAL * 4 && (is_better || *known != proxy));
         is_better && {
             let (first, last) = self.0.entry(proxy).or_insert((now, now));
             *last = now;
-            now >= *first + patience
+            advantage == Advantage::Proven && now >= *first + patience
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Advantage::{Apparent, No, Proven};
     use super::*;
+
+    /// The verdict on the last of these reports, each at its second.
+    fn should_lead(reports: &[(u64, Advantage)]) -> bool {
+        let (mut rivals, start) = (Rivals::default(), Instant::now());
+        reports.iter().fold(false, |_, (second, advantage)| {
+            rivals.should_lead(7, *advantage, start + Duration::from_secs(*second), Duration::from_secs(2))
+        })
+    }
 
     #[test]
     fn a_proxy_takes_over_only_after_being_better_without_a_break() {
-        let last_verdict = |reports: &[(u64, bool)]| {
-            let (mut rivals, start) = (Rivals::default(), Instant::now());
-            let mut verdict = |(second, is_better): &(u64, bool)| {
-                rivals.should_lead(
-                    7,
-                    *is_better,
-                    start + Duration::from_secs(*second),
-                    Duration::from_secs(2),
-                )
-            };
-            reports.iter().fold(false, |_, report| verdict(report))
-        };
-        assert!(last_verdict(&[(0, true), (1, true), (2, true)]));
-        assert!(!last_verdict(&[(0, true), (1, false), (2, true)]));
-        assert!(!last_verdict(&[(0, true), (9, true)]));
+        assert!(should_lead(&[(0, Proven), (1, Proven), (2, Proven)]));
+        assert!(!should_lead(&[(0, Proven), (1, No), (2, Proven)]));
+        assert!(!should_lead(&[(0, Proven), (9, Proven)]));
+    }
+
+    #[test]
+    fn the_wait_for_proof_counts_but_nobody_takes_over_without_it() {
+        assert!(should_lead(&[(0, Apparent), (1, Apparent), (2, Proven)]));
+        assert!(!should_lead(&[(0, Apparent), (1, Apparent), (2, Apparent), (3, Apparent)]));
     }
 }
