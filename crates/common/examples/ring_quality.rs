@@ -68,8 +68,8 @@ fn tables(
             most[PEAK],
             mean[TROUGH],
             least[TROUGH],
-            mean[HEIR_PEAK],
-            most[HEIR_PEAK],
+            mean[SUCCESSOR_PEAK],
+            most[SUCCESSOR_PEAK],
             mean[SUCCESSORS],
             least[SUCCESSORS],
             mean[REBUILT_PEAK],
@@ -87,7 +87,7 @@ fn tables(
             bound(mean[REMOVED] <= 1.10, "movement on remove");
             bound(most[PEAK] <= 1.25, "load");
             if n <= 10 {
-                bound(most[HEIR_PEAK].max(most[REBUILT_PEAK]) <= 2.0, "spread of a dead node's keys");
+                bound(most[SUCCESSOR_PEAK].max(most[REBUILT_PEAK]) <= 2.0, "spread of a dead node's keys");
             }
             let successors = (n as f64 - 1.0).min(64.0);
             bound(

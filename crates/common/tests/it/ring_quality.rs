@@ -21,7 +21,7 @@ fn ring_keeps_its_bounds() {
         assert_eq!(spread.most[STRAY], 0.0, "{n} nodes: keys moved between nodes that stayed");
         assert!(spread.most[PEAK] <= 1.25 && spread.least[TROUGH] >= 0.75, "{n} nodes");
         if n <= 10 {
-            assert!(spread.most[HEIR_PEAK] <= 2.0 && spread.most[REBUILT_PEAK] <= 2.0, "{n} nodes");
+            assert!(spread.most[SUCCESSOR_PEAK] <= 2.0 && spread.most[REBUILT_PEAK] <= 2.0, "{n} nodes");
         }
         let successors = (n as f64 - 1.0).min(64.0);
         assert!(

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_released_lease_is_for_its_heir_first() {
+    fn a_released_lease_is_for_its_successor_first() {
         let released = Observation { lease: Duration::ZERO, successor: 7, ..held(1) };
         let now = after(Instant::now(), &[(0, released.clone())]);
         assert!(now.may_lead(7) && !now.may_lead(8));
