@@ -77,7 +77,7 @@ pub async fn dial(
     }
 }
 
-async fn connect(
+pub(crate) async fn connect(
     url: &RedisUrl,
     (host, port): (String, u16),
     timeout: Duration,

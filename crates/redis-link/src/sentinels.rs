@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
-use crate::RedisUrl;
-use crate::connect::ask_sentinel;
+use crate::connect::{ask_sentinel, connect};
+use crate::{RedisUrl, Server};
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -67,6 +67,21 @@ impl Report {
             is_failing_over: text("flags").contains("failover_in_progress"),
         }
     }
+
+    /// After a failover, a Sentinel knows the new master only by its address, until its next `INFO` up to 10 s later.
+    /// One that has just started lacks the run id too, but knows of no replicas either.
+    fn lacks_run(&self) -> bool {
+        self.run.is_empty() && self.replicas > 0
+    }
+
+    /// Asks the master itself for the run id.
+    async fn complete(mut self, url: &RedisUrl) -> Option<Self> {
+        let (host, port) = self.address.rsplit_once(':')?;
+        let address = (host.to_owned(), port.parse().ok()?);
+        let mut connection = connect(url, address, TIMEOUT, Arc::new(drop)).await.ok()?;
+        self.run = Server::query(&mut connection).await.ok()?.run;
+        Some(self)
+    }
 }
 
 impl Sentinels {
@@ -104,6 +119,7 @@ impl Sentinels {
 async fn keep_asking(all: Weak<Mutex<Vec<Option<Heard>>>>, url: RedisUrl, name: String, place: usize) {
     let ((host, port), mut question, mut kept) = (&url.hosts[place], redis::cmd("SENTINEL"), None);
     question.arg(&["master", &name]);
+    let mut completed = Report::default();
     loop {
         let asked = Instant::now();
         let ask = async {
@@ -116,11 +132,18 @@ async fn keep_asking(all: Weak<Mutex<Vec<Option<Heard>>>>, url: RedisUrl, name: 
         let answer = match timeout(TIMEOUT, ask).await {
             Ok(Ok((fields, connection))) => {
                 kept = Some(connection);
-                Some(Some(Report::of(&fields)))
+                let mut report = Report::of(&fields);
+                if report.lacks_run()
+                    && (&report.address, report.epoch) == (&completed.address, completed.epoch)
+                {
+                    report.run.clone_from(&completed.run);
+                }
+                Some(Some(report))
             }
             Ok(Err(why)) if why.contains("NOPERM") || why.contains("no permissions") => Some(None),
             _ => None,
         };
+        let incomplete = answer.clone().flatten().filter(Report::lacks_run);
         let Some(all) = all.upgrade().map(Sentinels) else { return };
         if let Some(report) = answer {
             let own = &mut all.lock()[place];
@@ -135,6 +158,10 @@ async fn keep_asking(all: Weak<Mutex<Vec<Option<Heard>>>>, url: RedisUrl, name: 
             *own = Some(Heard { report, asked, since: since.unwrap_or_else(Instant::now) });
         }
         drop(all);
+        // Only now, so that a master that is silent does not delay the news of a failover.
+        if let Some(report) = incomplete {
+            completed = report.complete(&url).await.unwrap_or_default();
+        }
         sleep(ASK_EVERY).await;
     }
 }

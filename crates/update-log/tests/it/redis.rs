@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::queue::Sequence;
-use testkit::{FaultLink, Program, RedisServer, TempDir, eventually, free_port};
+use testkit::{FaultLink, Process, Program, RedisServer, TempDir, eventually, free_port};
 use update_log::{RedisOptions, StoreError};
 
 use crate::support::redis::{Relay, ask, connect, lead, look, open_log, options};
@@ -93,12 +93,12 @@ async fn nothing_is_confirmed_without_the_replica() {
     assert_eq!(sequences(&open_at(&log, &node(1)).await), [1]);
 }
 
-/// The order in which Sentinel loses writes: one replica is promoted, and the other still follows the old master.
-#[tokio::test]
-async fn a_master_that_the_sentinels_have_replaced_confirms_nothing_although_a_replica_follows_it() {
-    let (master, dir, port) = (RedisServer::start().await, TempDir::new(), free_port());
-    let replicas = [RedisServer::start().await, RedisServer::start().await];
-    let _: () = ask(&master, &["CONFIG", "SET", "repl-diskless-sync-delay", "0"]).await;
+async fn master_and_replicas() -> (RedisServer, [RedisServer; 2]) {
+    let (master, replicas) =
+        (RedisServer::start().await, [RedisServer::start().await, RedisServer::start().await]);
+    for server in replicas.iter().chain([&master]) {
+        let _: () = ask(server, &["CONFIG", "SET", "repl-diskless-sync-delay", "0"]).await;
+    }
     for replica in &replicas {
         let _: () = ask(replica, &["REPLICAOF", "127.0.0.1", &master.addr().port().to_string()]).await;
     }
@@ -106,15 +106,50 @@ async fn a_master_that_the_sentinels_have_replaced_confirms_nothing_although_a_r
         (ask::<String>(&master, &["INFO", "replication"]).await.matches("=online").count() == 2).then_some(())
     })
     .await;
+    (master, replicas)
+}
+
+fn sentinel(of: &RedisServer, quorum: u8, port: u16, dir: &TempDir) -> Process {
+    let settings = format!(
+        "port {port}\nbind 127.0.0.1\ndir {}\nsentinel monitor log 127.0.0.1 {} {quorum}\n",
+        dir.display(),
+        of.addr().port()
+    );
+    Program::new("redis-server").arg(dir.write("sentinel.conf", settings)).arg("--sentinel").start()
+}
+
+#[tokio::test]
+async fn after_a_failover_commits_do_not_wait_for_the_sentinel_to_ask_the_new_master_for_its_run_id() {
+    let ((master, _replicas), dir, port) = (master_and_replicas().await, TempDir::new(), free_port());
+    let _sentinel = sentinel(&master, 1, port, &dir);
+    let options = options(&format!("redis://127.0.0.1:{port}?sentinel=log&replicas=1"), &dir);
+    eventually("the Sentinel to know the replicas", LIMIT, async || {
+        let members = connect(&options).await.ok()?.redundancy().await.ok()?.members;
+        members.iter().all(|member| member.problem.is_none()).then_some(())
+    })
+    .await;
+    let term = lead(&options).await;
+    let log = open_log(&term);
+    log.subscribe(&node(1)).await.unwrap();
+
+    let client = redis::Client::open(format!("redis://127.0.0.1:{port}")).unwrap();
+    let mut at_sentinel = client.get_connection().unwrap();
+    let mut tell =
+        |words: &str| redis::cmd("SENTINEL").arg(Vec::from_iter(words.split(' '))).exec(&mut at_sentinel);
+    tell("SET log down-after-milliseconds 1000 failover-timeout 2000").unwrap();
+    // It then never asks. Redis 6 has no such command, and asks after 10 s.
+    let _ = tell("DEBUG info-period 3600000");
+    drop(master);
+    let appended = tokio::time::timeout(LIMIT, append(&log, new_write("/after", b"")));
+    appended.await.expect("the term goes on at the new master");
+}
+
+/// The order in which Sentinel loses writes: one replica is promoted, and the other still follows the old master.
+#[tokio::test]
+async fn a_master_that_the_sentinels_have_replaced_confirms_nothing_although_a_replica_follows_it() {
+    let ((master, replicas), dir, port) = (master_and_replicas().await, TempDir::new(), free_port());
     // Its quorum is out of reach, so it does nothing by itself.
-    let start_sentinel = |of: &RedisServer| {
-        let settings = format!(
-            "port {port}\nbind 127.0.0.1\ndir {}\nsentinel monitor log 127.0.0.1 {} 9\n",
-            dir.display(),
-            of.addr().port()
-        );
-        Program::new("redis-server").arg(dir.write("sentinel.conf", settings)).arg("--sentinel").start()
-    };
+    let start_sentinel = |of: &RedisServer| sentinel(of, 9, port, &dir);
     let mut sentinel = start_sentinel(&master);
     let options = options(&format!("redis://127.0.0.1:{port}?sentinel=log&replicas=1"), &dir);
     eventually("the Sentinel", LIMIT, async || look(&options).await.ok()).await;
@@ -133,7 +168,6 @@ async fn a_master_that_the_sentinels_have_replaced_confirms_nothing_although_a_r
 
     let _sentinel = start_sentinel(&replicas[0]);
     let _: () = ask(&replicas[1], &["REPLICAOF", "127.0.0.1", &replicas[0].addr().port().to_string()]).await;
-    let _: () = ask(&replicas[0], &["CONFIG", "SET", "repl-diskless-sync-delay", "0"]).await;
     appended.await.expect("the term goes on at the new master");
     drop(master);
     assert_eq!(stored(&replicas[0]).await, [1, 2]);
