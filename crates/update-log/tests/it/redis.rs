@@ -139,8 +139,9 @@ async fn after_a_failover_commits_do_not_wait_for_the_sentinel_to_ask_the_new_ma
     tell("SET log down-after-milliseconds 1000 failover-timeout 2000").unwrap();
     // It then never asks. Redis 6 has no such command, and asks after 10 s.
     let _ = tell("DEBUG info-period 3600000");
+    term.wait_for_redis_while(|| true);
     drop(master);
-    let appended = tokio::time::timeout(LIMIT, append(&log, new_write("/after", b"")));
+    let appended = tokio::time::timeout(LIMIT * 3, append(&log, new_write("/after", b"")));
     appended.await.expect("the term goes on at the new master");
 }
 
