@@ -18,7 +18,7 @@ IDS, BATCH = 2_000_000, 2_000
 WRITE_SECONDS = 15
 
 
-class Inventor(BaseHTTPRequestHandler):
+class IdGenerator(BaseHTTPRequestHandler):
     """Answers a POST with as many new items as its body says. Their ids have the length of a UUID."""
 
     protocol_version, wbufsize = "HTTP/1.1", -1
@@ -42,7 +42,7 @@ class IdGenerators(Nodes):
     """Three of them, in this process."""
 
     def __init__(self, bench: Bench) -> None:
-        self.bench, self.copies = bench, [ThreadingHTTPServer(("127.0.0.1", 0), Inventor) for _ in range(3)]
+        self.bench, self.copies = bench, [ThreadingHTTPServer(("127.0.0.1", 0), IdGenerator) for _ in range(3)]
         self.ports = [copy.server_port for copy in self.copies]
         for copy in self.copies:
             threading.Thread(target=copy.serve_forever, daemon=True).start()
