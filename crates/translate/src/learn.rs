@@ -4,7 +4,7 @@ use bytes::Bytes;
 use foldhash::{HashMap, HashSet};
 
 use crate::place::Place;
-use crate::tokens::{rewrite, tokens};
+use crate::tokens::{is_number, rewrite, tokens, words};
 use crate::values::Pairing;
 use crate::{Answer, Direction, Kind, Pair, Selection, Table, Values};
 
@@ -85,9 +85,7 @@ fn candidates(
             continue;
         };
         let by_token = |kind| {
-            let (theirs, ours) = (tokens(theirs, shortest), tokens(ours, shortest));
-            let count = if theirs.len() == ours.len() { ours.len() } else { 0 };
-            theirs.into_iter().zip(ours).take(count).map(move |(theirs, ours)| (kind, theirs, ours))
+            token_pairs(theirs, ours, shortest).into_iter().map(move |(theirs, ours)| (kind, theirs, ours))
         };
         match pairing {
             _ if theirs == ours => {}
@@ -110,6 +108,20 @@ fn candidates(
     candidates
 }
 
+/// The tokens at the same positions of two values.
+fn token_pairs(theirs: &[u8], ours: &[u8], shortest: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let mut lists = [tokens, words].into_iter().map(|find| (find(theirs, shortest), find(ours, shortest)));
+    let (theirs, ours) = lists.find(|(theirs, ours)| theirs.len() == ours.len()).unwrap_or_default();
+    let may_pair = |(theirs, ours): &(Vec<u8>, Vec<u8>)| match (is_number(theirs), is_number(ours)) {
+        (false, false) => true,
+        // A counter that differs is a divergence.
+        (true, true) => false,
+        // A random id can lack letters by chance: one in 280 does if it has 12 hexadecimal digits.
+        _ => theirs.len() == ours.len(),
+    };
+    theirs.into_iter().zip(ours).filter(may_pair).collect()
+}
+
 /// The value at each place; `None` where there are several, which only their position tells apart.
 fn by_place<'a>(values: &[(Place, Pairing, &'a Bytes)]) -> HashMap<Place, Option<&'a Bytes>> {
     let mut at = HashMap::default();
@@ -121,9 +133,12 @@ fn by_place<'a>(values: &[(Place, Pairing, &'a Bytes)]) -> HashMap<Place, Option
 
 /// Whether two values differ outside their tokens, and not in digits alone, as counters and times do.
 fn needs_whole(theirs: &[u8], ours: &[u8], shortest: usize) -> bool {
-    let outside = |text| rewrite(text, |token| (!tokens(token, shortest).is_empty()).then_some(b"_"));
+    let outside = |text| rewrite(text, |token| (!words(token, shortest).is_empty()).then_some(b"_"));
     let is_no_digit = |byte: &&u8| !byte.is_ascii_digit();
-    outside(theirs) != outside(ours) && theirs.iter().filter(is_no_digit).ne(ours.iter().filter(is_no_digit))
+    !is_number(theirs)
+        && !is_number(ours)
+        && outside(theirs) != outside(ours)
+        && theirs.iter().filter(is_no_digit).ne(ours.iter().filter(is_no_digit))
 }
 
 /// A table in which those candidates are used that the request has, in any spelling that would be translated.

@@ -99,15 +99,26 @@ pub(crate) fn rewrite<'a, 'b>(
     if out == input { Cow::Borrowed(input) } else { Cow::Owned(out) }
 }
 
-/// The tokens of `input` that have at least `shortest` characters, and not only digits: a counter that differs
-/// is a divergence.
+/// The tokens of `input` that have at least `shortest` characters.
 pub(crate) fn tokens(input: &[u8], shortest: usize) -> Vec<Vec<u8>> {
     let mut found = Vec::new();
     rewrite(input, |token| {
-        if token.len() >= shortest && !token.iter().all(|byte| byte.is_ascii_digit() || *byte == b'-') {
+        if token.len() >= shortest {
             found.push(token.to_vec());
         }
         None
     });
     found
+}
+
+/// The [`tokens`] that are no numbers, and so look generated.
+pub(crate) fn words(input: &[u8], shortest: usize) -> Vec<Vec<u8>> {
+    let mut found = tokens(input, shortest);
+    found.retain(|token| !is_number(token));
+    found
+}
+
+/// Whether it may be a counter or a date.
+pub(crate) fn is_number(token: &[u8]) -> bool {
+    token.iter().all(|byte| byte.is_ascii_digit() || *byte == b'-')
 }

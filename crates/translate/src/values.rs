@@ -12,7 +12,7 @@ use crate::headers::after_equals;
 use crate::masking::{is_volatile, without_times};
 use crate::names::{is_among, is_handle, is_id};
 use crate::place::Place;
-use crate::tokens::{LONGEST_TOKEN, tokens};
+use crate::tokens::{LONGEST_TOKEN, tokens, words};
 use crate::{Content, Direction, Kind, Table, legacy, xml};
 
 /// Maximum number of fields in one answer that are watched although they are not translated.
@@ -239,13 +239,13 @@ impl Finder<'_> {
     }
 
     fn watch(&mut self, name: &str, text: &[u8]) {
-        let tokens = tokens(text, self.selection.shortest);
+        let words = words(text, self.selection.shortest);
         let has_capacity = self.unlisted.len() < MAX_UNLISTED || self.unlisted.contains_key(name);
-        if !tokens.is_empty() && name.len() <= 64 && has_capacity {
+        if !words.is_empty() && name.len() <= 64 && has_capacity {
             self.unlisted
                 .entry(name.to_owned())
                 .or_insert(Place::ROOT)
-                .include(tokens.iter().fold(Place::ROOT, Place::then));
+                .include(words.iter().fold(Place::ROOT, Place::then));
         }
     }
 
@@ -271,7 +271,7 @@ impl Finder<'_> {
             self.watch(name, &comparable);
         }
         let Some(start) = self.item else { return };
-        if is_selected && text.len() >= shortest || !tokens(text.as_bytes(), shortest).is_empty() {
+        if is_selected && text.len() >= shortest || !words(text.as_bytes(), shortest).is_empty() {
             self.found.0.push((place.then(comparable), Pairing::Evidence, Bytes::new()));
         } else {
             self.found.0[start].0.include(place.then(comparable));
@@ -352,7 +352,9 @@ impl Finder<'_> {
         for parameter in parts.next().unwrap_or_default().split(|byte| *byte == b'&') {
             let (name, value) = parameter.split_at(after_equals(parameter));
             let value = Cow::from(percent_decode(value));
-            let is_whole = is_signed(&value) && !is_id(&String::from_utf8_lossy(name));
+            let is_whole = is_signed(&value)
+                && !words(&value, self.selection.shortest).is_empty()
+                && !is_id(&String::from_utf8_lossy(name));
             let pairing = if is_whole { Pairing::Whole(Kind::Validator) } else { Pairing::Tokens(Kind::Id) };
             self.add(place.then(name), pairing, &value);
         }

@@ -118,6 +118,29 @@ fn a_node_that_differs_teaches_nothing() {
 }
 
 #[test]
+fn a_random_id_without_letters_is_learnt_but_no_counter() {
+    let answers = [
+        "\n\n{\"id\":\"@\"}",
+        "\n\n[{\"id\":\"@\",\"name\":\"a\"},{\"id\":\"7\",\"name\":\"b\"}]",
+        "Location: /items/@/",
+        "Location: /show?id=@",
+        "Location: /show?state=@",
+        "Lock-Token: <opaquelocktoken:@>",
+    ];
+    let digits = "31209817-7720-4055-9012-081727364554";
+    let pairs = [(digits, OWN, 1), (PUBLIC, digits, 1), ("402918275530", "9f31c07be2a4", 1)];
+    let others = [("100000000001", "100000000002", 0), ("100000000001", "login-is-required", 0)];
+    for (answer, (public, own, count)) in
+        answers.iter().flat_map(|answer| pairs.iter().chain(&others).map(move |case| (answer, case)))
+    {
+        let mut table = Table::default();
+        let learnt = teach(&mut table, "", &answer.replace('@', public), &answer.replace('@', own));
+        assert_eq!(learnt, *count, "{public} and {own} in {answer}");
+        assert_eq!(text(table.text(ToNode, public.as_bytes())), *if learnt > 0 { own } else { public });
+    }
+}
+
+#[test]
 fn an_etag_that_is_a_time_is_translated_in_headers_only() {
     let mut table = Table::default();
     assert_eq!(teach(&mut table, "", "ETag: \"3\"", "ETag: \"4\""), 0);
