@@ -65,10 +65,11 @@ def row(name: str, nodes: IdGenerators, flags: list[str]) -> list[object]:
     for _ in range(IDS // BATCH):
         write(proxy, BATCH)
     drained(proxy)
+    # Also the time for a leader's second table, which the metric counts, to get the last ids.
+    time.sleep(10)
     learnt = re.findall(rb'node_translations\{.*kind="id"\} (\d+)', ask(proxy.api, "GET", "/metrics")[1])
     if sum(map(int, learnt)) != 2 * IDS:
         raise SystemExit(f"bench: the tables have {learnt} ids, and two should have {IDS}")
-    time.sleep(10)
     times, end = [], time.monotonic() + WRITE_SECONDS
     while time.monotonic() < end:
         times.append(write(proxy, 1))
