@@ -71,9 +71,10 @@ pub struct Report {
     /// A random number of the caller's process, and its name for people.
     #[serde(default)]
     pub from: (u32, String),
-    /// The number of active nodes that pass the caller's health checks, without those that the leader has lost since.
+    /// The number of active nodes that the caller is known to reach. One that the leader cannot reach counts only
+    /// after a new check.
     pub reach: usize,
-    /// The same number, with those.
+    /// The number of active nodes that passed the caller's last health check, however old it is.
     #[serde(default)]
     pub healthy: usize,
     /// Nodes that have gone or are back, or that lacked a target.
