@@ -14,21 +14,22 @@ impl Lease {
         Self { once: true, ..self }
     }
 
-    /// Whether the record shows that another runner runs, or has run, the job this time.
+    /// Whether the record shows that another runner runs, or has run, the job this time. That holds even if its
+    /// lease has expired since: it may have finished, and only failed to release the lease.
     pub(super) fn ran_elsewhere(&self, view: &View) -> bool {
         let Some(before) = self.observed.as_ref().filter(|_| self.once) else { return false };
-        before.state != view.seen && self.is_owned_by_another(view)
+        !before.state.is_same_write(&view.seen) && self.is_owned_by_another(view)
     }
 
     /// Whether the store refused a takeover although the record was unchanged for long enough. That means
-    /// that the holder is alive.
+    /// that the holder is alive, unless a restart of the store has put the record in quarantine.
     pub(super) fn is_refused(&self, sent: Duration, view: &View) -> bool {
-        self.once && self.takeover_state(sent).is_some() && self.is_owned_by_another(view)
+        let is_takeover = self.once && self.takeover_state(sent).is_some();
+        is_takeover && view.standing != Standing::Quarantine && self.is_owned_by_another(view)
     }
 
-    /// A record in quarantine shows no run: its owner is dead, or only a restart of the store has changed it.
     fn is_owned_by_another(&self, view: &View) -> bool {
-        view.standing != Standing::Quarantine && !view.owner.is_empty() && view.owner != self.terms.owner
+        !view.owner.is_empty() && view.owner != self.terms.owner
     }
 
     /// Whether the next request must be a read instead of an acquire. The contender must not acquire a lease

@@ -75,6 +75,19 @@ pub struct Contender {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen(pub String);
 
+impl Seen {
+    /// The same write as another server shows it, which may have lost later ones. That is a new state, so a
+    /// contender's wait begins again.
+    pub(crate) fn shown_by(self, server: u64) -> Self {
+        Self(format!("{}@{server}", self.0))
+    }
+
+    /// Whether both states come from the same write, whichever server shows it.
+    pub(crate) fn is_same_write(&self, other: &Self) -> bool {
+        self.0.split('@').next() == other.0.split('@').next()
+    }
+}
+
 /// A request to the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {

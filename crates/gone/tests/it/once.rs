@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
+use std::ops::Range;
 use std::time::Duration;
 
 use gone::lease::rules::{Contender, Kept, Reply, Request, Scene, decide};
@@ -50,6 +51,7 @@ struct World {
     kept: Kept,
     /// Whether runners die while their job runs.
     deadly: bool,
+    job_lasts: Range<Millis>,
     running: Option<usize>,
     runs: usize,
 }
@@ -65,6 +67,7 @@ impl World {
             hosts: (0..HOSTS).map(|_| Host::default()).collect(),
             kept: Kept::default(),
             deadly: false,
+            job_lasts: 1..60_000,
             running: None,
             runs: 0,
         }
@@ -89,15 +92,20 @@ impl World {
             let off = self.rng.within(0..APART);
             self.at(begin + off, host, Event::Start);
         }
-        while let Some(Reverse((time, number))) = self.events.pop() {
+        self.run_until(begin + EVERY);
+        assert!(self.hosts.iter().all(|host| host.lease.is_none()), "a host waits for ever");
+        assert!(self.events.is_empty(), "a host was busy until the next time");
+        self.runs
+    }
+
+    fn run_until(&mut self, end: Millis) {
+        while let Some(&Reverse((time, number))) = self.events.peek().filter(|next| next.0.0 < end) {
+            self.events.pop();
             self.now = time;
             let (host, event) = self.waiting.remove(&number).unwrap();
             self.happens(host, event, number);
         }
-        assert!(self.hosts.iter().all(|host| host.lease.is_none()), "a host waits for ever");
-        assert!(self.now < begin + EVERY, "a host was busy until the next time");
-        self.now = begin + EVERY;
-        self.runs
+        self.now = end;
     }
 
     fn happens(&mut self, host: usize, event: Event, number: u64) {
@@ -180,7 +188,7 @@ impl World {
     fn begin(&mut self, host: usize) {
         assert_eq!(self.running.replace(host), None, "two at a time");
         self.runs += 1;
-        let lasts = self.rng.within(1..60_000);
+        let lasts = self.rng.within(self.job_lasts.clone());
         if std::mem::take(&mut self.deadly) {
             self.at(self.now + lasts / 2, host, Event::Die);
         } else {
@@ -202,4 +210,25 @@ fn ten_hosts_run_a_job_once_and_a_host_that_dies_stops_it_for_one_expiry_at_most
             assert!(expected.contains(&runs), "SEED={seed}: {runs} runs in round {round}");
         }
     }
+}
+
+#[test]
+fn a_host_that_was_cut_off_leaves_the_job_to_a_holder_whose_release_was_lost() {
+    let mut world = World::new(0);
+    world.job_lasts = EXPIRY / 2 + 1000..EXPIRY;
+    // The first run leaves a free lease, which host 0 takes for the second.
+    world.at(0, 0, Event::Start);
+    world.run_until(EVERY);
+    world.at(EVERY, 0, Event::Start);
+    world.at(EVERY + 1000, 1, Event::Start);
+    world.run_until(EVERY + 2000);
+    assert_eq!((world.runs, world.running), (2, Some(0)));
+    // Host 1 has read the record once. It misses the renewal, and reads again only after the lease has expired.
+    world.hosts[1].cut_until = EVERY + 3 * EXPIRY;
+    world.run_until(EVERY + EXPIRY / 2);
+    world.hosts[0].cut_until = Millis::MAX;
+    world.run_until(2 * EVERY);
+    assert_eq!(world.runs, 2, "host 1 ran the job again");
+    assert!(world.hosts[1].lease.is_none(), "host 1 waits for ever");
+    assert!(!world.kept.record.unwrap().released, "the release was not lost");
 }

@@ -79,7 +79,11 @@ pub(crate) fn decide_acquire(
 
 /// Identifies a record's state. Excludes the version, which also changes when a TTL session ends.
 fn state_id(record: &LeaseRecord) -> Seen {
-    Seen(format!("{}/{}/{}", record.token, record.written, record.released))
+    let write = Seen(format!("{}/{}/{}", record.token, record.written, record.released));
+    match record.doubted_by {
+        Some(server) => write.shown_by(server),
+        None => write,
+    }
 }
 
 impl StoredState {
@@ -173,6 +177,20 @@ mod tests {
                 panic!()
             };
             assert_eq!((taken.token, taken.owner.as_str()), (1000, "b"), "not below the server's clock");
+        }
+    }
+
+    #[test]
+    fn another_server_shows_the_same_write_as_a_new_state_and_repeats_no_lost_write() {
+        let kept = LeaseRecord::held(5, "a", "", 10_000, 1);
+        let lost = kept.clone().rewritten(false);
+        let doubted = kept.clone().doubted(77);
+        assert_ne!(state_id(&doubted), state_id(&kept));
+        assert!(state_id(&doubted).is_same_write(&state_id(&kept)));
+        let renewed = doubted.rewritten(false);
+        assert_eq!(LeaseRecord::from_json("job", &renewed.to_json()).unwrap(), renewed);
+        for earlier in [kept, lost] {
+            assert!(!state_id(&renewed).is_same_write(&state_id(&earlier)));
         }
     }
 

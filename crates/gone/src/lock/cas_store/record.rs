@@ -21,6 +21,9 @@ pub(crate) struct LeaseRecord {
     pub(crate) released: bool,
     /// Changes with each write, so that a renewal is visible. Starts at a random number.
     pub(crate) written: u64,
+    /// The server that shows this record, if another one wrote it.
+    #[serde(skip)]
+    pub(crate) doubted_by: Option<u64>,
 }
 
 impl LeaseRecord {
@@ -37,7 +40,16 @@ impl LeaseRecord {
 
     /// The record for the next write: a renewal or a release.
     pub(crate) fn rewritten(self, released: bool) -> Self {
-        Self { written: self.written.wrapping_add(1), released, ..self }
+        // Just the next number could be that of a lost write, which a contender has seen and is waiting out.
+        let written = (self.written ^ self.doubted_by.unwrap_or(0)).wrapping_add(1);
+        Self { written, released, doubted_by: None, ..self }
+    }
+
+    /// A record that another server wrote, as this server must show it. The lease may have been renewed or taken
+    /// since, so it is not free, and what a waiter has seen before does not count. Its holder can still renew it.
+    pub(crate) fn doubted(self, server: u64) -> Self {
+        let owner = if self.released { String::new() } else { self.owner };
+        Self { owner, released: false, doubted_by: Some(server), ..self }
     }
 
     pub(crate) fn to_json(&self) -> Vec<u8> {

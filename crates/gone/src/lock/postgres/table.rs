@@ -170,7 +170,7 @@ impl CasStore for LeaseRow {
             LeaseRecord::from_json(&self.id, text.as_bytes()).map_err(|what| self.unexpected(what))?;
         // A write before this server's start does not show that the holder has lived through that.
         let is_own = number(5)? == server;
-        let record = if is_own { record } else { doubted(record, server) };
+        let record = if is_own { record } else { record.doubted(server.cast_unsigned()) };
         let is_alive = is_own && number(6)?.max(0).unsigned_abs() < record.expiry_ms;
         let (version, ttl_session) = (number(4)?.cast_unsigned(), is_alive.then(String::new));
         Ok(StoredState { record: Some(record), version, ttl_session, index: 0, clock_ms })
@@ -210,14 +210,4 @@ impl RegisterStore for RegisterRow {
         let durably = "(SELECT set_config('synchronous_commit', 'on', true)) IS NOT NULL";
         self.0.replace(version, text, durably).await
     }
-}
-
-/// A record that another server wrote, as this server must show it. The lease may have been renewed or taken
-/// since, so it is not free, and what a waiter has seen before does not count. Its holder can still renew it.
-fn doubted(mut record: LeaseRecord, server: i64) -> LeaseRecord {
-    record.written ^= server.cast_unsigned();
-    if std::mem::take(&mut record.released) {
-        record.owner.clear();
-    }
-    record
 }
