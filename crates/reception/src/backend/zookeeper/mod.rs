@@ -5,10 +5,12 @@
 //! | --- | --- |
 //! | `address`, `node` | parse URLs and node names |
 //! | `session`, `exhibitor` | the shared session, and discovery of its servers |
+//! | `client_task` | lets a runtime shut down while the client has watchers |
 //! | `presence` | registers and renews records |
 //! | `read`, `watch` | read lists and watch them for changes |
 
 mod address;
+mod client_task;
 mod exhibitor;
 mod node;
 mod presence;

@@ -14,6 +14,7 @@ use zookeeper_client as zk;
 use zookeeper_client::{Acl, Acls, Client, Permission, SessionInfo, SessionState};
 
 use super::address::{Address, Login, ServerSource};
+use super::client_task;
 use super::exhibitor::Exhibitor;
 use crate::backend::unreadable::UnreadableRecords;
 use crate::error::Error;
@@ -291,11 +292,11 @@ impl Sessions {
             Some(digest) => connector.with_auth("digest", digest.as_bytes()),
             None => connector,
         };
-        let servers = repeated(servers);
-        match session {
-            Some(session) => connector.with_session(session).connect(&servers).await,
-            None => connector.connect(&servers).await,
-        }
+        let connector = match session {
+            Some(session) => connector.with_session(session),
+            None => connector,
+        };
+        client_task::connect(connector.connect(&repeated(servers))).await
     }
 
     fn new_session(&self, client: Client, servers: String) -> ConnectedSession {

@@ -217,6 +217,23 @@ async fn a_dropped_record_ends_but_not_before_the_instant_that_its_owner_relies_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_watch_that_outlives_the_runtime_of_its_session_stays_quiet_and_the_record_expires() {
+    let server = Store::ZooKeeper.share().await;
+    let mut presence = dial_for(&server.url(), Duration::from_millis(1500)).register(&service("a"));
+    let elsewhere = std::thread::spawn(move || {
+        tokio::runtime::Runtime::new().unwrap().block_on(enter(&mut *presence));
+        presence
+    });
+    let mut presence = elsewhere.join().unwrap();
+    let theirs = dial(&server.url());
+    tokio::select! {
+        biased;
+        () = presence.alarm() => panic!("an alarm, although nothing serves the session"),
+        () = eventually("the record to end", LIMIT, async || list(&theirs).await.is_empty().then_some(())) => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_id_in_two_processes_is_listed_once_and_its_oldest_leads() {
     let server = Store::ZooKeeper.share().await;
     let (one, two) = (dial(&server.url()), dial(&server.url()));
