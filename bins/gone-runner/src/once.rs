@@ -291,7 +291,8 @@ async fn describe_holder(config: &Config, id: &Id) -> String {
         Ok(view) if !view.address.is_empty() => {
             // A token is the store's time of the acquisition, unless an earlier one was ahead of that clock.
             let ago = last_success::wall_clock().saturating_sub(Duration::from_millis(view.token));
-            format!("{id} runs on {}, begun {} s ago", view.address, ago.as_secs())
+            let runs = if view.standing == Standing::Quarantine { "ran" } else { "runs" };
+            format!("{id} {runs} on {}, begun {} s ago", view.address, ago.as_secs())
         }
         _ => format!("{id} runs on another host"),
     }

@@ -14,11 +14,15 @@ impl Lease {
         Self { once: true, ..self }
     }
 
-    /// Whether the record shows that another runner runs, or has run, the job this time. That holds even if its
-    /// lease has expired since: it may have finished, and only failed to release the lease.
+    /// Whether the record shows that another runner runs, or has run, the job this time.
     pub(super) fn ran_elsewhere(&self, view: &View) -> bool {
         let Some(before) = self.observed.as_ref().filter(|_| self.once) else { return false };
-        !before.state.is_same_write(&view.seen) && self.is_owned_by_another(view)
+        let (was, is) = (before.state.token_and_write(), view.seen.token_and_write());
+        // A later write counts even if its lease has expired: the holder may have finished, and only failed to release
+        // it. An earlier one is what a store shows after it has lost writes. But a holder that has lived through a
+        // restart of PostgreSQL numbers its writes anew.
+        let is_renumbered = view.standing != Standing::Quarantine && is.0 == was.0 && is != was;
+        (is > was || is_renumbered) && self.is_owned_by_another(view)
     }
 
     /// Whether the store refused a takeover although the record was unchanged for long enough. That means

@@ -76,15 +76,11 @@ pub struct Contender {
 pub struct Seen(pub String);
 
 impl Seen {
-    /// The same write as another server shows it, which may have lost later ones. That is a new state, so a
-    /// contender's wait begins again.
-    pub(crate) fn shown_by(self, server: u64) -> Self {
-        Self(format!("{}@{server}", self.0))
-    }
-
-    /// Whether both states come from the same write, whichever server shows it.
-    pub(crate) fn is_same_write(&self, other: &Self) -> bool {
-        self.0.split('@').next() == other.0.split('@').next()
+    /// The token and the number of the write, with which the state ends in every store.
+    pub(crate) fn token_and_write(&self) -> (u64, u64) {
+        let mut numbers = self.0.rsplit('/').map(|number| number.parse().unwrap_or(0));
+        let write = numbers.next().unwrap_or(0);
+        (numbers.next().unwrap_or(0), write)
     }
 }
 

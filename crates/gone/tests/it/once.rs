@@ -49,6 +49,8 @@ struct World {
     number: u64,
     hosts: Vec<Host>,
     kept: Kept,
+    /// The store's server process.
+    server: &'static str,
     /// Whether runners die while their job runs.
     deadly: bool,
     job_lasts: Range<Millis>,
@@ -66,6 +68,7 @@ impl World {
             number: 0,
             hosts: (0..HOSTS).map(|_| Host::default()).collect(),
             kept: Kept::default(),
+            server: "one",
             deadly: false,
             job_lasts: 1..60_000,
             running: None,
@@ -147,7 +150,7 @@ impl World {
         }
         let owner = owner.clone();
         let from = Contender { owner, address: format!("host-{host}"), expiry_ms: EXPIRY, compat: false };
-        let (scene, before) = (Scene { now_us: self.now * 1000, run: "one" }, self.kept.clone());
+        let (scene, before) = (Scene { now_us: self.now * 1000, run: self.server }, self.kept.clone());
         let reply: Reply = decide(&mut self.kept, &scene, &from, request).0;
         if !matches!(reply, Reply::Acquired { .. }) && self.running != Some(host) && self.rng.percent(5) {
             self.hosts[host].cut_until = self.now + self.rng.within(0..90_000);
@@ -231,4 +234,26 @@ fn a_host_that_was_cut_off_leaves_the_job_to_a_holder_whose_release_was_lost() {
     assert_eq!(world.runs, 2, "host 1 ran the job again");
     assert!(world.hosts[1].lease.is_none(), "host 1 waits for ever");
     assert!(!world.kept.record.unwrap().released, "the release was not lost");
+}
+
+#[test]
+fn a_store_that_goes_back_to_an_earlier_write_shows_no_run() {
+    // The copy has the first run's released lease, or the second's before its renewal.
+    for copied_at in [EVERY, EVERY + 1000] {
+        let mut world = World::new(0);
+        world.job_lasts = EXPIRY..EXPIRY + 1;
+        world.at(0, 0, Event::Start);
+        world.run_until(EVERY);
+        // The second run's host dies after it has renewed its lease.
+        world.deadly = true;
+        world.at(EVERY, 0, Event::Start);
+        world.run_until(copied_at);
+        let copy = world.kept.clone();
+        world.at(2 * EVERY, 1, Event::Start);
+        world.run_until(2 * EVERY + 1000);
+        assert!(world.runs == 2 && world.kept != copy);
+        (world.kept, world.server) = (copy, "two");
+        world.run_until(4 * EVERY);
+        assert_eq!(world.runs, 3, "the job was skipped, with a copy of {copied_at} ms");
+    }
 }

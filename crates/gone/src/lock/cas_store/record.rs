@@ -40,7 +40,7 @@ impl LeaseRecord {
 
     /// The record for the next write: a renewal or a release.
     pub(crate) fn rewritten(self, released: bool) -> Self {
-        // Just the next number could be that of a lost write, which a contender has seen and is waiting out.
+        // Adding one alone could repeat the number of a lost write, which a contender is waiting out.
         let written = (self.written ^ self.doubted_by.unwrap_or(0)).wrapping_add(1);
         Self { written, released, doubted_by: None, ..self }
     }
