@@ -33,7 +33,7 @@ impl Row {
         self.seen[at].exists() && !self.is_lacked_by(at)
     }
 
-    fn agree(&self, one: usize, other: usize) -> bool {
+    pub(crate) fn agree(&self, one: usize, other: usize) -> bool {
         let (own, theirs) = (self.seen[one], self.seen[other]);
         self.is_held_by(one) == self.is_held_by(other)
             && match self.probe.kind {
@@ -171,7 +171,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Whether a checked replica answers as this one does, or else all others do.
-    fn is_confirmed(&self, row: &Row, at: usize) -> bool {
+    pub(crate) fn is_confirmed(&self, row: &Row, at: usize) -> bool {
         let agrees = |other: usize| !row.seen[other].is_unknown() && row.agree(at, other);
         self.peers(at).any(|other| self.replicas[other].is_checked() && agrees(other))
             || self.peers(at).next().is_some() && self.peers(at).all(agrees)
@@ -195,37 +195,5 @@ impl<'a> Comparison<'a> {
         self.has_confirmed_state(at)
             || (left_at == Some(0) || self.has_older(at, left_at.unwrap_or(0)))
                 && self.rows.iter().all(is_explained)
-    }
-
-    /// Whether a replica is known to have the acknowledged data, so that it may overwrite the one of this
-    /// finding. `target` is that one, unless it is inactive.
-    pub(crate) fn may_be_copied(&self, at: usize, finding: &Finding, target: Option<usize>) -> bool {
-        let is_alone =
-            !self.peers(at).any(|other| self.replicas[other].is_clear() && self.replicas[other].is_checked());
-        let would_destroy = |row: &Row| {
-            let is_deleted =
-                |other: usize| self.is_confirmed(row, at) && !self.replicas[other].is_witness(&row.probe);
-            let may_be_there =
-                target.is_none_or(|target| row.seen[target].is_unknown()) && !self.is_confirmed(row, at);
-            row.is_lacked_by(at)
-                && (may_be_there || row.answered().any(|other| row.is_held_by(other) && !is_deleted(other)))
-        };
-        let agreed_until = finding.sequence.map_or(u64::MAX, |first| first - 1);
-        // A backup may lack only changes. Unless the target is known to have lost data, either may be the old one.
-        let may_be_old = |row: &Row| {
-            let differs = |other: usize| {
-                row.is_held_by(other)
-                    && row.is_held_by(at)
-                    && row.seen[other].fingerprint.contradicts(row.seen[at].fingerprint)
-            };
-            row.is_current
-                && row.probe.sequence.max(row.probe.changed) <= agreed_until
-                && target.is_some_and(differs)
-        };
-        let needs_support = self.replicas[at].record.has_blind_spot
-            || finding.reason == Reason::State
-            || finding.reason != Reason::Data && self.rows.iter().any(may_be_old);
-        !(is_alone && needs_support || self.rows.iter().any(would_destroy))
-            && (self.has_confirmed_state(at) || self.has_older(at, agreed_until))
     }
 }

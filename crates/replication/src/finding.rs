@@ -1,6 +1,5 @@
 //! What the proxy has concluded about a node. It is stored in the log, as a note of that node.
 
-use common::node::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The part of a node's state that outlasts a restart.
@@ -18,9 +17,8 @@ pub struct Record {
     /// The last write that it had when it was last known to have its data. Later ones prove nothing, since an
     /// empty node gets them too.
     pub(crate) left_at: Option<u64>,
-    /// Some of its data can no longer be probed, so it is not copied without a second node's support.
-    pub(crate) has_blind_spot: bool,
-    /// There was a sign that it has lost data, though too weak for a verdict. Probes no longer vouch for it.
+    /// There was a sign that it has lost data, though too weak for a verdict. Probes no longer vouch for it, and
+    /// healing does not copy it.
     pub(crate) is_suspect: bool,
     /// The first write that has failed since counters last agreed. It may have used up an id on some nodes.
     pub(crate) first_failed: Option<u64>,
@@ -38,6 +36,9 @@ pub struct OutOfSync {
     pub(crate) first_wrong: Option<u64>,
     /// An operator has sent writes again: it is on probation once it has those before this sequence.
     pub(crate) retried_before: Option<u64>,
+    /// A write that it has acknowledged, and that the nodes in sync have refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sole_write: Option<u64>,
 }
 
 /// How a node was found to differ.
@@ -133,22 +134,6 @@ impl Finding {
             Reason::TableFull => format!("Its table of ids was full at write {write}"),
         }
     }
-
-    /// What an operator does about the node.
-    pub fn next_step(&self, node: &NodeId) -> String {
-        let path = format!("/nodes/{}/{}", node.host(), node.port());
-        let first = match self.reason {
-            Reason::DeadLetter => "Repair the node and retry its dead letters, or copy",
-            Reason::Ids => {
-                "If the service generates these ids, use --mode primary, with a translate.min-length that covers them. Then copy"
-            }
-            Reason::TableFull => "Raise translate.max-ids, then copy",
-            _ => "Copy",
-        };
-        format!(
-            "{first} the data of a node that is in sync: POST {path}/clone?from=HOST:PORT. If you know that its data is right: POST {path}/in-sync"
-        )
-    }
 }
 
 #[cfg(test)]
@@ -159,7 +144,21 @@ mod tests {
     fn a_record_without_the_newer_fields_opens_whole() {
         let stored = r#"{"out_of_sync":{"finding":{"reason":"status","sequence":18,"status":404,"other":["h:1",201]},"found_ms":5,"first_wrong":18,"retried_before":null},"probation":true,"unchecked":true,"since":3,"primary":true}"#;
         let again = serde_json::to_string(&serde_json::from_str::<Record>(stored).unwrap()).unwrap();
-        let newer = r#","left_at":null,"has_blind_spot":false,"is_suspect":false,"first_failed":null"#;
+        let newer = r#","left_at":null,"is_suspect":false,"first_failed":null"#;
         assert_eq!(again.replace(newer, ""), stored);
+    }
+
+    #[test]
+    fn a_record_of_release_0_3_opens() {
+        let stored = r#"{"out_of_sync":null,"probation":false,"unchecked":true,"since":3,"primary":false,"left_at":2,"has_blind_spot":true,"is_suspect":true,"first_failed":9}"#;
+        let expected = Record {
+            unchecked: true,
+            since: 3,
+            left_at: Some(2),
+            is_suspect: true,
+            first_failed: Some(9),
+            ..Record::default()
+        };
+        assert_eq!(serde_json::from_str::<Record>(stored).unwrap(), expected);
     }
 }

@@ -14,6 +14,7 @@ mod event;
 mod finding;
 mod fingerprint;
 mod floor;
+mod grounds;
 mod group;
 mod probe;
 mod replica;
@@ -28,7 +29,6 @@ pub use event::{
 pub use finding::{Finding, OutOfSync, Reason, Record};
 pub use fingerprint::{ComparedFields, Fingerprint};
 pub use floor::{Floor, Level};
-pub use group::Group;
+pub use group::{Group, NodeReport, Status};
 pub use probe::{Exchange, Probe, ProbeKind, Seen, may_show_loss};
-pub use replica::{NodeReport, Status};
 pub use role::{Access, Role};

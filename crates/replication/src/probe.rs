@@ -141,6 +141,10 @@ impl Seen {
         (200..300).contains(&self.status)
     }
 
+    pub(crate) fn is_missing(&self) -> bool {
+        may_show_loss(self.status)
+    }
+
     pub(crate) fn is_unknown(&self) -> bool {
         matches!(self.status, ..200 | 408 | 425 | 429 | 500..)
     }

@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use common::node::NodeId;
-use serde::Serialize;
 
 use crate::event::Observation;
-use crate::finding::{OutOfSync, Record};
+use crate::finding::Record;
 use crate::probe::Probe;
 use crate::role::Access;
 
@@ -72,33 +71,6 @@ pub(crate) struct Checks {
     pub(crate) others_cleared: Duration,
 }
 
-/// Whether a node is known to have the same data as the others.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Status {
-    /// Nothing says that it differs.
-    InSync,
-    /// It serves, but nothing has shown that it kept its data while it was away.
-    Unchecked,
-    /// It was away, and serves nobody until it has been compared.
-    Probation,
-    /// It serves nobody until an answer of its own has been judged.
-    InDoubt,
-    /// It differs, and serves nobody.
-    OutOfSync,
-}
-
-/// What operators are shown of a node.
-#[derive(Debug, Clone)]
-pub struct NodeReport {
-    /// Whether it is known to have the same data as the others.
-    pub status: Status,
-    /// Why it is out of sync.
-    pub out_of_sync: Option<OutOfSync>,
-    /// The first write that it is in doubt about.
-    pub doubt: Option<u64>,
-}
-
 impl Replica {
     pub(crate) fn is_out_of_sync(&self) -> bool {
         self.record.out_of_sync.is_some()
@@ -157,14 +129,10 @@ impl Replica {
         self.writes.doubts.first().into_iter().chain(self.writes.open.keys().next()).min().copied()
     }
 
-    pub(crate) fn report(&self) -> NodeReport {
-        let status = match &self.record {
-            Record { out_of_sync: Some(_), .. } => Status::OutOfSync,
-            _ if self.first_doubt().is_some() => Status::InDoubt,
-            Record { probation: true, .. } => Status::Probation,
-            Record { unchecked: true, .. } => Status::Unchecked,
-            _ => Status::InSync,
-        };
-        NodeReport { status, out_of_sync: self.record.out_of_sync.clone(), doubt: self.first_doubt() }
+    /// The last write that it got before it may have come to differ.
+    pub(crate) fn last_write_before_difference(&self) -> u64 {
+        let left_at = self.record.left_at.filter(|_| self.record.probation || self.record.unchecked);
+        let differs_at = self.record.out_of_sync.as_ref().and_then(|out| out.finding.sequence);
+        left_at.or(differs_at.map(|sequence| sequence - 1)).unwrap_or(u64::MAX)
     }
 }

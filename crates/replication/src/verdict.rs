@@ -69,6 +69,25 @@ pub(crate) struct Ruling {
 }
 
 impl Vote {
+    /// An answer that is only compared with, and takes no part in a ruling.
+    pub(crate) fn of_answer(status: u16, evidence: Evidence) -> Self {
+        let status = Some(status);
+        Self {
+            status,
+            evidence,
+            is_reliable: false,
+            is_audited: false,
+            is_out_of_sync: true,
+            reuses_id: false,
+        }
+    }
+
+    /// Whether the node may not have stored the write that another has accepted. With 2xx it has, if under another id.
+    /// A redirect to a different place may be the refusal of a form.
+    pub(crate) fn refuses(&self, accepted: &Self) -> bool {
+        self.class() != Some(2) && self.difference(accepted, true).is_some()
+    }
+
     fn fingerprint(&self) -> Fingerprint {
         Fingerprint(self.evidence.fingerprint)
     }

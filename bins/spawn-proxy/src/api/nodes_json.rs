@@ -64,7 +64,7 @@ impl SyncView {
     /// `None` for a node that is in sync, or of which its queue says all that is known.
     pub(super) fn of<L>(shared: &Shared<L>, entry: &NodeEntry) -> Option<Self> {
         let id = &entry.node.id;
-        let NodeReport { status: state, out_of_sync, doubt } =
+        let NodeReport { status: state, out_of_sync, next_step: next, doubt } =
             shared.local_driver()?.inspect(|group| group.report(id))?;
         if let Some(OutOfSync { finding, found_ms, .. }) = out_of_sync {
             let answers = finding
@@ -73,7 +73,6 @@ impl SyncView {
                 .into_iter()
                 .chain(finding.other.clone())
                 .collect();
-            let next = finding.next_step(id);
             let view = FindingView { reason: finding.reason, answers, since: time(found_ms), next };
             return Some(Self {
                 state,

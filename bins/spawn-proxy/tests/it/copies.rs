@@ -5,6 +5,7 @@ mod differing;
 mod doubt;
 mod equal;
 mod harmless;
+mod healing;
 mod linearizable;
 mod primary;
 mod profiles;
@@ -56,6 +57,13 @@ impl Proxy {
     /// Calls an action of a node in the API.
     async fn act(&self, node: SocketAddr, action: &str) -> Response {
         ask("POST", &format!("/nodes/{}/{}/{action}", node.ip(), node.port())).of(self.api).await
+    }
+
+    /// Does some work on a node while it is in maintenance.
+    async fn maintain(&self, copy: &Service, work: impl FnOnce()) {
+        self.change(copy.addr, r#"{"maintenance":true}"#).await;
+        work();
+        self.change(copy.addr, r#"{"maintenance":false}"#).await;
     }
 
     async fn queue(&self, node: SocketAddr) -> Value {

@@ -196,7 +196,7 @@ impl Step<'_> {
     }
 
     fn begin_audit(&mut self) -> Option<Audit> {
-        let healing = self.healing_due();
+        let healing = self.review_repairs();
         if !self.group.policy.takes_out || self.group.replicas.len() < 2 && healing.is_none() {
             return None;
         }
@@ -390,10 +390,6 @@ impl Step<'_> {
     fn prune_sample(&mut self, audit: &Audit) {
         let group = &mut *self.group;
         for row in audit.rows.iter().filter(|row| row.is_current) {
-            // A node that has lost data refuses its lost sessions in just the same way.
-            for at in row.answered().filter(|at| row.seen[*at].is_refusal()) {
-                group.replicas[at].record.has_blind_spot = true;
-            }
             if row.is_refused() || (0..row.seen.len()).all(|at| row.is_lacked_by(at)) {
                 group.sample.remove(|probe| probe.is(&row.probe));
             } else if !row.differs()

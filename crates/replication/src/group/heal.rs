@@ -1,4 +1,4 @@
-//! Healing: overwrites a node that is out of sync, right after an audit has shown that the source has the data.
+//! Healing: overwrites a node that is out of sync, right after an audit, if there are [grounds](crate::grounds) to.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,38 +9,61 @@ use super::audit::Audit;
 use super::{Group, Step};
 use crate::comparison::Comparison;
 use crate::event::Effect;
-use crate::finding::{Finding, Reason};
+use crate::finding::{OutOfSync, Reason};
+use crate::grounds::{self, Ground, Obstacle, Target};
+use crate::replica::Replica;
 
-/// The pause after each clone of one node. After these a person has to look, since copies do not help.
-const PAUSES: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
+/// The pause before each clone of one node. After these a person has to look, since copies do not help.
+const PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(5), Duration::from_secs(60)];
 /// A node that has not needed a clone for this long starts afresh.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Default)]
 pub(super) struct Healing {
-    targets: BTreeMap<NodeId, Target>,
-    /// The target of the clone under way, and whether its source was suspect before.
-    running: Option<(NodeId, bool)>,
+    repairs: BTreeMap<NodeId, Repair>,
+    /// The target of the clone under way.
+    running: Option<NodeId>,
 }
 
-/// A node that needs a clone, or has had one recently.
+/// The repair of a node that needs a clone, or has had one recently.
 #[derive(Debug, Default)]
-struct Target {
+struct Repair {
     /// From when on it is to be cloned; `None` while it needs no clone, or cannot have one.
     due: Option<Duration>,
-    finding: Option<Finding>,
+    out_of_sync: Option<OutOfSync>,
+    /// The node has answered no client after this write.
+    last_served: u64,
     clones: usize,
     last_ended: Duration,
     /// Its last clone failed, which left it inactive.
     is_incomplete: bool,
-    has_warned: bool,
+    /// It was plainly empty before its last clone.
+    was_empty: bool,
+    obstacle: Option<Obstacle>,
+}
+
+/// What an audit means for one repair.
+enum Plan {
+    Clone {
+        source: usize,
+        ground: Ground,
+    },
+    /// A later audit may decide.
+    Wait,
+    AskPerson(Obstacle),
 }
 
 impl Healing {
     pub(super) fn ended(&mut self, now: Duration, has_failed: bool) {
-        if let Some(target) = self.running.take().and_then(|(node, _)| self.targets.get_mut(&node)) {
-            (target.last_ended, target.is_incomplete) = (now, has_failed);
+        if let Some(repair) = self.running.take().and_then(|node| self.repairs.get_mut(&node)) {
+            repair.last_ended = now;
+            repair.is_incomplete = has_failed;
         }
+    }
+
+    /// Why this node is left to a person, if it is.
+    pub(super) fn obstacle(&self, node: &NodeId) -> Option<Obstacle> {
+        self.repairs.get(node)?.obstacle
     }
 }
 
@@ -49,107 +72,180 @@ impl Group {
     /// which the copy would not share. False if it is a healing whose source has come into question since its audit.
     pub fn may_copy(&self, from: &NodeId, to: &NodeId) -> Option<bool> {
         let source = &self.replicas[self.find(from)?];
-        let healing = self.healing.running.as_ref().filter(|(target, _)| target == to);
-        // After a restart, it is no longer known which clone is a healing.
-        let is_fit = !(self.policy.heals && source.is_out_of_sync())
-            && healing.is_none_or(|(_, was_suspect)| {
-                source.is_checked() && (*was_suspect || !source.record.is_suspect)
-            });
-        (!is_fit || source.first_doubt().is_none()).then_some(is_fit)
+        let is_in_question = if self.healing.running.as_ref() == Some(to) {
+            !source.is_checked() || source.record.is_suspect
+        } else {
+            // After a restart, it is no longer known which clone is a healing.
+            self.policy.heals && source.is_out_of_sync()
+        };
+
+        if is_in_question { Some(false) } else { source.first_doubt().is_none().then_some(true) }
     }
 }
 
 impl Step<'_> {
-    /// The latest time at which a clone became due, if any is.
-    pub(super) fn healing_due(&mut self) -> Option<Duration> {
+    /// Brings the repairs up to date. Returns the latest time at which a clone became due, if any is.
+    pub(super) fn review_repairs(&mut self) -> Option<Duration> {
         // One at a time, because a source takes no writes while it is copied.
         let is_busy = self.group.healing.running.is_some()
-            || self.group.replicas.iter().any(|own| own.observed.is_copied);
+            || self.group.replicas.iter().any(|replica| replica.observed.is_copied);
         if !self.group.policy.heals || is_busy {
-            self.group.healing.targets.values_mut().for_each(|target| target.due = None);
+            for repair in self.group.healing.repairs.values_mut() {
+                repair.due = None;
+                repair.obstacle = None;
+            }
             return None;
         }
-        let mut targets = std::mem::take(&mut self.group.healing.targets);
-        for own in self.group.replicas.iter().filter(|own| own.is_out_of_sync()) {
-            targets.entry(own.id.clone()).or_default();
+
+        let mut repairs = std::mem::take(&mut self.group.healing.repairs);
+        for replica in self.group.replicas.iter().filter(|replica| replica.is_out_of_sync()) {
+            repairs.entry(replica.id.clone()).or_default();
         }
-        targets.retain(|node, target| self.review_target(node, target));
-        let due = targets.values().filter_map(|target| target.due).filter(|due| self.has_come(*due)).max();
-        self.group.healing.targets = targets;
+        repairs.retain(|node, repair| self.review_repair(node, repair));
+
+        let due = repairs.values().filter_map(|repair| repair.due).filter(|due| self.has_come(*due)).max();
+        self.group.healing.repairs = repairs;
         due
     }
 
-    /// Returns whether the target is still of interest.
-    fn review_target(&self, node: &NodeId, target: &mut Target) -> bool {
-        let replica = self.group.find(node).map(|at| &self.group.replicas[at]);
-        let out = replica.filter(|own| own.is_present()).and_then(|own| own.record.out_of_sync.as_ref());
-        target.is_incomplete &= replica.is_none();
-        // A copy would have a full table too.
-        match out.filter(|out| out.retried_before.is_none() && out.finding.reason != Reason::TableFull) {
-            Some(out) => target.finding = Some(out.finding.clone()),
-            None if target.is_incomplete => {}
-            None => {
-                target.due = None;
-                return self.now < target.last_ended + FORGOTTEN_AFTER;
+    /// Returns whether the repair is still of interest.
+    fn review_repair(&self, node: &NodeId, repair: &mut Repair) -> bool {
+        let replica = self.group.find(node).map(|index| &self.group.replicas[index]);
+        repair.is_incomplete &= replica.is_none();
+
+        if let Some(out_of_sync) = replica.and_then(needs_clone) {
+            if repair.out_of_sync.as_ref() != Some(out_of_sync) {
+                repair.out_of_sync = Some(out_of_sync.clone());
+                repair.last_served = self.group.floor.max(out_of_sync.finding.sequence.unwrap_or(0));
             }
+        } else if !repair.is_incomplete {
+            repair.due = None;
+            repair.obstacle = None;
+            return self.now < repair.last_ended + FORGOTTEN_AFTER;
         }
-        if let Some(pause) =
-            target.clones.checked_sub(1).map_or(Some(&Duration::ZERO), |last| PAUSES.get(last))
-        {
-            target.due.get_or_insert(self.now.max(target.last_ended + *pause));
-        } else if !std::mem::replace(&mut target.has_warned, true) {
-            tracing::error!(%node, clones = target.clones, "healing gives up on the node: find out why it differs, then clone it by hand; if the nodes keep differing, run this service under standby-runner");
+
+        match PAUSES.get(repair.clones) {
+            Some(pause) => {
+                repair.due.get_or_insert(self.now.max(repair.last_ended + *pause));
+            }
+            None if repair.obstacle == Some(Obstacle::ClonesDoNotHelp) => {}
+            None => {
+                repair.obstacle = Some(Obstacle::ClonesDoNotHelp);
+                tracing::error!(%node, clones = repair.clones, "healing gives up on the node: find out why it differs, then clone it by hand; if the nodes keep differing, run this service under standby-runner");
+            }
         }
         true
     }
 
-    /// Begins a clone that was due when this audit began, if the audit shows that it destroys nothing.
+    /// Begins a clone that was due when this audit began, if the audit gives grounds for it.
     pub(super) fn heal(&mut self, audit: &Audit) {
-        self.healing_due();
-        // A clone forgets its target's answers, so the source must have those that a node with a backlog needs.
-        let in_sync = self.group.replicas.iter().filter(|own| !own.is_out_of_sync());
-        let first = in_sync
-            .map(|own| own.first_doubt().unwrap_or(u64::MAX).min(self.ledger.cursor(&own.id)))
-            .min()
-            .unwrap_or(0);
-        let oldest = self.outcomes(first);
-        let has_oldest = |at: usize| oldest.iter().any(|own| own.at == at);
-        let (replicas, Healing { targets, running }) = (&self.group.replicas, &mut self.group.healing);
-        if replicas.iter().any(|own| own.is_present() && !own.checks.differences.is_empty()) {
+        self.review_repairs();
+        let is_in_question =
+            |replica: &Replica| replica.is_present() && !replica.checks.differences.is_empty();
+        if !audit.is_fresh(self.now) || self.group.replicas.iter().any(is_in_question) {
             return;
         }
-        for (node, target) in
-            targets.iter_mut().filter(|(_, own)| own.due.is_some_and(|due| due <= audit.began))
-        {
-            let Some(finding) = &target.finding else { continue };
-            let place = replicas.iter().position(|own| own.id == *node);
-            if place.is_some_and(|at| !audit.has_reached(at)) {
-                continue;
-            }
 
-            let is_source = |at: &usize| {
-                let own = &replicas[*at];
-
-                (has_oldest(*at) || !place.is_some_and(has_oldest))
-                    && audit.is_fresh(self.now)
-                    && own.is_clear()
-                    && own.is_checked()
-                    && !own.observed.is_draining
-                    && (!own.observed.is_behind || own.observed.applied_before > self.group.floor)
-                    && audit.is_answered_by(*at)
-                    && Comparison { replicas, rows: &audit.rows }.may_be_copied(*at, finding, place)
-            };
-            let rank = |at: &usize| replicas[*at].record.primary;
-            if let Some(from) = (0..replicas.len()).filter(is_source).min_by_key(rank).map(|at| &replicas[at])
-            {
-                tracing::warn!(%node, from = %from.id, "healing: the node's data is overwritten with a copy");
-                (target.clones, target.due, target.has_warned) = (target.clones + 1, None, false);
-                *running = Some((node.clone(), from.record.is_suspect));
-                return self.effects.push(Effect::Heal(from.id.clone(), node.clone()));
-            }
-            if !std::mem::replace(&mut target.has_warned, true) {
-                tracing::warn!(%node, "healing waits for a person, because nothing shows that a node in sync has all acknowledged data: compare the nodes, since this one may have more, and then clone by hand");
+        let mut repairs = std::mem::take(&mut self.group.healing.repairs);
+        let due = repairs.iter_mut().filter(|(_, repair)| repair.due.is_some_and(|due| due <= audit.began));
+        for (node, repair) in due {
+            match self.plan_repair(audit, node, repair) {
+                Plan::Wait => {}
+                Plan::AskPerson(obstacle) => self.ask_person(node, repair, obstacle),
+                Plan::Clone { source, ground } => {
+                    self.begin_clone(source, node, repair, ground);
+                    break;
+                }
             }
         }
+        self.group.healing.repairs = repairs;
     }
+
+    fn plan_repair(&self, audit: &Audit, node: &NodeId, repair: &Repair) -> Plan {
+        let replicas = &self.group.replicas;
+        let Some(out_of_sync) = &repair.out_of_sync else { return Plan::Wait };
+        let target = Target { node: self.group.find(node), out_of_sync, was_empty: repair.was_empty };
+        if target.node.is_some_and(|target| !audit.has_reached(target)) {
+            return Plan::Wait;
+        }
+
+        // A node that has yet to get the writes that the target answered may still turn out to agree with the target.
+        let has_had_its_say = |index: &usize| {
+            let replica = &replicas[*index];
+            replica.is_clear()
+                && replica.observed.applied_before > repair.last_served
+                && audit.is_answered_by(*index)
+        };
+        let in_sync = (0..replicas.len())
+            .filter(|index| replicas[*index].is_present() && !replicas[*index].is_out_of_sync());
+        let (mut heard, unheard): (Vec<usize>, Vec<usize>) = in_sync.partition(has_had_its_say);
+        // The primary is the last choice, because a source takes no writes while it is copied.
+        heard.sort_by_key(|index| replicas[*index].record.primary);
+
+        let comparison = Comparison { replicas, rows: &audit.rows };
+        let mut plan = Plan::Wait;
+        let mut may_change = !unheard.is_empty();
+        for &source in &heard {
+            let peers: Vec<usize> = heard.iter().copied().filter(|peer| *peer != source).collect();
+            match grounds::find(&comparison, source, &peers, target) {
+                Ok(ground) if ground != Ground::SecondNodeAgrees && !unheard.is_empty() => {}
+                Ok(ground) if self.is_ready_to_be_copied(source, target) => {
+                    return Plan::Clone { source, ground };
+                }
+                Ok(_) => may_change = true,
+                Err(obstacle) => plan = Plan::AskPerson(obstacle),
+            }
+        }
+        if may_change { Plan::Wait } else { plan }
+    }
+
+    fn is_ready_to_be_copied(&self, source: usize, target: Target<'_>) -> bool {
+        let observed = &self.group.replicas[source].observed;
+        let keeps_up = !observed.is_behind || observed.applied_before > self.group.floor;
+
+        // A clone forgets its target's answers, so the source must have those that a node with a backlog needs.
+        let oldest = self.outcomes(self.oldest_unjudged_write());
+        let has_oldest = |node: usize| oldest.iter().any(|outcome| outcome.at == node);
+        let keeps_answers = has_oldest(source) || !target.node.is_some_and(has_oldest);
+
+        keeps_up && keeps_answers && !observed.is_draining
+    }
+
+    /// The oldest write that a node in sync has yet to get, or to be judged by.
+    fn oldest_unjudged_write(&self) -> u64 {
+        let in_sync = self.group.replicas.iter().filter(|replica| !replica.is_out_of_sync());
+        let oldest = |replica: &Replica| {
+            replica.first_doubt().unwrap_or(u64::MAX).min(self.ledger.cursor(&replica.id))
+        };
+        in_sync.map(oldest).min().unwrap_or(0)
+    }
+
+    fn begin_clone(&mut self, source: usize, node: &NodeId, repair: &mut Repair, ground: Ground) {
+        let from = self.group.replicas[source].id.clone();
+        tracing::warn!(%node, %from, ?ground, "healing: the node's data is overwritten with a copy");
+
+        repair.clones += 1;
+        repair.due = None;
+        repair.obstacle = None;
+        repair.was_empty = ground == Ground::TargetIsEmpty;
+        self.group.healing.running = Some(node.clone());
+        self.effects.push(Effect::Heal(from, node.clone()));
+    }
+
+    fn ask_person(&self, node: &NodeId, repair: &mut Repair, obstacle: Obstacle) {
+        if repair.obstacle.replace(obstacle) != Some(obstacle) {
+            let because = obstacle.explanation();
+            tracing::warn!(%node, because, "healing waits for a person: `spawn-proxy status` shows the choices");
+        }
+    }
+}
+
+/// Why a replica is out of sync, if a clone is what it needs now.
+fn needs_clone(replica: &Replica) -> Option<&OutOfSync> {
+    let out_of_sync = replica.record.out_of_sync.as_ref()?;
+    let is_being_repaired = out_of_sync.retried_before.is_some();
+    // A copy would have a full table too.
+    let is_curable = out_of_sync.finding.reason != Reason::TableFull;
+
+    (replica.is_present() && !is_being_repaired && is_curable).then_some(out_of_sync)
 }

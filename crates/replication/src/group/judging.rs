@@ -39,6 +39,9 @@ impl Step<'_> {
             self.save_record(heard[reference].at);
             self.differs(sequence, reason, &heard[index], &heard[reference]);
         }
+        let agreeing =
+            case.votes.iter().zip(&ruling.verdicts).filter(|(_, verdict)| **verdict == Verdict::Agrees);
+        self.note_sole_write(sequence, &outcomes, agreeing.map(|(vote, _)| vote));
         for ((own, vote), verdict) in heard.iter().zip(&case.votes).zip(&ruling.verdicts) {
             // An answer that agrees can stand in for the reference, whose node may be gone when a third one catches up.
             let is_confirmed = *verdict == Verdict::Agrees && case.votes.iter().any(|own| own.evidence.votes);
@@ -62,6 +65,26 @@ impl Step<'_> {
             self.group.sample.remove(|probe| probe.sequence == sequence);
         }
         ruling.advice.into_iter().for_each(|advice| self.advise(advice));
+    }
+
+    /// A node that has lost data may have acknowledged a write that the others refuse, such as a name that they know
+    /// is taken. It then has the only copy, which healing must not overwrite.
+    fn note_sole_write<'a>(
+        &mut self,
+        sequence: u64,
+        outcomes: &[Outcome],
+        agreeing: impl Iterator<Item = &'a Vote>,
+    ) {
+        let is_acknowledged_alone = self.group.policy.has_primary || self.group.policy.first_answers;
+        let told = outcomes.iter().find(|outcome| outcome.is_told() && outcome.is_accepted());
+        let Some(told) = told.filter(|_| is_acknowledged_alone) else { return };
+        let Some(out_of_sync) = &mut self.group.replicas[told.at].record.out_of_sync else { return };
+
+        let acknowledgement = Vote::of_answer(told.progress.status, told.progress.evidence);
+        if agreeing.filter(|vote| !vote.is_out_of_sync).any(|vote| vote.refuses(&acknowledgement)) {
+            out_of_sync.sole_write.get_or_insert(sequence);
+            self.save_record(told.at);
+        }
     }
 
     fn differs(&mut self, sequence: u64, reason: Reason, own: &Outcome, reference: &Outcome) {

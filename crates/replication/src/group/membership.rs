@@ -74,10 +74,6 @@ impl Step<'_> {
             return self.begin_probation(at);
         }
         own.checks.returned = own.is_checked().then_some((Duration::ZERO, 0));
-        if probes.is_empty() && newest > 0 {
-            // Nothing will ever show that it still has the data from before this start.
-            own.record.has_blind_spot = true;
-        }
         if !own.is_out_of_sync() {
             self.raise_floor(shown);
         }
@@ -190,11 +186,19 @@ impl Step<'_> {
             record.is_suspect = true;
             return;
         }
-        let next = finding.next_step(node);
-        tracing::error!(%node, reason = finding.message(), next, "the node is out of sync, and serves no more clients");
         writes.strikes.clear();
         let (sequence, found_ms) = (finding.sequence, self.now.as_millis() as u64);
-        record.out_of_sync = Some(OutOfSync { finding, found_ms, first_wrong, retried_before: None });
+        let sole_write = record.out_of_sync.as_ref().and_then(|out| out.sole_write);
+        record.out_of_sync = Some(OutOfSync {
+            finding: finding.clone(),
+            found_ms,
+            first_wrong,
+            retried_before: None,
+            sole_write,
+        });
+        let node = &self.group.replicas[at].id;
+        let next = self.group.next_step(node, &finding);
+        tracing::error!(%node, reason = finding.message(), next, "the node is out of sync, and serves no more clients");
         let findings =
             self.group.replicas.iter().filter_map(|own| Some(&own.record.out_of_sync.as_ref()?.finding));
         let alike = findings
@@ -216,7 +220,8 @@ impl Step<'_> {
                     // What it lacks of the data so far is accepted, and must not take it out again.
                     self.group.sample.remove(|_| true);
                 }
-                (record.has_blind_spot, record.is_suspect, checks.differences) = Default::default();
+                record.is_suspect = false;
+                checks.differences.clear();
                 self.cancel_audit();
                 self.admit(at, true);
             }

@@ -8,6 +8,7 @@ mod failures;
 mod heal;
 mod judging;
 mod membership;
+mod report;
 mod turn;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +20,9 @@ use smallvec::SmallVec;
 
 use crate::event::{Decision, Delivery, Effect, Event, Ledger, Policy};
 use crate::finding::{Finding, Reason};
-use crate::replica::{NodeReport, Replica};
+use crate::replica::Replica;
 use crate::sample::Sample;
+pub use report::{NodeReport, Status};
 
 /// The copies of one service.
 #[derive(Debug, Default)]
@@ -80,11 +82,6 @@ impl Group {
         step.settle();
         step.effects.extend(decision.map(Effect::Reply));
         step.effects
-    }
-
-    /// What is known of an active node; `None` if nodes are not judged.
-    pub fn report(&self, node: &NodeId) -> Option<NodeReport> {
-        self.find(node).filter(|_| self.policy.takes_out).map(|at| self.replicas[at].report())
     }
 
     /// Whether the node may have applied this pending write already.

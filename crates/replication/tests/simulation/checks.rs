@@ -18,6 +18,8 @@ pub(crate) struct Facts {
     pub(crate) seen: BTreeSet<u64>,
     /// The acknowledged ones, each with its row.
     pub(crate) acknowledged: BTreeMap<u64, Option<usize>>,
+    /// Those whose client was told that they are stored, even by a node that had lost data.
+    promised: BTreeSet<u64>,
     /// Those that a node has ended with 500, or given up, and those whose only copy was destroyed.
     pub(crate) failed: BTreeSet<u64>,
     /// Those whose answer was lost at some node.
@@ -87,7 +89,7 @@ impl World {
             let lacked = self.lacks(data, self.log.first_pending(node)).next();
             let is_last = (0..self.machines.len())
                 .all(|other| other == node || self.status(other).is_none_or(|own| own == Status::OutOfSync));
-            let is_excused = self.weather == Weather::UnseenLosses
+            let is_excused = matches!(self.weather, Weather::UnseenLosses | Weather::OneLoss)
                 || is_last
                 || self.facts.has_probed_mid_write
                 || self.status(node) != Some(Status::InSync);
@@ -105,6 +107,7 @@ impl World {
         self.check_server(node);
         if response.is_stored {
             self.facts.seen.insert(sequence);
+            self.facts.promised.insert(sequence);
             // What a damaged node hands out may collide with what was acknowledged before.
             if !self.machines[node].data.is_damaged {
                 self.facts.acknowledged.insert(sequence, response.row);
@@ -152,6 +155,30 @@ impl World {
     }
 
     pub(crate) fn check_healing(&mut self, from: usize, to: usize) {
+        if self.weather == Weather::OneLoss {
+            self.check_last_copies_survive(to);
+        } else {
+            self.check_probed_writes_survive(from, to);
+        }
+        self.facts.counts.healed += 1;
+    }
+
+    /// After a single loss, the promise has no exception.
+    fn check_last_copies_survive(&self, overwritten: usize) {
+        let has = |node: usize, sequence: &u64| self.machines[node].data.applied.contains(sequence);
+        let others = || (0..self.machines.len()).filter(|node| *node != overwritten);
+
+        for sequence in self.facts.promised.iter().filter(|sequence| has(overwritten, sequence)) {
+            assert!(
+                others().any(|node| has(node, sequence)),
+                "healing {} destroys the last copy of write {sequence}",
+                IDS[overwritten]
+            );
+        }
+    }
+
+    /// After a loss among other faults, healing still keeps what probes can see.
+    fn check_probed_writes_survive(&mut self, from: usize, to: usize) {
         let (source, target) = (&self.machines[from], &self.machines[to]);
         let destroyed = self
             .lacks(&source.data, self.log.first_pending(from))
@@ -167,7 +194,6 @@ impl World {
             IDS[to],
             IDS[from]
         );
-        self.facts.counts.healed += 1;
     }
 
     /// Its data, in which the rows of writes that failed only take up their ids.

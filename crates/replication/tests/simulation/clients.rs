@@ -57,7 +57,11 @@ impl World {
     pub(crate) fn random_request(&mut self) {
         let primary = self.serving().find(|node| self.proxy.links[*node].role.is_primary());
         let (is_rough, key) = (self.weather >= Weather::Rough, self.rng.random_range(0..5));
+        let is_one_loss = self.weather == Weather::OneLoss;
         match (self.rng.random_range(0..200), primary) {
+            (100..115, _) if is_one_loss => self.write(Write::Edit(key)),
+            (115..130, _) if is_one_loss => self.write(Write::Claim(key)),
+            (130..140, _) if is_one_loss => self.write(Write::Release(key)),
             (0..30, _) => self.write(Write::Create),
             (30..55, _) => self.write(Write::Put(key)),
             (55..62, _) => self.write(Write::Delete(key)),
@@ -66,7 +70,7 @@ impl World {
             (74, _) => self.write(Write::Import),
             (75..78, _) if self.policy.has_primary => self.write(Write::FailsLate),
             (78, _) if is_rough => self.write(Write::Crashes),
-            (79..81, Some(node)) if is_rough => self.write(Write::Form(node)),
+            (79..81, Some(node)) if is_rough || is_one_loss => self.write(Write::Form(node)),
             (81..85, _) => _ = self.send(Event::Read(Probe::new(ProbeKind::Read, ACTION, 0), false)),
             _ => self.read(),
         }

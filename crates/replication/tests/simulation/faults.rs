@@ -14,6 +14,8 @@ use crate::world::World;
 pub(crate) enum Weather {
     /// Only one machine with the leader of the proxies and a node is lost.
     Takeover = 0,
+    /// One node is emptied or restored, once, seen or unseen. All else is `Calm`.
+    OneLoss = 1,
     /// Nothing that makes a node differ, or leaves doubt.
     Calm = 5,
     /// Crashes, lost answers, full disks, and requests that nodes handle differently.
@@ -26,8 +28,9 @@ pub(crate) enum Weather {
 
 impl World {
     pub(crate) fn random_fault(&mut self) {
-        let (node, kind) =
-            (self.rng.random_range(0..self.machines.len()), self.rng.random_range(0..self.weather as u8));
+        let kinds = (self.weather as u8).max(Weather::Calm as u8);
+        let node = self.rng.random_range(0..self.machines.len());
+        let kind = self.rng.random_range(0..kinds);
         let millis = self.rng.random_range(20..8000);
         self.trace(format_args!("fault {kind} at {} for {millis} ms", IDS[node]));
         let (end, machine) = (self.now + Duration::from_millis(millis), &mut self.machines[node]);
@@ -78,6 +81,18 @@ impl World {
         if self.facts.doubles_nothing || are_aligned && serving.iter().any(is_current) {
             self.after(40_000..40_001, |world| assert!(world.serving().count() > 0, "no node serves"));
         }
+    }
+
+    /// The only fault of [`Weather::OneLoss`].
+    pub(crate) fn lose_one_nodes_data(&mut self) {
+        let node = self.rng.random_range(0..self.machines.len());
+        let is_seen = self.rng.random_bool(0.3);
+        if is_seen {
+            let millis = self.rng.random_range(20..8000);
+            self.outage(node, millis);
+            self.check_health(node);
+        }
+        self.lose_data(node);
     }
 
     fn outage(&mut self, node: usize, millis: u64) {

@@ -40,7 +40,7 @@ fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
         first_answers: rng.random_bool(0.8),
         takes_out: true,
         fails_writes: true,
-        heals: rng.random(),
+        heals: rng.random::<bool>() || weather == Weather::OneLoss,
         write_timeout: Duration::from_secs(10),
         grace: Duration::from_secs(2),
         state_page: rng
@@ -64,6 +64,9 @@ fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
         }
     }
     world.after(0..BUSY / 2, |world| world.machines.iter_mut().for_each(|own| own.backup = own.data.clone()));
+    if weather == Weather::OneLoss {
+        world.after(0..BUSY, World::lose_one_nodes_data);
+    }
     world.run_for(BUSY / 1000 + 10);
     world.proxy.records_left = None;
     world.machines.iter_mut().for_each(|own| own.loses_next_answer = false);
@@ -119,6 +122,11 @@ fn crashes_and_refusals_take_back_no_answer() {
 #[test]
 fn a_node_that_returns_without_its_data_is_found() {
     simulate(Weather::Losses);
+}
+
+#[test]
+fn healing_never_destroys_the_last_copy_after_a_single_loss() {
+    simulate(Weather::OneLoss);
 }
 
 #[test]

@@ -16,6 +16,12 @@ pub(crate) enum Write {
     Import,
     Put(u8),
     Delete(u8),
+    /// Changes a note, or gets 404.
+    Edit(u8),
+    /// Takes a name, or gets 409. No probe can show whether a node has it.
+    Claim(u8),
+    /// Frees a name, or gets 409.
+    Release(u8),
     /// Stores an entry that expires.
     Cache,
     /// Stores a note that can be read only until its user logs out, at one node.
@@ -33,6 +39,8 @@ impl Write {
         match self {
             Self::Put(key) => ("PUT", format!("/notes/{key}")),
             Self::Delete(key) => ("DELETE", format!("/notes/{key}")),
+            Self::Edit(key) => ("PATCH", format!("/notes/{key}")),
+            Self::Claim(_) | Self::Release(_) => ("POST", "/names".into()),
             Self::Cache => ("PUT", format!("/cache/{sequence}")),
             Self::Private => ("PUT", format!("/private/{sequence}")),
             Self::Form(_) => ("POST", "/form".into()),
@@ -64,6 +72,7 @@ pub(crate) struct Data {
     pub(crate) rows: Vec<u64>,
     pub(crate) notes: BTreeMap<String, u64>,
     forms: Vec<u64>,
+    names: BTreeSet<u8>,
     expiries: BTreeMap<String, Duration>,
     /// For the checks: the writes that were carried out, and whether a fault has destroyed any.
     pub(crate) applied: BTreeSet<u64>,
@@ -90,7 +99,11 @@ impl Data {
             }
             Write::Put(_) | Write::Private => drop(self.notes.insert(path, sequence)),
             Write::Delete(_) if self.notes.remove(&path).is_none() => response = Response::of(404),
-            Write::Delete(_) => {}
+            Write::Edit(_) if !self.notes.contains_key(&path) => return Response::of(404),
+            Write::Edit(_) => drop(self.notes.insert(path, sequence)),
+            Write::Claim(name) if !self.names.insert(name) => return Response::of(409),
+            Write::Release(name) if !self.names.remove(&name) => return Response::of(409),
+            Write::Delete(_) | Write::Claim(_) | Write::Release(_) => {}
             Write::Cache => drop(self.expiries.insert(path, now + LIFETIME)),
             Write::Form(issuer) if issuer != node => {
                 return Response { location: Some("/login"), ..Response::of(302) };
@@ -110,7 +123,7 @@ impl Data {
     }
 
     pub(crate) fn state(&self) -> String {
-        format!("{:?} {:?} {:?}", self.rows, self.notes, self.forms)
+        format!("{:?} {:?} {:?} {:?}", self.rows, self.notes, self.forms, self.names)
     }
 
     /// The body at a target, if there is one.

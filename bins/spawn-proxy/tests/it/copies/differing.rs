@@ -109,6 +109,8 @@ async fn a_node_that_returns_empty_serves_nobody_and_is_healed() {
 async fn the_last_node_in_sync_heals_nobody_after_an_absence() {
     let copies = three(false);
     let mut proxy = in_front_of(&copies[..2]).and(&["--heal", "--clone-command", "true"]).spawn().await;
+    proxy.post("/counter", "").await;
+    proxy.caught_up().await;
     copies[0].kill().await;
     proxy.healthy(copies[0].addr, false).await;
     copies[1].kill().await;

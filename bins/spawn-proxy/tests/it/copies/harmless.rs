@@ -2,18 +2,11 @@
 
 use std::time::Duration;
 
-use testkit::http::ask;
 use testkit::{Raw, TempDir, eventually};
 
 use super::service::{Data, Fault, Service};
 use super::{in_front_of, post, primary_mode, three};
-use crate::harness::{Proxy, SOON};
-
-async fn maintain(proxy: &Proxy, copy: &Service, work: impl FnOnce()) {
-    proxy.change(copy.addr, r#"{"maintenance":true}"#).await;
-    work();
-    proxy.change(copy.addr, r#"{"maintenance":false}"#).await;
-}
+use crate::harness::SOON;
 
 #[tokio::test]
 async fn nodes_that_redirect_do_not_outvote_the_primary_and_are_not_healed_on_a_guess() {
@@ -29,51 +22,6 @@ async fn nodes_that_redirect_do_not_outvote_the_primary_and_are_not_healed_on_a_
 }
 
 #[tokio::test]
-async fn a_primary_that_has_lost_data_is_outvoted_and_one_that_has_not_heals_the_others() {
-    for is_emptied in [true, false] {
-        let copies = three(true);
-        let flags = primary_mode(&copies).and(&["--timeout", "2s", "--heal", "--clone-command", "sleep 60"]);
-        let mut proxy = flags.spawn().await;
-        let (_, path) = (proxy.create("1").await, proxy.create("2").await);
-        proxy.all_serve().await;
-        if is_emptied {
-            copies[0].set_data(Data::default());
-        } else {
-            copies[1..].iter().for_each(|copy| copy.fail(Fault::Answers(302)));
-        }
-        ask("PUT", &path).header("X-Must-Exist", "1").body("3").of(proxy.addr).await;
-        let line = proxy.process.logs("is overwritten with a copy").await;
-        let words: Vec<_> = line.split("from").collect();
-        assert!(words[usize::from(!is_emptied)].contains(&copies[0].addr.to_string()), "{line}");
-    }
-}
-
-#[tokio::test]
-async fn a_lone_primary_that_may_be_a_backup_heals_nobody() {
-    for has_lost_session in [true, false] {
-        let copies = three(false);
-        let mut proxy = primary_mode(&copies).and(&["--heal", "--clone-command", "true"]).spawn().await;
-        proxy.create("old").await;
-        proxy.all_serve().await;
-        let mut edited = copies[1].data();
-        if has_lost_session {
-            copies[0].refuse_items(401);
-            maintain(&proxy, &copies[2], || ()).await;
-            proxy.all_serve().await;
-            copies[0].refuse_items(200);
-            proxy.create("").await;
-            proxy.all_serve().await;
-        } else {
-            edited.items.values_mut().for_each(|(body, _)| *body = "edited".into());
-            copies[1..].iter().for_each(|copy| copy.set_data(edited.clone()));
-        }
-        copies[0].fail(Fault::Answers(409));
-        proxy.post("/counter", "").await;
-        proxy.process.logs("healing waits for a person").await;
-    }
-}
-
-#[tokio::test]
 async fn only_what_a_write_made_or_the_settings_declare_is_read_again() {
     let (copies, dir) = (three(false), TempDir::new());
     let proxy = primary_mode(&copies).settings(&dir, "[[reads.safe]]\npath = '/state'").start().await;
@@ -81,7 +29,7 @@ async fn only_what_a_write_made_or_the_settings_declare_is_read_again() {
     for target in ["/counter", "/state"] {
         proxy.get(target).await;
     }
-    maintain(&proxy, &copies[2], || ()).await;
+    proxy.maintain(&copies[2], || ()).await;
     proxy.all_serve().await;
     assert_eq!(copies[2].read_paths(), ["/", "/items/1", "/state"]);
 }
@@ -96,7 +44,7 @@ async fn a_refused_read_stands_and_costs_no_node() {
         copies[0].refuse_items(status);
         assert_eq!(proxy.get(&path).await.status, status);
     }
-    maintain(&proxy, &copies[0], || ()).await;
+    proxy.maintain(&copies[0], || ()).await;
     proxy.all_serve().await;
 }
 
@@ -111,7 +59,7 @@ async fn probes_outlive_the_proxy_and_find_an_old_version() {
     proxy.all_serve().await;
     assert!(proxy.process.stop().await.success());
     proxy.restart().await;
-    maintain(&proxy, &copies[1], || copies[1].set_data(backup)).await;
+    proxy.maintain(&copies[1], || copies[1].set_data(backup)).await;
     assert_eq!(proxy.out_of_sync(copies[1].addr).await["reason"], "data");
 }
 

@@ -1,0 +1,182 @@
+//! Decides whether there are grounds to overwrite one node with a copy of another.
+//!
+//! An overwrite cannot be undone, and any one node may have lost data without a sign. Probes are a sample, so they can
+//! forbid an overwrite, but a source that passes them is not thereby right. There are three grounds:
+//!
+//! 1. A second node agrees with the source. A single loss cannot have hit both.
+//! 2. The proxy's own log explains why the target differs, so the difference says nothing against the source.
+//! 3. The target is plainly empty, so it has nothing to lose.
+
+use crate::comparison::{Comparison, Row};
+use crate::finding::{OutOfSync, Reason};
+use crate::replica::Replica;
+
+/// Why healing leaves a node to a person.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// Only one node is in sync, and nothing shows that it is the right one.
+    LoneSource,
+    /// No node is known to have kept its data.
+    NoCheckedSource,
+    /// The target may have a probed resource that the source lacks.
+    SourceLacksData,
+    /// The target has acknowledged this write, and the other nodes have refused it.
+    SoleCopy(u64),
+    /// The target has been cloned several times, to no avail.
+    ClonesDoNotHelp,
+}
+
+impl Obstacle {
+    /// The reason, as a clause.
+    pub(crate) fn explanation(self) -> String {
+        match self {
+            Self::LoneSource => "only one node is in sync, and it may be the one that has lost data".into(),
+            Self::NoCheckedSource => "no other node is known to have kept its data".into(),
+            Self::SourceLacksData => "the nodes in sync lack data that this one may have".into(),
+            Self::SoleCopy(sequence) => {
+                format!(
+                    "this node has the only copy of write {sequence}, which its client was told is stored"
+                )
+            }
+            Self::ClonesDoNotHelp => "several clones have not kept this node in sync".into(),
+        }
+    }
+}
+
+/// A node that is out of sync, as a candidate for being overwritten.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Target<'a> {
+    /// Its index; `None` if a clone that failed has left it inactive.
+    pub(crate) node: Option<usize>,
+    pub(crate) out_of_sync: &'a OutOfSync,
+    /// It was plainly empty before that clone began.
+    pub(crate) was_empty: bool,
+}
+
+/// What justifies an overwrite.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ground {
+    SecondNodeAgrees,
+    ExplainedByLog,
+    TargetIsEmpty,
+}
+
+/// The ground on which `source` may overwrite the target. `peers` are the other nodes in sync that have answered the
+/// audit, and have all writes up to the one at which the target was taken out.
+pub(crate) fn find(
+    comparison: &Comparison<'_>,
+    source: usize,
+    peers: &[usize],
+    target: Target<'_>,
+) -> Result<Ground, Obstacle> {
+    let replicas = comparison.replicas;
+    if let Some(sequence) = target.out_of_sync.sole_write {
+        return Err(Obstacle::SoleCopy(sequence));
+    }
+    if !replicas[source].is_checked() || replicas[source].record.is_suspect {
+        return Err(Obstacle::NoCheckedSource);
+    }
+    if comparison.rows.iter().any(|row| would_be_destroyed(comparison, row, source, target)) {
+        return Err(Obstacle::SourceLacksData);
+    }
+
+    if peers.iter().any(|peer| agree_against(comparison, [source, *peer], target)) {
+        return Ok(Ground::SecondNodeAgrees);
+    }
+
+    // A copy of a lone source would become its second voice, and the two would then overwrite the remaining node.
+    let mut others = (0..replicas.len()).filter(|node| Some(*node) != target.node);
+    if others.any(|node| disputes(comparison, node, source)) {
+        return Err(Obstacle::LoneSource);
+    }
+    ground_for_lone_source(comparison, source, target).ok_or(Obstacle::LoneSource)
+}
+
+/// Whether a probed resource that the source lacks is at another node, or may be at the target.
+fn would_be_destroyed(comparison: &Comparison<'_>, row: &Row, source: usize, target: Target<'_>) -> bool {
+    if !row.is_lacked_by(source) {
+        return false;
+    }
+
+    let others_lack_it_too = comparison.is_confirmed(row, source);
+    let is_target_silent = target.node.is_none_or(|node| row.seen[node].is_unknown());
+    if is_target_silent && !others_lack_it_too {
+        return true;
+    }
+
+    // A node that was away may have got a deleted resource back from a backup.
+    let is_leftover = |node: usize| others_lack_it_too && !comparison.replicas[node].is_witness(&row.probe);
+    row.answered().any(|node| row.is_held_by(node) && !is_leftover(node))
+}
+
+/// Whether two nodes agreed where the target differed, and still do.
+fn agree_against(comparison: &Comparison<'_>, pair: [usize; 2], target: Target<'_>) -> bool {
+    // A node that an operator has declared in sync since then was on the target's side, for all we know.
+    let was_in_sync = |node: &usize| {
+        let sequence = target.out_of_sync.finding.sequence;
+        sequence.is_none_or(|sequence| comparison.replicas[*node].was_right_at(sequence))
+    };
+    let differs = |row: &Row| {
+        let is_answered = pair.iter().all(|node| !row.seen[*node].is_unknown());
+        is_answered && !row.is_refused() && !row.agree(pair[0], pair[1])
+    };
+
+    pair.iter().all(was_in_sync) && !comparison.rows.iter().any(differs)
+}
+
+/// Whether a node is out of sync for a reason that may be the source's fault.
+fn disputes(comparison: &Comparison<'_>, node: usize, source: usize) -> bool {
+    comparison.replicas[node].record.out_of_sync.as_ref().is_some_and(|out_of_sync| {
+        let target = Target { node: Some(node), out_of_sync, was_empty: false };
+        ground_for_lone_source(comparison, source, target).is_none()
+    })
+}
+
+fn ground_for_lone_source(comparison: &Comparison<'_>, source: usize, target: Target<'_>) -> Option<Ground> {
+    if is_explained_by_log(comparison.replicas, target) {
+        return Some(Ground::ExplainedByLog);
+    }
+
+    let is_empty = target.node.map_or(target.was_empty, |node| is_plainly_empty(comparison, node, source));
+    is_empty.then_some(Ground::TargetIsEmpty)
+}
+
+/// Whether the target is out because of a delivery that went wrong, and not because it contradicts another node.
+fn is_explained_by_log(replicas: &[Replica], target: Target<'_>) -> bool {
+    let finding = &target.out_of_sync.finding;
+    let has_failed_alike = |(node, replica): (usize, &Replica)| {
+        let other = replica.record.out_of_sync.as_ref();
+        Some(node) != target.node && other.is_some_and(|other| other.finding.sequence == finding.sequence)
+    };
+
+    match finding.reason {
+        Reason::Repeated | Reason::Unproven | Reason::Rejected | Reason::TableFull => true,
+        // Without a write, the log has lost the reason.
+        Reason::Lost => finding.sequence.is_some(),
+        // Two nodes that fail the same write agree with each other. Perhaps it conflicts with data that only they have.
+        Reason::DeadLetter | Reason::BrokeOff => !replicas.iter().enumerate().any(has_failed_alike),
+        Reason::Status | Reason::Ids | Reason::Body | Reason::Data | Reason::State => false,
+    }
+}
+
+/// Whether a node responds with 404 for every probed resource from before it differed, while the source has them.
+fn is_plainly_empty(comparison: &Comparison<'_>, node: usize, source: usize) -> bool {
+    let replicas = comparison.replicas;
+    // Later resources prove nothing, since an empty node gets them too.
+    let last_before = replicas[node].last_write_before_difference();
+    let old_rows = || {
+        let is_old = |row: &&Row| row.is_current && !row.is_state() && row.probe.sequence <= last_before;
+        comparison.rows.iter().filter(is_old).filter(|row| !row.is_refused())
+    };
+
+    // The resource may have been deleted, and the source be a backup, if the source has been away since, or if a
+    // third node that has not been away lacks it too.
+    let is_lost = |row: &Row| {
+        let is_witness = |other: usize| replicas[other].is_witness(&row.probe);
+        let is_deleted =
+            row.answered().any(|other| other != node && row.is_lacked_by(other) && is_witness(other));
+        row.is_held_by(source) && is_witness(source) && !is_deleted
+    };
+
+    old_rows().all(|row| row.seen[node].is_missing()) && old_rows().any(is_lost)
+}

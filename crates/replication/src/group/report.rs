@@ -1,0 +1,124 @@
+//! What operators are shown of a node, and what they can do about one that is out of sync.
+
+use common::node::NodeId;
+use serde::Serialize;
+
+use super::Group;
+use crate::finding::{Finding, OutOfSync, Reason};
+use crate::replica::Replica;
+
+/// Whether a node is known to have the same data as the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Status {
+    /// Nothing says that it differs.
+    InSync,
+    /// It serves, but nothing has shown that it kept its data while it was away.
+    Unchecked,
+    /// It was away, and serves nobody until it has been compared.
+    Probation,
+    /// It serves nobody until an answer of its own has been judged.
+    InDoubt,
+    /// It differs, and serves nobody.
+    OutOfSync,
+}
+
+/// What operators are shown of a node.
+#[derive(Debug, Clone)]
+pub struct NodeReport {
+    /// Whether it is known to have the same data as the others.
+    pub status: Status,
+    /// Why it is out of sync.
+    pub out_of_sync: Option<OutOfSync>,
+    /// What an operator can do about that; empty if it is not out of sync.
+    pub next_step: String,
+    /// The first write that it is in doubt about.
+    pub doubt: Option<u64>,
+}
+
+impl Group {
+    /// What is known of an active node; `None` if nodes are not judged.
+    pub fn report(&self, node: &NodeId) -> Option<NodeReport> {
+        let replica = &self.replicas[self.find(node).filter(|_| self.policy.takes_out)?];
+        let out_of_sync = replica.record.out_of_sync.clone();
+        let next_step = out_of_sync.as_ref().map(|out_of_sync| self.next_step(node, &out_of_sync.finding));
+
+        Some(NodeReport {
+            status: status(replica),
+            out_of_sync,
+            next_step: next_step.unwrap_or_default(),
+            doubt: replica.first_doubt(),
+        })
+    }
+
+    /// Both sides of a difference, and the calls of the API that decide for each.
+    pub(super) fn next_step(&self, node: &NodeId, finding: &Finding) -> String {
+        let mut sentences = Vec::new();
+        if let Some(obstacle) = self.healing.obstacle(node) {
+            sentences.push(format!("Healing waits for a person, because {}", obstacle.explanation()));
+        }
+        sentences.extend(cause_to_remove(finding.reason).map(str::to_owned));
+
+        let path = api_path(node);
+        let mut in_sync: Vec<&Replica> =
+            self.replicas.iter().filter(|replica| !replica.is_out_of_sync()).collect();
+        in_sync.sort_by_key(|replica| (!replica.is_present(), !replica.is_checked(), replica.record.primary));
+        let Some(source) = in_sync.first().map(|replica| &replica.id) else {
+            sentences.push(format!(
+                "No active node is in sync. If this one has the right data: POST {path}/in-sync"
+            ));
+            return sentences.join(". ");
+        };
+
+        let out_of_sync = self.replicas.iter().filter(|replica| replica.is_out_of_sync());
+        sentences.push(format!(
+            "In sync: {}; out of sync: {}",
+            names(in_sync.iter().copied()),
+            names(out_of_sync)
+        ));
+        sentences.push(format!("To overwrite this node with {source}: POST {path}/clone?from={source}"));
+        if in_sync.len() == 1 {
+            // It is deactivated first, because its answers would take this node out again.
+            let other = api_path(source);
+            sentences.push(format!(
+                r#"To overwrite {source} with this node: PUT {other}?discard=true {{"active":false}}, POST {path}/in-sync, POST {other}/clone?from={node}"#
+            ));
+        }
+        sentences.push(format!("If the difference does not matter: POST {path}/in-sync"));
+        sentences.join(". ")
+    }
+}
+
+fn status(replica: &Replica) -> Status {
+    if replica.is_out_of_sync() {
+        Status::OutOfSync
+    } else if replica.first_doubt().is_some() {
+        Status::InDoubt
+    } else if replica.record.probation {
+        Status::Probation
+    } else if replica.record.unchecked {
+        Status::Unchecked
+    } else {
+        Status::InSync
+    }
+}
+
+/// What to do before a clone, or instead of it.
+fn cause_to_remove(reason: Reason) -> Option<&'static str> {
+    match reason {
+        Reason::DeadLetter => Some("Repair the node and retry its dead letters, or clone it"),
+        Reason::Ids => Some(
+            "If the service generates these ids, use --mode primary, with a translate.min-length that covers them",
+        ),
+        Reason::TableFull => Some("Raise translate.max-ids first"),
+        _ => None,
+    }
+}
+
+fn api_path(node: &NodeId) -> String {
+    format!("/nodes/{}/{}", node.host(), node.port())
+}
+
+fn names<'a>(replicas: impl Iterator<Item = &'a Replica>) -> String {
+    replicas.map(|replica| replica.id.as_str()).collect::<Vec<_>>().join(", ")
+}
