@@ -22,6 +22,9 @@ pub struct Record {
     pub(crate) is_suspect: bool,
     /// The first write that has failed since counters last agreed. It may have used up an id on some nodes.
     pub(crate) first_failed: Option<u64>,
+    /// The sequences of the probes that it may lack, because an operator has declared it in sync without them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) excused: Vec<u64>,
 }
 
 /// The state of a node that differs.

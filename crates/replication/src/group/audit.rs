@@ -169,6 +169,7 @@ impl Step<'_> {
             let current = self.group.sample.probes.iter().find(|probe| probe.is(&row.probe));
             row.is_current = current.inspect(|probe| row.probe.clone_from(probe)).is_some();
         }
+        (0..audit.parts.len()).for_each(|at| self.apply_excuses(&mut audit, at));
         // A node that has lost its last writes has the state page of one that has yet to get them.
         let is_lagging =
             audit.parts.iter().any(|part| matches!(part, Part::Answered(before) if *before < audit.tail));
@@ -193,6 +194,24 @@ impl Step<'_> {
             self.group.audits.running = Some(audit);
         }
         true
+    }
+
+    /// Ignores the replica's answers where an operator has accepted that it differs. Where it turns out not to differ,
+    /// the probe counts for it again.
+    fn apply_excuses(&mut self, audit: &mut Audit, at: usize) {
+        let excused = &mut self.group.replicas[at].record.excused;
+        let is_excused = |row: &&mut Row| !row.is_state() && excused.contains(&row.probe.sequence);
+        for row in audit.rows.iter_mut().filter(is_excused) {
+            let has_other_body = row.probe.kind == ProbeKind::Verified && row.differs();
+            if row.is_lacked_by(at) || has_other_body && !row.seen[at].is_unknown() {
+                row.seen[at] = NOT_DUE;
+            }
+        }
+
+        if !audit.is_routine {
+            let is_needed = |row: &Row, sequence: u64| row.probe.sequence == sequence && !row.is_held_by(at);
+            excused.retain(|sequence| audit.rows.iter().any(|row| is_needed(row, *sequence)));
+        }
     }
 
     fn begin_audit(&mut self) -> Option<Audit> {

@@ -217,8 +217,10 @@ impl Step<'_> {
                 if record.out_of_sync.take().is_some() {
                     tracing::warn!(%node, "the node is in sync on the word of an operator");
                     record.since = observed.applied_before.max(writes.newest_answered + 1);
-                    // What it lacks of the data so far is accepted, and must not take it out again.
-                    self.group.sample.remove(|_| true);
+                    // What it lacks of the data so far is accepted, and must not take it out again. The audit
+                    // withdraws the excuse for what it has.
+                    record.excused = self.group.sample.probes.iter().map(|probe| probe.sequence).collect();
+                    self.group.audits.is_wanted = true;
                 }
                 record.is_suspect = false;
                 checks.differences.clear();
@@ -239,7 +241,11 @@ impl Step<'_> {
                     self.begin_probation(at);
                 }
             }
-            Command::Discard => self.begin_probation(at),
+            Command::Discard => {
+                self.begin_probation(at);
+                // It has missed writes, so old resources no longer vouch for it.
+                self.group.replicas[at].record.left_at = None;
+            }
         }
         Ok(())
     }

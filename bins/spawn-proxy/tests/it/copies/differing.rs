@@ -40,6 +40,26 @@ async fn a_node_that_refuses_what_others_stored_stays_out_until_an_operator_says
 }
 
 #[tokio::test]
+async fn declaring_a_node_in_sync_accepts_what_it_lacks_and_nothing_else() {
+    for emptied in [0, 2] {
+        let copies = three(false);
+        let proxy = in_front_of(&copies).and(&["--timeout", "2s", "--ack", "quorum"]).start().await;
+        proxy.put("/items/a", "1").await;
+        proxy.caught_up().await;
+        copies[2].fail(Fault::Answers(403));
+        proxy.put("/items/b", "2").await;
+        proxy.out_of_sync(copies[2].addr).await;
+
+        assert_eq!(proxy.act(copies[2].addr, "in-sync").await.status, 200);
+        proxy.maintain(&copies[2], || ()).await;
+        proxy.all_serve().await;
+
+        proxy.maintain(&copies[emptied], || copies[emptied].set_data(Data::default())).await;
+        assert_eq!(proxy.out_of_sync(copies[emptied].addr).await["reason"], "data");
+    }
+}
+
+#[tokio::test]
 async fn a_sync_that_ends_in_agreeing_answers_brings_a_node_back() {
     let copies = three(false);
     copies[2].fail(Fault::Answers(403));
