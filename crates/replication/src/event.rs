@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::finding::Record;
 use crate::fingerprint::Fingerprint;
 use crate::probe::{Probe, Seen};
-use crate::role::Access;
+use crate::role::Assignment;
 
 /// The settings that decisions depend on.
 #[derive(Debug, Clone, Default)]
@@ -177,7 +177,7 @@ pub enum Effect {
     /// Call [`Floor::add`](crate::Floor::add).
     AddToFloor(u64, SmallVec<[NodeId; 2]>),
     /// Call [`Role::set`](crate::Role::set) of a node.
-    Publish(NodeId, Access, bool, Option<u64>),
+    Publish(NodeId, Assignment),
     /// Ask a node for these targets, and report that with this number.
     Probe(NodeId, u64, Vec<Probe>),
     /// Overwrite the second node with a copy of the first.

@@ -31,4 +31,4 @@ pub use fingerprint::{ComparedFields, Fingerprint};
 pub use floor::{Floor, Level};
 pub use group::{Group, NodeReport, Status};
 pub use probe::{Exchange, Probe, ProbeKind, Seen, may_show_loss};
-pub use role::{Access, Role};
+pub use role::{Access, Assignment, Role};

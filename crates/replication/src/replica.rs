@@ -8,7 +8,7 @@ use common::node::NodeId;
 use crate::event::Observation;
 use crate::finding::Record;
 use crate::probe::Probe;
-use crate::role::Access;
+use crate::role::Assignment;
 
 #[derive(Debug)]
 pub(crate) struct Replica {
@@ -18,7 +18,7 @@ pub(crate) struct Replica {
     pub(crate) record: Record,
     /// The last effects, so that only changes are stored and published.
     pub(crate) saved: Record,
-    pub(crate) published: Option<(Access, bool, Option<u64>)>,
+    pub(crate) published: Option<Assignment>,
     pub(crate) writes: Writes,
     pub(crate) checks: Checks,
 }

@@ -20,6 +20,19 @@ pub enum Access {
     OutOfSync,
 }
 
+/// What the [`Group`](crate::Group) has decided about a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Assignment {
+    /// Whether clients may get its answers.
+    pub access: Access,
+    /// It gets writes first.
+    pub is_primary: bool,
+    /// Nothing shows that it has the same data as the others, so reads prefer those.
+    pub is_unchecked: bool,
+    /// Trust ends when the node has more absences than these. With `None`, it outlasts them.
+    pub absences: Option<u64>,
+}
+
 /// The role of one node.
 #[derive(Debug)]
 pub struct Role {
@@ -28,6 +41,7 @@ pub struct Role {
     trusted_at: AtomicU64,
     out_of_sync: AtomicBool,
     primary: AtomicBool,
+    unchecked: AtomicBool,
     /// The first write that it has not finished.
     pub applied_before: AtomicU64,
     /// In `global` order, the newest write that it may have applied.
@@ -43,6 +57,7 @@ impl Default for Role {
             trusted_at: AtomicU64::new(ALWAYS),
             out_of_sync: AtomicBool::new(false),
             primary: AtomicBool::new(false),
+            unchecked: AtomicBool::new(false),
             applied_before: AtomicU64::new(0),
             sent: AtomicU64::new(0),
             has_answers: AtomicU64::new(u64::MAX),
@@ -77,6 +92,11 @@ impl Role {
         self.primary.load(SeqCst)
     }
 
+    /// Whether reads should prefer other nodes.
+    pub fn is_unchecked(&self) -> bool {
+        self.unchecked.load(SeqCst)
+    }
+
     /// Whether clients may get its answers, or why not.
     pub fn access(&self) -> Access {
         match self.is_out_of_sync() {
@@ -86,17 +106,26 @@ impl Role {
         }
     }
 
-    /// Publishes a decision, and returns whether it is a change. Trust ends when the node has more than `absences`.
-    pub fn set(&self, access: Access, primary: bool, absences: Option<u64>) -> bool {
-        let at = if access == Access::Trusted { absences.unwrap_or(ALWAYS) } else { NEVER };
-        let new = (at, access == Access::OutOfSync, primary);
+    /// Publishes a decision, and returns whether it is a change.
+    pub fn set(&self, assignment: Assignment) -> bool {
+        let Assignment { access, is_primary, is_unchecked, absences } = assignment;
+        let trusted_at = if access == Access::Trusted { absences.unwrap_or(ALWAYS) } else { NEVER };
+        let is_out_of_sync = access == Access::OutOfSync;
+
         // Loads first: a store would take the cache line from every thread that serves reads.
-        let changed = new != (self.trusted_at.load(SeqCst), self.is_out_of_sync(), self.is_primary());
-        if changed {
-            self.trusted_at.store(new.0, SeqCst);
-            self.out_of_sync.store(new.1, SeqCst);
-            self.primary.store(new.2, SeqCst);
+        let is_same = trusted_at == self.trusted_at.load(SeqCst)
+            && is_out_of_sync == self.is_out_of_sync()
+            && is_primary == self.is_primary()
+            && is_unchecked == self.is_unchecked();
+        if is_same {
+            return false;
         }
-        changed
+
+        // Before the trust, so that no read takes a returning node for a checked one.
+        self.unchecked.store(is_unchecked, SeqCst);
+        self.trusted_at.store(trusted_at, SeqCst);
+        self.out_of_sync.store(is_out_of_sync, SeqCst);
+        self.primary.store(is_primary, SeqCst);
+        true
     }
 }

@@ -233,8 +233,8 @@ impl Driver {
                 Effect::AddToFloor(sequence, lacking) => {
                     self.floor.add(sequence, lacking.iter().map(|id| &state.node(id).role))
                 }
-                Effect::Publish(node, access, primary, absences) => {
-                    state.node(&node).role.set(access, primary, absences);
+                Effect::Publish(node, assignment) => {
+                    state.node(&node).role.set(assignment);
                     self.signals.nodes_changed();
                 }
                 Effect::Probe(node, round, probes) => {

@@ -72,6 +72,7 @@ pub struct NodeView {
     pub(crate) down: bool,
     pub(crate) standing: Access,
     pub(crate) primary: bool,
+    pub(crate) unchecked: bool,
     pub(crate) position: Position,
     pub(crate) sent: u64,
     /// `None` while it is not known.

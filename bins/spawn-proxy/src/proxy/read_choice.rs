@@ -36,6 +36,8 @@ pub(super) struct ReadChoice<'a, L> {
     failed: Vec<NodeId>,
     /// The first node, if it lacked a target that should exist.
     lacking: Option<Arc<NodeState>>,
+    /// The checked nodes have kept the read waiting for too long.
+    takes_unchecked: bool,
     /// Set when the read first has to wait.
     deadline: Option<Instant>,
 }
@@ -56,6 +58,7 @@ impl<'a, L> ReadChoice<'a, L> {
             min_sequence,
             failed: Vec::new(),
             lacking: None,
+            takes_unchecked: false,
             deadline: None,
         }
     }
@@ -109,10 +112,25 @@ impl<'a, L> ReadChoice<'a, L> {
         move |entry| {
             entry.node_state.role.is_trusted()
                 && !self.failed.contains(&entry.node.id)
-                && only.as_ref().is_none_or(|only| Arc::ptr_eq(only, &entry.node_state.role))
+                && match &only {
+                    Some(only) => Arc::ptr_eq(only, &entry.node_state.role),
+                    None => !entry.node_state.role.is_unchecked() || !self.prefers_checked(table),
+                }
                 && level.is_none_or(|level| level.is_reached_by(&entry.node_state.role))
                 && self.min_sequence.is_none_or(|least| min_sequence::has_applied(self.shared, entry, least))
         }
+    }
+
+    /// Whether unchecked nodes are passed over. Such a node may have returned empty, so a checked one that keeps up
+    /// is worth a short wait.
+    fn prefers_checked(&self, table: &NodeTable) -> bool {
+        let is_better = |entry: &NodeEntry| {
+            entry.serves_clients()
+                && !entry.node_state.role.is_unchecked()
+                && entry.node_state.lag() <= self.config.max_lag
+                && !self.failed.contains(&entry.node.id)
+        };
+        !self.takes_unchecked && table.entries().iter().any(is_better)
     }
 
     /// The primary, if the read should go there and nowhere else.
@@ -200,6 +218,12 @@ impl<'a, L> ReadChoice<'a, L> {
                     !entry.node_state.role.is_out_of_sync() && !self.failed.contains(&entry.node.id)
                 })
         };
+        if !self.takes_unchecked && any(&|_, entry| entry.node_state.role.is_unchecked()) {
+            let patience = self.config.max_lag.min(self.config.timeout / 2);
+            self.wait_until(deadline.min(Instant::now() + patience), || is_ready() || !has_hope()).await;
+            self.takes_unchecked = !is_ready();
+            return Ok(());
+        }
         self.wait_until(deadline, || is_ready() || !has_hope()).await;
         if has_hope() && Instant::now() < deadline {
             if self.has_lost_leader() {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use common::node::NodeId;
-use replication::Access;
+use replication::{Access, Assignment};
 use tokio::sync::{Notify, watch};
 
 use crate::config::tls::upstream::UpstreamTls;
@@ -186,11 +186,13 @@ impl Follower {
         let lacks_table = version.is_empty() && !node.pairs.is_empty() && position.applied_before == 0;
         let access =
             if lacks_table && node.standing == Access::Trusted { Access::Unproven } else { node.standing };
-        if node_state.role.set(
+        let assignment = Assignment {
             access,
-            node.primary,
-            self.shared.config.load().takes_out.then_some(own.reported_absences),
-        ) {
+            is_primary: node.primary,
+            is_unchecked: node.unchecked,
+            absences: self.shared.config.load().takes_out.then_some(own.reported_absences),
+        };
+        if node_state.role.set(assignment) {
             self.shared.signals.nodes_changed();
         }
         node_state.role.sent.store(node.sent, SeqCst);

@@ -66,6 +66,7 @@ fn node(shared: &Shared, NodeEntry { node, node_state, draining }: &NodeEntry) -
         pairs: node_state.dictionary.version(),
         standing: node_state.role.access(),
         primary: node_state.role.is_primary(),
+        unchecked: node_state.role.is_unchecked(),
         sent: node_state.role.sent.load(SeqCst),
         lag_ms: node_state.has_position().then(|| rounded(node_state.lag())),
         dead_letters: node_state.newest_missing(MAX_DEAD_LETTERS),

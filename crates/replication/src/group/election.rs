@@ -3,7 +3,7 @@
 use super::{Group, Step};
 use crate::event::Effect;
 use crate::replica::Replica;
-use crate::role::Access;
+use crate::role::{Access, Assignment};
 
 impl Group {
     pub(super) fn access(&self, at: usize) -> Access {
@@ -91,17 +91,21 @@ impl Step<'_> {
         debug_assert!(self.group.replicas.iter().filter(|own| own.record.primary).count() <= 1);
         for at in 0..self.group.replicas.len() {
             let (access, own) = (self.group.access(at), &self.group.replicas[at]);
-            if access == Access::Trusted && own.published.is_some_and(|(before, ..)| before != access) {
+            if access == Access::Trusted && own.published.is_some_and(|before| before.access != access) {
                 // Its answers so far may now reach clients.
                 self.raise_floor(own.writes.newest_answered);
             }
             self.save_record(at);
             let own = &mut self.group.replicas[at];
-            let role =
-                (access, own.record.primary, self.group.policy.takes_out.then_some(own.observed.absences));
+            let role = Assignment {
+                access,
+                is_primary: own.record.primary,
+                is_unchecked: own.record.unchecked && self.group.policy.takes_out,
+                absences: self.group.policy.takes_out.then_some(own.observed.absences),
+            };
             if own.published.replace(role) != Some(role) {
                 self.resumes = true;
-                self.effects.push(Effect::Publish(own.id.clone(), role.0, role.1, role.2));
+                self.effects.push(Effect::Publish(own.id.clone(), role));
             }
         }
     }

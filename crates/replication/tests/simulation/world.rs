@@ -210,9 +210,9 @@ impl World {
                 Effect::Sample(probes) => self.record().probes = serde_json::to_string(&probes).unwrap(),
                 Effect::RaiseFloor(sequence) => self.proxy.floor.raise(sequence),
                 Effect::AddToFloor(..) => unreachable!("all writes are in one order"),
-                Effect::Publish(node, access, primary, absences) => {
-                    self.check_access(index(&node), access);
-                    self.proxy.links[index(&node)].role.set(access, primary, absences);
+                Effect::Publish(node, assignment) => {
+                    self.check_access(index(&node), assignment.access);
+                    self.proxy.links[index(&node)].role.set(assignment);
                 }
                 Effect::Probe(node, round, probes) => {
                     self.in_proxy_after(1..9, move |world| world.probe(node, round, &probes))

@@ -126,6 +126,31 @@ async fn a_node_that_returns_empty_serves_nobody_and_is_healed() {
 }
 
 #[tokio::test]
+async fn reads_go_to_an_unchecked_node_only_if_no_checked_one_is_left() {
+    let copies = three(false);
+    let proxy = in_front_of(&copies).and(&["--round-robin"]).start().await;
+    // It makes no resource that could be probed.
+    proxy.post("/counter", "").await;
+    proxy.caught_up().await;
+    proxy.maintain(&copies[0], || copies[0].set_data(Data::default())).await;
+    proxy.all_serve().await;
+
+    // The unchecked node has each write first.
+    copies[1..].iter().for_each(|copy| copy.slow_down(Duration::from_millis(50)));
+    let writes = async {
+        for _ in 0..5 {
+            proxy.put("/items/a", "1").await;
+        }
+    };
+    tokio::join!(writes, assert_serves_nobody(&proxy, &copies[0], "/counter"));
+
+    for copy in &copies[1..] {
+        copy.kill().await;
+    }
+    assert_eq!(proxy.get("/counter").await.header("spawn-node").unwrap(), copies[0].addr.to_string());
+}
+
+#[tokio::test]
 async fn the_last_node_in_sync_heals_nobody_after_an_absence() {
     let copies = three(false);
     let mut proxy = in_front_of(&copies[..2]).and(&["--heal", "--clone-command", "true"]).spawn().await;
