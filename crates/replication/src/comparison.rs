@@ -20,13 +20,19 @@ impl Row {
         self.probe.kind == ProbeKind::State
     }
 
-    /// Whether the replica lacks the resource, or the version of it that was acknowledged.
+    /// Whether the replica lacks the resource, or has a version that a later PUT has replaced.
     pub(crate) fn is_lacked_by(&self, at: usize) -> bool {
-        // Only a node that returns the stored bytes shows that this service does so.
+        let is_outdated =
+            self.has_other_version(at) && self.probe.earlier_contents.contains(&self.seen[at].content);
+        !self.is_state() && (may_show_loss(self.seen[at].status) || is_outdated)
+    }
+
+    /// Whether another replica returns the bytes of the last PUT, and this one does not. That alone is no loss, since
+    /// an upgrade may add a field to each document.
+    pub(crate) fn has_other_version(&self, at: usize) -> bool {
         let is_exact = |seen: &Seen| seen.exists() && Some(seen.content) == self.probe.content;
-        let own = &self.seen[at];
-        let is_old = self.is_current && own.exists() && !is_exact(own) && self.seen.iter().any(is_exact);
-        !self.is_state() && (may_show_loss(own.status) || is_old)
+        let seen = &self.seen[at];
+        self.is_current && seen.exists() && !is_exact(seen) && self.seen.iter().any(is_exact)
     }
 
     pub(crate) fn is_held_by(&self, at: usize) -> bool {
@@ -190,8 +196,10 @@ impl<'a> Comparison<'a> {
                 && row.probe.content.is_some_and(|own| own != row.seen[at].content)
                 && self.peers(at).next().is_some()
         };
-        let is_explained =
-            |row: &Row| !row.is_lacked_by(at) && !may_be_old(row) || self.is_confirmed(row, at);
+        let is_explained = |row: &Row| {
+            !row.has_other_version(at)
+                && (!row.is_lacked_by(at) && !may_be_old(row) || self.is_confirmed(row, at))
+        };
         self.has_confirmed_state(at)
             || (left_at == Some(0) || self.has_older(at, left_at.unwrap_or(0)))
                 && self.rows.iter().all(is_explained)

@@ -65,7 +65,7 @@ pub enum Reason {
     Status,
     /// Another `Location` or id.
     Ids,
-    /// A different body: several times in a row, in a part that counts at once, or in a verified read.
+    /// A different body, in a part that counts at once, or in a verified read.
     Body,
     /// It never accepted a write that another node did.
     DeadLetter,

@@ -73,7 +73,7 @@ pub(crate) fn find(
     if let Some(sequence) = target.out_of_sync.sole_write {
         return Err(Obstacle::SoleCopy(sequence));
     }
-    if !replicas[source].is_checked() || replicas[source].record.is_suspect {
+    if !replicas[source].may_be_source() {
         return Err(Obstacle::NoCheckedSource);
     }
     if comparison.rows.iter().any(|row| would_be_destroyed(comparison, row, source, target)) {
@@ -95,7 +95,8 @@ pub(crate) fn find(
 /// Whether a probed resource that the source lacks is at another node, or may be at the target.
 fn would_be_destroyed(comparison: &Comparison<'_>, row: &Row, source: usize, target: Target<'_>) -> bool {
     if !row.is_lacked_by(source) {
-        return false;
+        // It is upgraded, or from a backup. Nothing tells which.
+        return row.has_other_version(source);
     }
 
     let others_lack_it_too = comparison.is_confirmed(row, source);
@@ -120,8 +121,9 @@ fn agree_against(comparison: &Comparison<'_>, pair: [usize; 2], target: Target<'
         let is_answered = pair.iter().all(|node| !row.seen[*node].is_unknown());
         is_answered && !row.is_refused() && !row.agree(pair[0], pair[1])
     };
+    let has_odd_bodies = |node: &usize| comparison.replicas[*node].writes.odd_path.is_some();
 
-    pair.iter().all(was_in_sync) && !comparison.rows.iter().any(differs)
+    pair.iter().all(was_in_sync) && !pair.iter().any(has_odd_bodies) && !comparison.rows.iter().any(differs)
 }
 
 /// Whether a node is out of sync for a reason that may be the source's fault.

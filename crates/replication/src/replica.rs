@@ -34,11 +34,20 @@ pub(crate) struct Writes {
     pub(crate) open: BTreeMap<u64, OpenCase>,
     /// For each path, the answers in a row in which it alone had a different body.
     pub(crate) strikes: BTreeMap<Box<str>, u8>,
+    /// A path with too many of those. That may be lost data, or only a new version of the service.
+    pub(crate) odd_path: Option<Box<str>>,
     pub(crate) newest_answered: u64,
     /// The last write that it answered with the id of an earlier resource.
     pub(crate) reused_id: u64,
     /// It refuses a write that another node has answered.
     pub(crate) is_failing: bool,
+}
+
+impl Writes {
+    pub(crate) fn forget_strikes(&mut self) {
+        self.strikes.clear();
+        self.odd_path = None;
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -92,6 +101,16 @@ impl Replica {
 
     pub(crate) fn is_checked(&self) -> bool {
         self.is_admitted() && !self.record.unchecked
+    }
+
+    /// Whether other nodes are a better choice for clients, although it may serve them.
+    pub(crate) fn is_second_choice(&self) -> bool {
+        self.record.unchecked || self.writes.odd_path.is_some()
+    }
+
+    /// Whether nothing speaks against its data, so that healing may copy it.
+    pub(crate) fn may_be_source(&self) -> bool {
+        self.is_admitted() && !self.is_second_choice() && !self.record.is_suspect
     }
 
     pub(crate) fn is_available(&self) -> bool {

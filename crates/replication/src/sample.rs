@@ -11,6 +11,8 @@ const MAX_PROBES: usize = 32;
 const MAX_TARGET: usize = 512;
 /// The oldest probes, and the newest before each pinned sequence, of which this many stay.
 const KEPT: usize = 3;
+/// The versions of one resource by which a backup is recognized.
+const MAX_EARLIER_CONTENTS: usize = 8;
 
 /// The probes, oldest first.
 #[derive(Debug, Default)]
@@ -34,6 +36,8 @@ impl Sample {
                 // A read brings fresh credentials, and does not make the resource any younger.
                 let kind = if probe.kind == ProbeKind::Read { known.kind } else { probe.kind };
                 probe = Probe { kind, host: probe.host, headers: probe.headers, ..known };
+            } else {
+                probe.earlier_contents = known.earlier_contents;
             }
         }
         let at = self.probes.partition_point(|known| known.sequence <= probe.sequence);
@@ -81,8 +85,13 @@ impl Sample {
         for probe in
             self.probes.iter_mut().filter(|probe| probe.sequence < sequence && is_below(path, &probe.target))
         {
-            probe.changed = probe.changed.max(sequence);
-            self.has_changed |= probe.content.take().is_some();
+            if let Some(content) = probe.content.take() {
+                if probe.earlier_contents.len() == MAX_EARLIER_CONTENTS {
+                    probe.earlier_contents.remove(0);
+                }
+                probe.earlier_contents.push(content);
+                self.has_changed = true;
+            }
         }
     }
 

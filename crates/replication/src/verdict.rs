@@ -52,8 +52,8 @@ pub(crate) enum Verdict {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Bodies {
     Equal,
-    /// Only the vote with the first index differs, from that with the second and all others.
-    Odd(usize, usize),
+    /// Only the vote with this index differs from all others.
+    Odd(usize),
     Incomparable,
 }
 
@@ -315,7 +315,7 @@ fn compare_bodies(votes: &[Vote], voters: &[usize]) -> Bodies {
         })
     };
     match voters.iter().find(|at| voters.len() >= 3 && those(**at, true).count() + 1 >= voters.len()) {
-        Some(usual) => those(*usual, false).next().map_or(Bodies::Equal, |odd| Bodies::Odd(*odd, *usual)),
+        Some(usual) => those(*usual, false).next().map_or(Bodies::Equal, |odd| Bodies::Odd(*odd)),
         None => Bodies::Incomparable,
     }
 }

@@ -24,10 +24,10 @@ impl Step<'_> {
 
         // An answer that a client has got stands, so an unchecked node gives none that a checked one can.
         let is_better = |own: &Outcome| {
-            self.group.replicas[own.at].is_checked() && self.group.is_untried(self.now, sequence, own)
+            !self.group.replicas[own.at].is_second_choice() && self.group.is_untried(self.now, sequence, own)
         };
         answer.is_for_client &= self.group.policy.has_primary
-            || !self.group.replicas[at].record.unchecked
+            || !self.group.replicas[at].is_second_choice()
             || !outcomes.iter().any(is_better);
         match outcomes.iter().find(|own| own.at == at) {
             Some(own) if !own.is(DeliveryState::Rejected) => {

@@ -64,7 +64,13 @@ impl Step<'_> {
             let takes_writes = !observed.is_draining && !observed.is_copied;
             // Writes and reads wait until a new primary has caught up.
             let freshness = (!observed.is_behind, observed.applied_before);
-            (takes_writes, !writes.is_failing, record.primary, !record.unchecked, freshness)
+            (
+                takes_writes,
+                !writes.is_failing,
+                record.primary,
+                !group.replicas[*at].is_second_choice(),
+                freshness,
+            )
         };
         if group.policy.has_primary
             && let Some(best) =
@@ -100,7 +106,7 @@ impl Step<'_> {
             let role = Assignment {
                 access,
                 is_primary: own.record.primary,
-                is_unchecked: own.record.unchecked && self.group.policy.takes_out,
+                is_unchecked: own.is_second_choice() && self.group.policy.takes_out,
                 absences: self.group.policy.takes_out.then_some(own.observed.absences),
             };
             if own.published.replace(role) != Some(role) {

@@ -73,7 +73,7 @@ impl Group {
     pub fn may_copy(&self, from: &NodeId, to: &NodeId) -> Option<bool> {
         let source = &self.replicas[self.find(from)?];
         let is_in_question = if self.healing.running.as_ref() == Some(to) {
-            !source.is_checked() || source.record.is_suspect
+            !source.may_be_source()
         } else {
             // After a restart, it is no longer known which clone is a healing.
             self.policy.heals && source.is_out_of_sync()

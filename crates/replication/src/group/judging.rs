@@ -4,12 +4,13 @@ use common::delivery::{DeliveryState, Evidence};
 use smallvec::SmallVec;
 
 use super::{Outcome, Outcomes, Step};
+use crate::event::Effect;
 use crate::finding::{Finding, Reason};
 use crate::fingerprint::Fingerprint;
 use crate::replica::OpenCase;
 use crate::verdict::{self, Bodies, Case, Verdict, Vote};
 
-/// A node is out of sync when it alone answers so many writes to one path in a row with a different body.
+/// A node is unchecked while it alone answers so many writes to one path in a row with a different body.
 const STRIKES: u8 = 5;
 /// Maximum number of paths with strikes, for each node.
 const MAX_PATHS: usize = 1024;
@@ -54,9 +55,9 @@ impl Step<'_> {
         let counts =
             |own: &Outcome| is_new(own) && own.progress.evidence.votes && !own.progress.evidence.late;
         if let Some((_, path)) = new.filter(|_| heard.iter().any(counts))
-            && let Some((odd, usual)) = self.count_strikes(path, &heard, ruling.bodies)
+            && let Some(odd) = self.count_strikes(path, &heard, ruling.bodies)
         {
-            self.body_differs(sequence, &heard[odd], &heard[usual]);
+            self.body_differs(sequence, path, heard[odd].at);
         }
         if ruling.verdicts.iter().all(|own| *own == Verdict::Agrees) {
             self.align_counters(sequence, &case.votes);
@@ -113,12 +114,14 @@ impl Step<'_> {
         );
     }
 
-    fn body_differs(&mut self, sequence: u64, odd: &Outcome, usual: &Outcome) {
-        if self.group.replicas[odd.at].record.primary {
-            self.advise("the primary alone keeps answering writes with a different body, so clients may see different data after a failover: if the field means nothing, add it to updates.ignore-fields; if not, run this service under standby-runner");
+    /// Bodies also differ between two versions of a service, so they take no node out. Clients are only steered away
+    /// from it until the bodies agree again.
+    fn body_differs(&mut self, sequence: u64, path: &str, at: usize) {
+        let replica = &mut self.group.replicas[at];
+        if replica.writes.odd_path.replace(path.into()).is_none() {
+            tracing::warn!(node = %replica.id, sequence, "the node alone keeps answering writes with a different body, and is unchecked until that ends: during an upgrade this is normal; otherwise compare its data, or add the field to updates.ignore-fields");
+            self.effects.push(Effect::Conflict);
             self.group.audits.is_wanted = true;
-        } else {
-            self.differs(sequence, Reason::Body, odd, usual);
         }
     }
 
@@ -267,18 +270,19 @@ impl Step<'_> {
         }
     }
 
-    /// Returns the indexes of [`Bodies::Odd`] if that node has differed too often.
-    fn count_strikes(&mut self, path: &str, heard: &[Outcome], bodies: Bodies) -> Option<(usize, usize)> {
+    /// Returns the index of [`Bodies::Odd`] if that node has differed too often.
+    fn count_strikes(&mut self, path: &str, heard: &[Outcome], bodies: Bodies) -> Option<usize> {
         let odd = match bodies {
             Bodies::Incomparable => return None,
             Bodies::Equal => None,
-            Bodies::Odd(odd, usual) => Some((odd, usual)),
+            Bodies::Odd(odd) => Some(odd),
         };
-        for (_, own) in heard.iter().enumerate().filter(|(index, _)| odd.is_none_or(|(odd, _)| odd != *index))
-        {
-            self.group.replicas[own.at].writes.strikes.remove(path);
+        for (_, own) in heard.iter().enumerate().filter(|(index, _)| odd.is_none_or(|odd| odd != *index)) {
+            let writes = &mut self.group.replicas[own.at].writes;
+            writes.strikes.remove(path);
+            writes.odd_path.take_if(|odd_path| **odd_path == *path);
         }
-        let strikes = &mut self.group.replicas[heard[odd?.0].at].writes.strikes;
+        let strikes = &mut self.group.replicas[heard[odd?].at].writes.strikes;
         if strikes.len() == MAX_PATHS {
             strikes.retain(|_, count| *count > 1);
         }

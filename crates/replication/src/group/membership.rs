@@ -124,6 +124,7 @@ impl Step<'_> {
             own.record.left_at = Some(left_at);
         }
         (own.record.probation, own.checks.returned, own.checks.left_at) = (true, None, left_at);
+        own.writes.forget_strikes();
         self.leave_audit(at);
     }
 
@@ -186,7 +187,7 @@ impl Step<'_> {
             record.is_suspect = true;
             return;
         }
-        writes.strikes.clear();
+        writes.forget_strikes();
         let (sequence, found_ms) = (finding.sequence, self.now.as_millis() as u64);
         let sole_write = record.out_of_sync.as_ref().and_then(|out| out.sole_write);
         record.out_of_sync = Some(OutOfSync {
@@ -223,6 +224,7 @@ impl Step<'_> {
                     self.group.audits.is_wanted = true;
                 }
                 record.is_suspect = false;
+                writes.forget_strikes();
                 checks.differences.clear();
                 self.cancel_audit();
                 self.admit(at, true);

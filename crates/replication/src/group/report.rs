@@ -13,7 +13,7 @@ use crate::replica::Replica;
 pub enum Status {
     /// Nothing says that it differs.
     InSync,
-    /// It serves, but nothing has shown that it kept its data while it was away.
+    /// It serves, but nothing has shown that it kept its data while it was away, or its bodies differ.
     Unchecked,
     /// It was away, and serves nobody until it has been compared.
     Probation,
@@ -32,6 +32,8 @@ pub struct NodeReport {
     pub out_of_sync: Option<OutOfSync>,
     /// What an operator can do about that; empty if it is not out of sync.
     pub next_step: String,
+    /// It is unchecked because it alone keeps answering writes with a different body.
+    pub has_odd_bodies: bool,
     /// The first write that it is in doubt about.
     pub doubt: Option<u64>,
 }
@@ -47,6 +49,7 @@ impl Group {
             status: status(replica),
             out_of_sync,
             next_step: next_step.unwrap_or_default(),
+            has_odd_bodies: replica.writes.odd_path.is_some(),
             doubt: replica.first_doubt(),
         })
     }
@@ -62,7 +65,8 @@ impl Group {
         let path = api_path(node);
         let mut in_sync: Vec<&Replica> =
             self.replicas.iter().filter(|replica| !replica.is_out_of_sync()).collect();
-        in_sync.sort_by_key(|replica| (!replica.is_present(), !replica.is_checked(), replica.record.primary));
+        in_sync
+            .sort_by_key(|replica| (!replica.is_present(), !replica.may_be_source(), replica.record.primary));
         let Some(source) = in_sync.first().map(|replica| &replica.id) else {
             sentences.push(format!(
                 "No active node is in sync. If this one has the right data: POST {path}/in-sync"
@@ -96,7 +100,7 @@ fn status(replica: &Replica) -> Status {
         Status::InDoubt
     } else if replica.record.probation {
         Status::Probation
-    } else if replica.record.unchecked {
+    } else if replica.is_second_choice() {
         Status::Unchecked
     } else {
         Status::InSync

@@ -79,7 +79,7 @@ impl Group {
         let rank = |own: &&Outcome| {
             let (failure, record) = (self.failure(own.at, sequence), &self.replicas[own.at].record);
             let has_changed = failure.is_some_and(|failure| may_have_changed(failure.status));
-            let preference = (record.primary, !record.unchecked, Reverse(own.at));
+            let preference = (record.primary, !self.replicas[own.at].is_second_choice(), Reverse(own.at));
             (self.is_untried(now, sequence, own), self.serves(own.at), has_changed, preference)
         };
         outcomes.iter().filter(|own| self.will_answer(sequence, own)).max_by_key(rank).map(|own| own.at)

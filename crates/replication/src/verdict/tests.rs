@@ -141,7 +141,7 @@ fn a_node_in_doubt_must_answer_as_one_without() {
 fn a_body_counts_only_against_the_one_node_that_differs() {
     let bodies = |votes: &[&str]| ruling(votes, 0, false).bodies;
     assert_eq!(bodies(&["200 7 told", "200 7", "200 7"]), Bodies::Equal);
-    assert!(matches!(bodies(&["200 8 told", "200 7", "200 7"]), Bodies::Odd(0, _)));
+    assert_eq!(bodies(&["200 8 told", "200 7", "200 7"]), Bodies::Odd(0));
     for votes in [
         &["200 7 told", "200 8"][..],
         &["200 7 told", "200 8", "200 9"],

@@ -93,7 +93,11 @@ impl Data {
         match write {
             Write::Create | Write::Import => {
                 self.rows.push(sequence);
-                let more = if is_upgraded { r#","priority":3"# } else { "" };
+                let more = match (is_upgraded, write) {
+                    (false, _) => r#","version":"one""#,
+                    (true, Write::Create) => r#","version":"two""#,
+                    (true, _) => r#","version":"two","priority":3"#,
+                };
                 response.body = format!(r#"{{"id":{},"state":"new"{more}}}"#, self.rows.len());
                 (response.status, response.row) = (201, Some(self.rows.len() - 1));
             }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use serde_json::Value;
 use testkit::{TempDir, eventually};
 
 use super::service::{Data, Fault, Service};
@@ -195,16 +196,45 @@ async fn the_state_page_shows_a_restart_that_nobody_saw() {
 }
 
 #[tokio::test]
-async fn a_body_that_differs_five_times_in_a_row_takes_its_node_out() {
+async fn a_node_whose_bodies_keep_differing_gets_no_reads_until_they_agree_again() {
     let copies = three(false);
     copies[1].set_data(Data { counter: 7, ..copies[1].data() });
-    let proxy = in_front_of(&copies).and(&["--ack", "all"]).start().await;
-    eventually("the node to be out", SOON, async || {
-        proxy.post("/counter", "").await;
-        (proxy.queue(copies[1].addr).await["sync"]["reason"] == "body").then_some(())
+    let proxy = in_front_of(&copies).and(&["--ack", "all", "--round-robin"]).start().await;
+    let write_until = async |state: Value| {
+        eventually(format!("the node to be {state}"), SOON, async || {
+            proxy.post("/counter", "").await;
+            (proxy.queue(copies[1].addr).await["sync"]["state"] == state).then_some(())
+        })
+        .await;
+    };
+
+    write_until("unchecked".into()).await;
+    assert!(copies[0].data().counter >= 5);
+    assert_serves_nobody(&proxy, &copies[1], "/counter").await;
+
+    proxy.caught_up().await;
+    copies[1].set_data(copies[0].data());
+    write_until(Value::Null).await;
+}
+
+#[tokio::test]
+async fn an_upgrade_that_adds_a_field_to_stored_documents_costs_no_node() {
+    let copies = three(false);
+    let proxy = in_front_of(&copies).and(&["--timeout", "1s"]).start().await;
+    proxy.put("/items/a", r#"{"text":"milk"}"#).await;
+    proxy.caught_up().await;
+    let mut migrated = copies[0].data();
+    migrated.items.values_mut().for_each(|(body, _)| *body = r#"{"text":"milk","done":false}"#.into());
+
+    for copy in &copies {
+        proxy.maintain(copy, || copy.set_data(migrated.clone())).await;
+        proxy.all_serve().await;
+    }
+
+    eventually("all nodes to be checked again", SOON, async || {
+        proxy.results("/queues").await.iter().all(|queue| queue["sync"].is_null()).then_some(())
     })
     .await;
-    assert!(copies[0].data().counter >= 5);
 }
 
 #[tokio::test]
