@@ -76,14 +76,14 @@ impl Probe {
         Self { kind, target: target.to_owned(), sequence, ..Self::default() }
     }
 
-    /// The resource that a write has made, if there is one.
+    /// The resource that a write has made or changed, if there is one.
     pub fn made_by(sequence: u64, exchange: Exchange<'_>) -> Option<Self> {
         let location = exchange.location.and_then(|own| str::from_utf8(translate::without_origin(own)).ok());
         // A redirect names the client's next step, which may be an action, and so may a query.
         let is_resource = |own: &&str| own.starts_with('/') && !own.contains(['?', '#', ' ']);
         let target = match (exchange.method, exchange.status, location.filter(is_resource)) {
             (_, 201, Some(location)) => location.to_owned(),
-            ("PUT", 200..300, _) => exchange.path.to_owned(),
+            ("PUT" | "PATCH", 200..300, _) => exchange.path.to_owned(),
             ("POST", 200 | 201, _) => match (exchange.path, new_id(exchange)?) {
                 (path, id) if path.len() > 1 && path.ends_with('/') => format!("{path}{id}/"),
                 (path, id) => format!("{}/{id}", path.trim_end_matches('/')),
@@ -170,6 +170,7 @@ mod tests {
             ("POST", "/items", "", 201, "", r#"{"id":"../logout"}"#, None),
             ("POST", "/orders", "", 303, "/orders/7/pay", "", None),
             ("POST", "/orders", "", 201, "/orders?confirm=7", "", None),
+            ("PATCH", "/a", "", 200, "", "", Some("/a")),
             ("PUT", "/a", "", 403, "", "", None),
         ] {
             let [request, location, answer] = [request, location, answer].map(|text| Some(text.as_bytes()));

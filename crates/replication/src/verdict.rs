@@ -250,8 +250,6 @@ fn acknowledged(
     let outvotes = |rival: &&usize| match votes[at] {
         // It has promised nothing with this answer or since, as when its disk is full.
         Vote { status: Some(500..), .. } => !case.is_built_on,
-        // The answers themselves show that it lacks data.
-        Vote { status: Some(404), evidence, .. } => evidence.unchecked && !case.is_built_on,
         told => {
             told.counts_less_than(&votes[**rival])
                 && (told.reuses_id || case.are_counters_aligned && others.len() > 1)

@@ -155,7 +155,8 @@ impl Attempt {
     }
 
     fn is_refusal(&self, status: http::StatusCode, leads: bool) -> bool {
-        !is_final(status) || leads && self.is_failed_condition(status)
+        let is_denial = self.config.mode == Mode::Primary && replication::is_denial(status.as_u16());
+        !is_final(status) || is_denial || leads && self.is_failed_condition(status)
     }
 
     pub(super) fn delivery(&self) -> Delivery<'_> {

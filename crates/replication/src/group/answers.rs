@@ -7,6 +7,7 @@ use common::delivery::{DeliveryState, Evidence};
 use super::{Outcome, Step};
 use crate::event::{Answer, Decision, Effect};
 use crate::finding::{Finding, Reason};
+use crate::probe::Probe;
 use crate::role::Access;
 
 /// A node that answers later than this has other times in its answer than the rest.
@@ -73,7 +74,11 @@ impl Step<'_> {
         self.group.sample.written(answer.method, answer.path, sequence);
         if is_first {
             self.group.newest_acknowledged = self.group.newest_acknowledged.max(sequence);
-            answer.made.into_iter().for_each(|probe| self.add_probe(probe));
+            // A PATCH does not make a resource any younger.
+            let is_new = |made: &Probe| answer.method != "PATCH" || !self.group.sample.has_earlier(made);
+            if let Some(made) = answer.made.filter(is_new) {
+                self.add_probe(made);
+            }
         }
         if answer.age > LATE {
             self.group.sample.delivered_late(&self.group.replicas[at].id, sequence, answer.age);

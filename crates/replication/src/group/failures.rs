@@ -2,6 +2,7 @@
 
 use common::delivery::{DeliveryState, Evidence};
 
+use super::denials::is_denial;
 use super::turn::{may_have_changed, reference};
 use super::{Outcome, Step};
 use crate::event::{Decision, Effect};
@@ -16,7 +17,10 @@ const MAX_UNANSWERED_ALONE: u32 = 10;
 impl Step<'_> {
     pub(super) fn refused(&mut self, at: usize, sequence: u64, status: u16) -> Option<Decision> {
         let outcomes = self.outcomes(sequence);
-        outcomes.iter().find(|own| own.at == at && own.is(DeliveryState::Pending))?;
+        let refused = outcomes.iter().find(|own| own.at == at && own.is(DeliveryState::Pending))?;
+        if is_denial(status) {
+            return self.denied(sequence, status, refused, &outcomes);
+        }
         if let Some(reference) = reference(&outcomes) {
             let fails_alike = !reference.is_accepted() && (may_have_changed(status) || status == 412);
             if fails_alike && self.group.policy.has_primary {
@@ -57,11 +61,13 @@ impl Step<'_> {
         self.doubt(at, sequence);
     }
 
-    fn note_failure(&mut self, at: usize, sequence: u64, status: u16) -> &mut Failure {
-        self.group.unaligned_at = self.group.unaligned_at.max(Some(sequence));
-        for own in &mut self.group.replicas {
-            own.record.first_failed =
-                Some(own.record.first_failed.map_or(sequence, |first| first.min(sequence)));
+    pub(super) fn note_failure(&mut self, at: usize, sequence: u64, status: u16) -> &mut Failure {
+        if !is_denial(status) {
+            self.group.unaligned_at = self.group.unaligned_at.max(Some(sequence));
+            for own in &mut self.group.replicas {
+                own.record.first_failed =
+                    Some(own.record.first_failed.map_or(sequence, |first| first.min(sequence)));
+            }
         }
         let failures = &mut self.group.replicas[at].writes.failures;
         self.resumes |= failures.get(&sequence).is_none_or(|known| known.status != status);
@@ -90,18 +96,16 @@ impl Step<'_> {
             return (group.policy.fails_writes && group.failure(at, sequence)?.unanswered >= limit)
                 .then_some(Decision::GiveUp);
         }
+        if is_denial(status) {
+            let is_rejected = reference(&outcomes).is_none() && self.goes_no_further(sequence, at, &outcomes);
+            return is_rejected.then_some(Decision::Reject);
+        }
         // A node that answers 503 is not ready, whatever its health check says, and 429 says to wait. Rejecting
         // would lose a write that was accepted with 202.
         let may_fail = group.policy.fails_writes
             && (client_waits || !outcomes.iter().any(|own| matches!(own.progress.status, 429 | 503)));
         let is_rejected = if group.policy.has_primary {
-            // A read may have shown the write at a former primary.
-            let may_have_it = |own: &Outcome| {
-                let is_at_work = own.in_flight
-                    && group.failure(own.at, sequence).is_none_or(|own| may_have_changed(own.status));
-                !group.replicas[own.at].is_out_of_sync()
-                    && (is_at_work || own.progress.evidence.in_doubt || own.is_accepted())
-            };
+            let may_have_it = |own: &Outcome| self.may_have_applied(sequence, own, at);
             (may_fail && !outcomes.iter().any(may_have_it) || status == 412)
                 && reference(&outcomes).is_none()
                 && group.leader(self.now, sequence, &outcomes) == Some(at)
@@ -112,6 +116,16 @@ impl Step<'_> {
             self.note_failure(at, sequence, status);
         }
         is_rejected.then_some(Decision::Reject)
+    }
+
+    /// Whether a node in sync may have applied a write that the node `refuser` has just refused. A read may then have
+    /// shown the write, for example at a former primary.
+    pub(super) fn may_have_applied(&self, sequence: u64, own: &Outcome, refuser: usize) -> bool {
+        let is_at_work = own.in_flight
+            && own.at != refuser
+            && self.group.failure(own.at, sequence).is_none_or(|own| may_have_changed(own.status));
+        !self.group.replicas[own.at].is_out_of_sync()
+            && (is_at_work || own.progress.evidence.in_doubt || own.is_accepted())
     }
 
     pub(super) fn gave_up(&mut self, at: usize, sequence: u64) {

@@ -3,6 +3,7 @@
 
 mod answers;
 mod audit;
+mod denials;
 mod election;
 mod failures;
 mod heal;
@@ -22,6 +23,7 @@ use crate::event::{Decision, Delivery, Effect, Event, Ledger, Policy};
 use crate::finding::{Finding, Reason};
 use crate::replica::Replica;
 use crate::sample::Sample;
+pub use denials::is_denial;
 pub use report::{NodeReport, Status};
 
 /// The copies of one service.

@@ -97,7 +97,6 @@ fn a_refusal_of_the_primary_stands_and_its_failure_does_not() {
     let table: &[(&[&str], usize, &str)] = &[
         (&["404 a told", ONE, ONE], 0, ".xx"),
         (&["401 a told unchecked", ONE, ONE], 0, ".xx"),
-        (&["404 a told unchecked", ONE, ONE], 0, "x.."),
         (&["500 a told", "500 b", ONE], 0, "..x"),
         (&["500 a told", ONE, ONE], 0, "x.."),
         (&["500 a told went-on", ONE, ONE], 0, ".xx"),

@@ -4,7 +4,9 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use common::delivery::DeliveryState;
 use replication::ack::Stage;
-use replication::{Answer, ComparedFields, Decision, Delivery, Event, Exchange, Fingerprint, Probe, Turn};
+use replication::{
+    Answer, ComparedFields, Decision, Delivery, Event, Exchange, Fingerprint, Probe, Turn, is_denial,
+};
 
 use crate::faults::Weather;
 use crate::log::IDS;
@@ -102,6 +104,7 @@ impl World {
                 self.fail(node, sequence, &response)
             }
             429 | 500.. => Phase::Refused(response),
+            status if self.policy.has_primary && is_denial(status) => Phase::Refused(response),
             _ => Phase::Answered(response),
         }
     }

@@ -41,6 +41,8 @@ impl World {
             }
             1 => machine.is_upgraded = true,
             2 => machine.has_logged_out = true,
+            // A deploy.
+            3 if self.policy.has_primary && millis < 1000 => machine.refusal = (404, end),
             3 => machine.refusal = (429, end),
             4 => _ = self.send(Event::Operator(&IDS[node], Command::MakePrimary)),
             5 => machine.refusal = (500, end),

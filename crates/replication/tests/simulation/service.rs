@@ -102,7 +102,7 @@ impl Data {
                 (response.status, response.row) = (201, Some(self.rows.len() - 1));
             }
             Write::Put(_) | Write::Private => drop(self.notes.insert(path, sequence)),
-            Write::Delete(_) if self.notes.remove(&path).is_none() => response = Response::of(404),
+            Write::Delete(_) if self.notes.remove(&path).is_none() => return Response::of(404),
             Write::Edit(_) if !self.notes.contains_key(&path) => return Response::of(404),
             Write::Edit(_) => drop(self.notes.insert(path, sequence)),
             Write::Claim(name) if !self.names.insert(name) => return Response::of(409),

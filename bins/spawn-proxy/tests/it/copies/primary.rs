@@ -112,6 +112,33 @@ async fn the_primary_alone_decides_conditions_and_refusals() {
 }
 
 #[tokio::test]
+async fn a_node_that_denies_writes_during_a_deploy_costs_no_node() {
+    for status in [401, 403, 404, 405] {
+        let copies = three(false);
+        let proxy = primary_mode(&copies).start().await;
+
+        copies[0].fail(Fault::Answers(status));
+        assert_eq!(proxy.put("/items/denied", "1").await.status, status);
+        (0..3).for_each(|_| copies[1].fail(Fault::Answers(status)));
+        assert_eq!(proxy.put("/items/stored", "2").await.status, 200);
+
+        proxy.all_serve().await;
+        assert!(copies.iter().all(|copy| copy.data().items.keys().eq(["stored"])), "{status}");
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_keeps_denying_a_stored_write_is_out_of_sync() {
+    let copies = three(false);
+    let proxy = primary_mode(&copies).and(&["--timeout", "1s"]).start().await;
+    (0..100).for_each(|_| copies[1].fail(Fault::Answers(403)));
+
+    proxy.put("/items/a", "1").await;
+
+    assert_eq!(proxy.out_of_sync(copies[1].addr).await["reason"], "status");
+}
+
+#[tokio::test]
 async fn only_clients_that_ask_for_it_get_a_202() {
     let (copies, dir) = (three(true), TempDir::new());
     copies.iter().for_each(|copy| copy.slow_down(SOON));

@@ -1,0 +1,55 @@
+//! Denials in primary mode: writes that a node turns away without having begun them.
+//!
+//! A web server denies every request for a moment while its application is deployed. If such a response counted as the
+//! node's final word, one write in that moment would set the nodes apart.
+
+use super::turn::reference;
+use super::{Outcome, Step};
+use crate::event::Decision;
+use crate::probe::may_show_loss;
+
+/// Whether a service that responds with this status has, as a rule, changed nothing. Other 4xx may have used up an id.
+pub fn is_denial(status: u16) -> bool {
+    matches!(status, 401 | 403 | 404 | 405)
+}
+
+impl Step<'_> {
+    /// Returns `None` if the attempt counts as failed: the write is then rejected, or sent to this node again.
+    pub(super) fn denied(
+        &mut self,
+        sequence: u64,
+        status: u16,
+        denied: &Outcome,
+        outcomes: &[Outcome],
+    ) -> Option<Decision> {
+        let has_failed = match reference(outcomes) {
+            Some(reference) => reference.is_accepted() && self.gets_another_try(sequence, status, denied),
+            None => self.goes_no_further(sequence, denied.at, outcomes),
+        };
+
+        // The other nodes will not see this write, so only an audit can show that the primary has lost its target.
+        self.group.audits.is_wanted |= has_failed && may_show_loss(status);
+        (!has_failed).then_some(Decision::Final)
+    }
+
+    /// Whether the denial of the node that has the write first decides for all. Not if any node may have applied the
+    /// write, since a rejection would cost that node.
+    pub(super) fn goes_no_further(&self, sequence: u64, at: usize, outcomes: &[Outcome]) -> bool {
+        self.group.leader(self.now, sequence, outcomes) == Some(at)
+            && !outcomes.iter().any(|outcome| self.may_have_applied(sequence, outcome, at))
+    }
+
+    /// A node that denies a write which the primary has accepted is asked again, until the grace is over.
+    fn gets_another_try(&mut self, sequence: u64, status: u16, denied: &Outcome) -> bool {
+        let replica = &self.group.replicas[denied.at];
+        // A repeat may be denied because of its first attempt, and a node that differs already would only fall behind.
+        let is_expected =
+            denied.progress.evidence.resent || replica.first_doubt().is_some() || replica.is_out_of_sync();
+        if is_expected {
+            return false;
+        }
+
+        let since = self.note_failure(denied.at, sequence, status).since;
+        self.now < since + self.group.policy.grace
+    }
+}
