@@ -233,6 +233,8 @@ pub struct Stored {
     pub unjudged: Vec<u64>,
     /// The newest write that it has finished.
     pub newest: u64,
+    /// The first write that went to other nodes while it had no queue, until the next [`Effect::Record`].
+    pub first_missed: Option<u64>,
 }
 
 /// The log, as far as decisions read it.

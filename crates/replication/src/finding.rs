@@ -85,6 +85,8 @@ pub enum Reason {
     TableFull,
     /// Redis has lost a write that it lacks, or the record of how it differs.
     Lost,
+    /// Writes went to other nodes while it had no queue, or a clone to it did not finish.
+    Missed,
 }
 
 impl Finding {
@@ -134,6 +136,9 @@ impl Finding {
                 "It was out of sync when Redis lost the end of the log".to_owned()
             }
             Reason::Lost => format!("It lacks write {write}, which another node has and Redis has lost"),
+            Reason::Missed => format!(
+                "It may lack the writes from {write} on: it was inactive or not in the list of nodes, or a clone to it did not finish"
+            ),
             Reason::TableFull => format!("Its table of ids was full at write {write}"),
         }
     }

@@ -157,6 +157,8 @@ fn is_explained_by_log(replicas: &[Replica], target: Target<'_>) -> bool {
         Reason::Lost => finding.sequence.is_some(),
         // Two nodes that fail the same write agree with each other. Perhaps it conflicts with data that only they have.
         Reason::DeadLetter | Reason::BrokeOff => !replicas.iter().enumerate().any(has_failed_alike),
+        // An operator has changed the nodes, and may have put an empty one in this one's place.
+        Reason::Missed => false,
         Reason::Status | Reason::Ids | Reason::Body | Reason::Data | Reason::State => false,
     }
 }

@@ -41,6 +41,7 @@ impl Ledger for LogLedger<'_> {
             probes: serde_json::from_slice(&note(PROBES)).unwrap_or_default(),
             unjudged: self.0.unjudged(node).iter().map(|sequence| sequence.0).collect(),
             newest: above.map_or(self.cursor(node) - 1, |last| last.0),
+            first_missed: None,
         }
     }
 }

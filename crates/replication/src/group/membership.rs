@@ -7,7 +7,7 @@ use common::node::NodeId;
 
 use super::Step;
 use crate::event::{Command, CommandError, Effect, LostNode, Observation, Stored};
-use crate::finding::{Finding, OutOfSync, Reason};
+use crate::finding::{Finding, OutOfSync, Reason, Record};
 use crate::probe::Probe;
 use crate::replica::{OpenCase, Replica};
 
@@ -45,12 +45,15 @@ impl Step<'_> {
 
     /// Adds a replica with what the log knows of it.
     fn load(&mut self, id: &NodeId, observed: Observation, oldest_pending: u64) {
-        let Stored { record: saved, mut probes, unjudged, newest } = self.ledger.stored(id);
+        let Stored { record: saved, mut probes, unjudged, newest, first_missed } = self.ledger.stored(id);
         let (at, at_start, mut record) = (self.group.replicas.len(), !self.group.has_started, saved.clone());
         // A clone has the record of its source, and a crash may have come between the records of two primaries.
         record.primary &= at_start
             && self.group.policy.has_primary
             && !self.group.replicas.iter().any(|own| own.record.primary);
+        if let Some(first_missed) = first_missed.filter(|_| self.group.policy.takes_out) {
+            self.take_out_for_missed_writes(id, &mut record, first_missed);
+        }
         let (published, writes, checks) = Default::default();
         self.group.replicas.push(Replica {
             id: id.clone(),
@@ -88,6 +91,25 @@ impl Step<'_> {
             }
             self.group.sample.probes = probes;
         }
+    }
+
+    /// A node that missed writes joins out of sync, even if no other node is in sync. If it served, its old data would
+    /// become the measure for the nodes that have those writes, once they return.
+    fn take_out_for_missed_writes(&self, node: &NodeId, record: &mut Record, first_missed: u64) {
+        let out_of_sync = record.out_of_sync.get_or_insert_with(|| OutOfSync {
+            finding: Finding::new(Reason::Missed, Some(first_missed)),
+            found_ms: self.now.as_millis() as u64,
+            first_wrong: None,
+            retried_before: None,
+            sole_write: None,
+        });
+        out_of_sync.first_wrong = out_of_sync.first_wrong.into_iter().chain([first_missed]).min();
+        out_of_sync.retried_before = None;
+        record.primary = false;
+
+        let finding = &out_of_sync.finding;
+        let next = "`spawn-proxy status` shows the choices";
+        tracing::error!(%node, reason = finding.message(), next, "the node is out of sync, and serves no clients");
     }
 
     /// Takes up a write that had no verdict when the proxy stopped.

@@ -60,9 +60,9 @@ impl Group {
         if let Some(obstacle) = self.healing.obstacle(node) {
             sentences.push(format!("Healing waits for a person, because {}", obstacle.explanation()));
         }
-        sentences.extend(cause_to_remove(finding.reason).map(str::to_owned));
-
         let path = api_path(node);
+        sentences.extend(first_step(finding, &path));
+
         let mut in_sync: Vec<&Replica> =
             self.replicas.iter().filter(|replica| !replica.is_out_of_sync()).collect();
         in_sync
@@ -108,15 +108,19 @@ fn status(replica: &Replica) -> Status {
 }
 
 /// What to do before a clone, or instead of it.
-fn cause_to_remove(reason: Reason) -> Option<&'static str> {
-    match reason {
-        Reason::DeadLetter => Some("Repair the node and retry its dead letters, or clone it"),
-        Reason::Ids => Some(
-            "If the service generates these ids, use --mode primary, with a translate.min-length that covers them",
+fn first_step(finding: &Finding, path: &str) -> Option<String> {
+    Some(match finding.reason {
+        Reason::DeadLetter => "Repair the node and retry its dead letters, or clone it".to_owned(),
+        Reason::Ids => {
+            "If the service generates these ids, use --mode primary, with a translate.min-length that covers them".to_owned()
+        }
+        Reason::TableFull => "Raise translate.max-ids first".to_owned(),
+        Reason::Missed => format!(
+            "If it has all earlier writes, resend the rest while the log holds them: POST {path}/sync?from={}",
+            finding.sequence?
         ),
-        Reason::TableFull => Some("Raise translate.max-ids first"),
-        _ => None,
-    }
+        _ => return None,
+    })
 }
 
 fn api_path(node: &NodeId) -> String {

@@ -98,6 +98,7 @@ impl Ledger for Log {
                 .map(|(sequence, _)| *sequence)
                 .collect(),
             newest: self.cursor(node) - 1,
+            first_missed: None,
         }
     }
 }
