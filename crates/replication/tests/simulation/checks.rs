@@ -47,6 +47,8 @@ pub(crate) struct Counts {
     pub(crate) good_taken_out: u64,
     pub(crate) healed: u64,
     pub(crate) misled: u64,
+    /// A checksum of all effects and their times. A change that only rearranges code leaves it as it is.
+    pub(crate) effects: u32,
 }
 
 impl World {

@@ -92,13 +92,14 @@ fn simulate(weather: Weather) {
     }
     let sum = |count: fn(&Counts) -> u64| all.iter().map(count).sum::<u64>();
     println!(
-        "{weather:?}: {} histories, {} reads; {} nodes taken out, {} of them good; {} healed; a damaged node served in {}",
+        "{weather:?}: {} histories, {} reads; {} nodes taken out, {} of them good; {} healed; a damaged node served in {}; effects {:x}",
         all.len(),
         sum(|own| own.reads),
         sum(|own| own.taken_out),
         sum(|own| own.good_taken_out),
         sum(|own| own.healed),
         sum(|own| own.misled),
+        sum(|own| own.effects.into()),
     );
     assert!(failed.is_empty(), "run this test with one of these as SEED: {failed:?}");
     assert!(weather == Weather::Calm || sum(|own| own.healed) > 0, "no history got as far as healing");

@@ -202,6 +202,7 @@ impl World {
         let mut decision = None;
         for effect in self.proxy.group.step(self.now, event, &self.log) {
             self.trace(format_args!("    {effect:?}"));
+            self.add_to_checksum(&effect);
             match effect {
                 Effect::Evidence(node, sequence, evidence) => {
                     self.record().progress(index(&node), sequence).evidence = evidence
@@ -230,6 +231,32 @@ impl World {
             .floor
             .review(|role| self.serving().any(|node| Arc::ptr_eq(&self.proxy.links[node].role, role)));
         decision
+    }
+
+    /// Takes the values of an effect, and none of its names.
+    fn add_to_checksum(&mut self, effect: &Effect) {
+        let targets = |probes: &[Probe]| probes.iter().map(|probe| probe.target.clone()).collect::<String>();
+        let text = match effect {
+            Effect::Evidence(node, sequence, evidence) => {
+                format!("e {node} {sequence} {} {}", evidence.fingerprint, evidence.flags())
+            }
+            Effect::Record(node, record) => format!("r {node} {}", serde_json::to_string(record).unwrap()),
+            Effect::Sample(probes) => serde_json::to_string(probes).unwrap(),
+            Effect::Publish(node, role) => {
+                format!(
+                    "p {node} {:?}",
+                    (role.access as u8, role.is_primary, role.is_unchecked, role.absences)
+                )
+            }
+            Effect::Probe(node, round, probes) => format!("a {node} {round} {}", targets(probes)),
+            Effect::Heal(from, to) => format!("h {from} {to}"),
+            Effect::Reply(Decision::Deliver(is_for_client)) => format!("d {is_for_client}"),
+            other => format!("{other:?}"),
+        };
+
+        let checksum = &mut self.facts.counts.effects;
+        *checksum = crc32c::crc32c_append(*checksum, &self.now.as_nanos().to_le_bytes());
+        *checksum = crc32c::crc32c_append(*checksum, text.as_bytes());
     }
 
     /// The log, for one record. The proxy may crash just before it.
