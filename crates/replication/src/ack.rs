@@ -69,112 +69,181 @@ pub struct Acks<'a> {
     pub has_primary: bool,
 }
 
+impl Reply<'_> {
+    fn is_failure(&self) -> bool {
+        matches!(self.stage, Stage::Failed(_))
+    }
+
+    /// Whether it has a final response that a client can be given.
+    fn is_answer(&self) -> bool {
+        self.has_answer && !self.is_failure()
+    }
+
+    /// 2 for 2xx, and so on.
+    fn class(&self) -> u16 {
+        self.status / 100
+    }
+}
+
 impl Acks<'_> {
-    /// The nodes that count, and how many of them are needed.
-    fn counted(&self) -> (impl Iterator<Item = &Recipient<'_>> + Clone, usize) {
-        let nodes = self.nodes.iter().filter(|own| own.is_counted && own.access != Access::OutOfSync);
-        let count = nodes.clone().count();
-        (nodes, if self.needs_all { count } else { count.min(count / 2 + 1) })
-    }
-
-    fn access(&self, reply: &Reply<'_>) -> Access {
-        self.nodes.iter().find(|own| own.node == reply.node).map_or(Access::Trusted, |own| own.access)
-    }
-
-    /// The node's latest reply that is no failure.
-    fn outcome(&self, node: &NodeId) -> Option<&Reply<'_>> {
-        self.replies.iter().rfind(|own| own.node == node && !matches!(own.stage, Stage::Failed(_)))
-    }
-
-    fn find(&self, test: impl Fn(&Reply<'_>) -> bool) -> Option<usize> {
-        self.replies.iter().position(test)
-    }
-
     /// Decides from the replies so far.
     pub fn decide(&self) -> Ack {
-        if let Some(refusal) = self.find(|own| own.stage == Stage::Rejected && own.has_answer) {
+        if let Some(refusal) = self.find(|reply| reply.stage == Stage::Rejected && reply.has_answer) {
             return Ack::Answer(refusal);
         }
-        if let Some(given) =
-            self.find(|own| own.is_for_client && own.stage == Stage::Streaming && !own.has_answer)
-        {
-            // One client is getting this answer as a stream. A repeated request waits until it is complete.
-            return match self.find(|own| own.stage == Stage::Finished && own.node == self.replies[given].node)
-            {
-                None => Ack::Wait,
-                Some(whole) if self.replies[whole].has_answer => Ack::Answer(whole),
-                Some(_) => Ack::Impossible,
-            };
+        if let Some(ack) = self.repeat_streamed_answer() {
+            return ack;
         }
-        let is_answer = |own: &Reply<'_>| own.has_answer && !matches!(own.stage, Stage::Failed(_));
-        let is_first_choice =
-            |own: &Reply<'_>| is_answer(own) && own.is_for_client && self.access(own) != Access::OutOfSync;
-        let (counted, needed) = self.counted();
-        let class_of = |node| self.outcome(node).filter(|own| own.has_answer).map(|own| own.status / 100);
-        let classes = || counted.clone().filter_map(|own| class_of(own.node));
-        let awaited = counted.clone().filter(|own| self.outcome(own.node).is_none()).count();
-        let support = |class: &u16| classes().filter(|other| other == class).count();
-        let first_choice = self.find(is_first_choice).map(|at| self.replies[at].status / 100);
-        let class = first_choice
-            .filter(|_| self.has_primary)
-            .or_else(|| classes().max_by_key(|class| (support(class), *class < 4)));
-        if needed > classes().count() + awaited {
-            return Ack::Impossible;
+
+        let class = self.winning_class();
+        if let Some(ack) = self.lack_of_quorum(class) {
+            return ack;
         }
-        // Nodes that differ cease to count with their verdict. Where they stay in service, no class may ever have enough.
-        let is_undecided = awaited > 0 || counted.clone().any(|own| own.access == Access::Unproven);
-        if class.as_ref().map_or(0, support) < needed && is_undecided {
-            return Ack::Wait;
-        }
-        // An answer of the same class may still differ, so one without a verdict counts only if no other is to come.
-        let is_coming = |own: &Recipient<'_>| {
-            own.is_up && own.access == Access::Trusted && self.outcome(own.node).is_none()
-        };
-        let proven = counted
-            .clone()
-            .filter(|own| own.access == Access::Trusted && class_of(own.node) == class)
-            .count();
-        if proven < needed && counted.clone().any(is_coming) {
-            return Ack::Wait;
-        }
-        let fits = |own: &Reply<'_>| is_answer(own) && class.is_none_or(|class| own.status / 100 == class);
-        // Without a first choice, any answer of a node in service is used, once no better one will come.
-        let is_done = |own: &Recipient<'_>| self.outcome(own.node).is_some();
-        let is_last_word = needed > 0
-            || self.nodes.iter().all(|own| is_done(own) || !own.is_up || own.access != Access::Trusted);
-        let any = || self.find(|own| is_last_word && fits(own) && self.access(own) == Access::Trusted);
-        match self.find(|own| is_first_choice(own) && fits(own)).or_else(any) {
-            Some(at) => Ack::Answer(at),
-            // Every node that is up has tried it and given up.
-            None if self.find(|own| matches!(own.stage, Stage::Failed(_))).is_some()
-                && self.nodes.iter().any(|own| own.is_up)
-                && self.nodes.iter().all(|own| is_done(own) || !own.is_up)
-                && self.find(is_answer).is_none() =>
-            {
-                Ack::Impossible
-            }
+
+        match self.best_answer(class) {
+            Some(answer) => Ack::Answer(answer),
+            None if self.have_all_given_up() => Ack::Impossible,
             None => Ack::Wait,
         }
     }
 
-    /// Whether enough nodes have answered to the end with the class of this status; `None` while more may.
-    pub fn have_finished(&self, status: u16) -> Option<bool> {
-        let (counted, needed) = self.counted();
-        let ended =
-            || counted.clone().map(|own| self.outcome(own.node).filter(|own| own.stage != Stage::Streaming));
-        let are_enough = ended().flatten().filter(|own| own.status / 100 == status / 100).count() >= needed;
-        (are_enough || ended().all(|own| own.is_some())).then_some(are_enough)
+    /// If one client is getting a response as a stream, a repeated request gets that same one, once it is complete.
+    fn repeat_streamed_answer(&self) -> Option<Ack> {
+        let is_taken =
+            |reply: &&Reply<'_>| reply.is_for_client && reply.stage == Stage::Streaming && !reply.has_answer;
+        let streamed = self.replies.iter().find(is_taken)?;
+
+        Some(match self.find(|reply| reply.stage == Stage::Finished && reply.node == streamed.node) {
+            None => Ack::Wait,
+            Some(whole) if self.replies[whole].has_answer => Ack::Answer(whole),
+            Some(_) => Ack::Impossible,
+        })
     }
 
-    /// The 5xx with which most nodes answered their first attempt, unless a node has finished the write.
+    /// The class of the primary's response, or else that of most counted nodes. A tie goes to the one that accepts.
+    fn winning_class(&self) -> Option<u16> {
+        let of_primary = self.replies.iter().find(|reply| self.has_primary && self.is_first_choice(reply));
+        let of_most = || self.counted_classes().max_by_key(|class| (self.support(*class), *class < 4));
+        of_primary.map(Reply::class).or_else(of_most)
+    }
+
+    /// `None` if enough nodes have responded with this class, or as many as ever will.
+    fn lack_of_quorum(&self, class: Option<u16>) -> Option<Ack> {
+        let needed = self.needed();
+        let awaited = self.counted().filter(|recipient| !self.is_done(recipient)).count();
+        if needed > self.counted_classes().count() + awaited {
+            return Some(Ack::Impossible);
+        }
+
+        // Nodes that differ cease to count with their verdict. Where they stay in service, no class may ever have enough.
+        let is_undecided =
+            awaited > 0 || self.counted().any(|recipient| recipient.access == Access::Unproven);
+        if class.map_or(0, |class| self.support(class)) < needed && is_undecided {
+            return Some(Ack::Wait);
+        }
+
+        // A response of the same class may still differ, so one without a verdict counts only if no other is to come.
+        let trusted = self.counted().filter(|recipient| recipient.access == Access::Trusted);
+        let proven = trusted.filter(|recipient| self.class_of(recipient) == class).count();
+        let is_more_coming = self.counted().any(|recipient| self.is_coming(recipient));
+        (proven < needed && is_more_coming).then_some(Ack::Wait)
+    }
+
+    /// The index of the reply that the client gets.
+    fn best_answer(&self, class: Option<u16>) -> Option<usize> {
+        let fits = |reply: &Reply<'_>| reply.is_answer() && class.is_none_or(|class| reply.class() == class);
+        if let Some(first_choice) = self.find(|reply| fits(reply) && self.is_first_choice(reply)) {
+            return Some(first_choice);
+        }
+
+        // Any response of a node in service will do, once a quorum confirms it or no better one will come.
+        let is_last_word = self.needed() > 0 || !self.nodes.iter().any(|recipient| self.is_coming(recipient));
+        self.find(|reply| is_last_word && fits(reply) && self.access(reply) == Access::Trusted)
+    }
+
+    /// Whether every node that is up has tried the write and given up.
+    fn have_all_given_up(&self) -> bool {
+        let up = || self.nodes.iter().filter(|recipient| recipient.is_up);
+        let are_all_done = up().next().is_some() && up().all(|recipient| self.is_done(recipient));
+
+        are_all_done
+            && self.replies.iter().any(Reply::is_failure)
+            && !self.replies.iter().any(Reply::is_answer)
+    }
+
+    /// Whether enough nodes have responded to the end with the class of this status; `None` while more may.
+    pub fn have_finished(&self, status: u16) -> Option<bool> {
+        let ending = |recipient| self.outcome(recipient).filter(|reply| reply.stage != Stage::Streaming);
+        let alike = self.counted().filter_map(ending).filter(|reply| reply.class() == status / 100).count();
+
+        let are_enough = alike >= self.needed();
+        let have_all_ended = self.counted().all(|recipient| ending(recipient).is_some());
+        (are_enough || have_all_ended).then_some(are_enough)
+    }
+
+    /// The 5xx with which most nodes failed their first attempt, unless a node has finished the write.
     pub fn refusal_of_majority(&self) -> Option<usize> {
-        let nodes = || self.nodes.iter().filter(|own| own.access != Access::OutOfSync);
-        let is_refusal = |own: &Reply<'_>| {
-            own.stage == Stage::Failed(1) && own.status >= 500 && self.access(own) != Access::OutOfSync
+        let in_sync = || self.nodes.iter().filter(|recipient| recipient.access != Access::OutOfSync);
+        let is_refusal = |reply: &Reply<'_>| {
+            reply.stage == Stage::Failed(1) && reply.status >= 500 && self.access(reply) != Access::OutOfSync
         };
-        let is_majority = self.replies.iter().filter(|own| is_refusal(own)).count() > nodes().count() / 2;
-        self.find(|own| is_refusal(own) && own.has_answer)
-            .filter(|_| is_majority && nodes().all(|own| self.outcome(own.node).is_none()))
+
+        let is_majority =
+            self.replies.iter().filter(|reply| is_refusal(reply)).count() > in_sync().count() / 2;
+        if !is_majority || in_sync().any(|recipient| self.is_done(recipient)) {
+            return None;
+        }
+        self.find(|reply| is_refusal(reply) && reply.has_answer)
+    }
+
+    fn counted(&self) -> impl Iterator<Item = &Recipient<'_>> {
+        self.nodes.iter().filter(|recipient| recipient.is_counted && recipient.access != Access::OutOfSync)
+    }
+
+    /// How many of the counted nodes must agree.
+    fn needed(&self) -> usize {
+        let counted = self.counted().count();
+        if self.needs_all { counted } else { counted.min(counted / 2 + 1) }
+    }
+
+    fn counted_classes(&self) -> impl Iterator<Item = u16> {
+        self.counted().filter_map(|recipient| self.class_of(recipient))
+    }
+
+    fn support(&self, class: u16) -> usize {
+        self.counted_classes().filter(|other| *other == class).count()
+    }
+
+    fn class_of(&self, recipient: &Recipient<'_>) -> Option<u16> {
+        self.outcome(recipient).filter(|reply| reply.has_answer).map(Reply::class)
+    }
+
+    /// The node's latest reply that is no failure.
+    fn outcome(&self, recipient: &Recipient<'_>) -> Option<&Reply<'_>> {
+        self.replies.iter().rfind(|reply| reply.node == recipient.node && !reply.is_failure())
+    }
+
+    fn is_done(&self, recipient: &Recipient<'_>) -> bool {
+        self.outcome(recipient).is_some()
+    }
+
+    /// Whether a response that the client could get is to be expected from the node.
+    fn is_coming(&self, recipient: &Recipient<'_>) -> bool {
+        recipient.is_up && recipient.access == Access::Trusted && !self.is_done(recipient)
+    }
+
+    fn is_first_choice(&self, reply: &Reply<'_>) -> bool {
+        reply.is_answer() && reply.is_for_client && self.access(reply) != Access::OutOfSync
+    }
+
+    /// Nothing is known against a node that has left since its reply.
+    fn access(&self, reply: &Reply<'_>) -> Access {
+        let recipient = self.nodes.iter().find(|recipient| recipient.node == reply.node);
+        recipient.map_or(Access::Trusted, |recipient| recipient.access)
+    }
+
+    fn find(&self, test: impl Fn(&Reply<'_>) -> bool) -> Option<usize> {
+        self.replies.iter().position(test)
     }
 }
 
@@ -204,7 +273,7 @@ mod tests {
                 stage: stages
                     .iter()
                     .find(|(word, _)| text.contains(word))
-                    .map_or(Stage::Finished, |own| own.1),
+                    .map_or(Stage::Finished, |(_, stage)| *stage),
                 has_answer: !text.contains("000") && !text.contains("taken"),
                 is_for_client: !text.contains("behind"),
             }

@@ -1,72 +1,16 @@
-//! Compares the nodes' answers to probes: which of them has lost data, and which is known to have it.
+//! Compares the nodes' responses to probes: which of them has lost data, and which is known to have it.
 
 use std::time::Duration;
 
 use crate::finding::{Finding, Reason};
-use crate::probe::{Probe, ProbeKind, Seen, may_show_loss};
+use crate::probe::{Probe, ProbeKind};
 use crate::replica::Replica;
+use crate::row::Row;
 
-/// One probe, and the answer of each replica.
-#[derive(Debug)]
-pub(crate) struct Row {
-    pub(crate) probe: Probe,
-    pub(crate) seen: Vec<Seen>,
-    /// Its resource has not been written again meanwhile.
-    pub(crate) is_current: bool,
-}
-
-impl Row {
-    pub(crate) fn is_state(&self) -> bool {
-        self.probe.kind == ProbeKind::State
-    }
-
-    /// Whether the replica lacks the resource, or has a version that a later PUT has replaced.
-    pub(crate) fn is_lacked_by(&self, at: usize) -> bool {
-        let is_outdated =
-            self.has_other_version(at) && self.probe.earlier_contents.contains(&self.seen[at].content);
-        !self.is_state() && (may_show_loss(self.seen[at].status) || is_outdated)
-    }
-
-    /// Whether another replica returns the bytes of the last PUT, and this one does not. That alone is no loss, since
-    /// an upgrade may add a field to each document.
-    pub(crate) fn has_other_version(&self, at: usize) -> bool {
-        let is_exact = |seen: &Seen| seen.exists() && Some(seen.content) == self.probe.content;
-        let seen = &self.seen[at];
-        self.is_current && seen.exists() && !is_exact(seen) && self.seen.iter().any(is_exact)
-    }
-
-    pub(crate) fn is_held_by(&self, at: usize) -> bool {
-        self.seen[at].exists() && !self.is_lacked_by(at)
-    }
-
-    pub(crate) fn agree(&self, one: usize, other: usize) -> bool {
-        let (own, theirs) = (self.seen[one], self.seen[other]);
-        self.is_held_by(one) == self.is_held_by(other)
-            && match self.probe.kind {
-                _ if !own.exists() => true,
-                ProbeKind::State => own.content == theirs.content,
-                ProbeKind::Verified => !own.fingerprint.contradicts(theirs.fingerprint),
-                ProbeKind::Made | ProbeKind::Read => true,
-            }
-    }
-
-    pub(crate) fn is_refused(&self) -> bool {
-        !self.is_state() && self.seen.iter().any(Seen::is_refusal)
-    }
-
-    pub(crate) fn answered(&self) -> impl Iterator<Item = usize> {
-        (0..self.seen.len()).filter(|at| !self.seen[*at].is_unknown())
-    }
-
-    pub(crate) fn differs(&self) -> bool {
-        self.answered().any(|one| self.answered().any(|other| !self.agree(one, other)))
-    }
-}
-
-/// Evidence against a replica, which counts if it lasts.
+/// Evidence against a node, which counts if it lasts.
 #[derive(Debug)]
 pub(crate) struct Difference<'a> {
-    pub(crate) at: usize,
+    pub(crate) node: usize,
     pub(crate) probe: &'a Probe,
     pub(crate) finding: Finding,
     /// How late the other node got the resource, which may therefore expire that much later there.
@@ -79,129 +23,202 @@ pub(crate) struct Comparison<'a> {
     pub(crate) rows: &'a [Row],
 }
 
+/// What speaks for one version of the state page. Earlier fields count more, and the numbers are of nodes that have it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct StateWeight {
+    /// All nodes had it, and no write has come since.
+    is_unchanged: bool,
+    checked_primaries: usize,
+    checked: usize,
+    all: usize,
+    admitted: usize,
+}
+
 impl<'a> Comparison<'a> {
-    /// All evidence against replicas that are not out of sync. `agreed` is what the state page was on all of them,
+    /// All evidence against nodes that are not out of sync. `agreed_state` is what the state page was on all of them,
     /// if no write has come since.
-    pub(crate) fn differences(&self, agreed: Option<u32>) -> Vec<Difference<'a>> {
-        let mut found: Vec<Difference<'a>> = Vec::new();
-        // Lost data says who is wrong, so it comes before bodies that merely differ. Newest first, because a node
-        // from a backup lacks what is new, and may have what was deleted since.
-        let rows = || self.rows.iter().rev().filter(|row| row.differs() && !row.is_refused());
-        for (row, by_body) in rows().map(|row| (row, false)).chain(rows().map(|row| (row, true))) {
-            let judged = || row.answered().filter(|at| !self.replicas[*at].is_out_of_sync());
-            // The bodies of a node that has answered a write differently show nothing new.
-            let is_credible = |at: &usize| {
-                !(by_body && self.replicas[*at].first_doubt().is_some()
-                    || found.iter().any(|own| own.at == *at && own.delay.is_zero()))
-            };
-            let credible: Vec<usize> = judged().filter(is_credible).collect();
-            for at in judged().filter(|at| !by_body || credible.contains(at)) {
-                let (reason, other) = match (by_body, row.probe.kind) {
-                    (false, _) => (Reason::Data, self.proves_loss(row, at, &credible)),
-                    (true, ProbeKind::State) => (Reason::State, self.right_state(row, &credible, agreed)),
-                    (true, ProbeKind::Verified) => (Reason::Body, self.outvotes(row, at, &credible)),
-                    (true, _) => continue,
-                };
-                let Some(other) = other.filter(|other| !row.agree(at, *other)) else { continue };
-                let id = |at: usize| &self.replicas[at].id;
-                let finding = Finding {
-                    status: Some(row.seen[at].status),
-                    other: Some((id(other).to_string(), row.seen[other].status)),
-                    ..Finding::new(reason, None)
-                };
-                let delay = row.probe.delay_at(id(other));
-                found.push(Difference { at, probe: &row.probe, finding, delay });
-            }
+    pub(crate) fn differences(&self, agreed_state: Option<u32>) -> Vec<Difference<'a>> {
+        // Newest first, because a node from a backup lacks what is new, and may have what was deleted since.
+        let differing = || self.rows.iter().rev().filter(|row| row.differs() && !row.is_refused());
+
+        // Lost data says who is wrong, so it comes before bodies that merely differ.
+        let mut found = Vec::new();
+        for row in differing() {
+            self.find_losses(row, &mut found);
+        }
+        for row in differing() {
+            self.find_other_bodies(row, agreed_state, &mut found);
         }
         found
     }
 
-    /// The replica which shows that this one has lost the resource, and has not seen it expire or deleted.
-    fn proves_loss(&self, row: &Row, at: usize, credible: &[usize]) -> Option<usize> {
-        let (own, probe) = (&self.replicas[at], &row.probe);
-        // A service that works in the background would always lack the newest one, and never be admitted.
-        let is_too_new = own.record.probation
-            && probe.kind == ProbeKind::Made
-            && own.checks.returned.is_some_and(|(_, floor)| probe.sequence > floor);
-        let is_witness = |at: &usize| self.replicas[*at].is_witness(probe);
-        let (holders, lacking): (Vec<usize>, Vec<usize>) =
-            credible.iter().filter(|other| **other != at).partition(|other| row.is_held_by(**other));
-        if !row.is_lacked_by(at) || is_too_new || lacking.iter().any(is_witness) {
+    fn find_losses(&self, row: &'a Row, found: &mut Vec<Difference<'a>>) {
+        let credible = self.credible_nodes(row, found);
+        for node in self.judged_nodes(row) {
+            if let Some(holder) = self.proof_of_loss(row, node, &credible) {
+                found.extend(self.difference(row, Reason::Data, node, holder));
+            }
+        }
+    }
+
+    fn find_other_bodies(&self, row: &'a Row, agreed_state: Option<u32>, found: &mut Vec<Difference<'a>>) {
+        // The bodies of a node that has answered a write differently show nothing new.
+        let mut credible = self.credible_nodes(row, found);
+        credible.retain(|node| self.replicas[*node].first_doubt().is_none());
+
+        for &node in &credible {
+            let (reason, right) = match row.probe.kind {
+                ProbeKind::State => (Reason::State, self.right_state(row, &credible, agreed_state)),
+                ProbeKind::Verified => (Reason::Body, self.majority_against(row, node, &credible)),
+                ProbeKind::Made | ProbeKind::Read => return,
+            };
+            found.extend(right.and_then(|right| self.difference(row, reason, node, right)));
+        }
+    }
+
+    fn judged_nodes(&self, row: &Row) -> impl Iterator<Item = usize> {
+        row.answered().filter(|node| !self.replicas[*node].is_out_of_sync())
+    }
+
+    /// The judged nodes against which there is no evidence so far, other than what an expiry may explain.
+    fn credible_nodes(&self, row: &Row, found: &[Difference<'_>]) -> Vec<usize> {
+        let is_discredited =
+            |node: usize| found.iter().any(|known| known.node == node && known.delay.is_zero());
+        self.judged_nodes(row).filter(|node| !is_discredited(*node)).collect()
+    }
+
+    /// How a node differs from one that is right, if it does.
+    fn difference(&self, row: &'a Row, reason: Reason, node: usize, right: usize) -> Option<Difference<'a>> {
+        if row.agree(node, right) {
             return None;
         }
-        // Among nodes that were all away, numbers decide, unless this one looks empty.
-        let any_counts =
-            !is_witness(&at) && (holders.len() > lacking.len() || !self.has_older(at, probe.sequence));
-        let counted = holders.into_iter().filter(|other| any_counts || is_witness(other));
-        counted.min_by_key(|other| probe.delay_at(&self.replicas[*other].id))
+
+        let right_id = &self.replicas[right].id;
+        let finding = Finding {
+            status: Some(row.cells[node].known()?.status),
+            other: Some((right_id.to_string(), row.cells[right].known()?.status)),
+            ..Finding::new(reason, None)
+        };
+        Some(Difference { node, probe: &row.probe, finding, delay: row.probe.delay_at(right_id) })
     }
 
-    /// A replica whose state page is the right one; `None` if nothing tells.
-    fn right_state(&self, row: &Row, credible: &[usize], agreed: Option<u32>) -> Option<usize> {
-        let count = |at: usize, test: fn(&Replica) -> bool| {
-            credible.iter().filter(|other| row.agree(at, **other) && test(&self.replicas[**other])).count()
-        };
-        let weight = |at: usize| {
-            let tests: [fn(&Replica) -> bool; 4] = [
-                |own| own.is_checked() && own.record.primary,
-                Replica::is_checked,
-                |_| true,
-                Replica::is_admitted,
-            ];
-            (agreed == Some(row.seen[at].content), tests.map(|test| count(at, test)))
-        };
-        let candidates = || credible.iter().copied().filter(|at| row.seen[*at].exists());
-        let best = candidates().max_by_key(|at| weight(*at))?;
-        candidates().all(|other| row.agree(best, other) || weight(other) < weight(best)).then_some(best)
+    /// The node which shows that this one has lost the resource, and has not seen it expire or be deleted.
+    fn proof_of_loss(&self, row: &Row, node: usize, credible: &[usize]) -> Option<usize> {
+        let probe = &row.probe;
+        if !row.is_lacked_by(node) || self.is_too_new(probe, node) {
+            return None;
+        }
+
+        let is_witness = |other: &usize| self.replicas[*other].is_witness(probe);
+        let others = credible.iter().filter(|other| **other != node);
+        let (holders, lacking): (Vec<usize>, Vec<usize>) = others.partition(|other| row.is_held_by(**other));
+        let is_deleted = lacking.iter().any(is_witness);
+        if is_deleted {
+            return None;
+        }
+
+        // A holder that was away may have the resource from a backup. It counts only against a node that was away too,
+        // and only if most have the resource, or that node looks empty.
+        let is_outnumbered_or_empty =
+            holders.len() > lacking.len() || !self.has_resource_from(node, probe.sequence);
+        let any_holder_counts = !is_witness(&node) && is_outnumbered_or_empty;
+        let counting = holders.into_iter().filter(|holder| any_holder_counts || is_witness(holder));
+        counting.min_by_key(|holder| probe.delay_at(&self.replicas[*holder].id))
     }
 
-    /// One of the two or more other replicas, if they all agree. Bodies never outvote the primary.
-    fn outvotes(&self, row: &Row, at: usize, credible: &[usize]) -> Option<usize> {
-        let others = || credible.iter().copied().filter(|other| *other != at);
-        let second = others().nth(1).filter(|_| !self.replicas[at].record.primary && row.is_held_by(at))?;
+    /// A node on probation is not asked for what was written after its return. A service that works in the background
+    /// would always lack the newest resource, and never be admitted.
+    fn is_too_new(&self, probe: &Probe, node: usize) -> bool {
+        let replica = &self.replicas[node];
+        let is_after_return = replica.checks.returned.is_some_and(|returned| probe.sequence > returned.floor);
+        replica.record.probation && probe.kind == ProbeKind::Made && is_after_return
+    }
+
+    /// A node whose state page is the right one; `None` if nothing tells.
+    fn right_state(&self, row: &Row, credible: &[usize], agreed_state: Option<u32>) -> Option<usize> {
+        let weight = |node: usize| {
+            let alike = || {
+                credible.iter().filter(|other| row.agree(node, **other)).map(|other| &self.replicas[*other])
+            };
+            StateWeight {
+                is_unchanged: row.cells[node].found().is_some_and(|seen| Some(seen.content) == agreed_state),
+                checked_primaries: alike()
+                    .filter(|replica| replica.is_checked() && replica.record.primary)
+                    .count(),
+                checked: alike().filter(|replica| replica.is_checked()).count(),
+                all: alike().count(),
+                admitted: alike().filter(|replica| replica.is_admitted()).count(),
+            }
+        };
+
+        let candidates = || credible.iter().copied().filter(|node| row.is_held_by(*node));
+        let best = candidates().max_by_key(|node| weight(*node))?;
+        let is_tie = candidates().any(|other| !row.agree(best, other) && weight(other) == weight(best));
+        (!is_tie).then_some(best)
+    }
+
+    /// One of the two or more other nodes, if they all agree. Bodies never outvote the primary, whose responses clients
+    /// have got (invariant 1).
+    fn majority_against(&self, row: &Row, node: usize, credible: &[usize]) -> Option<usize> {
+        if self.replicas[node].record.primary || !row.is_held_by(node) {
+            return None;
+        }
+
+        let others = || credible.iter().copied().filter(|other| *other != node);
+        let second = others().nth(1)?;
         others().all(|other| row.is_held_by(other) && row.agree(second, other)).then_some(second)
     }
 
-    /// Whether the replica has a resource that no write after `sequence` can have given it.
-    fn has_older(&self, at: usize, sequence: u64) -> bool {
-        !self.replicas[at].record.is_suspect
-            && self
-                .rows
-                .iter()
-                .any(|row| row.is_current && row.probe.sequence <= sequence && row.is_held_by(at))
+    /// Whether the node has a resource that no write after `sequence` can have given it.
+    fn has_resource_from(&self, node: usize, sequence: u64) -> bool {
+        let is_old_and_held =
+            |row: &Row| row.is_current && row.probe.sequence <= sequence && row.is_held_by(node);
+        !self.replicas[node].record.is_suspect && self.rows.iter().any(is_old_and_held)
     }
 
-    /// The other replicas that are not out of sync.
-    fn peers(&self, at: usize) -> impl Iterator<Item = usize> {
-        (0..self.replicas.len()).filter(move |other| *other != at && !self.replicas[*other].is_out_of_sync())
+    /// The other nodes that are not out of sync.
+    fn peers(&self, node: usize) -> impl Iterator<Item = usize> {
+        (0..self.replicas.len())
+            .filter(move |other| *other != node && !self.replicas[*other].is_out_of_sync())
     }
 
-    /// Whether a checked replica answers as this one does, or else all others do.
-    pub(crate) fn is_confirmed(&self, row: &Row, at: usize) -> bool {
-        let agrees = |other: usize| !row.seen[other].is_unknown() && row.agree(at, other);
-        self.peers(at).any(|other| self.replicas[other].is_checked() && agrees(other))
-            || self.peers(at).next().is_some() && self.peers(at).all(agrees)
+    /// Whether a checked node responds as this one does, or else all others do.
+    pub(crate) fn is_confirmed(&self, row: &Row, node: usize) -> bool {
+        let agrees = |peer: usize| row.is_answered_by(peer) && row.agree(node, peer);
+        let has_peers = self.peers(node).next().is_some();
+
+        self.peers(node).any(|peer| self.replicas[peer].is_checked() && agrees(peer))
+            || has_peers && self.peers(node).all(agrees)
     }
 
-    fn has_confirmed_state(&self, at: usize) -> bool {
-        self.rows.last().is_some_and(|row| row.is_state() && row.is_held_by(at) && self.is_confirmed(row, at))
+    /// Whether a node that was away is known to have kept its data.
+    pub(crate) fn has_kept_data(&self, node: usize) -> bool {
+        let state_page = self.rows.last().filter(|row| row.is_state());
+        if state_page.is_some_and(|row| row.is_held_by(node) && self.is_confirmed(row, node)) {
+            return true;
+        }
+
+        // Later resources prove nothing, since an empty node gets them too.
+        let left_at = self.replicas[node].record.left_at;
+        let had_nothing_to_lose = left_at == Some(0);
+        let has_old_data = had_nothing_to_lose || self.has_resource_from(node, left_at.unwrap_or(0));
+
+        has_old_data && !self.rows.iter().any(|row| self.raises_doubt(row, node))
     }
 
-    /// Whether a replica that was away is known to have kept its data.
-    pub(crate) fn has_kept_data(&self, at: usize) -> bool {
-        let left_at = self.replicas[at].record.left_at;
-        // Without another node, nothing tells an old version from a service that does not return what was stored.
-        let may_be_old = |row: &Row| {
-            row.is_held_by(at)
-                && row.probe.content.is_some_and(|own| own != row.seen[at].content)
-                && self.peers(at).next().is_some()
-        };
-        let is_explained = |row: &Row| {
-            !row.has_other_version(at)
-                && (!row.is_lacked_by(at) && !may_be_old(row) || self.is_confirmed(row, at))
-        };
-        self.has_confirmed_state(at)
-            || (left_at == Some(0) || self.has_older(at, left_at.unwrap_or(0)))
-                && self.rows.iter().all(is_explained)
+    /// Whether the node may lack the last version of a resource, although that is not proven.
+    fn raises_doubt(&self, row: &Row, node: usize) -> bool {
+        if row.has_other_version(node) {
+            return true;
+        }
+
+        // Only another node can tell an old version from a service that does not return what was stored.
+        let stored = row.probe.content;
+        let returned = row.cells[node].found().map(|seen| seen.content);
+        let has_peers = self.peers(node).next().is_some();
+        let may_be_old =
+            has_peers && stored.zip(returned).is_some_and(|(stored, returned)| stored != returned);
+
+        (row.is_lacked_by(node) || may_be_old) && !self.is_confirmed(row, node)
     }
 }

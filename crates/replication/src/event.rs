@@ -30,8 +30,17 @@ pub struct Policy {
     pub write_timeout: Duration,
     /// How long equal nodes may differ, since some services apply a write after they have answered it.
     pub grace: Duration,
-    /// A page that is equal on equal nodes, and the interval at which it is compared.
-    pub state_page: Option<(Probe, Duration)>,
+    /// A page that is equal on equal nodes.
+    pub state_page: Option<StatePage>,
+}
+
+/// The page of `health-check.state-url`.
+#[derive(Debug, Clone)]
+pub struct StatePage {
+    /// How to ask for it.
+    pub probe: Probe,
+    /// The interval at which it is compared.
+    pub interval: Duration,
 }
 
 /// What the settings, the health checks and the deliveries say about an active node.
@@ -87,6 +96,17 @@ pub struct Answer<'a> {
     pub is_for_client: bool,
 }
 
+impl Answer<'_> {
+    pub(crate) fn is_accepted(&self) -> bool {
+        self.status < 400
+    }
+
+    /// Whether it came so long after the write that it has other times in it than those of the other nodes.
+    pub(crate) fn is_late(&self) -> bool {
+        self.age > Duration::from_secs(1)
+    }
+}
+
 /// What another proxy last knew of a node, before Redis lost the end of the log.
 #[derive(Debug, Clone)]
 pub struct LostNode {
@@ -111,32 +131,62 @@ pub enum Event<'a> {
     Paused(bool),
     /// A node gave a final answer. Leads to [`Decision::Deliver`].
     Answered(Delivery<'a>, Answer<'a>),
-    /// A node refused a write with this status. Leads to [`Decision::Wait`] or [`Decision::Final`]; without a
+    /// A node refused a write. Leads to [`Decision::Wait`] or [`Decision::Final`]; without a
     /// decision, the attempt has failed.
-    Refused(Delivery<'a>, u16),
+    Refused {
+        /// The write and the node.
+        delivery: Delivery<'a>,
+        /// The status of the refusal.
+        status: u16,
+    },
     /// An attempt was sent, and has ended without an answer.
     Unanswered(Delivery<'a>),
-    /// The log has recorded a failed attempt; with whether a client still waits for the write. Leads to
-    /// [`Decision::Reject`] or [`Decision::GiveUp`]; without a decision, the write is sent again.
-    Failed(Delivery<'a>, bool),
+    /// The log has recorded a failed attempt. Leads to [`Decision::Reject`] or [`Decision::GiveUp`]; without a
+    /// decision, the write is sent again.
+    Failed {
+        /// The write and the node.
+        delivery: Delivery<'a>,
+        /// Whether a client still waits for the write.
+        client_waits: bool,
+    },
     /// A write becomes a dead letter of a node. Record that after the effects.
     GaveUp(Delivery<'a>),
     /// The log has rejected this write.
     Rejected(u64),
     /// A node's table has no room for the ids in its answer.
     TableFull(Delivery<'a>),
-    /// A client has read a target; with whether the settings declare it safe to read again.
-    Read(Probe, bool),
+    /// A client has read a target.
+    Read {
+        /// How to read it again.
+        probe: Probe,
+        /// Whether the settings allow that.
+        is_safe: bool,
+    },
     /// A node lacked a target that the others had, or another proxy could not reach it.
     Suspected(&'a NodeId),
-    /// The result of the [`Effect::Probe`] with this number, in the order of its probes.
-    Probed(&'a NodeId, u64, Vec<Seen>),
-    /// The clone of an [`Effect::Heal`] has ended; with whether it failed and left its target inactive.
-    Healed(bool),
+    /// The result of an [`Effect::Probe`].
+    Probed {
+        /// The node that was asked.
+        node: &'a NodeId,
+        /// That of the effect.
+        round: u64,
+        /// One for each probe, in their order; `None` where the node did not respond.
+        responses: Vec<Option<Seen>>,
+    },
+    /// The clone of an [`Effect::Heal`] has ended.
+    Healed {
+        /// Whether it has left its target inactive.
+        has_failed: bool,
+    },
     /// An operator has acted on a node. May lead to [`Decision::Deny`].
     Operator(&'a NodeId, Command),
-    /// The writes from this sequence on are lost, and can never be delivered again.
-    LogLost(u64, &'a [LostNode]),
+    /// The end of the log is lost, and can never be delivered again.
+    LogLost {
+        /// The first write that is lost.
+        first_lost: u64,
+        /// How far the nodes were.
+        nodes: &'a [LostNode],
+    },
 }
 
 /// An action of an operator.
@@ -167,7 +217,14 @@ pub enum CommandError {
 #[derive(Debug, Clone)]
 pub enum Effect {
     /// Store the evidence of a write at a node.
-    Evidence(NodeId, u64, Evidence),
+    Evidence {
+        /// The node.
+        node: NodeId,
+        /// The write.
+        sequence: u64,
+        /// It replaces what is stored.
+        evidence: Evidence,
+    },
     /// Store a node's record, and sync it soon.
     Record(NodeId, Box<Record>),
     /// Store the probes for the next start.
@@ -175,13 +232,30 @@ pub enum Effect {
     /// Call [`Floor::raise`](crate::Floor::raise).
     RaiseFloor(u64),
     /// Call [`Floor::add`](crate::Floor::add).
-    AddToFloor(u64, SmallVec<[NodeId; 2]>),
+    AddToFloor {
+        /// The write that reads must see.
+        sequence: u64,
+        /// The nodes that do not have it yet.
+        lacking: SmallVec<[NodeId; 2]>,
+    },
     /// Call [`Role::set`](crate::Role::set) of a node.
     Publish(NodeId, Assignment),
-    /// Ask a node for these targets, and report that with this number.
-    Probe(NodeId, u64, Vec<Probe>),
-    /// Overwrite the second node with a copy of the first.
-    Heal(NodeId, NodeId),
+    /// Send probes to a node, and report [`Event::Probed`].
+    Probe {
+        /// The node.
+        node: NodeId,
+        /// A number to report back.
+        round: u64,
+        /// What to ask for.
+        probes: Vec<Probe>,
+    },
+    /// Clone a node, and report [`Event::Healed`].
+    Heal {
+        /// The node that is copied.
+        from: NodeId,
+        /// The node that is overwritten.
+        to: NodeId,
+    },
     /// Count a node that differs.
     Conflict,
     /// Count an attempt that may have been applied.
@@ -197,8 +271,11 @@ pub enum Effect {
 /// What the sender of an event does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
-    /// Record the delivery; with whether the client may get the answer.
-    Deliver(bool),
+    /// Record the delivery.
+    Deliver {
+        /// Whether the client may get the response.
+        is_for_client: bool,
+    },
     /// Keep the refusal, and report it again after [`Effect::Resume`].
     Wait,
     /// The refusal is the node's final answer.

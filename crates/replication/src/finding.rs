@@ -1,5 +1,7 @@
 //! What the proxy has concluded about a node. It is stored in the log, as a note of that node.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 /// The part of a node's state that outlasts a restart.
@@ -13,6 +15,7 @@ pub struct Record {
     pub(crate) unchecked: bool,
     /// Its answers to earlier writes are from before it was last out of sync, and count for nothing.
     pub(crate) since: u64,
+    /// It gets writes first.
     pub(crate) primary: bool,
     /// The last write that it had when it was last known to have its data. Later ones prove nothing, since an
     /// empty node gets them too.
@@ -42,6 +45,30 @@ pub struct OutOfSync {
     /// A write that it has acknowledged, and that the nodes in sync have refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sole_write: Option<u64>,
+}
+
+impl OutOfSync {
+    pub(crate) fn new(finding: Finding, now: Duration) -> Self {
+        Self {
+            finding,
+            found_ms: now.as_millis() as u64,
+            first_wrong: None,
+            retried_before: None,
+            sole_write: None,
+        }
+    }
+
+    /// Notes what a sync has to resend because of one more finding.
+    pub(crate) fn add(&mut self, finding: &Finding) {
+        // A dead letter can be retried by itself. An audit does not say since when a node differs.
+        if finding.reason != Reason::DeadLetter {
+            self.must_resend_from(finding.sequence.unwrap_or(1));
+        }
+    }
+
+    pub(crate) fn must_resend_from(&mut self, sequence: u64) {
+        self.first_wrong = Some(self.first_wrong.map_or(sequence, |first| first.min(sequence)));
+    }
 }
 
 /// How a node was found to differ.
@@ -96,8 +123,10 @@ impl Finding {
 
     /// What happened, as a sentence.
     pub fn message(&self) -> String {
-        let (write, status) = (self.sequence.unwrap_or_default(), self.status.unwrap_or_default());
+        let write = self.sequence.unwrap_or_default();
+        let status = self.status.unwrap_or_default();
         let (other, theirs) = self.other.as_ref().map_or(("", 0), |(node, status)| (node, *status));
+
         match self.reason {
             Reason::Status => format!("It answered write {write} with {status}, and {other} with {theirs}"),
             Reason::Ids => {

@@ -14,6 +14,29 @@ pub struct ComparedFields {
     pub ignored: Vec<String>,
 }
 
+impl ComparedFields {
+    /// `None` for a field that is not compared.
+    fn part_of(&self, name: &str) -> Option<Part> {
+        if is_among(name, &self.ignored) {
+            None
+        } else if is_id(name) || is_among(name, &self.added) {
+            Some(Part::Id)
+        } else {
+            (!is_volatile(name)).then_some(Part::Body)
+        }
+    }
+}
+
+/// The two parts of a response, which are hashed apart.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Id,
+    Body,
+}
+
+/// The place of a value that is in no field.
+const TOP: u32 = 0;
+
 /// What an answer said, and how its write may be judged. The bits are stored, so their meaning must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Fingerprint(pub u64);
@@ -36,11 +59,23 @@ const COUNTERS: u64 = 1 << 8;
 const STRICT: u64 = 1 << 9;
 /// The answer had not ended when the write was counted as delivered.
 const ENDLESS: u64 = 1 << 10;
-/// Position and width of: the number of id fields, of other fields, the hash of the ids, and that of the rest.
-const ID_FIELDS: (u32, u32) = (11, 3);
-const FIELDS: (u32, u32) = (14, 4);
-const IDS: (u32, u32) = (18, 24);
-const BODY: (u32, u32) = (42, 22);
+/// The number of id fields.
+const ID_FIELDS: Bits = Bits { first: 11, width: 3 };
+/// The number of other fields.
+const FIELDS: Bits = Bits { first: 14, width: 4 };
+/// The hash of the ids and the location.
+const IDS: Bits = Bits { first: 18, width: 24 };
+/// The hash of the other fields.
+const BODY: Bits = Bits { first: 42, width: 22 };
+/// The hash of the ids, without [`LAYOUT_2`].
+const OLD_IDS: Bits = Bits { first: 36, width: 28 };
+
+/// A number within a fingerprint.
+#[derive(Clone, Copy)]
+struct Bits {
+    first: u32,
+    width: u32,
+}
 
 /// The sums of the hashes of an answer's parts. They do not depend on the order of keys or items, which many
 /// services leave to chance.
@@ -68,22 +103,27 @@ impl Sum {
 impl Fingerprint {
     /// The fingerprint of an answer with this `Location` and body; `None` if the body cannot be compared.
     pub fn of(location: Option<&[u8]>, body: Option<&[u8]>, fields: &ComparedFields) -> Self {
-        let mut sums =
-            Sums { fields, ids: Sum::default(), body: Sum::default(), flags: PRESENT | LAYOUT_2 | COUNTERS };
+        let flags = PRESENT | LAYOUT_2 | COUNTERS;
+        let mut sums = Sums { fields, ids: Sum::default(), body: Sum::default(), flags };
+
         if let Some(location) = location.filter(|_| !is_among("location", &fields.ignored)) {
-            sums.add(0, true, translate::without_origin(location));
+            sums.add(TOP, Part::Id, translate::without_origin(location));
         }
         if let Some(body) = body.map(<[u8]>::trim_ascii) {
             sums.flags |= BODY_KNOWN;
             match matches!(body.first(), Some(b'{' | b'[')).then(|| serde_json::from_slice(body)) {
-                Some(Ok(json)) => sums.json(0, false, &json),
-                _ => sums.add(0, false, body),
+                Some(Ok(json)) => sums.add_json(TOP, Part::Body, &json),
+                _ => sums.add(TOP, Part::Body, body),
             }
         }
+
         // The counts wrap around, but that of the ids is 0 only without any.
         let id_fields = sums.ids.count_places().checked_sub(1).map_or(0, |more| more % 7 + 1);
-        let own = Self(sums.flags).with(ID_FIELDS, id_fields).with(FIELDS, sums.body.count_places());
-        own.with(IDS, sums.ids.hash).with(BODY, sums.body.hash)
+        Self(sums.flags)
+            .with(ID_FIELDS, id_fields)
+            .with(FIELDS, sums.body.count_places())
+            .with(IDS, sums.ids.hash)
+            .with(BODY, sums.body.hash)
     }
 
     /// Adds what is known of the write.
@@ -111,16 +151,22 @@ impl Fingerprint {
 
     /// Whether the location and the ids are equal; `None` if they cannot be compared.
     pub(crate) fn same_ids(self, other: Self) -> Option<bool> {
-        if (self.0 ^ other.0) & (LAYOUT_2 | BODY_KNOWN) != 0 || self.is_strict() != other.is_strict() {
+        let are_made_alike =
+            (self.0 ^ other.0) & (LAYOUT_2 | BODY_KNOWN) == 0 && self.is_strict() == other.is_strict();
+        if !are_made_alike {
             return None;
         }
-        match (self.get(ID_FIELDS), other.get(ID_FIELDS)) {
-            _ if !self.has(LAYOUT_2) => Some(self.0 >> 36 == other.0 >> 36),
-            (own, theirs) if own == theirs => Some(self.get(IDS) == other.get(IDS)),
-            // Something else instead of any id is a refusal. One more id is a new version of the service.
-            (0, _) | (_, 0) if self.get(BODY) != other.get(BODY) || self.get(FIELDS) == 0 => Some(false),
-            _ => None,
+        if !self.has(LAYOUT_2) {
+            return Some(self.get(OLD_IDS) == other.get(OLD_IDS));
         }
+        if self.get(ID_FIELDS) == other.get(ID_FIELDS) {
+            return Some(self.get(IDS) == other.get(IDS));
+        }
+
+        // Something else instead of any id is a refusal. One more id is a new version of the service.
+        let has_one_no_id = self.get(ID_FIELDS) == 0 || other.get(ID_FIELDS) == 0;
+        let has_only_gained_ids = self.get(BODY) == other.get(BODY) && self.get(FIELDS) > 0;
+        (has_one_no_id && !has_only_gained_ids).then_some(false)
     }
 
     /// Whether the rest of the bodies is equal, without times; `None` if it is unknown, or the fields differ.
@@ -134,17 +180,19 @@ impl Fingerprint {
     }
 
     pub(crate) fn has_other_fields_than(self, other: Self) -> bool {
-        let fields =
-            |own: Self| own.has(LAYOUT_2 | BODY_KNOWN).then(|| (own.get(ID_FIELDS), own.get(FIELDS)));
-        fields(self).zip(fields(other)).is_some_and(|(own, theirs)| own != theirs)
+        let are_known = self.has(LAYOUT_2 | BODY_KNOWN) && other.has(LAYOUT_2 | BODY_KNOWN);
+        are_known && (self.get(ID_FIELDS) != other.get(ID_FIELDS) || self.get(FIELDS) != other.get(FIELDS))
     }
 
     /// Whether its ids are counters that stand lower than the other's, as they do after a loss of rows.
     pub(crate) fn counts_less_than(self, other: Self) -> bool {
-        let distance = other.get(IDS).wrapping_sub(self.get(IDS)) % (1 << IDS.1);
-        [self, other].iter().all(|own| own.has_counters())
-            && self.get(ID_FIELDS) == other.get(ID_FIELDS)
-            && (1..1 << (IDS.1 - 4)).contains(&distance)
+        let are_comparable =
+            self.has_counters() && other.has_counters() && self.get(ID_FIELDS) == other.get(ID_FIELDS);
+
+        // The hash wraps around, so only a small part of its range counts as ahead.
+        let range = 1 << IDS.width;
+        let distance = other.get(IDS).wrapping_sub(self.get(IDS)) % range;
+        are_comparable && (1..range / 16).contains(&distance)
     }
 
     pub(crate) fn is_telling(self) -> bool {
@@ -175,12 +223,14 @@ impl Fingerprint {
         self.0 & flags == flags
     }
 
-    fn get(self, (at, width): (u32, u32)) -> u32 {
-        (self.0 >> at) as u32 % (1 << width)
+    fn get(self, bits: Bits) -> u32 {
+        (self.0 >> bits.first) as u32 % (1 << bits.width)
     }
 
-    fn with(self, field: (u32, u32), value: u32) -> Self {
-        Self(self.0 ^ u64::from(self.get(field) ^ (value % (1 << field.1))) << field.0)
+    /// Keeps as much of the value as fits.
+    fn with(self, bits: Bits, value: u32) -> Self {
+        let mask = ((1 << bits.width) - 1) << bits.first;
+        Self(self.0 & !mask | u64::from(value) << bits.first & mask)
     }
 }
 
@@ -191,51 +241,60 @@ fn counter(id: &[u8]) -> Option<(&[u8], u32)> {
     Some((&id[..id.len() - last.len()], str::from_utf8(last).ok()?.parse().ok()?))
 }
 
+/// Whether an id has a long word with letters, and not only small ones.
+fn looks_random(id: &[u8]) -> bool {
+    let mut words = id.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'-');
+    words.any(|word| {
+        word.len() >= 8 && !word.iter().all(u8::is_ascii_digit) && !word.iter().all(u8::is_ascii_lowercase)
+    })
+}
+
+/// A CRC is linear: without mixing, two values that change places could leave their sum as it is.
+fn mix(crc: u32) -> u32 {
+    let half_mixed = u64::from(crc).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 17;
+    (half_mixed.wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 32) as u32
+}
+
 impl Sums<'_> {
-    fn add(&mut self, place: u32, is_id: bool, text: &[u8]) {
-        let counter = counter(text).filter(|_| is_id);
-        if is_id && counter.is_none() {
+    /// `place` is a hash of the names that lead to the value.
+    fn add(&mut self, place: u32, part: Part, text: &[u8]) {
+        let counter = counter(text).filter(|_| part == Part::Id);
+        if part == Part::Id && counter.is_none() {
             self.flags &= !COUNTERS;
         }
-        let (mut hash, mut has_digit) = (place, counter.is_some());
-        let (rest, number) = counter.unwrap_or((text, 0));
-        without_times(rest, |part| {
-            hash = crc32c::crc32c_append(hash, part);
-            has_digit |= part.iter().any(u8::is_ascii_digit);
-        });
-        let is_random = |word: &[u8]| {
-            word.len() >= 8
-                && !word.iter().all(u8::is_ascii_digit)
-                && !word.iter().all(u8::is_ascii_lowercase)
-        };
-        if is_id && text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'-').any(is_random) {
+        if part == Part::Id && looks_random(text) {
             self.flags |= RANDOM_IDS;
         }
+
+        let (rest, number) = counter.unwrap_or((text, 0));
+        let mut crc = place;
+        let mut has_digit = counter.is_some();
+        without_times(rest, |piece| {
+            crc = crc32c::crc32c_append(crc, piece);
+            has_digit |= piece.iter().any(u8::is_ascii_digit);
+        });
         if has_digit || self.flags & RANDOM_IDS != 0 {
             self.flags |= TELLING;
         }
-        // A CRC is linear: without mixing, two values that change places could leave the sum as it is.
-        let mixed = (u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 17)
-            .wrapping_mul(0xbf58_476d_1ce4_e5b9)
-            >> 32;
-        let sum = if is_id { &mut self.ids } else { &mut self.body };
-        sum.hash = sum.hash.wrapping_add(mixed as u32).wrapping_add(number);
+
+        // A counter is added as it is, so that two sums show which one is lower.
+        let sum = if part == Part::Id { &mut self.ids } else { &mut self.body };
+        sum.hash = sum.hash.wrapping_add(mix(crc)).wrapping_add(number);
         sum.places.push(place);
     }
 
-    fn json(&mut self, place: u32, of_id: bool, json: &Value) {
+    fn add_json(&mut self, place: u32, part: Part, json: &Value) {
         match json {
             Value::Object(fields) => {
                 for (name, value) in fields {
-                    let is_id = is_id(name) || is_among(name, &self.fields.added);
-                    if !is_among(name, &self.fields.ignored) && (is_id || !is_volatile(name)) {
-                        self.json(crc32c::crc32c_append(!place, name.as_bytes()), is_id, value);
+                    if let Some(part) = self.fields.part_of(name) {
+                        self.add_json(crc32c::crc32c_append(!place, name.as_bytes()), part, value);
                     }
                 }
             }
-            Value::Array(items) => items.iter().for_each(|item| self.json(place, of_id, item)),
-            Value::String(text) => self.add(place, of_id, text.as_bytes()),
-            other => self.add(place, of_id, other.to_string().as_bytes()),
+            Value::Array(items) => items.iter().for_each(|item| self.add_json(place, part, item)),
+            Value::String(text) => self.add(place, part, text.as_bytes()),
+            other => self.add(place, part, other.to_string().as_bytes()),
         }
     }
 }
@@ -298,6 +357,15 @@ mod tests {
         let (old, other) = (Fingerprint(0x1234_5678_9abc_df17), Fingerprint(0x2234_5678_9abc_df17));
         assert!(old.is_idempotent() && old.is_telling() && !old.is_endless() && !old.is_strict());
         assert!(old.contradicts(other) && !old.contradicts(old) && !old.contradicts(of("/a/7", "")));
+    }
+
+    #[test]
+    fn the_bits_are_those_that_release_0_3_stored() {
+        assert_eq!(of("/a/7", r#"{"id":7,"state":"new","tags":["x",3]}"#).0, 0xa0f6_5548_72a4_9187);
+        assert_eq!(
+            of("", r#"{"uuid":"3f2a9c1e-77b0"}"#).with_strict([&b"ok"[..]].into_iter()).0,
+            0x9d_949c_0a8f
+        );
     }
 
     #[test]

@@ -25,13 +25,33 @@ pub struct Floor {
     lacking: Mutex<Vec<Lacking>>,
 }
 
-/// The answers out of order that a node does not have: number and sequence, oldest first.
+/// The responses out of order whose writes a node does not have.
 #[derive(Debug)]
 struct Lacking {
     node: Arc<Role>,
-    answers: VecDeque<(u64, u64)>,
+    /// Oldest first.
+    answers: VecDeque<NumberedAnswer>,
     /// If there were too many: the number of the first, and the highest sequence. It needs all writes up to that.
-    all_until: Option<(u64, u64)>,
+    all_until: Option<NumberedAnswer>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct NumberedAnswer {
+    number: u64,
+    sequence: u64,
+}
+
+impl Lacking {
+    fn push(&mut self, answer: NumberedAnswer) {
+        self.answers.push_back(answer);
+        if self.answers.len() <= MAX_LACKING {
+            return;
+        }
+
+        let all = self.all_until.into_iter().chain(self.answers.drain(..));
+        self.all_until =
+            all.reduce(|first, next| NumberedAnswer { sequence: first.sequence.max(next.sequence), ..first });
+    }
 }
 
 /// The floor at the beginning of a read.
@@ -84,35 +104,33 @@ impl Floor {
     pub fn add<'a>(&self, sequence: u64, lacking: impl Iterator<Item = &'a Arc<Role>>) {
         let mut all = lock(&self.lacking);
         let number = self.answers.load(SeqCst) + 1;
+
         for node in lacking {
-            let at = all.iter().position(|known| Arc::ptr_eq(&known.node, node)).unwrap_or_else(|| {
+            let index = all.iter().position(|known| Arc::ptr_eq(&known.node, node)).unwrap_or_else(|| {
                 all.push(Lacking { node: node.clone(), answers: VecDeque::new(), all_until: None });
                 all.len() - 1
             });
-            let own = &mut all[at];
-            own.answers.push_back((number, sequence));
-            if own.answers.len() > MAX_LACKING {
-                own.all_until = own
-                    .all_until
-                    .into_iter()
-                    .chain(own.answers.drain(..))
-                    .reduce(|first, next| (first.0, first.1.max(next.1)));
-            }
+            all[index].push(NumberedAnswer { number, sequence });
             node.has_answers.fetch_min(number - 1, SeqCst);
         }
+
+        // Last, so that no read asks for this number while a node that lacks it still seems to have it.
         self.answers.store(number, SeqCst);
     }
 
     /// Called when a node has finished writes; `has` says which.
     pub fn advance(&self, node: &Role, has: impl Fn(u64) -> bool) {
-        if node.has_answers.load(SeqCst) != u64::MAX
-            && let Some(own) = lock(&self.lacking).iter_mut().find(|known| std::ptr::eq(&*known.node, node))
-        {
-            own.all_until.take_if(|(_, until)| node.applied_before.load(SeqCst) > *until);
-            while own.answers.pop_front_if(|(_, sequence)| has(*sequence)).is_some() {}
-            let first = own.all_until.or(own.answers.front().copied());
-            node.has_answers.store(first.map_or(u64::MAX, |(number, _)| number - 1), SeqCst);
+        if node.has_answers.load(SeqCst) == u64::MAX {
+            return;
         }
+        let mut all = lock(&self.lacking);
+        let Some(lacking) = all.iter_mut().find(|known| std::ptr::eq(&*known.node, node)) else { return };
+
+        lacking.all_until.take_if(|until| node.applied_before.load(SeqCst) > until.sequence);
+        while lacking.answers.pop_front_if(|answer| has(answer.sequence)).is_some() {}
+
+        let first = lacking.all_until.or(lacking.answers.front().copied());
+        node.has_answers.store(first.map_or(u64::MAX, |answer| answer.number - 1), SeqCst);
     }
 
     /// The only node that may serve reads for now, because it may have shown a write that has no answer yet.
@@ -135,10 +153,12 @@ impl Floor {
         if sent <= self.sequence() {
             return true;
         }
+
         let mut showing = lock(&self.showing);
         if showing.as_ref().is_some_and(|other| !Arc::ptr_eq(other, node) && self.is_showing(other)) {
             return false;
         }
+
         *showing = Some(node.clone());
         self.shown.store(sent, SeqCst);
         true
@@ -146,7 +166,8 @@ impl Floor {
 
     /// The same for a floor that [follows](Self::follow) another, where only the leader names the showing node.
     pub fn is_let_show(&self, node: &Arc<Role>) -> bool {
-        node.sent.load(SeqCst) <= self.sequence() || self.showing().is_some_and(|own| Arc::ptr_eq(&own, node))
+        node.sent.load(SeqCst) <= self.sequence()
+            || self.showing().is_some_and(|showing| Arc::ptr_eq(&showing, node))
     }
 
     /// The number of the last answer out of order.
@@ -164,7 +185,9 @@ impl Floor {
     pub fn follow(&self, sequence: u64, answers: u64, shown_by: Option<(u64, Arc<Role>)>) {
         self.sequence.store(sequence, SeqCst);
         self.answers.store(answers, SeqCst);
-        let (mut showing, (shown, node)) = (lock(&self.showing), shown_by.unzip());
+
+        let (shown, node) = shown_by.unzip();
+        let mut showing = lock(&self.showing);
         *showing = node;
         self.shown.store(shown.unwrap_or(0), SeqCst);
     }

@@ -7,9 +7,10 @@
 //! 2. The proxy's own log explains why the target differs, so the difference says nothing against the source.
 //! 3. The target is plainly empty, so it has nothing to lose.
 
-use crate::comparison::{Comparison, Row};
+use crate::comparison::Comparison;
 use crate::finding::{OutOfSync, Reason};
 use crate::replica::Replica;
+use crate::row::Row;
 
 /// Why healing leaves a node to a person.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,7 +101,7 @@ fn would_be_destroyed(comparison: &Comparison<'_>, row: &Row, source: usize, tar
     }
 
     let others_lack_it_too = comparison.is_confirmed(row, source);
-    let is_target_silent = target.node.is_none_or(|node| row.seen[node].is_unknown());
+    let is_target_silent = target.node.is_none_or(|node| !row.is_answered_by(node));
     if is_target_silent && !others_lack_it_too {
         return true;
     }
@@ -118,7 +119,7 @@ fn agree_against(comparison: &Comparison<'_>, pair: [usize; 2], target: Target<'
         sequence.is_none_or(|sequence| comparison.replicas[*node].was_right_at(sequence))
     };
     let differs = |row: &Row| {
-        let is_answered = pair.iter().all(|node| !row.seen[*node].is_unknown());
+        let is_answered = pair.iter().all(|node| row.is_answered_by(*node));
         is_answered && !row.is_refused() && !row.agree(pair[0], pair[1])
     };
     let has_odd_bodies = |node: &usize| comparison.replicas[*node].writes.odd_path.is_some();
@@ -182,5 +183,5 @@ fn is_plainly_empty(comparison: &Comparison<'_>, node: usize, source: usize) -> 
         row.is_held_by(source) && is_witness(source) && !is_deleted
     };
 
-    old_rows().all(|row| row.seen[node].is_missing()) && old_rows().any(is_lost)
+    old_rows().all(|row| row.is_missing_at(node)) && old_rows().any(is_lost)
 }

@@ -1,10 +1,28 @@
-//! Decides which copies of an HTTP service have the same data, which of them answer clients, and which is primary.
+//! Decides which copies of an HTTP service have the same data, which of them serve clients, and which is primary.
 //!
 //! [`Group`] is a state machine without I/O, clock or randomness: [`Event`]s go in, and [`Effect`]s come out. It reads
 //! the log through a [`Ledger`], so that backlogs stay there. Requests do not wait for it: they read what it has
-//! published in each node's [`Role`] and in the [`Floor`], and [`ack`] picks the answer to a write from that.
+//! published in each node's [`Role`] and in the [`Floor`], and [`ack`] picks the response to a write from that.
 //!
-//! `docs/design/agreement.md` gives the reason for each rule, and `tests/simulation` checks them under faults.
+//! # Invariants
+//!
+//! Comments cite these by number. `docs/design/agreement.md` explains them with examples, and `tests/simulation` checks
+//! them under faults.
+//!
+//! 1. **A response is never taken back,** unless there is evidence against the node that gave it (`verdict::reference`).
+//! 2. **The proxy generates no request that can have an effect** (`probe`).
+//! 3. **No copy is overwritten on a guess** (`grounds`).
+//! 4. **Unknown is not equal.** What cannot be compared proves nothing (`fingerprint`, `comparison`).
+//! 5. **A bad request does not affect others** (`group::failures`).
+//!
+//! # Names
+//!
+//! - A *replica* is the state machine's record of an active node. A variable named `node` is its index, and `id` its
+//!   address.
+//! - An *outcome* is how far one node is with one write. Its *vote* is that outcome as the rules see it, and all votes
+//!   on a write make a *case*. The *reference* is the vote that the others must match, and each vote gets a *verdict*.
+//! - An *audit* sends the same *probes* to all nodes. Each probe has a *row* of responses.
+//! - A *finding* says why a node is out of sync.
 
 #![forbid(unsafe_code)]
 
@@ -19,12 +37,13 @@ mod group;
 mod probe;
 mod replica;
 mod role;
+mod row;
 mod sample;
 mod verdict;
 
 pub use event::{
     Answer, Command, CommandError, Decision, Delivery, Effect, Event, Ledger, LostNode, Observation, Policy,
-    Stored, Turn,
+    StatePage, Stored, Turn,
 };
 pub use finding::{Finding, OutOfSync, Reason, Record};
 pub use fingerprint::{ComparedFields, Fingerprint};

@@ -78,29 +78,41 @@ impl Probe {
 
     /// The resource that a write has made or changed, if there is one.
     pub fn made_by(sequence: u64, exchange: Exchange<'_>) -> Option<Self> {
-        let location = exchange.location.and_then(|own| str::from_utf8(translate::without_origin(own)).ok());
-        // A redirect names the client's next step, which may be an action, and so may a query.
-        let is_resource = |own: &&str| own.starts_with('/') && !own.contains(['?', '#', ' ']);
-        let target = match (exchange.method, exchange.status, location.filter(is_resource)) {
+        let Exchange { method, path, status, .. } = exchange;
+        let target = match (method, status, resource_location(exchange)) {
             (_, 201, Some(location)) => location.to_owned(),
-            ("PUT" | "PATCH", 200..300, _) => exchange.path.to_owned(),
-            ("POST", 200 | 201, _) => match (exchange.path, new_id(exchange)?) {
-                (path, id) if path.len() > 1 && path.ends_with('/') => format!("{path}{id}/"),
-                (path, id) => format!("{}/{id}", path.trim_end_matches('/')),
-            },
+            ("PUT" | "PATCH", 200..300, _) => path.to_owned(),
+            ("POST", 200 | 201, _) => item_path(path, &new_id(exchange)?),
             _ => return None,
         };
-        let content = exchange.request.filter(|_| exchange.method == "PUT").map(crc32c::crc32c);
+
+        let content = exchange.request.filter(|_| method == "PUT").map(crc32c::crc32c);
         Some(Self { target, sequence, content, ..Self::default() })
     }
 
     /// Whether both are the same version of one resource.
-    pub(crate) fn is(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_version(&self, other: &Self) -> bool {
         self.sequence == other.sequence && self.target == other.target
     }
 
     pub(crate) fn delay_at(&self, node: &NodeId) -> Duration {
         self.delays.get(node.as_str()).copied().unwrap_or_default()
+    }
+}
+
+/// The `Location`, unless it has a query, which may name an action (invariant 2). For the same reason only that of a 201
+/// is used: a redirect names the client's next step.
+fn resource_location(exchange: Exchange<'_>) -> Option<&str> {
+    let location = str::from_utf8(translate::without_origin(exchange.location?)).ok()?;
+    (location.starts_with('/') && !location.contains(['?', '#', ' '])).then_some(location)
+}
+
+/// An item's path ends with a slash if that of its collection does, as in Django.
+fn item_path(collection: &str, id: &str) -> String {
+    if collection.len() > 1 && collection.ends_with('/') {
+        format!("{collection}{id}/")
+    } else {
+        format!("{}/{id}", collection.trim_end_matches('/'))
     }
 }
 
@@ -111,11 +123,13 @@ fn new_id(exchange: Exchange<'_>) -> Option<String> {
         Value::String(text) => text.clone(),
         number => number.as_u64()?.to_string(),
     };
+
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
     let names_it = |text: &[u8]| text.split(|byte| !is_plain(byte)).any(|word| word == id.as_bytes());
     // An action on an existing item, such as `POST /delete`, repeats the id that it was given.
     let is_new =
         exchange.status == 201 || !names_it(exchange.request?) && !names_it(exchange.path.as_bytes());
+
     (is_new && !id.is_empty() && id.as_bytes().iter().all(is_plain)).then_some(id)
 }
 
@@ -125,10 +139,10 @@ pub fn may_show_loss(status: u16) -> bool {
     status == 404
 }
 
-/// A node's answer to a probe.
+/// A node's response to a probe.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// Its status; 0 if there was no answer.
+    /// Its status.
     pub status: u16,
     /// The CRC-32C of its body.
     pub content: u32,
@@ -145,13 +159,9 @@ impl Seen {
         may_show_loss(self.status)
     }
 
-    pub(crate) fn is_unknown(&self) -> bool {
+    /// Whether the node has failed to look the resource up, so that the response says nothing about its data.
+    pub(crate) fn is_failure(&self) -> bool {
         matches!(self.status, ..200 | 408 | 425 | 429 | 500..)
-    }
-
-    /// Whether the probe is of no use, as a rule because its credentials have ceased to work.
-    pub(crate) fn is_refusal(&self) -> bool {
-        !self.exists() && !self.is_unknown() && !may_show_loss(self.status)
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use common::node::NodeId;
 
 use crate::event::Observation;
-use crate::finding::Record;
+use crate::finding::{OutOfSync, Record};
 use crate::probe::Probe;
 use crate::role::Assignment;
 
@@ -50,14 +50,28 @@ impl Writes {
     }
 }
 
+/// The failed attempts at one write.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Failure {
     pub(crate) since: Duration,
-    /// That of the last attempt; 0 if it had no answer.
-    pub(crate) status: u16,
+    /// That of the last attempt; `None` if it had no response.
+    pub(crate) status: Option<u16>,
+    /// The number of attempts without a response.
     pub(crate) unanswered: u32,
 }
 
+impl Failure {
+    pub(crate) fn may_have_changed_data(&self) -> bool {
+        self.status.is_some_and(may_have_changed_data)
+    }
+}
+
+/// Whether a service may have stored something before it failed with this status. With 503, it has not begun.
+pub(crate) fn may_have_changed_data(status: u16) -> bool {
+    status >= 500 && status != 503
+}
+
+/// A response that waits for its verdict.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OpenCase {
     pub(crate) since: Duration,
@@ -65,28 +79,65 @@ pub(crate) struct OpenCase {
     pub(crate) is_disputed: bool,
 }
 
+impl OpenCase {
+    pub(crate) fn new(now: Duration) -> Self {
+        Self { since: now, is_disputed: false }
+    }
+}
+
 /// What audits need and have shown.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
-    /// The time and the floor of its last return; `None` while it is away.
-    pub(crate) returned: Option<(Duration, u64)>,
+    /// `None` while it is away.
+    pub(crate) returned: Option<Return>,
     /// The last write that it had when it last left.
     pub(crate) left_at: u64,
-    /// The probes in which it differs, and since when.
-    pub(crate) differences: Vec<(Probe, Duration)>,
-    /// The beginning of its last audit.
+    pub(crate) differences: Vec<NotedDifference>,
+    /// The beginning of its last audit; zero if it has had none since it left.
     pub(crate) audited: Duration,
     /// The beginning of its last audit that found nothing against the other nodes.
     pub(crate) others_cleared: Duration,
 }
 
+/// The end of a node's last absence.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Return {
+    pub(crate) time: Duration,
+    /// The newest write that a client may have seen by then. The node is compared once it has that.
+    pub(crate) floor: u64,
+}
+
+/// A probe in which a node differs, while the grace runs.
+#[derive(Debug, Clone)]
+pub(crate) struct NotedDifference {
+    pub(crate) probe: Probe,
+    pub(crate) since: Duration,
+}
+
 impl Replica {
+    pub(crate) fn new(id: NodeId, observed: Observation, record: Record) -> Self {
+        Self {
+            id,
+            observed,
+            saved: record.clone(),
+            record,
+            published: None,
+            writes: Writes::default(),
+            checks: Checks::default(),
+        }
+    }
+
     pub(crate) fn is_out_of_sync(&self) -> bool {
         self.record.out_of_sync.is_some()
     }
 
+    /// Whether it can be sent requests.
     pub(crate) fn is_present(&self) -> bool {
         self.observed.is_up && !self.observed.in_maintenance
+    }
+
+    pub(crate) fn takes_writes(&self) -> bool {
+        !self.observed.is_draining && !self.observed.is_copied
     }
 
     /// Whether it will be sent this write soon.
@@ -99,6 +150,7 @@ impl Replica {
         !self.is_out_of_sync() && !self.record.probation
     }
 
+    /// Whether it is admitted, and has not been away since it was last known to have its data.
     pub(crate) fn is_checked(&self) -> bool {
         self.is_admitted() && !self.record.unchecked
     }
@@ -117,23 +169,24 @@ impl Replica {
         self.is_admitted() && self.is_present()
     }
 
-    /// Whether it is available, and no write of its own is in question.
+    /// Whether it is available, and none of its writes is in question.
     pub(crate) fn is_clear(&self) -> bool {
         self.is_available() && self.first_doubt().is_none()
     }
 
     /// Whether others may be measured against its answer to this write.
     pub(crate) fn has_vote(&self, sequence: u64) -> bool {
-        self.is_admitted() && self.first_doubt().is_none_or(|first| first >= sequence)
+        self.is_admitted() && !self.has_doubt_before(sequence)
     }
 
     /// Whether it had the right data when it got this write, as far as is known.
     pub(crate) fn was_right_at(&self, sequence: u64) -> bool {
-        let out = self.record.out_of_sync.as_ref();
-        sequence >= self.record.since && out.is_none_or(|out| Some(sequence) < out.finding.sequence)
+        // A finding without a write is from an audit, and does not say since when the node differs.
+        let is_before_finding = |out: &OutOfSync| out.finding.sequence.is_some_and(|first| sequence < first);
+        sequence >= self.record.since && self.record.out_of_sync.as_ref().is_none_or(is_before_finding)
     }
 
-    /// Whether its answers still decide anything about it.
+    /// Whether its responses still decide anything about it. They do for a node that a retry may yet repair.
     pub(crate) fn is_judged(&self) -> bool {
         self.record.out_of_sync.as_ref().is_none_or(|out| out.first_wrong.is_none())
     }
@@ -141,11 +194,21 @@ impl Replica {
     /// Whether it has been here ever since the probe's target was known to exist, so that it cannot have got the
     /// target back from a backup.
     pub(crate) fn is_witness(&self, probe: &Probe) -> bool {
-        self.checks.returned.is_some_and(|(at, _)| at <= probe.confirmed)
+        self.checks.returned.is_some_and(|returned| returned.time <= probe.confirmed)
     }
 
+    /// The first write that it may have applied without a response, or whose verdict it waits for.
     pub(crate) fn first_doubt(&self) -> Option<u64> {
         self.writes.doubts.first().into_iter().chain(self.writes.open.keys().next()).min().copied()
+    }
+
+    pub(crate) fn has_doubt_before(&self, sequence: u64) -> bool {
+        self.first_doubt().is_some_and(|first| first < sequence)
+    }
+
+    /// Its oldest open case, if that waits for an audit.
+    pub(crate) fn dispute(&self) -> Option<&OpenCase> {
+        self.writes.open.values().next().filter(|case| case.is_disputed)
     }
 
     /// The last write that it got before it may have come to differ.

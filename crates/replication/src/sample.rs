@@ -20,6 +20,17 @@ pub(crate) struct Sample {
     pub(crate) probes: Vec<Probe>,
     /// Whether it differs from the stored one.
     pub(crate) has_changed: bool,
+    pub(crate) saved_at: Duration,
+}
+
+/// What it costs to drop a probe. Earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Cost {
+    is_pinned: bool,
+    /// One busy collection must not push out all others, since it may not even be readable.
+    is_of_minority: bool,
+    /// The gap that it leaves, for its age. So the gaps grow with the age.
+    gap: u64,
 }
 
 impl Sample {
@@ -28,45 +39,46 @@ impl Sample {
         if probe.target.len() > MAX_TARGET {
             return;
         }
-        (probe.since, probe.confirmed) = (now, now);
+        probe.since = now;
+        probe.confirmed = now;
         self.has_changed |= probe.kind == ProbeKind::Made;
-        if let Some(at) = self.probes.iter().position(|known| known.target == probe.target) {
-            let known = self.probes.remove(at);
-            if probe.kind != ProbeKind::Made {
-                // A read brings fresh credentials, and does not make the resource any younger.
-                let kind = if probe.kind == ProbeKind::Read { known.kind } else { probe.kind };
-                probe = Probe { kind, host: probe.host, headers: probe.headers, ..known };
-            } else {
-                probe.earlier_contents = known.earlier_contents;
-            }
+
+        if let Some(index) = self.probes.iter().position(|known| known.target == probe.target) {
+            probe = merge(self.probes.remove(index), probe);
         }
-        let at = self.probes.partition_point(|known| known.sequence <= probe.sequence);
-        self.probes.insert(at, probe);
+
+        let index = self.probes.partition_point(|known| known.sequence <= probe.sequence);
+        self.probes.insert(index, probe);
         if self.probes.len() > MAX_PROBES {
-            self.probes.remove(self.least_useful(at, pinned));
+            self.probes.remove(self.least_useful(index, pinned));
         }
     }
 
-    /// The probe that leaves the smallest gap for its age, so that the gaps grow with the age.
+    /// `new` is the index of the probe that has just been added.
     fn least_useful(&self, new: usize, pinned: &[u64]) -> usize {
         let probes = &self.probes;
-        // One busy collection must not push out all others, since it may not even be readable.
-        let collection = probes[new].target.trim_end_matches('/').rsplit_once('/').map_or("", |(own, _)| own);
-        let is_alike = |own: &Probe| {
-            own.kind == probes[new].kind
-                && (own.kind != ProbeKind::Made || own.target.starts_with(collection))
+        let collection =
+            probes[new].target.trim_end_matches('/').rsplit_once('/').map_or("", |(parent, _)| parent);
+        let is_like_new = |probe: &Probe| {
+            probe.kind == probes[new].kind
+                && (probe.kind != ProbeKind::Made || probe.target.starts_with(collection))
         };
-        let is_crowded = probes.iter().filter(|own| is_alike(own)).count() > MAX_PROBES / 2;
-        let cost = |at: &usize| {
-            let is_pinned =
-                pinned.iter().any(|pin| (probes[*at].sequence..probes[at + KEPT].sequence).contains(pin));
-            let gap = probes[at + 1].sequence - probes[at - 1].sequence;
-            let age = probes[MAX_PROBES].sequence - probes[at - 1].sequence + 1;
-            (is_pinned, is_crowded && !is_alike(&probes[*at]), gap.saturating_mul(1024) / age)
+        let is_crowded = probes.iter().filter(|probe| is_like_new(probe)).count() > MAX_PROBES / 2;
+
+        let cost = |index: &usize| {
+            let covered = probes[*index].sequence..probes[index + KEPT].sequence;
+            let gap = probes[index + 1].sequence - probes[index - 1].sequence;
+            let age = probes[MAX_PROBES].sequence - probes[index - 1].sequence + 1;
+            Cost {
+                is_pinned: pinned.iter().any(|pin| covered.contains(pin)),
+                is_of_minority: is_crowded && !is_like_new(&probes[*index]),
+                gap: gap.saturating_mul(1024) / age,
+            }
         };
         (KEPT..probes.len() - KEPT).min_by_key(cost).unwrap_or(new)
     }
 
+    /// Whether an earlier write has made a resource at the same place.
     pub(crate) fn has_earlier(&self, made: &Probe) -> bool {
         self.probes.iter().any(|known| {
             known.kind == ProbeKind::Made && known.sequence < made.sequence && known.target == made.target
@@ -75,16 +87,13 @@ impl Sample {
 
     /// A write has changed or deleted what is at this path.
     pub(crate) fn written(&mut self, method: &str, path: &str, sequence: u64) {
-        let is_below = |inner: &str, outer: &str| {
-            let rest = inner.strip_prefix(outer.trim_end_matches('/'));
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
-        };
         if matches!(method, "DELETE" | "MOVE") {
-            self.remove(|probe| probe.sequence < sequence && is_below(&probe.target, path));
+            self.remove(|probe| probe.sequence < sequence && is_at_or_below(&probe.target, path));
         }
-        for probe in
-            self.probes.iter_mut().filter(|probe| probe.sequence < sequence && is_below(path, &probe.target))
-        {
+
+        let is_changed =
+            |probe: &&mut Probe| probe.sequence < sequence && is_at_or_below(path, &probe.target);
+        for probe in self.probes.iter_mut().filter(is_changed) {
             if let Some(content) = probe.content.take() {
                 if probe.earlier_contents.len() == MAX_EARLIER_CONTENTS {
                     probe.earlier_contents.remove(0);
@@ -112,9 +121,36 @@ impl Sample {
         }
     }
 
+    /// An audit that began at this time has found the resource.
+    pub(crate) fn confirm(&mut self, found: &Probe, time: Duration) {
+        for probe in self.probes.iter_mut().filter(|probe| probe.is_same_version(found)) {
+            probe.confirmed = time;
+        }
+    }
+
     pub(crate) fn remove(&mut self, is_gone: impl Fn(&Probe) -> bool) {
         self.has_changed |= self.probes.extract_if(.., |probe| is_gone(probe)).count() > 0;
     }
+
+    pub(crate) fn assert_is_bounded_and_sorted(&self) {
+        assert!(self.probes.len() <= MAX_PROBES, "the sample has {} probes", self.probes.len());
+        assert!(self.probes.is_sorted_by_key(|probe| probe.sequence), "the sample is out of order");
+    }
+}
+
+/// One probe from two of the same target.
+fn merge(known: Probe, new: Probe) -> Probe {
+    match new.kind {
+        ProbeKind::Made => Probe { earlier_contents: known.earlier_contents, ..new },
+        // A read brings fresh credentials, and does not make the resource any younger.
+        ProbeKind::Read => Probe { host: new.host, headers: new.headers, ..known },
+        kind => Probe { kind, host: new.host, headers: new.headers, ..known },
+    }
+}
+
+fn is_at_or_below(inner: &str, outer: &str) -> bool {
+    let rest = inner.strip_prefix(outer.trim_end_matches('/'));
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
 }
 
 #[cfg(test)]
@@ -132,7 +168,10 @@ mod tests {
         assert_eq!(kept.len(), MAX_PROBES);
         assert!([1, 77, 4999, 5000, 100_000].iter().all(|sequence| kept.contains(sequence)), "{kept:?}");
         for age in [10, 100, 1000, 10_000] {
-            assert!(kept.iter().any(|own| (age..age * 4).contains(&(100_000 - own))), "{age}: {kept:?}");
+            assert!(
+                kept.iter().any(|sequence| (age..age * 4).contains(&(100_000 - sequence))),
+                "{age}: {kept:?}"
+            );
         }
         sample.written("DELETE", "/events/", u64::MAX);
         assert_eq!(sample.probes.len(), 1);

@@ -94,7 +94,10 @@ impl Attempt {
         }
         self.shared().metrics.rejected.inc_by((leads && status >= 500).into());
         driver.send_from(&self.node_state, Event::Answered(self.delivery(), answered), |decision| {
-            self.record(streamed.unwrap_or(answer), decision == Some(Decision::Deliver(true)));
+            self.record(
+                streamed.unwrap_or(answer),
+                decision == Some(Decision::Deliver { is_for_client: true }),
+            );
         });
     }
 

@@ -26,7 +26,7 @@ impl Attempt {
         loop {
             match driver.send_from(
                 &self.node_state,
-                Event::Refused(self.delivery(), status.as_u16()),
+                Event::Refused { delivery: self.delivery(), status: status.as_u16() },
                 identity,
             ) {
                 Some(Decision::Wait) => drop(resumed.changed().await),
@@ -121,7 +121,7 @@ impl Attempt {
         }
         self.shared().driver().send_from(
             &self.node_state,
-            Event::Failed(self.delivery(), self.client_still_waits()),
+            Event::Failed { delivery: self.delivery(), client_waits: self.client_still_waits() },
             identity,
         )
     }

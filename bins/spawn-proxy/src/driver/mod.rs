@@ -11,7 +11,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use arc_swap::ArcSwap;
 use common::node::NodeId;
 use common::queue::Sequence;
-use replication::{Decision, Delivery, Effect, Event, Floor, Group, Observation, Policy, Probe, Turn};
+use replication::{
+    Decision, Delivery, Effect, Event, Floor, Group, Observation, Policy, Probe, StatePage, Turn,
+};
 use smallvec::SmallVec;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -218,7 +220,7 @@ impl Driver {
         let (ledger, mut jobs, mut decision) = (LogLedger(&self.log), SmallVec::<[Job; 1]>::new(), None);
         for effect in state.group.step(self.now(), event, &ledger) {
             match effect {
-                Effect::Evidence(node, sequence, evidence) => {
+                Effect::Evidence { node, sequence, evidence } => {
                     self.log.set_evidence(&node, Sequence(sequence), evidence)
                 }
                 Effect::Record(node, record) => {
@@ -230,17 +232,17 @@ impl Driver {
                     jobs.push(Job::Sync);
                 }
                 Effect::RaiseFloor(sequence) => self.floor.raise(sequence),
-                Effect::AddToFloor(sequence, lacking) => {
+                Effect::AddToFloor { sequence, lacking } => {
                     self.floor.add(sequence, lacking.iter().map(|id| &state.node(id).role))
                 }
                 Effect::Publish(node, assignment) => {
                     state.node(&node).role.set(assignment);
                     self.signals.nodes_changed();
                 }
-                Effect::Probe(node, round, probes) => {
+                Effect::Probe { node, round, probes } => {
                     jobs.push(Job::Probe(state.node(&node).clone(), round, probes))
                 }
-                Effect::Heal(from, to) => jobs.push(Job::Heal(from, to)),
+                Effect::Heal { from, to } => jobs.push(Job::Heal(from, to)),
                 Effect::WakeAt(time) => jobs.push(Job::WakeAt(self.epoch.0.checked_add(time - self.epoch.1))),
                 Effect::Conflict => drop(self.metrics.conflicts.inc()),
                 Effect::Doubt => drop(self.metrics.doubts.inc()),
@@ -271,6 +273,7 @@ fn policy(config: &ReloadableConfig) -> Policy {
         heals: config.clone.heals,
         write_timeout: config.writes.timeout,
         grace: config.timeout / 2,
-        state_page: probes::state_page(&config.health).map(|probe| (probe, config.health.interval)),
+        state_page: probes::state_page(&config.health)
+            .map(|probe| StatePage { probe, interval: config.health.interval }),
     }
 }

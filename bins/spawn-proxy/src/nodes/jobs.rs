@@ -43,8 +43,12 @@ pub async fn run(worker: Rc<Worker>, nodes: Arc<Nodes>) {
 async fn probe(worker: Rc<Worker>, node_state: Arc<NodeState>, round: u64, probes: Vec<Probe>) {
     let config = worker.config();
     let answers = stream::iter(&probes).map(|probe| probes::ask(&worker.pool, &config, &node_state, probe));
-    let seen = answers.buffered(AT_A_TIME).map(Option::unwrap_or_default).collect().await;
-    worker.shared.driver().send_from(&node_state, Event::Probed(&node_state.id, round, seen), drop);
+    let responses = answers.buffered(AT_A_TIME).collect().await;
+    worker.shared.driver().send_from(
+        &node_state,
+        Event::Probed { node: &node_state.id, round, responses },
+        drop,
+    );
 }
 
 async fn heal(nodes: Arc<Nodes>, from: NodeId, to: NodeId) {
@@ -57,5 +61,5 @@ async fn heal(nodes: Arc<Nodes>, from: NodeId, to: NodeId) {
         tracing::error!(node = %to, %error, "healing cannot begin the clone");
     }
     while nodes.clone_to(&to).is_some() && changes.changed().await.is_ok() {}
-    nodes.shared.driver().send(Event::Healed(is_active() == Some(false)));
+    nodes.shared.driver().send(Event::Healed { has_failed: is_active() == Some(false) });
 }

@@ -178,7 +178,7 @@ impl Candidate {
                 first,
                 "Redis has lost acknowledged changes of the log: the lost writes are skipped, and the nodes are checked"
             );
-            shared.driver().send(Event::LogLost(first, &known));
+            shared.driver().send(Event::LogLost { first_lost: first, nodes: &known });
             shared.commit().await;
             term.settle_loss();
         }

@@ -195,7 +195,7 @@ impl<L> Shared<L> {
     pub fn offer_probe(&self, probe: Probe) {
         let is_allowed = probes::is_allowed(&self.config.load(), probe.kind, &probe.target);
         match (&self.driver, &self.peers) {
-            (Some(driver), _) => drop(driver.send(Event::Read(probe, is_allowed))),
+            (Some(driver), _) => drop(driver.send(Event::Read { probe, is_safe: is_allowed })),
             (None, Some(peers)) if is_allowed => peers.add_read(probe),
             (None, _) => {}
         }

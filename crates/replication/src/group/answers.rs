@@ -1,152 +1,161 @@
-//! Final answers to writes: enters them, has them judged, and raises the floor.
-
-use std::time::Duration;
+//! Final responses to writes: enters them, has them judged, and raises the floor.
 
 use common::delivery::{DeliveryState, Evidence};
 
-use super::{Outcome, Step};
+use super::Step;
+use super::outcome::{self, Outcome};
 use crate::event::{Answer, Decision, Effect};
 use crate::finding::{Finding, Reason};
-use crate::probe::Probe;
 use crate::role::Access;
 
-/// A node that answers later than this has other times in its answer than the rest.
-const LATE: Duration = Duration::from_secs(1);
-
 impl Step<'_> {
-    pub(super) fn answered(&mut self, at: usize, sequence: u64, mut answer: Answer<'_>) -> Decision {
-        let (outcomes, is_accepted) = (self.outcomes(sequence), answer.status < 400);
-        self.resumes |= self.group.policy.has_primary
-            || outcomes.iter().any(|own| self.group.failure(own.at, sequence).is_some());
-        let writes = &mut self.group.replicas[at].writes;
-        writes.doubts.remove(&sequence);
-        writes.failures.remove(&sequence);
-        (writes.newest_answered, writes.is_failing) = (writes.newest_answered.max(sequence), false);
+    pub(super) fn answered(&mut self, node: usize, sequence: u64, mut answer: Answer<'_>) -> Decision {
+        let outcomes = self.outcomes(sequence);
+        self.end_attempts(node, sequence, &outcomes);
+        if self.is_better_answer_coming(node, sequence, &outcomes) {
+            answer.is_for_client = false;
+        }
 
-        // An answer that a client has got stands, so an unchecked node gives none that a checked one can.
-        let is_better = |own: &Outcome| {
-            !self.group.replicas[own.at].is_second_choice() && self.group.is_untried(self.now, sequence, own)
-        };
-        answer.is_for_client &= self.group.policy.has_primary
-            || !self.group.replicas[at].is_second_choice()
-            || !outcomes.iter().any(is_better);
-        match outcomes.iter().find(|own| own.at == at) {
-            Some(own) if !own.is(DeliveryState::Rejected) => {
-                self.enter(sequence, *own, &outcomes, &answer);
-                self.judge(sequence, Some((at, answer.path)));
+        match outcome::of_node(&outcomes, node) {
+            Some(outcome) if !outcome.is_rejected() => {
+                self.enter(sequence, outcome, &outcomes, &answer);
+                self.judge_new_answer(sequence, node, answer.path);
             }
-            Some(_) if is_accepted => self.take_out(at, Finding::new(Reason::Rejected, Some(sequence))),
+            // The write was rejected while this attempt was in flight, so no other node will apply it.
+            Some(_) if answer.is_accepted() => {
+                self.take_out(node, Finding::new(Reason::Rejected, Some(sequence)))
+            }
             _ => {}
         }
-        let (is_trusted, is_for_client) = (self.group.access(at) == Access::Trusted, answer.is_for_client);
-        if is_accepted {
-            self.note_resource(
-                at,
-                sequence,
-                answer,
-                is_trusted && !outcomes.iter().any(|own| own.is_accepted() && own.progress.evidence.votes),
-            );
+
+        let is_trusted = self.group.access(node) == Access::Trusted;
+        let is_for_client = is_trusted && answer.is_for_client;
+        if answer.is_accepted() {
+            let has_earlier_vote =
+                outcomes.iter().any(|outcome| outcome.is_accepted() && outcome.evidence().votes);
+            let is_first = is_trusted && !has_earlier_vote;
+            if is_first {
+                self.group.newest_acknowledged = self.group.newest_acknowledged.max(sequence);
+            }
+            self.update_sample(node, sequence, answer, is_first);
         }
-        if !is_trusted {
-            return Decision::Deliver(false);
+
+        if is_trusted {
+            self.show_to_reads(node, sequence, &outcomes);
         }
-        if self.group.policy.is_one_order || self.group.replicas[at].observed.applied_before >= sequence {
-            self.raise_floor(sequence);
-        } else {
-            let lacking = outcomes.iter().filter(|own| own.at != at && own.is(DeliveryState::Pending));
-            let lacking = lacking.map(|own| self.group.replicas[own.at].id.clone()).collect();
-            self.group.floor = self.group.floor.max(sequence);
-            self.effects.push(Effect::AddToFloor(sequence, lacking));
-        }
-        Decision::Deliver(is_for_client)
+        Decision::Deliver { is_for_client }
     }
 
-    /// Keeps the probes in step with an accepted write.
-    fn note_resource(&mut self, at: usize, sequence: u64, answer: Answer<'_>, is_first: bool) {
-        // A node that hands an id out again answers its probe whether or not it has the first resource.
-        if (answer.method, answer.status) == ("POST", 201)
-            && answer.fingerprint.has_counters()
-            && answer.made.as_ref().is_some_and(|made| self.group.sample.has_earlier(made))
-        {
-            let own = &mut self.group.replicas[at];
-            (own.record.is_suspect, own.writes.reused_id) = (true, sequence);
-        }
-        self.group.sample.written(answer.method, answer.path, sequence);
-        if is_first {
-            self.group.newest_acknowledged = self.group.newest_acknowledged.max(sequence);
-            // A PATCH does not make a resource any younger.
-            let is_new = |made: &Probe| answer.method != "PATCH" || !self.group.sample.has_earlier(made);
-            if let Some(made) = answer.made.filter(is_new) {
-                self.add_probe(made);
+    fn end_attempts(&mut self, node: usize, sequence: u64, outcomes: &[Outcome]) {
+        // Other nodes may be waiting for this response: for the primary's, or for any after a failure of their own.
+        let has_failed_somewhere =
+            outcomes.iter().any(|outcome| self.group.failure(outcome.node, sequence).is_some());
+        self.resumes |= self.group.policy.has_primary || has_failed_somewhere;
+
+        let writes = &mut self.group.replicas[node].writes;
+        writes.doubts.remove(&sequence);
+        writes.failures.remove(&sequence);
+        writes.newest_answered = writes.newest_answered.max(sequence);
+        writes.is_failing = false;
+    }
+
+    /// The response that a client gets stands (invariant 1). So in broadcast mode, an unchecked node gives none that a
+    /// checked one can give.
+    fn is_better_answer_coming(&self, node: usize, sequence: u64, outcomes: &[Outcome]) -> bool {
+        let group = &*self.group;
+        let is_better = |other: &Outcome| {
+            !group.replicas[other.node].is_second_choice() && group.is_untried(self.now, sequence, other)
+        };
+        !group.policy.has_primary && group.replicas[node].is_second_choice() && outcomes.iter().any(is_better)
+    }
+
+    /// Adds a response to the outcomes of its write.
+    fn enter(&mut self, sequence: u64, mut outcome: Outcome, outcomes: &[Outcome], answer: &Answer<'_>) {
+        // An operator has retried a dead letter, so giving up is no longer the outcome to match.
+        if outcome.is_dead_letter() {
+            for dead_letter in outcomes.iter().filter(|other| other.is_dead_letter()) {
+                self.set_evidence(sequence, *dead_letter, Evidence { told: false, ..dead_letter.evidence() });
             }
         }
-        if answer.age > LATE {
-            self.group.sample.delivered_late(&self.group.replicas[at].id, sequence, answer.age);
-        }
-    }
 
-    /// Adds an answer to the outcomes of its write.
-    fn enter(&mut self, sequence: u64, mut own: Outcome, outcomes: &[Outcome], answer: &Answer<'_>) {
-        // An operator has retried a dead letter, so giving up is no longer the outcome to match.
-        for dead in
-            outcomes.iter().filter(|other| own.is(DeliveryState::Dead) && other.is(DeliveryState::Dead))
-        {
-            self.set_evidence(sequence, *dead, Evidence { told: false, ..dead.progress.evidence });
-        }
-        let (replica, before) = (&self.group.replicas[own.at], own.progress.evidence);
+        let replica = &self.group.replicas[outcome.node];
+        let broken = answer.broken && answer.is_accepted();
+        let votes = !outcome.evidence().in_doubt && !broken && replica.has_vote(sequence);
         let is_first = !outcomes.iter().any(Outcome::is_told);
-        let broken = answer.broken && answer.status < 400;
-        let votes = !before.in_doubt && !broken && replica.has_vote(sequence);
-        own.progress.evidence = Evidence {
+        let told = votes && is_first && answer.is_for_client && replica.first_doubt().is_none();
+
+        outcome.progress.evidence = Evidence {
             fingerprint: answer.fingerprint.0,
             votes,
-            told: votes && is_first && answer.is_for_client && replica.first_doubt().is_none(),
+            told,
             unchecked: replica.record.unchecked,
             broken,
-            late: answer.age > LATE,
-            ..before
+            late: answer.is_late(),
+            ..outcome.evidence()
         };
-        (own.progress.state, own.progress.status, own.in_flight) =
-            (DeliveryState::Delivered, answer.status, false);
-        self.recorded.insert((sequence, own.at), own);
+        outcome.progress.state = DeliveryState::Delivered;
+        outcome.progress.status = answer.status;
+        outcome.in_flight = false;
+        self.recorded.insert((sequence, outcome.node), outcome);
     }
 
-    /// Decides the oldest cases that wait for nothing any more.
+    /// A client may learn of the write from now on, so later reads must see it.
+    fn show_to_reads(&mut self, node: usize, sequence: u64, outcomes: &[Outcome]) {
+        let has_all_earlier = self.group.replicas[node].observed.applied_before >= sequence;
+        if self.group.policy.is_one_order || has_all_earlier {
+            return self.raise_floor(sequence);
+        }
+
+        // Reads need this write, and should not wait for the unrelated ones before it.
+        let lacking = outcomes.iter().filter(|other| other.node != node && other.is_pending());
+        let lacking = lacking.map(|other| self.group.replicas[other.node].id.clone()).collect();
+        self.group.floor = self.group.floor.max(sequence);
+        self.effects.push(Effect::AddToFloor { sequence, lacking });
+    }
+
+    /// Decides the writes that wait for nothing any more, each node's oldest first.
     pub(super) fn review_writes(&mut self) {
-        for at in 0..self.group.replicas.len() {
-            self.review_failures(at);
-            while let Some(&sequence) = self.group.replicas[at].writes.doubts.first()
-                && self.review(at, sequence)
-            {}
-            while let Some((&sequence, &case)) = self.group.replicas[at].writes.open.first_key_value() {
-                if !self.review(at, sequence) {
-                    self.has_come(case.since + self.group.policy.write_timeout);
+        for node in self.group.nodes() {
+            self.review_failures(node);
+
+            while let Some(&sequence) = self.group.replicas[node].writes.doubts.first() {
+                if !self.try_to_decide(node, sequence) {
+                    break;
+                }
+            }
+
+            while let Some((&sequence, &case)) = self.group.replicas[node].writes.open.first_key_value() {
+                if !self.try_to_decide(node, sequence) {
+                    self.set_timer(case.since + self.group.policy.write_timeout);
                     break;
                 }
             }
         }
     }
 
-    /// Returns whether the write is decided at that replica.
-    fn review(&mut self, at: usize, sequence: u64) -> bool {
-        let own = self.outcome(at, sequence);
-        if own.is_some_and(|own| own.in_flight || own.is(DeliveryState::Pending)) {
+    /// Returns whether the write is decided at that node.
+    fn try_to_decide(&mut self, node: usize, sequence: u64) -> bool {
+        let outcome = self.outcome(node, sequence);
+        if outcome.is_some_and(|outcome| outcome.in_flight || outcome.is_pending()) {
             return false;
         }
-        let writes = &mut self.group.replicas[at].writes;
+
+        let writes = &mut self.group.replicas[node].writes;
         writes.doubts.remove(&sequence);
-        if own.is_some_and(|own| own.is(DeliveryState::Delivered) || own.is(DeliveryState::Dead)) {
-            self.judge(sequence, None);
+        if outcome.is_some_and(|outcome| outcome.is_delivered() || outcome.is_dead_letter()) {
+            self.judge(sequence);
         } else {
             writes.open.remove(&sequence);
         }
-        if let Some(own) = own.filter(|own| own.is(DeliveryState::Rejected)) {
-            if own.progress.evidence.in_doubt {
-                self.take_out(at, Finding::new(Reason::Rejected, Some(sequence)));
+
+        if let Some(rejected) = outcome.filter(Outcome::is_rejected) {
+            if rejected.evidence().in_doubt {
+                self.take_out(node, Finding::new(Reason::Rejected, Some(sequence)));
             }
-            self.set_evidence(sequence, own, Evidence { open: false, ..own.progress.evidence });
+            self.set_evidence(sequence, rejected, Evidence { open: false, ..rejected.evidence() });
         }
-        let is_decided = !self.group.replicas[at].writes.open.contains_key(&sequence);
+
+        let is_decided = !self.group.replicas[node].writes.open.contains_key(&sequence);
         self.resumes |= is_decided;
         is_decided
     }

@@ -3,8 +3,8 @@
 //! A web server denies every request for a moment while its application is deployed. If such a response counted as the
 //! node's final word, one write in that moment would set the nodes apart.
 
-use super::turn::reference;
-use super::{Outcome, Step};
+use super::Step;
+use super::outcome::{Outcome, reference};
 use crate::event::Decision;
 use crate::probe::may_show_loss;
 
@@ -24,7 +24,7 @@ impl Step<'_> {
     ) -> Option<Decision> {
         let has_failed = match reference(outcomes) {
             Some(reference) => reference.is_accepted() && self.gets_another_try(sequence, status, denied),
-            None => self.goes_no_further(sequence, denied.at, outcomes),
+            None => self.goes_no_further(sequence, denied.node, outcomes),
         };
 
         // The other nodes will not see this write, so only an audit can show that the primary has lost its target.
@@ -34,22 +34,22 @@ impl Step<'_> {
 
     /// Whether the denial of the node that has the write first decides for all. Not if any node may have applied the
     /// write, since a rejection would cost that node.
-    pub(super) fn goes_no_further(&self, sequence: u64, at: usize, outcomes: &[Outcome]) -> bool {
-        self.group.leader(self.now, sequence, outcomes) == Some(at)
-            && !outcomes.iter().any(|outcome| self.may_have_applied(sequence, outcome, at))
+    fn goes_no_further(&self, sequence: u64, node: usize, outcomes: &[Outcome]) -> bool {
+        self.group.leader(self.now, sequence, outcomes) == Some(node)
+            && !self.may_any_have_applied(sequence, outcomes, node)
     }
 
     /// A node that denies a write which the primary has accepted is asked again, until the grace is over.
     fn gets_another_try(&mut self, sequence: u64, status: u16, denied: &Outcome) -> bool {
-        let replica = &self.group.replicas[denied.at];
+        let replica = &self.group.replicas[denied.node];
         // A repeat may be denied because of its first attempt, and a node that differs already would only fall behind.
         let is_expected =
-            denied.progress.evidence.resent || replica.first_doubt().is_some() || replica.is_out_of_sync();
+            denied.evidence().resent || replica.first_doubt().is_some() || replica.is_out_of_sync();
         if is_expected {
             return false;
         }
 
-        let since = self.note_failure(denied.at, sequence, status).since;
+        let since = self.note_failure(denied.node, sequence, Some(status)).since;
         self.now < since + self.group.policy.grace
     }
 }

@@ -1,15 +1,42 @@
-//! Derives from the records who answers clients and who is primary, and publishes it.
+//! Derives from the records who serves clients and who is primary, and publishes it.
 
 use super::{Group, Step};
 use crate::event::Effect;
 use crate::replica::Replica;
 use crate::role::{Access, Assignment};
 
+/// How fit a node is to be primary. Earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PrimaryRank {
+    /// A node that takes no writes, or soon will not, is still better than none.
+    takes_writes: bool,
+    accepts_writes: bool,
+    /// Writes and reads wait until a new primary has caught up, so the role moves only when it must.
+    is_primary: bool,
+    is_first_choice: bool,
+    keeps_up: bool,
+    applied_before: u64,
+}
+
+impl PrimaryRank {
+    fn of(replica: &Replica) -> Self {
+        Self {
+            takes_writes: replica.takes_writes(),
+            accepts_writes: !replica.writes.is_failing,
+            is_primary: replica.record.primary,
+            is_first_choice: !replica.is_second_choice(),
+            keeps_up: !replica.observed.is_behind,
+            applied_before: replica.observed.applied_before,
+        }
+    }
+}
+
 impl Group {
-    pub(super) fn access(&self, at: usize) -> Access {
-        let Replica { record, writes, .. } = &self.replicas[at];
+    pub(super) fn access(&self, node: usize) -> Access {
+        let Replica { record, writes, .. } = &self.replicas[node];
         // If every node is in doubt, none is better than another, and one has to serve.
         let is_in_doubt = !writes.doubts.is_empty() && self.replicas.iter().any(Replica::is_clear);
+
         if !self.policy.takes_out {
             Access::Trusted
         } else if record.out_of_sync.is_some() {
@@ -21,16 +48,33 @@ impl Group {
         }
     }
 
-    pub(super) fn serves(&self, at: usize) -> bool {
-        self.replicas[at].is_present() && self.access(at) == Access::Trusted
+    pub(super) fn serves(&self, node: usize) -> bool {
+        self.replicas[node].is_present() && self.access(node) == Access::Trusted
     }
 
-    pub(super) fn make_primary(&mut self, at: usize) {
-        if !self.replicas[at].record.primary {
-            let before = self.replicas.iter().find(|own| own.record.primary).map(|own| own.id.as_str());
-            tracing::info!(node = %self.replicas[at].id, before, "the node is primary");
+    pub(super) fn make_primary(&mut self, node: usize) {
+        if !self.replicas[node].record.primary {
+            let before = self
+                .replicas
+                .iter()
+                .find(|replica| replica.record.primary)
+                .map(|replica| replica.id.as_str());
+            tracing::info!(node = %self.replicas[node].id, before, "the node is primary");
         }
-        self.replicas.iter_mut().enumerate().for_each(|(other, own)| own.record.primary = other == at);
+
+        for (other, replica) in self.replicas.iter_mut().enumerate() {
+            replica.record.primary = other == node;
+        }
+    }
+
+    /// The node with the highest rank among those that qualify. Among equals, it is the one with the best priority.
+    fn best_node<R: Ord>(
+        &self,
+        qualifies: impl Fn(usize) -> bool,
+        rank: impl Fn(&Replica) -> R,
+    ) -> Option<usize> {
+        // `max_by_key` takes the last of equals.
+        self.nodes().rev().filter(|node| qualifies(*node)).max_by_key(|node| rank(&self.replicas[*node]))
     }
 }
 
@@ -38,81 +82,64 @@ impl Step<'_> {
     /// With no node in service, the best one that is back serves without waiting for an audit.
     pub(super) fn admit_if_alone(&mut self) {
         let replicas = &self.group.replicas;
-        let back = || {
-            (0..replicas.len())
-                .rev()
-                .filter(|at| replicas[*at].is_present() && !replicas[*at].is_out_of_sync())
-        };
-        let rank =
-            |at: &usize| (replicas[*at].checks.differences.is_empty(), replicas[*at].observed.applied_before);
-        if !replicas.iter().any(Replica::is_available)
-            && let Some(at) = back().max_by_key(rank)
-        {
-            if replicas.len() > 1 {
-                tracing::warn!(node = %replicas[at].id, "the node is back and serves clients unchecked, since no other node is in sync and up: make sure that it has its data");
-            }
-            self.admit(at, replicas.len() == 1 && !replicas[at].observed.is_copied);
+        if replicas.iter().any(Replica::is_available) {
+            return;
         }
+
+        let is_back = |node: usize| replicas[node].is_present() && !replicas[node].is_out_of_sync();
+        let rank =
+            |replica: &Replica| (replica.checks.differences.is_empty(), replica.observed.applied_before);
+        let Some(node) = self.group.best_node(is_back, rank) else { return };
+
+        if replicas.len() > 1 {
+            tracing::warn!(node = %replicas[node].id, "the node is back and serves clients unchecked, since no other node is in sync and up: make sure that it has its data");
+        }
+        // A single node has no other data to differ from. The target of a clone is inactive, but still counts.
+        let is_checked = replicas.len() == 1 && !replicas[node].observed.is_copied;
+        self.admit(node, is_checked);
     }
 
     /// Keeps the primary while it can serve, and otherwise takes the best node that can.
     pub(super) fn elect(&mut self) {
         let group = &mut *self.group;
-        let rank = |at: &usize| {
-            let Replica { observed, record, writes, .. } = &group.replicas[*at];
-            // A node that takes no writes, or soon will not, is still better than none.
-            let takes_writes = !observed.is_draining && !observed.is_copied;
-            // Writes and reads wait until a new primary has caught up.
-            let freshness = (!observed.is_behind, observed.applied_before);
-            (
-                takes_writes,
-                !writes.is_failing,
-                record.primary,
-                !group.replicas[*at].is_second_choice(),
-                freshness,
-            )
-        };
         if group.policy.has_primary
-            && let Some(best) =
-                (0..group.replicas.len()).rev().filter(|at| group.serves(*at)).max_by_key(rank)
+            && let Some(best) = group.best_node(|node| group.serves(node), PrimaryRank::of)
         {
             group.make_primary(best);
         }
     }
 
-    pub(super) fn raise_floor(&mut self, sequence: u64) {
-        self.group.floor = self.group.floor.max(sequence);
-        self.effects.push(Effect::RaiseFloor(sequence));
-    }
+    /// Stores each node's record, and then lets requests see its role.
+    pub(super) fn publish(&mut self) {
+        for node in self.group.nodes() {
+            let assignment = self.assignment(node);
+            let replica = &self.group.replicas[node];
 
-    pub(super) fn save_record(&mut self, at: usize) {
-        let own = &mut self.group.replicas[at];
-        if own.record != own.saved {
-            (own.saved, self.resumes) = (own.record.clone(), true);
-            self.effects.push(Effect::Record(own.id.clone(), own.record.clone().into()));
+            // Its responses so far may now reach clients.
+            let was_untrusted = replica.published.is_some_and(|before| before.access != Access::Trusted);
+            if was_untrusted && assignment.access == Access::Trusted {
+                self.raise_floor(replica.writes.newest_answered);
+            }
+            self.save_record(node);
+
+            let replica = &mut self.group.replicas[node];
+            if replica.published != Some(assignment) {
+                replica.published = Some(assignment);
+                self.effects.push(Effect::Publish(replica.id.clone(), assignment));
+                self.resumes = true;
+            }
         }
     }
 
-    pub(super) fn publish(&mut self) {
-        debug_assert!(self.group.replicas.iter().filter(|own| own.record.primary).count() <= 1);
-        for at in 0..self.group.replicas.len() {
-            let (access, own) = (self.group.access(at), &self.group.replicas[at]);
-            if access == Access::Trusted && own.published.is_some_and(|before| before.access != access) {
-                // Its answers so far may now reach clients.
-                self.raise_floor(own.writes.newest_answered);
-            }
-            self.save_record(at);
-            let own = &mut self.group.replicas[at];
-            let role = Assignment {
-                access,
-                is_primary: own.record.primary,
-                is_unchecked: own.is_second_choice() && self.group.policy.takes_out,
-                absences: self.group.policy.takes_out.then_some(own.observed.absences),
-            };
-            if own.published.replace(role) != Some(role) {
-                self.resumes = true;
-                self.effects.push(Effect::Publish(own.id.clone(), role));
-            }
+    fn assignment(&self, node: usize) -> Assignment {
+        let replica = &self.group.replicas[node];
+        let takes_out = self.group.policy.takes_out;
+
+        Assignment {
+            access: self.group.access(node),
+            is_primary: replica.record.primary,
+            is_unchecked: takes_out && replica.is_second_choice(),
+            absences: takes_out.then_some(replica.observed.absences),
         }
     }
 }

@@ -1,187 +1,253 @@
-//! Attempts that fail. The other nodes show whether the request is at fault, and then it fails alone, or the node.
+//! Attempts that fail. The other nodes show whether the node is at fault or the request, which then fails without
+//! costing a node or holding up other writes (invariant 5).
+//!
+//! A refusal is reported twice. [`Step::refused`] decides whether it is the node's final response. If not, the log
+//! records a failed attempt, and [`Step::failed`] decides whether the write is sent again.
 
 use common::delivery::{DeliveryState, Evidence};
 
+use super::Step;
 use super::denials::is_denial;
-use super::turn::{may_have_changed, reference};
-use super::{Outcome, Step};
+use super::outcome::{self, Outcome, reference};
 use crate::event::{Decision, Effect};
 use crate::finding::{Finding, Reason};
-use crate::replica::{Failure, OpenCase};
+use crate::replica::{Failure, OpenCase, may_have_changed_data};
 
-/// Attempts without an answer after which a node gives up a write that no node has accepted.
+/// Attempts without a response after which a node gives up a write that no node has accepted.
 const MAX_UNANSWERED: u32 = 2;
 /// The same for a write that another node has accepted, where giving up costs the node.
 const MAX_UNANSWERED_ALONE: u32 = 10;
+const PRECONDITION_FAILED: u16 = 412;
 
 impl Step<'_> {
-    pub(super) fn refused(&mut self, at: usize, sequence: u64, status: u16) -> Option<Decision> {
+    /// Returns `None` if the attempt has failed.
+    pub(super) fn refused(&mut self, node: usize, sequence: u64, status: u16) -> Option<Decision> {
         let outcomes = self.outcomes(sequence);
-        let refused = outcomes.iter().find(|own| own.at == at && own.is(DeliveryState::Pending))?;
+        let refused = outcome::of_node(&outcomes, node).filter(Outcome::is_pending)?;
         if is_denial(status) {
-            return self.denied(sequence, status, refused, &outcomes);
+            return self.denied(sequence, status, &refused, &outcomes);
         }
-        if let Some(reference) = reference(&outcomes) {
-            let fails_alike = !reference.is_accepted() && (may_have_changed(status) || status == 412);
-            if fails_alike && self.group.policy.has_primary {
-                return Some(Decision::Final);
-            }
-            self.resumes |= !std::mem::replace(&mut self.group.replicas[at].writes.is_failing, true);
-        } else if self.group.policy.has_primary
-            && (status >= 500 || self.group.failures(sequence).next().is_some())
-        {
-            self.note_failure(at, sequence, status);
-            let (group, own) = (&*self.group, &self.group.replicas[at]);
-            let may_stand = |status| group.policy.fails_writes && may_have_changed(status);
-            if own.is_available() {
-                let is_early = outcomes.iter().any(|own| group.is_untried(self.now, sequence, own));
-                if is_early || group.failures(sequence).any(|own| may_stand(own.status)) {
-                    let leads = group.leader(self.now, sequence, &outcomes) == Some(at);
-                    return Some(if leads { Decision::Final } else { Decision::Wait });
-                }
-            } else if may_stand(status)
-                && own.observed.is_up
-                && !own.is_out_of_sync()
-                && outcomes
-                    .iter()
-                    .any(|other| other.is(DeliveryState::Pending) && group.replicas[other.at].record.primary)
-            {
-                // Maintenance has begun meanwhile. Only a failed health check says that the node was at fault.
-                return Some(Decision::Wait);
-            }
+
+        let decision = match reference(&outcomes) {
+            Some(reference) => self.refused_after(reference, node, status),
+            None => self.refused_first(node, sequence, status, &outcomes),
+        };
+
+        // The write is sent again, and the service may have stored it before it failed.
+        if decision.is_none() && self.group.policy.has_primary && may_have_changed_data(status) {
+            self.doubt(node, sequence);
         }
-        if self.group.policy.has_primary && may_have_changed(status) {
-            self.doubt(at, sequence);
+        decision
+    }
+
+    /// A node refuses a write that another one has finished.
+    fn refused_after(&mut self, reference: &Outcome, node: usize, status: u16) -> Option<Decision> {
+        // Each node has then tried it once, so whatever the failure has changed is changed on all.
+        let fails_alike =
+            !reference.is_accepted() && (may_have_changed_data(status) || status == PRECONDITION_FAILED);
+        if fails_alike && self.group.policy.has_primary {
+            return Some(Decision::Final);
         }
+
+        let writes = &mut self.group.replicas[node].writes;
+        self.resumes |= !writes.is_failing;
+        writes.is_failing = true;
         None
     }
 
-    pub(super) fn unanswered(&mut self, at: usize, sequence: u64) {
-        self.note_failure(at, sequence, 0).unanswered += 1;
-        self.doubt(at, sequence);
+    /// A node refuses a write that none has finished. In primary mode, a server error waits while the other nodes try:
+    /// if one of them accepts the write, the node is at fault, and otherwise the request.
+    fn refused_first(
+        &mut self,
+        node: usize,
+        sequence: u64,
+        status: u16,
+        outcomes: &[Outcome],
+    ) -> Option<Decision> {
+        let is_being_tried_in_turn = status >= 500 || self.group.failures(sequence).next().is_some();
+        if !self.group.policy.has_primary || !is_being_tried_in_turn {
+            return None;
+        }
+        self.note_failure(node, sequence, Some(status));
+
+        let group = &*self.group;
+        let replica = &group.replicas[node];
+        if replica.is_available() {
+            let has_untried_node =
+                outcomes.iter().any(|outcome| group.is_untried(self.now, sequence, outcome));
+            let may_stand =
+                group.policy.fails_writes && group.failures(sequence).any(Failure::may_have_changed_data);
+            if !has_untried_node && !may_stand {
+                return None;
+            }
+            let leads = group.leader(self.now, sequence, outcomes) == Some(node);
+            return Some(if leads { Decision::Final } else { Decision::Wait });
+        }
+
+        // Maintenance has begun meanwhile. Only a failed health check says that the node was at fault.
+        let is_only_resting = replica.observed.is_up && !replica.is_out_of_sync();
+        let may_stand = group.policy.fails_writes && may_have_changed_data(status);
+        (is_only_resting && may_stand && group.is_pending_at_primary(outcomes)).then_some(Decision::Wait)
     }
 
-    pub(super) fn note_failure(&mut self, at: usize, sequence: u64, status: u16) -> &mut Failure {
-        if !is_denial(status) {
-            self.group.unaligned_at = self.group.unaligned_at.max(Some(sequence));
-            for own in &mut self.group.replicas {
-                own.record.first_failed =
-                    Some(own.record.first_failed.map_or(sequence, |first| first.min(sequence)));
-            }
+    pub(super) fn unanswered(&mut self, node: usize, sequence: u64) {
+        self.note_failure(node, sequence, None).unanswered += 1;
+        self.doubt(node, sequence);
+    }
+
+    /// `status` is `None` for an attempt without a response.
+    pub(super) fn note_failure(&mut self, node: usize, sequence: u64, status: Option<u16>) -> &mut Failure {
+        if !status.is_some_and(is_denial) {
+            self.unalign_counters(sequence);
         }
-        let failures = &mut self.group.replicas[at].writes.failures;
+
+        let failures = &mut self.group.replicas[node].writes.failures;
         self.resumes |= failures.get(&sequence).is_none_or(|known| known.status != status);
+
         let failure = failures.entry(sequence).or_insert(Failure { since: self.now, status, unanswered: 0 });
         failure.status = status;
         failure
     }
 
-    fn doubt(&mut self, at: usize, sequence: u64) {
-        if let Some(own) = self.outcome(at, sequence)
-            && self.group.replicas[at].writes.doubts.insert(sequence)
-        {
-            tracing::warn!(node = %self.group.replicas[at].id, sequence, "the node may have applied a write that it did not accept: it is judged by its next answer");
-            self.set_evidence(sequence, own, Evidence { in_doubt: true, ..own.progress.evidence });
+    /// A write that fails may use up an id on some nodes, so counters that differ no longer prove a loss.
+    fn unalign_counters(&mut self, sequence: u64) {
+        self.group.unaligned_at = self.group.unaligned_at.max(Some(sequence));
+        for replica in &mut self.group.replicas {
+            let first_failed = replica.record.first_failed.get_or_insert(sequence);
+            *first_failed = sequence.min(*first_failed);
+        }
+    }
+
+    fn doubt(&mut self, node: usize, sequence: u64) {
+        let Some(outcome) = self.outcome(node, sequence) else { return };
+        let replica = &mut self.group.replicas[node];
+
+        if replica.writes.doubts.insert(sequence) {
+            tracing::warn!(node = %replica.id, sequence, "the node may have applied a write that it did not accept: it is judged by its next answer");
+            self.set_evidence(sequence, outcome, Evidence { in_doubt: true, ..outcome.evidence() });
             self.effects.push(Effect::Doubt);
         }
     }
 
-    pub(super) fn failed(&mut self, at: usize, sequence: u64, client_waits: bool) -> Option<Decision> {
+    /// Returns `None` if the write is sent to the node again.
+    pub(super) fn failed(&mut self, node: usize, sequence: u64, client_waits: bool) -> Option<Decision> {
         let outcomes = self.outcomes(sequence);
-        let own = *outcomes.iter().find(|own| own.at == at && own.is(DeliveryState::Pending))?;
-        let (group, status) = (&*self.group, own.progress.status);
-        if status == 0 {
-            let limit =
-                if outcomes.iter().any(Outcome::is_accepted) { MAX_UNANSWERED_ALONE } else { MAX_UNANSWERED };
-            return (group.policy.fails_writes && group.failure(at, sequence)?.unanswered >= limit)
-                .then_some(Decision::GiveUp);
-        }
-        if is_denial(status) {
-            let is_rejected = reference(&outcomes).is_none() && self.goes_no_further(sequence, at, &outcomes);
-            return is_rejected.then_some(Decision::Reject);
-        }
-        // A node that answers 503 is not ready, whatever its health check says, and 429 says to wait. Rejecting
-        // would lose a write that was accepted with 202.
-        let may_fail = group.policy.fails_writes
-            && (client_waits || !outcomes.iter().any(|own| matches!(own.progress.status, 429 | 503)));
-        let is_rejected = if group.policy.has_primary {
-            let may_have_it = |own: &Outcome| self.may_have_applied(sequence, own, at);
-            (may_fail && !outcomes.iter().any(may_have_it) || status == 412)
-                && reference(&outcomes).is_none()
-                && group.leader(self.now, sequence, &outcomes) == Some(at)
-        } else {
-            may_fail && outcomes.iter().all(|own| self.lets_reject(sequence, own, client_waits))
+        let failed = outcome::of_node(&outcomes, node).filter(Outcome::is_pending)?;
+        let Some(status) = failed.status() else {
+            return self.has_dropped_too_often(node, sequence, &outcomes).then_some(Decision::GiveUp);
         };
-        if !is_rejected && !group.policy.has_primary {
-            self.note_failure(at, sequence, status);
+
+        let may_fail = self.may_fail_write(&outcomes, client_waits);
+        if self.group.policy.has_primary || is_denial(status) {
+            let is_harmless = || !self.may_any_have_applied(sequence, &outcomes, node);
+            let ends_write =
+                status == PRECONDITION_FAILED || (may_fail || is_denial(status)) && is_harmless();
+            let decides = reference(&outcomes).is_none()
+                && self.group.leader(self.now, sequence, &outcomes) == Some(node);
+            return (ends_write && decides).then_some(Decision::Reject);
         }
-        is_rejected.then_some(Decision::Reject)
+
+        if may_fail && outcomes.iter().all(|outcome| self.allows_rejection(sequence, outcome, client_waits)) {
+            return Some(Decision::Reject);
+        }
+        self.note_failure(node, sequence, Some(status));
+        None
+    }
+
+    /// A request that crashes its handler would otherwise be sent for ever, and hold up all later writes.
+    fn has_dropped_too_often(&self, node: usize, sequence: u64, outcomes: &[Outcome]) -> bool {
+        let limit =
+            if outcomes.iter().any(Outcome::is_accepted) { MAX_UNANSWERED_ALONE } else { MAX_UNANSWERED };
+        let failure = self.group.failure(node, sequence);
+        self.group.policy.fails_writes && failure.is_some_and(|failure| failure.unanswered >= limit)
+    }
+
+    /// A node that responds with 503 is not ready, whatever its health check says, and 429 says to wait. Such a write
+    /// fails only while its client can be told, since a rejection would lose one that was accepted with 202.
+    fn may_fail_write(&self, outcomes: &[Outcome], client_waits: bool) -> bool {
+        let is_told_to_wait = outcomes.iter().any(|outcome| matches!(outcome.status(), Some(429 | 503)));
+        self.group.policy.fails_writes && (client_waits || !is_told_to_wait)
     }
 
     /// Whether a node in sync may have applied a write that the node `refuser` has just refused. A read may then have
     /// shown the write, for example at a former primary.
-    pub(super) fn may_have_applied(&self, sequence: u64, own: &Outcome, refuser: usize) -> bool {
-        let is_at_work = own.in_flight
-            && own.at != refuser
-            && self.group.failure(own.at, sequence).is_none_or(|own| may_have_changed(own.status));
-        !self.group.replicas[own.at].is_out_of_sync()
-            && (is_at_work || own.progress.evidence.in_doubt || own.is_accepted())
+    pub(super) fn may_any_have_applied(&self, sequence: u64, outcomes: &[Outcome], refuser: usize) -> bool {
+        let mut in_sync =
+            outcomes.iter().filter(|outcome| !self.group.replicas[outcome.node].is_out_of_sync());
+        in_sync.any(|outcome| {
+            let failure = self.group.failure(outcome.node, sequence);
+            let is_at_work = outcome.in_flight
+                && outcome.node != refuser
+                && failure.is_none_or(Failure::may_have_changed_data);
+            is_at_work || outcome.evidence().in_doubt || outcome.is_accepted()
+        })
     }
 
-    pub(super) fn gave_up(&mut self, at: usize, sequence: u64) {
-        let outcomes = self.outcomes(sequence);
-        let Some(mut own) = outcomes.iter().find(|own| own.at == at).copied() else { return };
-        // A write that crashes its handler must not keep this node from clients until all others have tried it.
-        let is_answered = |other: &Outcome| other.is(DeliveryState::Delivered) || other.is_told();
-        let told = own.progress.status == 0
-            && !outcomes.iter().any(is_answered)
-            && !self.group.replicas[at].is_out_of_sync();
-        (own.progress.state, self.resumes) = (DeliveryState::Dead, true);
-        self.set_evidence(sequence, own, Evidence { told, ..own.progress.evidence });
-        self.judge(sequence, None);
-    }
-
-    /// In broadcast mode: whether the replica has refused its first attempt, or is not waited for.
-    fn lets_reject(&self, sequence: u64, own: &Outcome, client_waits: bool) -> bool {
-        let replica = &self.group.replicas[own.at];
+    /// In broadcast mode: whether the node has refused its first attempt, or is not waited for.
+    fn allows_rejection(&self, sequence: u64, outcome: &Outcome, client_waits: bool) -> bool {
+        let replica = &self.group.replicas[outcome.node];
         // While the client waits, an unavailable node is ignored: otherwise the write would block all later ones
         // until that node is back.
-        let counts = sequence <= replica.observed.last
-            && !replica.is_out_of_sync()
-            && (!client_waits || replica.is_present() && !replica.observed.is_behind);
-        match own.progress.state {
+        let is_unavailable = !replica.is_present() || replica.observed.is_behind;
+        let is_ignored =
+            sequence > replica.observed.last || replica.is_out_of_sync() || client_waits && is_unavailable;
+
+        let has_refused_first_attempt = outcome.progress.first_status != 0;
+        let is_untouched = outcome.progress.attempts == 0;
+        match outcome.progress.state {
             DeliveryState::Pending => {
-                !own.in_flight && (own.progress.first_status != 0 || !counts && own.progress.attempts == 0)
+                !outcome.in_flight && (has_refused_first_attempt || is_ignored && is_untouched)
             }
             DeliveryState::Delivered | DeliveryState::Dead => false,
             DeliveryState::Discarded | DeliveryState::Rejected => true,
         }
     }
 
+    pub(super) fn gave_up(&mut self, node: usize, sequence: u64) {
+        let outcomes = self.outcomes(sequence);
+        let Some(mut dead_letter) = outcome::of_node(&outcomes, node) else { return };
+
+        // A write that crashes its handler must not keep this node from clients until all others have tried it. So
+        // the first node to give up on it decides, as if the client had been told.
+        let is_first = !outcomes.iter().any(|outcome| outcome.is_delivered() || outcome.is_told());
+        let told = is_first && dead_letter.status().is_none() && !self.group.replicas[node].is_out_of_sync();
+
+        dead_letter.progress.state = DeliveryState::Dead;
+        self.set_evidence(sequence, dead_letter, Evidence { told, ..dead_letter.evidence() });
+        self.judge(sequence);
+        self.resumes = true;
+    }
+
+    /// No node will be sent the write again, so one that has it differs, and one that is at work on it may.
     pub(super) fn rejected(&mut self, sequence: u64) {
         self.resumes = true;
-        for own in self.outcomes(sequence) {
-            let is_judged = self.group.replicas[own.at].is_judged();
+
+        for outcome in self.outcomes(sequence) {
             // In primary mode, a node that has refused keeps its attempt open until the write is decided.
-            let has_refused = self.group.policy.has_primary && self.group.failure(own.at, sequence).is_some();
-            if own.in_flight && is_judged && !has_refused {
-                let case = OpenCase { since: self.now, is_disputed: false };
-                self.group.replicas[own.at].writes.open.insert(sequence, case);
-                self.set_evidence(sequence, own, Evidence { open: true, ..own.progress.evidence });
-            } else if own.is_accepted() {
-                self.take_out(own.at, Finding::new(Reason::Rejected, Some(sequence)));
+            let has_refused =
+                self.group.policy.has_primary && self.group.failure(outcome.node, sequence).is_some();
+            let replica = &mut self.group.replicas[outcome.node];
+
+            if outcome.in_flight && replica.is_judged() && !has_refused {
+                replica.writes.open.insert(sequence, OpenCase::new(self.now));
+                self.set_evidence(sequence, outcome, Evidence { open: true, ..outcome.evidence() });
+            } else if outcome.is_accepted() {
+                self.take_out(outcome.node, Finding::new(Reason::Rejected, Some(sequence)));
             }
         }
     }
 
     /// Forgets the failures of writes that are finished, and sets the timer for those that wait for other nodes.
-    pub(super) fn review_failures(&mut self, at: usize) {
-        let mut failures = std::mem::take(&mut self.group.replicas[at].writes.failures);
-        failures.retain(|sequence, failure| {
-            self.has_come(failure.since + self.group.policy.grace);
-            self.has_come(failure.since + self.group.policy.write_timeout);
-            *sequence >= self.group.replicas[at].observed.applied_before
-        });
-        self.group.replicas[at].writes.failures = failures;
+    pub(super) fn review_failures(&mut self, node: usize) {
+        let mut failures = std::mem::take(&mut self.group.replicas[node].writes.failures);
+        // The two limits of `Group::is_untried`.
+        for failure in failures.values() {
+            self.set_timer(failure.since + self.group.policy.grace);
+            self.set_timer(failure.since + self.group.policy.write_timeout);
+        }
+
+        let replica = &mut self.group.replicas[node];
+        failures.retain(|sequence, _| *sequence >= replica.observed.applied_before);
+        replica.writes.failures = failures;
     }
 }

@@ -55,15 +55,15 @@ enum Plan {
 
 impl Healing {
     pub(super) fn ended(&mut self, now: Duration, has_failed: bool) {
-        if let Some(repair) = self.running.take().and_then(|node| self.repairs.get_mut(&node)) {
+        if let Some(repair) = self.running.take().and_then(|id| self.repairs.get_mut(&id)) {
             repair.last_ended = now;
             repair.is_incomplete = has_failed;
         }
     }
 
     /// Why this node is left to a person, if it is.
-    pub(super) fn obstacle(&self, node: &NodeId) -> Option<Obstacle> {
-        self.repairs.get(node)?.obstacle
+    pub(super) fn obstacle(&self, id: &NodeId) -> Option<Obstacle> {
+        self.repairs.get(id)?.obstacle
     }
 }
 
@@ -101,16 +101,20 @@ impl Step<'_> {
         for replica in self.group.replicas.iter().filter(|replica| replica.is_out_of_sync()) {
             repairs.entry(replica.id.clone()).or_default();
         }
-        repairs.retain(|node, repair| self.review_repair(node, repair));
+        repairs.retain(|id, repair| self.review_repair(id, repair));
 
-        let due = repairs.values().filter_map(|repair| repair.due).filter(|due| self.has_come(*due)).max();
+        let due = repairs
+            .values()
+            .filter_map(|repair| repair.due)
+            .filter(|due| self.has_come_or_set_timer(*due))
+            .max();
         self.group.healing.repairs = repairs;
         due
     }
 
     /// Returns whether the repair is still of interest.
-    fn review_repair(&self, node: &NodeId, repair: &mut Repair) -> bool {
-        let replica = self.group.find(node).map(|index| &self.group.replicas[index]);
+    fn review_repair(&self, id: &NodeId, repair: &mut Repair) -> bool {
+        let replica = self.group.find(id).map(|node| &self.group.replicas[node]);
         repair.is_incomplete &= replica.is_none();
 
         if let Some(out_of_sync) = replica.and_then(needs_clone) {
@@ -131,7 +135,7 @@ impl Step<'_> {
             None if repair.obstacle == Some(Obstacle::ClonesDoNotHelp) => {}
             None => {
                 repair.obstacle = Some(Obstacle::ClonesDoNotHelp);
-                tracing::error!(%node, clones = repair.clones, "healing gives up on the node: find out why it differs, then clone it by hand; if the nodes keep differing, run this service under standby-runner");
+                tracing::error!(node = %id, clones = repair.clones, "healing gives up on the node: find out why it differs, then clone it by hand; if the nodes keep differing, run this service under standby-runner");
             }
         }
         true
@@ -148,12 +152,12 @@ impl Step<'_> {
 
         let mut repairs = std::mem::take(&mut self.group.healing.repairs);
         let due = repairs.iter_mut().filter(|(_, repair)| repair.due.is_some_and(|due| due <= audit.began));
-        for (node, repair) in due {
-            match self.plan_repair(audit, node, repair) {
+        for (id, repair) in due {
+            match self.plan_repair(audit, id, repair) {
                 Plan::Wait => {}
-                Plan::AskPerson(obstacle) => self.ask_person(node, repair, obstacle),
+                Plan::AskPerson(obstacle) => self.ask_person(id, repair, obstacle),
                 Plan::Clone { source, ground } => {
-                    self.begin_clone(source, node, repair, ground);
+                    self.begin_clone(source, id, repair, ground);
                     break;
                 }
             }
@@ -161,26 +165,28 @@ impl Step<'_> {
         self.group.healing.repairs = repairs;
     }
 
-    fn plan_repair(&self, audit: &Audit, node: &NodeId, repair: &Repair) -> Plan {
+    fn plan_repair(&self, audit: &Audit, id: &NodeId, repair: &Repair) -> Plan {
         let replicas = &self.group.replicas;
         let Some(out_of_sync) = &repair.out_of_sync else { return Plan::Wait };
-        let target = Target { node: self.group.find(node), out_of_sync, was_empty: repair.was_empty };
+        let target = Target { node: self.group.find(id), out_of_sync, was_empty: repair.was_empty };
         if target.node.is_some_and(|target| !audit.has_reached(target)) {
             return Plan::Wait;
         }
 
         // A node that has yet to get the writes that the target answered may still turn out to agree with the target.
-        let has_had_its_say = |index: &usize| {
-            let replica = &replicas[*index];
+        let has_had_its_say = |node: &usize| {
+            let replica = &replicas[*node];
             replica.is_clear()
                 && replica.observed.applied_before > repair.last_served
-                && audit.is_answered_by(*index)
+                && audit.is_answered_by(*node)
         };
-        let in_sync = (0..replicas.len())
-            .filter(|index| replicas[*index].is_present() && !replicas[*index].is_out_of_sync());
+        let in_sync = self
+            .group
+            .nodes()
+            .filter(|node| replicas[*node].is_present() && !replicas[*node].is_out_of_sync());
         let (mut heard, unheard): (Vec<usize>, Vec<usize>) = in_sync.partition(has_had_its_say);
         // The primary is the last choice, because a source takes no writes while it is copied.
-        heard.sort_by_key(|index| replicas[*index].record.primary);
+        heard.sort_by_key(|node| replicas[*node].record.primary);
 
         let comparison = Comparison { replicas, rows: &audit.rows };
         let mut plan = Plan::Wait;
@@ -205,7 +211,7 @@ impl Step<'_> {
 
         // A clone forgets its target's answers, so the source must have those that a node with a backlog needs.
         let oldest = self.outcomes(self.oldest_unjudged_write());
-        let has_oldest = |node: usize| oldest.iter().any(|outcome| outcome.at == node);
+        let has_oldest = |node: usize| oldest.iter().any(|outcome| outcome.node == node);
         let keeps_answers = has_oldest(source) || !target.node.is_some_and(has_oldest);
 
         keeps_up && keeps_answers && !observed.is_draining
@@ -220,22 +226,27 @@ impl Step<'_> {
         in_sync.map(oldest).min().unwrap_or(0)
     }
 
-    fn begin_clone(&mut self, source: usize, node: &NodeId, repair: &mut Repair, ground: Ground) {
+    fn begin_clone(&mut self, source: usize, id: &NodeId, repair: &mut Repair, ground: Ground) {
+        // Invariant 3. Unlike the others it is checked in every build, since a crash does less harm than a wrong clone.
+        let target = self.group.find(id).map(|target| &self.group.replicas[target]);
+        assert!(target.is_none_or(Replica::is_out_of_sync), "healing would overwrite {id}, which is in sync");
+        assert!(self.group.replicas[source].may_be_source(), "healing would copy a node that is in question");
+
         let from = self.group.replicas[source].id.clone();
-        tracing::warn!(%node, %from, ?ground, "healing: the node's data is overwritten with a copy");
+        tracing::warn!(node = %id, %from, ?ground, "healing: the node's data is overwritten with a copy");
 
         repair.clones += 1;
         repair.due = None;
         repair.obstacle = None;
         repair.was_empty = ground == Ground::TargetIsEmpty;
-        self.group.healing.running = Some(node.clone());
-        self.effects.push(Effect::Heal(from, node.clone()));
+        self.group.healing.running = Some(id.clone());
+        self.effects.push(Effect::Heal { from, to: id.clone() });
     }
 
-    fn ask_person(&self, node: &NodeId, repair: &mut Repair, obstacle: Obstacle) {
+    fn ask_person(&self, id: &NodeId, repair: &mut Repair, obstacle: Obstacle) {
         if repair.obstacle.replace(obstacle) != Some(obstacle) {
             let because = obstacle.explanation();
-            tracing::warn!(%node, because, "healing waits for a person: `spawn-proxy status` shows the choices");
+            tracing::warn!(node = %id, because, "healing waits for a person: `spawn-proxy status` shows the choices");
         }
     }
 }

@@ -3,27 +3,34 @@
 
 mod answers;
 mod audit;
+mod case;
+mod commands;
 mod denials;
 mod election;
 mod failures;
 mod heal;
+mod invariants;
 mod judging;
 mod membership;
+mod outcome;
 mod report;
+mod sampling;
+mod standing;
+mod strikes;
 mod turn;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::delivery::{DeliveryState, Evidence, Progress};
+use common::delivery::Evidence;
 use common::node::NodeId;
-use smallvec::SmallVec;
 
 use crate::event::{Decision, Delivery, Effect, Event, Ledger, Policy};
 use crate::finding::{Finding, Reason};
 use crate::replica::Replica;
 use crate::sample::Sample;
 pub use denials::is_denial;
+use outcome::{Outcome, Outcomes};
 pub use report::{NodeReport, Status};
 
 /// The copies of one service.
@@ -45,51 +52,39 @@ pub struct Group {
     unaligned_at: Option<u64>,
     has_started: bool,
     is_paused: bool,
+    /// The time of the last [`Effect::WakeAt`].
     wake_at: Duration,
-    /// The subjects of the advice that has been logged.
+    /// The advice that has been logged.
     advised: BTreeSet<&'static str>,
-}
-
-/// How far the replica with this index is with a write.
-#[derive(Debug, Clone, Copy)]
-struct Outcome {
-    at: usize,
-    progress: Progress,
-    in_flight: bool,
-}
-
-type Outcomes = SmallVec<[Outcome; 4]>;
-
-impl Outcome {
-    fn is(&self, state: DeliveryState) -> bool {
-        self.progress.state == state
-    }
-
-    /// Whether the client got it.
-    fn is_told(&self) -> bool {
-        self.progress.evidence.told && !self.is(DeliveryState::Pending)
-    }
-
-    fn is_accepted(&self) -> bool {
-        self.is(DeliveryState::Delivered) && self.progress.status < 400
-    }
 }
 
 impl Group {
     /// Handles one event. The first two must be [`Event::Configured`] and [`Event::Nodes`].
     pub fn step(&mut self, now: Duration, event: Event<'_>, ledger: &dyn Ledger) -> Vec<Effect> {
-        let (effects, recorded, resumes) = Default::default();
-        let mut step = Step { group: self, now, ledger, effects, recorded, resumes, wake_at: Duration::MAX };
+        let mut step = Step {
+            group: self,
+            now,
+            ledger,
+            effects: Vec::new(),
+            recorded: BTreeMap::new(),
+            resumes: false,
+            wake_at: Duration::MAX,
+        };
+
         let decision = step.handle(event);
         step.settle();
+        if cfg!(debug_assertions) {
+            step.assert_invariants();
+        }
+
         step.effects.extend(decision.map(Effect::Reply));
         step.effects
     }
 
     /// Whether the node may have applied this pending write already.
     pub fn is_in_doubt(&self, delivery: Delivery<'_>) -> bool {
-        self.find(delivery.node)
-            .is_some_and(|at| self.replicas[at].writes.doubts.contains(&delivery.sequence))
+        let replica = self.find(delivery.node).map(|node| &self.replicas[node]);
+        replica.is_some_and(|replica| replica.writes.doubts.contains(&delivery.sequence))
     }
 
     /// No write after this one has been answered or refused by any node.
@@ -97,24 +92,19 @@ impl Group {
         self.newest_tried
     }
 
-    /// The targets that should exist, and are safe to read.
-    pub fn probed_targets(&self) -> impl Iterator<Item = &str> {
-        // What all nodes but one got late may just have expired at that one.
-        self.sample
-            .probes
-            .iter()
-            .filter(|probe| probe.delays.len() + 1 < self.replicas.len())
-            .map(|probe| &*probe.target)
+    fn find(&self, id: &NodeId) -> Option<usize> {
+        self.replicas.iter().position(|replica| replica.id == *id)
     }
 
-    fn find(&self, node: &NodeId) -> Option<usize> {
-        self.replicas.iter().position(|replica| replica.id == *node)
+    /// The indexes of all replicas.
+    fn nodes(&self) -> std::ops::Range<usize> {
+        0..self.replicas.len()
     }
 
     fn outcomes(&self, sequence: u64, ledger: &dyn Ledger) -> Outcomes {
         let mut outcomes = Outcomes::new();
-        ledger.outcomes(sequence, &mut |node, progress, in_flight| {
-            outcomes.extend(self.find(node).map(|at| Outcome { at, progress, in_flight }));
+        ledger.outcomes(sequence, &mut |id, progress, in_flight| {
+            outcomes.extend(self.find(id).map(|node| Outcome { node, progress, in_flight }));
         });
         outcomes
     }
@@ -126,44 +116,58 @@ struct Step<'a> {
     now: Duration,
     ledger: &'a dyn Ledger,
     effects: Vec<Effect>,
-    /// What the ledger will show once the effects so far are carried out, by write and replica.
+    /// What the ledger will show once the effects so far are carried out, by write and node.
     recorded: BTreeMap<(u64, usize), Outcome>,
-    /// Whether a [`Turn`](crate::Turn) may have changed.
+    /// Whether a [`Turn`](crate::Turn) may have changed, so that the deliveries that wait must ask again.
     resumes: bool,
+    /// The earliest time that a rule waits for. Each step works it out afresh.
     wake_at: Duration,
 }
 
 impl Step<'_> {
+    /// Events of a node that has left are ignored.
     fn handle(&mut self, event: Event<'_>) -> Option<Decision> {
-        if let Event::Answered(own, _) | Event::Refused(own, _) | Event::Unanswered(own) = &event {
-            self.group.newest_tried = self.group.newest_tried.max(own.sequence);
+        if let Event::Answered(delivery, _) | Event::Refused { delivery, .. } | Event::Unanswered(delivery) =
+            &event
+        {
+            self.group.newest_tried = self.group.newest_tried.max(delivery.sequence);
         }
-        let find = |node| self.group.find(node);
+
+        let find = |id| self.group.find(id);
         match event {
             Event::Tick => self.resumes = true,
-            Event::Configured(policy) => (self.group.policy, self.resumes) = (policy, true),
+            Event::Configured(policy) => {
+                self.group.policy = policy;
+                self.resumes = true;
+            }
             Event::Nodes(nodes) => self.observe(nodes),
-            Event::Paused(is_paused) => (self.group.is_paused, self.resumes) = (is_paused, true),
-            Event::Answered(own, answer) => {
-                return Some(self.answered(find(own.node)?, own.sequence, answer));
+            Event::Paused(is_paused) => {
+                self.group.is_paused = is_paused;
+                self.resumes = true;
             }
-            Event::Refused(own, status) => return self.refused(find(own.node)?, own.sequence, status),
-            Event::Unanswered(own) => self.unanswered(find(own.node)?, own.sequence),
-            Event::Failed(own, client_waits) => {
-                return self.failed(find(own.node)?, own.sequence, client_waits);
+            Event::Answered(Delivery { node, sequence }, answer) => {
+                return Some(self.answered(find(node)?, sequence, answer));
             }
-            Event::GaveUp(own) => self.gave_up(find(own.node)?, own.sequence),
+            Event::Refused { delivery: Delivery { node, sequence }, status } => {
+                return self.refused(find(node)?, sequence, status);
+            }
+            Event::Unanswered(Delivery { node, sequence }) => self.unanswered(find(node)?, sequence),
+            Event::Failed { delivery: Delivery { node, sequence }, client_waits } => {
+                return self.failed(find(node)?, sequence, client_waits);
+            }
+            Event::GaveUp(Delivery { node, sequence }) => self.gave_up(find(node)?, sequence),
             Event::Rejected(sequence) => self.rejected(sequence),
-            Event::TableFull(own) => {
-                self.take_out(find(own.node)?, Finding::new(Reason::TableFull, Some(own.sequence)))
+            Event::TableFull(Delivery { node, sequence }) => {
+                self.take_out(find(node)?, Finding::new(Reason::TableFull, Some(sequence)));
             }
-            Event::Read(probe, true) => self.add_probe(probe),
-            Event::Read(_, false) => {}
+            Event::Read { probe, is_safe: true } => self.add_probe(probe),
+            // Invariant 2: it may be a link that sends an invoice.
+            Event::Read { is_safe: false, .. } => {}
             Event::Suspected(node) => self.begin_probation(find(node)?),
-            Event::Probed(node, round, seen) => self.probed(find(node)?, round, seen),
-            Event::Healed(has_failed) => self.group.healing.ended(self.now, has_failed),
+            Event::Probed { node, round, responses } => self.probed(find(node)?, round, responses),
+            Event::Healed { has_failed } => self.group.healing.ended(self.now, has_failed),
             Event::Operator(node, command) => return self.command(node, command).err().map(Decision::Deny),
-            Event::LogLost(first, known) => self.log_lost(first, known),
+            Event::LogLost { first_lost, nodes } => self.log_lost(first_lost, nodes),
         }
         None
     }
@@ -175,45 +179,74 @@ impl Step<'_> {
         while self.advance_audit() {
             self.review_writes();
         }
+
+        // The verdicts above may have left no node in service.
         self.admit_if_alone();
         self.elect();
         self.publish();
         self.save_sample();
+
         // Any event may come before the tick that was asked for, and then replaces it.
-        if self.resumes || self.group.wake_at <= self.now {
+        let is_tick_due = self.group.wake_at <= self.now;
+        if self.resumes || is_tick_due {
             self.effects.push(Effect::Resume);
         }
-        if std::mem::replace(&mut self.group.wake_at, self.wake_at) != self.wake_at {
+        if self.group.wake_at != self.wake_at {
+            self.group.wake_at = self.wake_at;
             self.effects.push(Effect::WakeAt(self.wake_at));
         }
     }
 
-    /// Whether this time has come. If not, there will be a step when it does.
-    fn has_come(&mut self, time: Duration) -> bool {
+    /// Makes sure that there is a step at this time, unless it has come already.
+    fn set_timer(&mut self, time: Duration) {
         if time > self.now {
             self.wake_at = self.wake_at.min(time);
         }
+    }
+
+    fn has_come_or_set_timer(&mut self, time: Duration) -> bool {
+        self.set_timer(time);
         time <= self.now
     }
 
+    /// How far each node is with a write, including what this step has decided.
     fn outcomes(&self, sequence: u64) -> Outcomes {
         let mut outcomes = self.group.outcomes(sequence, self.ledger);
-        for own in &mut outcomes {
-            *own = *self.recorded.get(&(sequence, own.at)).unwrap_or(own);
+        for outcome in &mut outcomes {
+            if let Some(recorded) = self.recorded.get(&(sequence, outcome.node)) {
+                *outcome = *recorded;
+            }
         }
         outcomes
     }
 
-    fn outcome(&self, at: usize, sequence: u64) -> Option<Outcome> {
-        self.outcomes(sequence).into_iter().find(|own| own.at == at)
+    fn outcome(&self, node: usize, sequence: u64) -> Option<Outcome> {
+        outcome::of_node(&self.outcomes(sequence), node)
     }
 
-    fn set_evidence(&mut self, sequence: u64, mut own: Outcome, evidence: Evidence) {
+    fn set_evidence(&mut self, sequence: u64, mut outcome: Outcome, evidence: Evidence) {
         // Evidence may close a case, so its verdict is stored first: a crash in between must not lose both.
-        self.save_record(own.at);
-        own.progress.evidence = evidence;
-        self.recorded.insert((sequence, own.at), own);
-        self.effects.push(Effect::Evidence(self.group.replicas[own.at].id.clone(), sequence, evidence));
+        self.save_record(outcome.node);
+
+        outcome.progress.evidence = evidence;
+        self.recorded.insert((sequence, outcome.node), outcome);
+        let node = self.group.replicas[outcome.node].id.clone();
+        self.effects.push(Effect::Evidence { node, sequence, evidence });
+    }
+
+    /// Stores a node's record, if it has changed.
+    fn save_record(&mut self, node: usize) {
+        let replica = &mut self.group.replicas[node];
+        if replica.record != replica.saved {
+            replica.saved = replica.record.clone();
+            self.effects.push(Effect::Record(replica.id.clone(), Box::new(replica.record.clone())));
+            self.resumes = true;
+        }
+    }
+
+    fn raise_floor(&mut self, sequence: u64) {
+        self.group.floor = self.group.floor.max(sequence);
+        self.effects.push(Effect::RaiseFloor(sequence));
     }
 
     /// Logs advice the first time that it applies.

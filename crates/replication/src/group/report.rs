@@ -17,7 +17,7 @@ pub enum Status {
     Unchecked,
     /// It was away, and serves nobody until it has been compared.
     Probation,
-    /// It serves nobody until an answer of its own has been judged.
+    /// It serves nobody until one of its responses has been judged.
     InDoubt,
     /// It differs, and serves nobody.
     OutOfSync,
@@ -40,10 +40,10 @@ pub struct NodeReport {
 
 impl Group {
     /// What is known of an active node; `None` if nodes are not judged.
-    pub fn report(&self, node: &NodeId) -> Option<NodeReport> {
-        let replica = &self.replicas[self.find(node).filter(|_| self.policy.takes_out)?];
+    pub fn report(&self, id: &NodeId) -> Option<NodeReport> {
+        let replica = &self.replicas[self.find(id).filter(|_| self.policy.takes_out)?];
         let out_of_sync = replica.record.out_of_sync.clone();
-        let next_step = out_of_sync.as_ref().map(|out_of_sync| self.next_step(node, &out_of_sync.finding));
+        let next_step = out_of_sync.as_ref().map(|out_of_sync| self.next_step(id, &out_of_sync.finding));
 
         Some(NodeReport {
             status: status(replica),
@@ -55,12 +55,12 @@ impl Group {
     }
 
     /// Both sides of a difference, and the calls of the API that decide for each.
-    pub(super) fn next_step(&self, node: &NodeId, finding: &Finding) -> String {
+    pub(super) fn next_step(&self, id: &NodeId, finding: &Finding) -> String {
         let mut sentences = Vec::new();
-        if let Some(obstacle) = self.healing.obstacle(node) {
+        if let Some(obstacle) = self.healing.obstacle(id) {
             sentences.push(format!("Healing waits for a person, because {}", obstacle.explanation()));
         }
-        let path = api_path(node);
+        let path = api_path(id);
         sentences.extend(first_step(finding, &path));
 
         let mut in_sync: Vec<&Replica> =
@@ -85,7 +85,7 @@ impl Group {
             // It is deactivated first, because its answers would take this node out again.
             let other = api_path(source);
             sentences.push(format!(
-                r#"To overwrite {source} with this node: PUT {other}?discard=true {{"active":false}}, POST {path}/in-sync, POST {other}/clone?from={node}"#
+                r#"To overwrite {source} with this node: PUT {other}?discard=true {{"active":false}}, POST {path}/in-sync, POST {other}/clone?from={id}"#
             ));
         }
         sentences.push(format!("If the difference does not matter: POST {path}/in-sync"));
@@ -123,8 +123,8 @@ fn first_step(finding: &Finding, path: &str) -> Option<String> {
     })
 }
 
-fn api_path(node: &NodeId) -> String {
-    format!("/nodes/{}/{}", node.host(), node.port())
+fn api_path(id: &NodeId) -> String {
+    format!("/nodes/{}/{}", id.host(), id.port())
 }
 
 fn names<'a>(replicas: impl Iterator<Item = &'a Replica>) -> String {

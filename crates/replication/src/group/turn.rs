@@ -1,115 +1,131 @@
-//! Which node may be sent a write now, and whose answer the client gets.
+//! Which node may be sent a write now, and whose response the client gets.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use common::delivery::{DeliveryState, Evidence};
-
-use super::{Group, Outcome};
+use super::Group;
+use super::outcome::{self, Outcome, reference};
 use crate::event::{Delivery, Ledger, Turn};
 use crate::replica::{Failure, Replica};
 
-/// Whether an attempt that failed with this status may have changed data. With 503, a service has not begun.
-pub(super) fn may_have_changed(status: u16) -> bool {
-    status >= 500 && status != 503
-}
-
-/// The outcome that the other nodes have to match, once there is one.
-pub(super) fn reference(outcomes: &[Outcome]) -> Option<&Outcome> {
-    let counts = |own: &&Outcome| {
-        let Evidence { fingerprint, votes, told, .. } = own.progress.evidence;
-        // Without a fingerprint, the answer is from a version that had no primary.
-        own.is(DeliveryState::Delivered) && (votes || told || fingerprint == 0)
-            || own.is(DeliveryState::Dead) && told
-    };
-    outcomes.iter().filter(counts).max_by_key(|own| own.progress.evidence.told)
+/// How fit a node is to get a write before the others. Earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct LeaderRank {
+    /// Each node gets one try before any failure stands.
+    is_untried: bool,
+    serves: bool,
+    /// If all fail, the client should hear of the failure that may have had an effect.
+    may_have_changed_data: bool,
+    is_primary: bool,
+    is_first_choice: bool,
+    position: Reverse<usize>,
 }
 
 impl Group {
     /// Whether a write that is due by its order may be sent now.
     pub fn may_send(&self, now: Duration, delivery: Delivery<'_>, ledger: &dyn Ledger) -> bool {
-        let is_held = self.find(delivery.node).is_some_and(|at| self.audits.holds(at, delivery.sequence));
+        let is_held = self.find(delivery.node).is_some_and(|node| self.audits.holds(node, delivery.sequence));
         !self.is_paused && !is_held && self.turn(now, delivery, ledger) != Turn::Waits
     }
 
     /// The node's turn at a write. It may change while an attempt is in flight.
-    pub fn turn(
-        &self,
-        now: Duration,
-        Delivery { node, sequence }: Delivery<'_>,
-        ledger: &dyn Ledger,
-    ) -> Turn {
-        let may_wait = |at: &usize| self.policy.has_primary || self.failure(*at, sequence).is_some();
-        let Some(at) = self.find(node).filter(may_wait) else { return Turn::Follows };
-        // Most calls end here, without a look at the log.
-        let comes_first = |own: &Replica| {
-            own.record.primary
-                && own.id != *node
-                && (own.observed.applied_before..=own.observed.last).contains(&sequence)
-        };
-        if sequence > self.newest_tried && self.replicas.iter().any(comes_first) {
-            return Turn::Waits;
-        }
-        let outcomes = self.outcomes(sequence, ledger);
-        let pending = || outcomes.iter().filter(|own| own.is(DeliveryState::Pending));
-        if reference(&outcomes).is_some() || pending().all(|own| own.at != at) {
+    pub fn turn(&self, now: Duration, delivery: Delivery<'_>, ledger: &dyn Ledger) -> Turn {
+        let sequence = delivery.sequence;
+        let Some(node) = self.find(delivery.node) else { return Turn::Follows };
+
+        // Most calls end at these two, without a look at the log.
+        if !self.policy.has_primary && self.failure(node, sequence).is_none() {
             return Turn::Follows;
         }
+        if self.is_due_at_another_primary(node, sequence) {
+            return Turn::Waits;
+        }
+
+        let outcomes = self.outcomes(sequence, ledger);
+        let is_pending = outcome::of_node(&outcomes, node).is_some_and(|outcome| outcome.is_pending());
+        if !is_pending || reference(&outcomes).is_some() {
+            return Turn::Follows;
+        }
+
         if !self.policy.has_primary {
             // If the others fail too, a repeat would only have changed this node's data once more than theirs.
-            let waits = outcomes.iter().any(|own| self.is_untried(now, sequence, own));
-            return if waits { Turn::Waits } else { Turn::Follows };
+            let has_untried_node = outcomes.iter().any(|outcome| self.is_untried(now, sequence, outcome));
+            return if has_untried_node { Turn::Waits } else { Turn::Follows };
         }
-        match self.leader(now, sequence, &outcomes) {
-            Some(leader) if leader == at && self.serves(at) => Turn::Leads,
-            // The primary is done with it or will never get it, so no better node is to come.
-            leader
-                if leader.is_none_or(|leader| leader == at)
-                    && !pending().any(|own| self.replicas[own.at].record.primary) =>
-            {
-                Turn::Follows
-            }
-            _ => Turn::Waits,
+
+        let leader = self.leader(now, sequence, &outcomes);
+        if leader == Some(node) && self.serves(node) {
+            return Turn::Leads;
         }
+        let is_better_node_coming =
+            leader.is_some_and(|leader| leader != node) || self.is_pending_at_primary(&outcomes);
+        if is_better_node_coming { Turn::Waits } else { Turn::Follows }
     }
 
-    /// The replica that gets a write without a reference: the primary, then each other one if that has failed, and
-    /// in the end one whose failure may have changed data.
+    /// Whether no node has tried the write yet, and the primary, which is another node, will.
+    fn is_due_at_another_primary(&self, node: usize, sequence: u64) -> bool {
+        let will_get_it =
+            |replica: &Replica| (replica.observed.applied_before..=replica.observed.last).contains(&sequence);
+        let mut others = self.nodes().filter(|other| *other != node).map(|other| &self.replicas[other]);
+        sequence > self.newest_tried && others.any(|replica| replica.record.primary && will_get_it(replica))
+    }
+
+    pub(super) fn is_pending_at_primary(&self, outcomes: &[Outcome]) -> bool {
+        outcomes.iter().any(|outcome| outcome.is_pending() && self.replicas[outcome.node].record.primary)
+    }
+
+    /// The node that gets a write without a reference: the primary, then each other one if that has failed, and in the
+    /// end the one whose failure stands.
     pub(super) fn leader(&self, now: Duration, sequence: u64, outcomes: &[Outcome]) -> Option<usize> {
-        let rank = |own: &&Outcome| {
-            let (failure, record) = (self.failure(own.at, sequence), &self.replicas[own.at].record);
-            let has_changed = failure.is_some_and(|failure| may_have_changed(failure.status));
-            let preference = (record.primary, !self.replicas[own.at].is_second_choice(), Reverse(own.at));
-            (self.is_untried(now, sequence, own), self.serves(own.at), has_changed, preference)
+        let rank = |outcome: &&Outcome| {
+            let replica = &self.replicas[outcome.node];
+            LeaderRank {
+                is_untried: self.is_untried(now, sequence, outcome),
+                serves: self.serves(outcome.node),
+                may_have_changed_data: self
+                    .failure(outcome.node, sequence)
+                    .is_some_and(Failure::may_have_changed_data),
+                is_primary: replica.record.primary,
+                is_first_choice: !replica.is_second_choice(),
+                position: Reverse(outcome.node),
+            }
         };
-        outcomes.iter().filter(|own| self.will_answer(sequence, own)).max_by_key(rank).map(|own| own.at)
+
+        let candidates = outcomes.iter().filter(|outcome| self.will_answer(sequence, outcome));
+        candidates.max_by_key(rank).map(|outcome| outcome.node)
     }
 
-    pub(super) fn will_answer(&self, sequence: u64, own: &Outcome) -> bool {
-        let replica = &self.replicas[own.at];
-        own.is(DeliveryState::Pending) && replica.is_admitted() && replica.gets(sequence)
+    /// Whether the node is in sync, and will soon be sent the write.
+    pub(super) fn will_answer(&self, sequence: u64, outcome: &Outcome) -> bool {
+        let replica = &self.replicas[outcome.node];
+        outcome.is_pending() && replica.is_admitted() && replica.gets(sequence)
     }
 
-    /// Whether the replica's first attempt is worth waiting for.
-    pub(super) fn is_untried(&self, now: Duration, sequence: u64, own: &Outcome) -> bool {
-        // A node that is stuck on an earlier write must not hold up the one that has refused this one.
-        let limit = if own.in_flight { self.policy.write_timeout } else { self.policy.grace };
-        let is_stuck = |failure: &Failure| {
-            (failure.status != 0 || !self.policy.has_primary)
-                && (self.replicas[own.at].writes.is_failing || now >= failure.since + limit)
-        };
-        self.will_answer(sequence, own)
-            && !own.progress.evidence.in_doubt
-            && self.failure(own.at, sequence).is_none()
-            && !self.failures(sequence).any(is_stuck)
+    /// Whether the node's first attempt is worth waiting for.
+    pub(super) fn is_untried(&self, now: Duration, sequence: u64, outcome: &Outcome) -> bool {
+        let has_tried = || outcome.evidence().in_doubt || self.failure(outcome.node, sequence).is_some();
+        self.will_answer(sequence, outcome)
+            && !has_tried()
+            && !self.keeps_others_waiting(now, sequence, outcome)
     }
 
-    pub(super) fn failure(&self, at: usize, sequence: u64) -> Option<&Failure> {
-        self.replicas[at].writes.failures.get(&sequence)
+    /// A node that is stuck on an earlier write, or slow at this one, must not hold up a node that has failed this one.
+    fn keeps_others_waiting(&self, now: Duration, sequence: u64, outcome: &Outcome) -> bool {
+        let limit = if outcome.in_flight { self.policy.write_timeout } else { self.policy.grace };
+        let is_stuck = self.replicas[outcome.node].writes.is_failing;
+
+        // In primary mode, a node without a response has none that could stand, so it gains nothing by going on.
+        let mut waiting =
+            self.failures(sequence).filter(|failure| failure.status.is_some() || !self.policy.has_primary);
+        waiting.any(|failure| is_stuck || now >= failure.since + limit)
     }
 
-    /// The failures of a write at the replicas in service.
+    pub(super) fn failure(&self, node: usize, sequence: u64) -> Option<&Failure> {
+        self.replicas[node].writes.failures.get(&sequence)
+    }
+
+    /// The failures of a write at the nodes in service.
     pub(super) fn failures(&self, sequence: u64) -> impl Iterator<Item = &Failure> {
-        (0..self.replicas.len()).filter_map(move |at| self.failure(at, sequence).filter(|_| self.serves(at)))
+        self.nodes().filter_map(move |node| self.failure(node, sequence).filter(|_| self.serves(node)))
     }
 }

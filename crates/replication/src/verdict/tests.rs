@@ -1,3 +1,5 @@
+use common::delivery::Evidence;
+
 use super::*;
 use crate::fingerprint::ComparedFields;
 
@@ -43,7 +45,7 @@ fn marks(ruling: &Ruling) -> String {
         Verdict::Agrees => '.',
         Verdict::Undecided => '?',
         Verdict::Disputed => '!',
-        Verdict::Differs(..) => 'x',
+        Verdict::Differs { .. } => 'x',
     };
     ruling.verdicts.iter().map(mark).collect()
 }
@@ -111,7 +113,7 @@ fn generated_ids_take_no_node_out_in_broadcast_mode() {
     let random = [r#"201 {"id":"3f2a9c1e"} told"#, r#"201 {"id":"b81d44e0"} probation"#];
     for votes in [&three[..], &random] {
         let broadcast = ruling(votes, 0, false);
-        assert!(broadcast.generated && !marks(&broadcast).contains('x'), "{votes:?}");
+        assert!(broadcast.are_ids_generated && !marks(&broadcast).contains('x'), "{votes:?}");
         assert!(marks(&ruling(votes, 0, true)).starts_with(".x"), "{votes:?}");
     }
     check(&[(&[random[0], r#"201 {"id":"b81d44e0"}"#, "404 a"], 0, "..x")], false);

@@ -71,7 +71,9 @@ impl World {
             (75..78, _) if self.policy.has_primary => self.write(Write::FailsLate),
             (78, _) if is_rough => self.write(Write::Crashes),
             (79..81, Some(node)) if is_rough || is_one_loss => self.write(Write::Form(node)),
-            (81..85, _) => _ = self.send(Event::Read(Probe::new(ProbeKind::Read, ACTION, 0), false)),
+            (81..85, _) => {
+                _ = self.send(Event::Read { probe: Probe::new(ProbeKind::Read, ACTION, 0), is_safe: false })
+            }
             _ => self.read(),
         }
     }

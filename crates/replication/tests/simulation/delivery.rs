@@ -35,7 +35,8 @@ impl World {
         let is_copied = self.log.clone.is_some_and(|(from, _, since)| from == node && sequence >= since);
         let (phase, is_held) = match std::mem::take(&mut self.proxy.links[node].phase) {
             _ if !self.log.is_active(node) => return false,
-            Phase::Refused(response) => match self.send(Event::Refused(delivery, response.status)) {
+            Phase::Refused(response) => match self.send(Event::Refused { delivery, status: response.status })
+            {
                 Some(Decision::Wait) => (Phase::Refused(response), true),
                 Some(_) => (Phase::Answered(response), false),
                 None => (self.fail(node, sequence, &response), false),
@@ -122,7 +123,8 @@ impl World {
         let attempts = own.attempts;
         self.proxy.clients.report(node, sequence, Stage::Failed(attempts), response, false);
         let client_waits = self.proxy.clients.waits_for(sequence);
-        let decision = self.send(Event::Failed(Delivery { node: &IDS[node], sequence }, client_waits));
+        let decision =
+            self.send(Event::Failed { delivery: Delivery { node: &IDS[node], sequence }, client_waits });
         if decision == Some(Decision::Reject) {
             let all = self.record().queues.iter_mut().filter_map(|queue| queue.writes.get_mut(&sequence));
             all.filter(|own| own.state == DeliveryState::Pending)
@@ -177,7 +179,7 @@ impl World {
             sequence,
             Stage::Finished,
             response,
-            decision == Some(Decision::Deliver(true)),
+            decision == Some(Decision::Deliver { is_for_client: true }),
         );
         Phase::Idle
     }

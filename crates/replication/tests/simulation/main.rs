@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use replication::{Policy, Probe, ProbeKind};
+use replication::{Policy, Probe, ProbeKind, StatePage};
 
 use checks::Counts;
 use faults::Weather;
@@ -43,9 +43,10 @@ fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
         heals: rng.random::<bool>() || weather == Weather::OneLoss,
         write_timeout: Duration::from_secs(10),
         grace: Duration::from_secs(2),
-        state_page: rng
-            .random_bool(0.25)
-            .then(|| (Probe::new(ProbeKind::State, "/state", 0), Duration::from_secs(5))),
+        state_page: rng.random_bool(0.25).then(|| StatePage {
+            probe: Probe::new(ProbeKind::State, "/state", 0),
+            interval: Duration::from_secs(5),
+        }),
     };
     let (agenda, writes, log, proxy, facts) = Default::default();
     let (now, machines) = (Duration::from_secs(10_000), vec![Default::default(); nodes]);

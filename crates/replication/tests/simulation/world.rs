@@ -204,21 +204,21 @@ impl World {
             self.trace(format_args!("    {effect:?}"));
             self.add_to_checksum(&effect);
             match effect {
-                Effect::Evidence(node, sequence, evidence) => {
+                Effect::Evidence { node, sequence, evidence } => {
                     self.record().progress(index(&node), sequence).evidence = evidence
                 }
                 Effect::Record(node, record) => self.record().queues[index(&node)].record = *record,
                 Effect::Sample(probes) => self.record().probes = serde_json::to_string(&probes).unwrap(),
                 Effect::RaiseFloor(sequence) => self.proxy.floor.raise(sequence),
-                Effect::AddToFloor(..) => unreachable!("all writes are in one order"),
+                Effect::AddToFloor { .. } => unreachable!("all writes are in one order"),
                 Effect::Publish(node, assignment) => {
                     self.check_access(index(&node), assignment.access);
                     self.proxy.links[index(&node)].role.set(assignment);
                 }
-                Effect::Probe(node, round, probes) => {
+                Effect::Probe { node, round, probes } => {
                     self.in_proxy_after(1..9, move |world| world.probe(node, round, &probes))
                 }
-                Effect::Heal(from, to) => {
+                Effect::Heal { from, to } => {
                     self.in_proxy_after(0..1, move |world| world.begin_clone(index(&from), index(&to)))
                 }
                 Effect::Resume => self.proxy.links.iter_mut().for_each(|link| link.is_held = false),
@@ -237,7 +237,7 @@ impl World {
     fn add_to_checksum(&mut self, effect: &Effect) {
         let targets = |probes: &[Probe]| probes.iter().map(|probe| probe.target.clone()).collect::<String>();
         let text = match effect {
-            Effect::Evidence(node, sequence, evidence) => {
+            Effect::Evidence { node, sequence, evidence } => {
                 format!("e {node} {sequence} {} {}", evidence.fingerprint, evidence.flags())
             }
             Effect::Record(node, record) => format!("r {node} {}", serde_json::to_string(record).unwrap()),
@@ -248,9 +248,9 @@ impl World {
                     (role.access as u8, role.is_primary, role.is_unchecked, role.absences)
                 )
             }
-            Effect::Probe(node, round, probes) => format!("a {node} {round} {}", targets(probes)),
-            Effect::Heal(from, to) => format!("h {from} {to}"),
-            Effect::Reply(Decision::Deliver(is_for_client)) => format!("d {is_for_client}"),
+            Effect::Probe { node, round, probes } => format!("a {node} {round} {}", targets(probes)),
+            Effect::Heal { from, to } => format!("h {from} {to}"),
+            Effect::Reply(Decision::Deliver { is_for_client }) => format!("d {is_for_client}"),
             other => format!("{other:?}"),
         };
 
@@ -277,14 +277,16 @@ impl World {
         let ask = |probe: &Probe| {
             assert_ne!(probe.target, ACTION, "the proxy generated a request with an effect");
             let (status, body) = match machine.data.get(&probe.target, self.now) {
-                _ if is_down => (0, String::new()),
+                _ if is_down => return None,
                 _ if machine.has_logged_out && probe.target.starts_with("/private") => (401, String::new()),
                 found => found.map_or((404, String::new()), |body| (200, body)),
             };
-            Seen { status, content: crc32c::crc32c(body.as_bytes()), ..Seen::default() }
+            Some(Seen { status, content: crc32c::crc32c(body.as_bytes()), ..Seen::default() })
         };
-        let seen = probes.iter().map(ask).collect();
-        self.in_proxy_after(1..9, move |world| _ = world.send(Event::Probed(&node, round, seen)));
+        let responses = probes.iter().map(ask).collect();
+        self.in_proxy_after(1..9, move |world| {
+            _ = world.send(Event::Probed { node: &node, round, responses })
+        });
     }
 
     fn begin_clone(&mut self, from: usize, to: usize) {
@@ -310,7 +312,7 @@ impl World {
             }
             if may_copy == Some(false) {
                 world.log.clone = None;
-                world.send(Event::Healed(true));
+                world.send(Event::Healed { has_failed: true });
                 return;
             }
             world.check_healing(from, to);
@@ -318,7 +320,7 @@ impl World {
             world.machines[to].data = world.machines[from].data.clone();
             world.log.queues[to].record = world.log.queues[from].record.clone();
             (world.log.clone, world.proxy.links[to]) = (None, Link::default());
-            world.send(Event::Healed(false));
+            world.send(Event::Healed { has_failed: false });
         });
     }
 }

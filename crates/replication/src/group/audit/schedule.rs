@@ -1,0 +1,117 @@
+//! When an audit begins, and whom it asks.
+
+use std::time::Duration;
+
+use super::{Audit, Audits, PROBE_TIMEOUT, Part};
+use crate::group::Step;
+use crate::replica::Replica;
+use crate::row::Row;
+
+/// The pause between audits that decide nothing doubles from this.
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+
+impl Audits {
+    pub(super) fn note_end(&mut self, began: Duration, now: Duration) {
+        self.last_began = began;
+        self.last_ended = now;
+        self.pause = (self.pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+    }
+}
+
+impl Step<'_> {
+    /// A full audit if there is a reason for one, and otherwise the routine comparison of the state page, if it is due.
+    pub(super) fn begin_audit(&mut self) -> Option<Audit> {
+        let repair_due = self.review_repairs();
+        let has_nothing_to_compare = self.group.replicas.len() < 2 && repair_due.is_none();
+        if !self.group.policy.takes_out || has_nothing_to_compare {
+            return None;
+        }
+
+        let is_routine = !self.is_full_audit_due(repair_due);
+        // A node that is out of sync matters only for what a clone would destroy.
+        let asks_out_of_sync = !is_routine && repair_due.is_some();
+        let is_asked =
+            |replica: &Replica| can_be_asked(replica) && (!replica.is_out_of_sync() || asks_out_of_sync);
+        if is_routine && !self.is_routine_due(is_asked) {
+            return None;
+        }
+
+        let group = &mut *self.group;
+        let sampled = if is_routine { &[][..] } else { &group.sample.probes };
+        let state_page = group.policy.state_page.as_ref().map(|page| &page.probe);
+        let probes = sampled.iter().chain(state_page);
+        let rows: Vec<Row> = probes.map(|probe| Row::new(probe.clone(), group.replicas.len())).collect();
+        let part = |replica| if is_asked(replica) { Part::Due } else { Part::Absent };
+
+        group.audits.round += 1;
+        group.audits.state_compared = self.now;
+        if !is_routine {
+            group.audits.is_wanted = false;
+        }
+
+        Some(Audit {
+            began: self.now,
+            is_routine,
+            asked: (0..rows.len()).collect(),
+            rows,
+            parts: group.replicas.iter().map(part).collect(),
+            tail: self.ledger.tail(),
+            second_round: None,
+            deadline: self.now + group.policy.write_timeout.max(PROBE_TIMEOUT),
+        })
+    }
+
+    /// State pages can be compared without stopping writes only while no write is pending.
+    fn is_routine_due(&mut self, is_asked: impl Fn(&Replica) -> bool) -> bool {
+        let Some(interval) = self.group.policy.state_page.as_ref().map(|page| page.interval) else {
+            return false;
+        };
+        if !self.has_come_or_set_timer(self.group.audits.state_compared + interval) {
+            return false;
+        }
+
+        let asked = || self.group.replicas.iter().filter(|replica| is_asked(replica));
+        asked().count() > 1 && asked().all(|replica| replica.observed.applied_before >= self.ledger.tail())
+    }
+
+    /// A new reason begins an audit at once. One that the last audit has not settled waits for the pause.
+    fn is_full_audit_due(&mut self, repair_due: Option<Duration>) -> bool {
+        let audits = &self.group.audits;
+        let judged = || {
+            self.group.replicas.iter().filter(|replica| can_be_asked(replica) && !replica.is_out_of_sync())
+        };
+        let has_new_reason =
+            repair_due.is_some_and(|due| due > audits.last_began) || judged().any(has_new_question);
+        let has_old_reason = audits.is_wanted || repair_due.is_some() || judged().any(has_open_question);
+
+        // The pause must not delay the verdict on a difference whose grace ends sooner.
+        let differences = judged().flat_map(|replica| &replica.checks.differences);
+        let ends_of_grace = differences.map(|difference| difference.since + self.group.policy.grace);
+        let next = ends_of_grace
+            .filter(|end| *end > audits.last_ended)
+            .fold(audits.last_ended + audits.pause, Duration::min);
+
+        let has_been_quiet = self.now > audits.last_ended + LONGEST_PAUSE * 2;
+        if has_new_reason || has_been_quiet {
+            self.group.audits.pause = Duration::ZERO;
+        }
+        has_new_reason || has_old_reason && self.has_come_or_set_timer(next)
+    }
+}
+
+/// Whether a replica has the writes that it missed. One that is out of sync may never get that far.
+fn can_be_asked(replica: &Replica) -> bool {
+    let Some(returned) = replica.checks.returned else { return false };
+    replica.is_present() && (replica.is_out_of_sync() || replica.observed.applied_before > returned.floor)
+}
+
+/// Whether the replica has returned, or has disputed a write, since its last audit.
+fn has_new_question(replica: &Replica) -> bool {
+    let has_just_returned = !replica.is_checked() && replica.checks.audited.is_zero();
+    has_just_returned || replica.dispute().is_some_and(|case| case.since > replica.checks.audited)
+}
+
+fn has_open_question(replica: &Replica) -> bool {
+    replica.record.probation || replica.dispute().is_some() || !replica.checks.differences.is_empty()
+}

@@ -1,0 +1,124 @@
+//! Keeps the [sample](crate::sample) of probes in step with writes and reads, and stores it.
+
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+use super::{Group, Step};
+use crate::event::{Answer, Effect};
+use crate::probe::{Probe, ProbeKind};
+use crate::replica::Replica;
+
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// In the stored sample, the delay of a node that did not have the resource yet.
+const UNKNOWN_DELAY: Duration = Duration::MAX;
+
+impl Group {
+    /// The targets that should exist, and are safe to read.
+    pub fn probed_targets(&self) -> impl Iterator<Item = &str> {
+        // What all nodes but one got late may just have expired at that one.
+        let is_on_time_at_two = |probe: &&Probe| probe.delays.len() + 1 < self.replicas.len();
+        self.sample.probes.iter().filter(is_on_time_at_two).map(|probe| &*probe.target)
+    }
+}
+
+impl Step<'_> {
+    /// A node has accepted a write. Only the first response adds a probe.
+    pub(super) fn update_sample(&mut self, node: usize, sequence: u64, answer: Answer<'_>, is_first: bool) {
+        if self.reuses_id(&answer) {
+            // It will respond to the probe of that id whether or not it has the first resource.
+            let replica = &mut self.group.replicas[node];
+            replica.record.is_suspect = true;
+            replica.writes.reused_id = sequence;
+        }
+
+        self.group.sample.written(answer.method, answer.path, sequence);
+
+        let is_late = answer.is_late();
+        // A PATCH does not make a resource any younger.
+        let is_new = |made: &Probe| answer.method != "PATCH" || !self.group.sample.has_earlier(made);
+        if let Some(made) = answer.made.filter(|made| is_first && is_new(made)) {
+            self.add_probe(made);
+        }
+
+        if is_late {
+            self.group.sample.delivered_late(&self.group.replicas[node].id, sequence, answer.age);
+        }
+    }
+
+    /// Whether a new resource has got the number of an earlier one, as it does after a loss of rows.
+    fn reuses_id(&self, answer: &Answer<'_>) -> bool {
+        let is_numbered_resource =
+            answer.method == "POST" && answer.status == 201 && answer.fingerprint.has_counters();
+        is_numbered_resource && answer.made.as_ref().is_some_and(|made| self.group.sample.has_earlier(made))
+    }
+
+    pub(super) fn add_probe(&mut self, probe: Probe) {
+        let in_sync = || self.group.replicas.iter().filter(|replica| !replica.is_out_of_sync());
+        let is_worth_an_audit = match probe.kind {
+            ProbeKind::Verified => true,
+            // A client's read may be of old data, which is what an unchecked node has yet to show.
+            ProbeKind::Read => in_sync().any(|replica| replica.record.unchecked),
+            ProbeKind::Made | ProbeKind::State => false,
+        };
+        let pinned: SmallVec<[u64; 4]> = in_sync().filter_map(pinned_sequence).collect();
+
+        self.group.audits.is_wanted |= is_worth_an_audit;
+        self.group.sample.add(probe, self.now, &pinned);
+    }
+
+    pub(super) fn save_sample(&mut self) {
+        if !self.group.sample.has_changed {
+            return;
+        }
+        // A pause may be followed by a stop.
+        if !self.group.is_paused && !self.has_come_or_set_timer(self.group.sample.saved_at + SAVE_INTERVAL) {
+            return;
+        }
+        self.group.sample.has_changed = false;
+        self.group.sample.saved_at = self.now;
+
+        // Reads are left out, because a query may hold its client's credentials.
+        let made = self.group.sample.probes.iter().filter(|probe| probe.kind == ProbeKind::Made);
+        let mut probes: Vec<Probe> = made.cloned().collect();
+
+        // After a crash, it would not be known how late these nodes got what they lack now.
+        let is_late = |replica: &&Replica| replica.observed.is_behind || !replica.is_present();
+        for replica in self.group.replicas.iter().filter(is_late) {
+            for probe in probes.iter_mut().filter(|probe| probe.sequence >= replica.observed.applied_before) {
+                probe.delays.insert(replica.id.to_string(), UNKNOWN_DELAY);
+            }
+        }
+        self.effects.push(Effect::Sample(probes));
+    }
+
+    /// Takes the stored sample at a start. Each node has a copy, and the first that is not empty counts.
+    pub(super) fn load_sample(&mut self, mut probes: Vec<Probe>) {
+        if !self.group.sample.probes.is_empty() {
+            return;
+        }
+
+        // No node has got a resource later than now.
+        for probe in &mut probes {
+            let longest = self.now.saturating_sub(probe.since);
+            probe
+                .delays
+                .values_mut()
+                .filter(|delay| **delay == UNKNOWN_DELAY)
+                .for_each(|delay| *delay = longest);
+        }
+        self.group.sample.probes = probes;
+    }
+}
+
+/// The write up to which the newest probes must stay in the sample, for the sake of one replica. The evidence against it
+/// must outlast the grace, and the resources from before an absence must outlast that absence.
+fn pinned_sequence(replica: &Replica) -> Option<u64> {
+    if let Some(difference) = replica.checks.differences.first() {
+        Some(difference.probe.sequence)
+    } else if replica.record.probation {
+        Some(replica.checks.left_at)
+    } else {
+        replica.first_doubt()
+    }
+}

@@ -1,0 +1,140 @@
+//! How a node leaves service, on probation or out of sync, and how it gets back.
+
+use super::Step;
+use crate::event::Effect;
+use crate::finding::{Finding, OutOfSync, Reason};
+use crate::replica::{Replica, Return};
+
+impl Step<'_> {
+    /// The node may have different data from now on, so it serves nobody until an audit has compared it.
+    pub(super) fn begin_probation(&mut self, node: usize) {
+        if !self.group.policy.takes_out {
+            return;
+        }
+
+        let left_at = self.last_write_at_risk(node);
+        let replica = &mut self.group.replicas[node];
+        // An earlier absence that no audit has cleared still counts, unless the node had nothing to lose then.
+        let is_earlier_absence_open = replica.record.probation || replica.record.unchecked;
+        if !is_earlier_absence_open || replica.record.left_at == Some(0) {
+            replica.record.left_at = Some(left_at);
+        }
+
+        replica.record.probation = true;
+        replica.checks.returned = None;
+        replica.checks.left_at = left_at;
+        replica.writes.forget_strikes();
+        self.leave_audit(node);
+    }
+
+    /// The last write that the node has finished. It is 0 only if the node has not been sent any.
+    fn last_write_at_risk(&self, node: usize) -> u64 {
+        let replica = &self.group.replicas[node];
+        let finished = self.ledger.cursor(&replica.id) - 1;
+        let has_begun =
+            replica.writes.newest_answered > 0 || self.outcome(node, 1).is_some_and(|first| first.in_flight);
+
+        if has_begun { finished.max(1) } else { finished }
+    }
+
+    /// Notes which nodes are back, or have got the writes that an operator sent again.
+    pub(super) fn review_returns(&mut self) {
+        for node in self.group.nodes() {
+            if self.is_repaired(&self.group.replicas[node]) {
+                let replica = &mut self.group.replicas[node];
+                tracing::info!(node = %replica.id, "the node agrees on the writes that it got again, and is on probation");
+                replica.record.out_of_sync = None;
+                replica.record.since = self.ledger.cursor(&replica.id);
+                self.begin_probation(node);
+            }
+
+            let replica = &mut self.group.replicas[node];
+            if replica.is_present() {
+                replica.checks.returned.get_or_insert(Return { time: self.now, floor: self.group.floor });
+            }
+        }
+    }
+
+    /// Whether a node that is out of sync has got all that it lacked, and has agreed on it.
+    fn is_repaired(&self, replica: &Replica) -> bool {
+        let Some(out_of_sync) = &replica.record.out_of_sync else { return false };
+        let has_all_again =
+            out_of_sync.retried_before.is_some_and(|end| self.ledger.cursor(&replica.id) >= end);
+        let has_agreed = out_of_sync.first_wrong.is_none() && replica.writes.open.is_empty();
+
+        has_all_again && has_agreed && !replica.observed.has_dead_letters
+    }
+
+    pub(super) fn admit(&mut self, node: usize, is_checked: bool) {
+        let Replica { id, record, .. } = &mut self.group.replicas[node];
+        if record.probation {
+            tracing::info!(node = %id, compared = is_checked, "the node is back in service");
+        }
+
+        record.probation = false;
+        record.unchecked = !is_checked;
+    }
+
+    /// Takes a node out of sync, unless it is the last one: a service that may be wrong is better than none.
+    pub(super) fn take_out(&mut self, node: usize, finding: Finding) {
+        let remaining = self.others_in_sync(node).count();
+        self.take_out_unless_none_remains(node, finding, remaining);
+    }
+
+    /// For a node that lacks nothing. It is better than nodes that may never return, so it stays if it is the last that
+    /// is up.
+    pub(super) fn take_out_unless_last_up(&mut self, node: usize, finding: Finding) {
+        let remaining = self.others_in_sync(node).filter(|other| other.is_present()).count();
+        self.take_out_unless_none_remains(node, finding, remaining);
+    }
+
+    fn others_in_sync(&self, node: usize) -> impl Iterator<Item = &Replica> {
+        let others = self.group.nodes().filter(move |other| *other != node);
+        others.map(|other| &self.group.replicas[other]).filter(|other| !other.is_out_of_sync())
+    }
+
+    fn take_out_unless_none_remains(&mut self, node: usize, finding: Finding, remaining: usize) {
+        let Replica { id, record, writes, checks, .. } = &mut self.group.replicas[node];
+
+        // The first finding stands, unless a repair by resending has begun since.
+        if let Some(known) = record.out_of_sync.as_mut().filter(|known| known.retried_before.is_none()) {
+            return known.add(&finding);
+        }
+
+        self.effects.push(Effect::Conflict);
+        checks.differences.clear();
+        if remaining == 0 || !self.group.policy.takes_out {
+            tracing::warn!(node = %id, reason = finding.message(), "the node differs, and stays in service");
+            record.is_suspect = true;
+            return;
+        }
+
+        let mut out_of_sync = OutOfSync::new(finding.clone(), self.now);
+        if let Some(known) = &record.out_of_sync {
+            out_of_sync.first_wrong = known.first_wrong;
+            out_of_sync.sole_write = known.sole_write;
+        }
+        out_of_sync.add(&finding);
+        record.out_of_sync = Some(out_of_sync);
+        writes.forget_strikes();
+
+        let id = &self.group.replicas[node].id;
+        let next = self.group.next_step(id, &finding);
+        tracing::error!(node = %id, reason = finding.message(), next, "the node is out of sync, and serves no more clients");
+        if remaining == 1 && self.count_contradictions(finding.sequence) > 1 {
+            self.advise("all nodes but one differ on the same write, so a clone may not help: check that they have the same secrets, and the log for a setting to add; if they keep differing, run this service under standby-runner");
+        }
+    }
+
+    /// How many nodes are out of sync for their response to this write.
+    fn count_contradictions(&self, sequence: Option<u64>) -> usize {
+        let out_of_sync =
+            self.group.replicas.iter().filter_map(|replica| replica.record.out_of_sync.as_ref());
+        let findings = out_of_sync.map(|out_of_sync| &out_of_sync.finding);
+        findings
+            .filter(|finding| {
+                finding.sequence == sequence && matches!(finding.reason, Reason::Status | Reason::Ids)
+            })
+            .count()
+    }
+}

@@ -1,0 +1,136 @@
+//! Chooses the vote that all others must match.
+//!
+//! The response that the client got stands (invariant 1), because many services refuse a form with 200 or 302, and a
+//! majority could then outvote the only node that stored it. [`is_taken_back`] has the two exceptions.
+
+use super::vote::{Ids, Vote};
+use super::{Case, Indexes};
+use crate::event::Policy;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reference {
+    /// The index of its vote.
+    pub(super) vote: usize,
+    pub(super) support: Support,
+}
+
+/// How sure it is that the reference is right.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Support {
+    Confirmed,
+    /// An awaited response may change it.
+    Open,
+    /// No other node agrees with it.
+    Alone,
+}
+
+/// How well one vote is supported. Earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MajorityRank {
+    agreeing: usize,
+    has_reached_client: bool,
+    /// In a tie, keep the write.
+    is_accepted: bool,
+    was_first: bool,
+}
+
+/// `None` if no node has a vote yet.
+pub(super) fn choose(case: &Case, policy: &Policy, voters: &[usize], ids: Ids) -> Option<Reference> {
+    given_up(case, policy, voters)
+        .or_else(|| told_to_client(case, policy, voters, ids))
+        .or_else(|| majority(case, policy, voters, ids))
+}
+
+/// The dead letter of the first node that gave up on a write which crashes its handler. In broadcast mode, another node's
+/// response still wins, until later writes have been acknowledged on data without this one.
+fn given_up(case: &Case, policy: &Policy, voters: &[usize]) -> Option<Reference> {
+    let vote = case.votes.iter().position(|vote| vote.is_dead_letter() && vote.evidence.told)?;
+    let stands = policy.has_primary || case.is_built_on || voters.is_empty();
+
+    stands.then_some(Reference { vote, support: Support::Confirmed })
+}
+
+fn told_to_client(case: &Case, policy: &Policy, voters: &[usize], ids: Ids) -> Option<Reference> {
+    let votes = &case.votes;
+    // In broadcast mode, a refusal promises nothing, and a quorum gives the client the majority's response.
+    let stands = |vote: &Vote| {
+        vote.evidence.told && (policy.has_primary || policy.first_answers && vote.is_accepted())
+    };
+    let told = *voters.iter().find(|voter| stands(&votes[**voter]))?;
+
+    if voters.iter().any(|voter| *voter != told && votes[told].agrees_with(&votes[*voter], ids)) {
+        return Some(Reference { vote: told, support: Support::Confirmed });
+    }
+    if !case.is_complete {
+        return Some(Reference { vote: told, support: Support::Open });
+    }
+
+    let rivals = unanimous_rivals(votes, told, ids);
+    match rivals.first() {
+        Some(&rival) if is_taken_back(case, &votes[told], &votes[rival], rivals.len()) => {
+            Some(Reference { vote: rival, support: Support::Confirmed })
+        }
+        _ => Some(Reference { vote: told, support: Support::Alone }),
+    }
+}
+
+/// The other reliable votes, if they have all accepted the write in the same way.
+fn unanimous_rivals(votes: &[Vote], told: usize, ids: Ids) -> Indexes {
+    let others: Indexes =
+        (0..votes.len()).filter(|other| *other != told && votes[*other].is_reliable).collect();
+    let Some(first) = others.first().map(|first| &votes[*first]) else { return others };
+
+    let are_unanimous =
+        first.is_accepted() && others.iter().all(|other| first.agrees_with(&votes[*other], ids));
+    if are_unanimous { others } else { Indexes::new() }
+}
+
+/// Whether the response that the client got is overruled by the `rivals` nodes that agree on another one. This is the
+/// only rule that takes back a response without an audit.
+fn is_taken_back(case: &Case, told: &Vote, rival: &Vote, rivals: usize) -> bool {
+    if told.is_server_error() {
+        // It has promised nothing with this response or since, as when its disk is full.
+        !case.is_built_on
+    } else {
+        shows_lost_rows(case, told, rival, rivals)
+    }
+}
+
+/// A node that gives a new row the id 1 where the others give it 51 has lost rows. Keeping its response would give
+/// the id of one client's row to another's.
+///
+/// But the others may also have counted too far, after a write that failed only there. So the id must be known to name an
+/// earlier resource; or else two nodes must agree, and no failure can have set the counters apart.
+fn shows_lost_rows(case: &Case, told: &Vote, rival: &Vote, rivals: usize) -> bool {
+    let is_only_explanation = told.reuses_id || case.are_counters_aligned && rivals > 1;
+    told.counts_less_than(rival) && is_only_explanation
+}
+
+/// The vote that most others agree with.
+fn majority(case: &Case, policy: &Policy, voters: &[usize], ids: Ids) -> Option<Reference> {
+    let agree = |one: usize, other: usize| case.votes[one].agrees_with(&case.votes[other], ids);
+    let count_agreeing = |voter: usize| voters.iter().filter(|other| agree(voter, **other)).count();
+    let rank = |voter: &usize| {
+        let vote = &case.votes[*voter];
+        MajorityRank {
+            agreeing: count_agreeing(*voter),
+            has_reached_client: policy.first_answers && vote.evidence.told,
+            is_accepted: vote.is_accepted(),
+            was_first: vote.evidence.told,
+        }
+    };
+    // `max_by_key` takes the last of equals.
+    let best = voters.iter().copied().rev().max_by_key(rank)?;
+
+    let lead = count_agreeing(best);
+    let runner_up =
+        voters.iter().copied().filter(|voter| !agree(best, *voter)).map(count_agreeing).max().unwrap_or(0);
+    let support = if case.awaited > 0 && lead <= runner_up + case.awaited {
+        Support::Open
+    } else if lead == 1 {
+        Support::Alone
+    } else {
+        Support::Confirmed
+    };
+    Some(Reference { vote: best, support })
+}
