@@ -21,6 +21,7 @@ pub static PROGRAM: Program = Program {
         ("/nodes/{name}", "GET, HEAD"),
         ("/confirm-empty/{name}", "POST"),
     ],
+    kingpin_help_flags: true,
     unit: Unit { low_ports: true, ..Unit::DEFAULT },
     ..Program::new(
         "keyrouter",

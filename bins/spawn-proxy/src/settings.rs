@@ -54,6 +54,7 @@ pub static PROGRAM: Program = Program {
     shared: &[sameness::SETTINGS, LISTENER_SETTINGS, logins::SETTINGS],
     api: Api::HostPort { host: "api.host", port: "api.port", certificates: &["tls.api-cert", "tls.cert"] },
     bare_service_words: true,
+    lowercase_version_flag: true,
     unit: Unit {
         state_flag: Some("data-dir"),
         low_ports: true,

@@ -169,3 +169,16 @@ fn wrong_calls_are_usage_errors() {
     let stderr = text(&failed.stderr);
     assert!(failed.status.code() == Some(78) && stderr.contains("give it as --services"), "{stderr}");
 }
+
+#[test]
+fn kingpin_help_flags_print_to_stdout() {
+    let long = keyrouter(&["--help-long"]);
+    assert!(long.status.success(), "{}", text(&long.stderr));
+    for part in ["--services", "keyrouter lookup", "--keys"] {
+        assert!(text(&long.stdout).contains(part), "{part}");
+    }
+
+    let man = keyrouter(&["--services", "/none/such", "--help-man"]);
+    assert!(man.status.success(), "{}", text(&man.stderr));
+    assert_eq!(man.stdout, keyrouter(&["man"]).stdout);
+}

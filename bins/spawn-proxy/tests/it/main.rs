@@ -15,6 +15,7 @@ mod fidelity;
 mod harness;
 mod health;
 mod histories;
+mod legacy_flags;
 mod lifecycle;
 mod machines;
 mod min_sequence;

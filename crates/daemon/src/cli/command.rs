@@ -8,6 +8,8 @@ use super::{Action, Arguments, Call, service};
 use crate::settings::{Flags, Kind, Program, Setting, Subcommand, nearest};
 
 const COMMON_HEADING: &str = "Common options";
+const HELP_LONG: &str = "help-long";
+const HELP_MAN: &str = "help-man";
 /// Follows the version, so that nobody measures or deploys a development build unawares.
 const BUILD_NOTE: &str = if cfg!(debug_assertions) { " (not optimised)" } else { "" };
 
@@ -19,6 +21,7 @@ pub fn command(program: &'static Program) -> Command {
         .max_term_width(100)
         .args(program.settings_for(None).into_iter().filter_map(|s| setting_arg(program, s)))
         .args(common_args(program))
+        .args(kingpin_help_args(program))
         // Added explicitly, so that they appear under their heading and not at the top of the help.
         .disable_help_flag(true)
         .disable_version_flag(true)
@@ -167,11 +170,35 @@ fn common_args(program: &Program) -> [Arg; 5] {
             .help_heading(COMMON_HEADING),
         Arg::new("version")
             .short('V')
+            .short_aliases(program.lowercase_version_flag.then_some('v'))
             .long("version")
             .help("Print the version")
             .action(ArgAction::Version)
             .help_heading(COMMON_HEADING),
     ]
+}
+
+/// They are hidden, as in kingpin.
+fn kingpin_help_args(program: &Program) -> Vec<Arg> {
+    let names = if program.kingpin_help_flags { &[HELP_LONG, HELP_MAN][..] } else { &[] };
+    names.iter().map(|name| Arg::new(name).long(name).action(ArgAction::SetTrue).hide(true)).collect()
+}
+
+fn kingpin_help_action(matches: &ArgMatches) -> Option<Action> {
+    let is_given = |name| matches!(matches.try_get_one::<bool>(name), Ok(Some(true)));
+    if is_given(HELP_MAN) { Some(Action::ManPage) } else { is_given(HELP_LONG).then_some(Action::LongHelp) }
+}
+
+/// The help of the program, followed by that of each of its subcommands.
+pub(super) fn long_help(program: &'static Program) -> String {
+    let mut help = command(program).render_long_help().to_string();
+
+    for subcommand in program.subcommands {
+        let usage =
+            own_subcommand(program, subcommand).bin_name(format!("{} {}", program.name, subcommand.name));
+        help.push_str(&format!("\n{}", usage.disable_help_flag(true).max_term_width(100).render_long_help()));
+    }
+    help
 }
 
 /// Parses an argument list that starts with the program name.
@@ -185,6 +212,10 @@ pub fn parse(
         tree.build();
         with_hint(error, &tree, &arguments)
     })?;
+    if let Some(action) = kingpin_help_action(&matches) {
+        return Ok(Call { action, ..collect(program, None, &matches) });
+    }
+
     let Some((word, inner)) = matches.subcommand() else {
         let call = collect(program, None, &matches);
         if program.subcommand_required && call.action == Action::Run {

@@ -3,7 +3,7 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
-use super::command::{command, completed, parse, sentence};
+use super::command::{command, completed, long_help, parse, sentence};
 use super::{Action, Arguments, Call, healthcheck, service};
 use crate::error::{Failure, exit, exit_code};
 use crate::host::Host;
@@ -123,6 +123,7 @@ fn act<C: Config>(
         Action::ManPage => {
             return write_stdout(&man_page(program)?);
         }
+        Action::LongHelp => return write_stdout(&long_help(program)),
         Action::Reference => return write_stdout(&reference_table(program)),
         Action::Routes => return write_stdout(&routes(program)),
         Action::Service(request) => {

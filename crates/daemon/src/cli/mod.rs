@@ -54,6 +54,8 @@ pub(crate) enum Action {
     Healthcheck,
     Completions(clap_complete::Shell),
     ManPage,
+    /// Print the help of the program and of its subcommands.
+    LongHelp,
     Reference,
     Routes,
     Service(service::Request),

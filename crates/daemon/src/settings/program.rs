@@ -41,6 +41,10 @@ pub struct Program {
     pub routes: &'static [(&'static str, &'static str)],
     /// Whether `install`, `remove`, `start`, `stop` and `status` also work without `service`.
     pub bare_service_words: bool,
+    /// Whether `-v` prints the version too, as in the program that it replaces.
+    pub lowercase_version_flag: bool,
+    /// Whether it has kingpin's `--help-long` and `--help-man`, like the program that it replaces.
+    pub kingpin_help_flags: bool,
     /// What the systemd unit of this daemon needs.
     pub unit: Unit,
 }
@@ -61,6 +65,8 @@ impl Program {
             api: Api::None,
             routes: &[],
             bare_service_words: false,
+            lowercase_version_flag: false,
+            kingpin_help_flags: false,
             unit: Unit::DEFAULT,
         }
     }
