@@ -9,6 +9,7 @@ mod reason;
 mod redundancy;
 mod sentinels;
 mod server;
+mod survey;
 mod url;
 
 pub use connect::{DialError, check, dial};
@@ -17,4 +18,5 @@ pub use reason::server_message;
 pub use redundancy::{Member, Redundancy};
 pub use sentinels::{Sentinels, Standing};
 pub use server::Server;
+pub use survey::RequiredSetting;
 pub use url::RedisUrl;

@@ -1,8 +1,12 @@
-//! Whether Redis survives the loss of a machine with one server and one Sentinel. Pure.
+//! Whether Redis survives the loss of a machine with one server and one Sentinel.
+
+use redis::RedisError;
+use redis::aio::MultiplexedConnection;
 
 use crate::RedisUrl;
 use crate::sentinels::{Report, Sentinels};
 use crate::server::Server;
+use crate::survey::{RequiredSetting, SentinelView, Survey};
 
 /// A replica confirms once a second, but counts as online for a minute after it has fallen silent.
 const MAX_LAG_SECONDS: u64 = 2;
@@ -28,80 +32,217 @@ pub struct Redundancy {
 }
 
 impl Redundancy {
-    /// That of a master of which each write must reach `needed` replicas.
-    pub fn of(url: &RedisUrl, master: &Server, sentinels: &Sentinels, needed: u32) -> Self {
+    /// Examines the master at the other end of `connection`, its replicas and the Sentinels. Each write must reach
+    /// `needed` replicas, and only a server with the `required` settings can be used as the master.
+    ///
+    /// # Errors
+    /// If the master does not respond.
+    pub async fn query(
+        url: &RedisUrl,
+        connection: &mut MultiplexedConnection,
+        sentinels: &Sentinels,
+        needed: u32,
+        required: &[RequiredSetting],
+    ) -> Result<Self, RedisError> {
+        let master = Server::query(connection).await?;
+        let survey = Survey::take(url, &master, connection, required).await;
+
         let hosts: Vec<_> = url.hosts.iter().map(|(host, port)| format!("{host}:{port}")).collect();
         let address = if url.sentinel.is_some() { "unknown" } else { &hosts[0] };
-        judge(address, master, hosts.iter().zip(sentinels.reports()).collect(), needed as usize)
+        let reports = hosts.iter().zip(sentinels.reports()).collect();
+        Ok(Deployment { master: &master, reports, survey }.assess(address, needed as usize))
     }
 }
 
-fn judge(
-    address: &str,
-    master: &Server,
-    sentinels: Vec<(&String, Result<Report, &str>)>,
-    needed: usize,
-) -> Redundancy {
-    let reports = || sentinels.iter().filter_map(|(_, report)| report.as_ref().ok());
-    let address = reports().find(|report| report.run == master.run).map_or(address, |report| &report.address);
-    let mut members = vec![Member { role: "master", address: address.to_owned(), problem: None }];
-    for (address, lag) in &master.replicas {
-        let problem = match lag {
+/// All that is known of the servers. Assessing it is pure.
+struct Deployment<'a> {
+    master: &'a Server,
+    /// What each Sentinel says of the master.
+    reports: Vec<(&'a String, Result<Report, &'a str>)>,
+    survey: Survey,
+}
+
+impl Deployment<'_> {
+    fn assess(&self, fallback_address: &str, needed: usize) -> Redundancy {
+        let named = self.valid_reports().find(|report| report.run == self.master.run);
+        let address = named.map_or(fallback_address, |report| &report.address);
+        let mut members = vec![Member { role: "master", address: address.to_owned(), problem: None }];
+
+        for (address, lag) in &self.master.replicas {
+            let problem = self.replica_problem(address, *lag);
+            members.push(Member { role: "replica", address: address.clone(), problem });
+        }
+        for (address, report) in &self.reports {
+            let problem = match report {
+                Ok(report) => self.sentinel_problem(address, report),
+                Err(why) => Some((*why).to_owned()),
+            };
+            members.push(Member { role: "sentinel", address: (*address).clone(), problem });
+        }
+
+        Redundancy { obstacle: self.obstacle(&members, needed), members }
+    }
+
+    fn valid_reports(&self) -> impl Iterator<Item = &Report> {
+        self.reports.iter().filter_map(|(_, report)| report.as_ref().ok())
+    }
+
+    fn replica_problem(&self, address: &str, lag: Option<u64>) -> Option<String> {
+        match lag {
             None => Some("it is being filled".to_owned()),
-            Some(lag) => (*lag > MAX_LAG_SECONDS).then(|| format!("it has been silent for {lag} s")),
-        };
-        members.push(Member { role: "replica", address: address.clone(), problem });
+            Some(lag) if lag > MAX_LAG_SECONDS => Some(format!("it has been silent for {lag} s")),
+            Some(_) => self.promotion_problem(address),
+        }
     }
-    for (address, report) in &sentinels {
+
+    /// Why a failover to this replica would not work.
+    fn promotion_problem(&self, address: &str) -> Option<String> {
+        match self.survey.replicas.get(address)? {
+            Ok(view) => view.misconfiguration.clone(),
+            Err(why) => Some(format!("this proxy cannot check it: {why}")),
+        }
+    }
+
+    fn sentinel_problem(&self, address: &str, report: &Report) -> Option<String> {
         let problem = match report {
-            Err(why) => Some(*why),
-            Ok(report) if report.is_failing_over => Some("it is replacing the master"),
-            Ok(report) if report.run != master.run => Some("it names another master"),
-            Ok(report) if report.is_down => Some("it does not reach the master"),
-            Ok(report) if (report.replicas as usize) < master.replicas.len() => {
-                Some("it has not found all replicas yet")
+            _ if report.is_failing_over => "it is replacing the master",
+            _ if report.run != self.master.run => "it names another master",
+            _ if report.is_down => "it does not reach the master",
+            _ if (report.replicas as usize) < self.master.replicas.len() => {
+                "it has not found all replicas yet"
             }
-            Ok(_) => None,
+            _ => return self.election_problem(address, report),
         };
-        members.push(Member {
-            role: "sentinel",
-            address: (*address).clone(),
-            problem: problem.map(str::to_owned),
-        });
+        Some(problem.to_owned())
     }
-    let good = |role| members.iter().filter(|member| member.role == role && member.problem.is_none()).count();
-    let (replicas, voters, votes) =
-        (good("replica"), good("sentinel"), reports().map(|report| report.votes).max());
-    let obstacle = if sentinels.is_empty() {
-        Some("Redis may be lost with acknowledged writes. Run three with Sentinel, and set `sentinel=NAME&replicas=1` in --log".to_owned())
-    } else if replicas <= needed {
-        Some(format!(
-            "Redis has {replicas} replica(s) that follow it, and needs {} to go on without one",
-            needed + 1
-        ))
-    } else if voters <= votes.unwrap_or(1) {
-        Some(format!(
-            "{voters} of the Sentinels in --log are ready, and it takes {} to fail over without one",
-            votes.unwrap_or(1) + 1
-        ))
-    } else {
-        reports().any(|report| report.is_failing_over).then(|| "Redis is in a failover".to_owned())
-    };
-    Redundancy { members, obstacle }
+
+    /// Why this Sentinel could not lead a failover after the loss of another one.
+    fn election_problem(&self, address: &str, report: &Report) -> Option<String> {
+        let SentinelView { other_sentinels, replicas } = match self.survey.sentinels.get(address)? {
+            Ok(view) => view,
+            Err(why) => return Some(format!("SENTINEL SENTINELS or SENTINEL REPLICAS failed: {why}")),
+        };
+
+        // Its own vote makes up for that of the lost one.
+        if *other_sentinels < report.votes {
+            return Some(format!(
+                "it reaches {other_sentinels} other Sentinel(s), and needs {}: check that all are up, that each has its own `sentinel myid`, and their passwords",
+                report.votes
+            ));
+        }
+
+        let following = self.master.replicas.len();
+        (*replicas < following).then(|| format!("it reaches {replicas} of {following} replicas"))
+    }
+
+    /// Whichever server is the master afterwards, it must have enough replicas to accept writes.
+    fn replicas_per_write(&self, needed: usize) -> usize {
+        let of_replicas = self.survey.replicas.values().flatten().map(|view| view.min_replicas);
+        of_replicas.fold(needed.max(self.survey.min_replicas), usize::max)
+    }
+
+    /// Sentinel may promote any replica that follows the master, so good ones do not make up for an unusable one.
+    fn unusable_replica(&self) -> Option<&str> {
+        let is_unusable = |(address, lag): &&(String, Option<u64>)| {
+            lag.is_some_and(|lag| lag <= MAX_LAG_SECONDS) && self.promotion_problem(address).is_some()
+        };
+        self.master.replicas.iter().find(is_unusable).map(|(address, _)| address.as_str())
+    }
+
+    fn obstacle(&self, members: &[Member], needed: usize) -> Option<String> {
+        if self.reports.is_empty() {
+            return Some("Redis may be lost with acknowledged writes. Run three with Sentinel, and set `sentinel=NAME&replicas=1` in --log".to_owned());
+        }
+        if let Some(address) = self.unusable_replica() {
+            return Some(format!("the replica {address} of Redis is not fit to replace the master"));
+        }
+
+        let count_good =
+            |role| members.iter().filter(|member| member.role == role && member.problem.is_none()).count();
+        let replicas = count_good("replica");
+        let needed = self.replicas_per_write(needed);
+        if replicas <= needed {
+            return Some(format!(
+                "Redis has {replicas} replica(s) that follow it, and needs {} to go on without one",
+                needed + 1
+            ));
+        }
+
+        let voters = count_good("sentinel");
+        let votes = self.valid_reports().map(|report| report.votes).max().unwrap_or(1);
+        if voters <= votes {
+            return Some(format!(
+                "{voters} of the Sentinels in --log are ready, and it takes {} to fail over without one",
+                votes + 1
+            ));
+        }
+
+        self.valid_reports().any(|report| report.is_failing_over).then(|| "Redis is in a failover".to_owned())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::survey::ReplicaView;
 
     /// The obstacle for a master with these replicas, after a change to what three content Sentinels say.
     fn obstacle(replicas: &[&str], change: impl FnOnce(&mut [Result<Report, &str>; 3])) -> Option<String> {
-        let lines: Vec<_> = replicas.iter().map(|rest| format!("slave0:ip=h,port=1,{rest}\r\n")).collect();
-        let (master, mut report) = (Server::of("run_id:ours\r\n", &lines.concat()), Report::default());
-        (report.run, report.replicas, report.votes) = ("ours".to_owned(), 2, 2);
-        let (mut reports, address) = ([Ok(report.clone()), Ok(report.clone()), Ok(report)], String::new());
+        obstacle_with(Survey::default(), replicas, change)
+    }
+
+    /// The replicas are `h:0`, `h:1` and so on, and the Sentinels `s:0` to `s:2`.
+    fn obstacle_with(
+        survey: Survey,
+        replicas: &[&str],
+        change: impl FnOnce(&mut [Result<Report, &str>; 3]),
+    ) -> Option<String> {
+        let line = |(port, rest)| format!("slave0:ip=h,port={port},{rest}\r\n");
+        let lines: Vec<_> = replicas.iter().enumerate().map(line).collect();
+        let master = Server::of("run_id:ours\r\n", &lines.concat());
+
+        let mut report = Report::default();
+        report.run = "ours".to_owned();
+        report.replicas = 2;
+        report.votes = 2;
+        let mut reports = [Ok(report.clone()), Ok(report.clone()), Ok(report)];
         change(&mut reports);
-        judge("log", &master, reports.into_iter().map(|report| (&address, report)).collect(), 1).obstacle
+
+        let addresses = ["s:0", "s:1", "s:2"].map(str::to_owned);
+        let reports = addresses.iter().zip(reports).collect();
+        Deployment { master: &master, reports, survey }.assess("log", 1).obstacle
+    }
+
+    #[test]
+    fn each_sentinel_must_reach_the_others_and_the_replicas() {
+        let with_view = |view| {
+            let survey = Survey { sentinels: [("s:1".to_owned(), view)].into(), ..Survey::default() };
+            obstacle_with(survey, &[GOOD, GOOD], |_| ())
+        };
+        assert_eq!(with_view(Ok(SentinelView { other_sentinels: 2, replicas: 2 })), None);
+        assert!(with_view(Ok(SentinelView { other_sentinels: 1, replicas: 2 })).is_some());
+        assert!(with_view(Ok(SentinelView { other_sentinels: 2, replicas: 1 })).is_some());
+        assert!(with_view(Err("NOPERM".to_owned())).is_some());
+    }
+
+    #[test]
+    fn spare_replica_does_not_make_up_for_one_that_cannot_be_the_master() {
+        let with_view = |view| {
+            let survey = Survey { replicas: [("h:2".to_owned(), view)].into(), ..Survey::default() };
+            obstacle_with(survey, &[GOOD; 3], |all| {
+                all.iter_mut().flatten().for_each(|report| report.replicas = 3)
+            })
+        };
+        assert_eq!(with_view(Ok(ReplicaView::default())), None);
+
+        let misconfigured = ReplicaView { misconfiguration: Some("appendonly".to_owned()), min_replicas: 0 };
+        assert!(with_view(Ok(misconfigured)).unwrap().contains("h:2"));
+        assert!(with_view(Err("refused".to_owned())).unwrap().contains("h:2"));
+        assert!(
+            with_view(Ok(ReplicaView { misconfiguration: None, min_replicas: 3 }))
+                .unwrap()
+                .contains("needs 4")
+        );
     }
 
     const GOOD: &str = "state=online,offset=9,lag=1";

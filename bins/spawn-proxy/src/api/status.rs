@@ -156,7 +156,7 @@ async fn redis(peers: Option<&LeaderClient>) -> Section {
         let ok = member.problem.is_none();
         let (kind, state) = match member.role {
             "sentinel" => ("sentinel", if ok { "ready" } else { "not-ready" }),
-            role => ("redis", if ok { role } else { "behind" }),
+            role => ("redis", if ok { role } else { "not-ready" }),
         };
         Part { kind, name: member.address, ok, state, detail: member.problem.unwrap_or_default() }
     });

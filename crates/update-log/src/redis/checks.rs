@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use redis::RedisError;
 use redis::aio::MultiplexedConnection;
-use redis_link::{Server, server_message};
+use redis_link::{RequiredSetting, Server, server_message};
 
 use super::options::{Durability, RedisOptions, StoreError};
 use super::scripts;
@@ -19,6 +19,14 @@ const DURABLE: [(&str, &str, &str); 4] = [
     ("no-appendfsync-on-rewrite", "no", "no-appendfsync-on-rewrite no"),
     ("maxmemory-policy", "noeviction", "maxmemory-policy noeviction"),
 ];
+
+/// The settings without which [`settings`] refuses a server.
+pub(super) fn required_settings(options: &RedisOptions) -> Vec<RequiredSetting> {
+    match options.durability {
+        Durability::Strict => DURABLE.iter().map(|(setting, required, _)| (*setting, *required)).collect(),
+        Durability::Relaxed => Vec::new(),
+    }
+}
 
 /// Checks the server's version and settings. If the settings cannot be read, only `relaxed` continues.
 pub(super) async fn settings(

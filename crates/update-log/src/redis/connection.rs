@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use redis::aio::MultiplexedConnection;
 use redis::{PushInfo, PushKind, Value};
-use redis_link::{Redundancy, Server};
+use redis_link::Redundancy;
 
 use super::options::{RedisOptions, StoreError};
 use super::{checks, convert, scripts};
@@ -160,10 +160,10 @@ impl RedisConnection {
     /// If the connection is broken.
     pub async fn redundancy(&self) -> Result<Redundancy, StoreError> {
         let RedisOptions { url, sentinels, replicas, .. } = &*self.options;
-        let master = Server::query(&mut self.connection.clone()).await;
-        let master =
-            master.map_err(|error| self.options.failed("asking for its replicas with INFO", &error))?;
-        Ok(Redundancy::of(url, &master, sentinels, *replicas))
+        let required = checks::required_settings(&self.options);
+        let redundancy =
+            Redundancy::query(url, &mut self.connection.clone(), sentinels, *replicas, &required).await;
+        redundancy.map_err(|error| self.options.failed("asking for its replicas with INFO", &error))
     }
 
     async fn read(&self) -> Result<(String, Observation), StoreError> {

@@ -118,6 +118,64 @@ fn sentinel(of: &RedisServer, quorum: u8, port: u16, dir: &TempDir) -> Process {
     Program::new("redis-server").arg(dir.write("sentinel.conf", settings)).arg("--sentinel").start()
 }
 
+/// Waits until the obstacle and the problems of the members contain `words`. "none" stands for no obstacle.
+async fn redundancy_says(options: &RedisOptions, words: &str) {
+    eventually(words, LIMIT * 3, async || {
+        let redundancy = connect(options).await.ok()?.redundancy().await.ok()?;
+        let problems: Vec<_> = redundancy.members.into_iter().filter_map(|member| member.problem).collect();
+        let text = redundancy.obstacle.map_or("none".to_owned(), |obstacle| obstacle + &problems.concat());
+        text.contains(words).then_some(())
+    })
+    .await;
+}
+
+/// Three Sentinels with these ids, and the options of a log behind them.
+fn sentinels(master: &RedisServer, ids: [&str; 3], dir: &TempDir) -> ([Process; 3], RedisOptions) {
+    let mut hosts = Vec::new();
+    let processes = ids.map(|id| {
+        let port = free_port();
+        hosts.push(format!("127.0.0.1:{port}"));
+        let settings = format!(
+            "port {port}\nbind 127.0.0.1\ndir {}\nsentinel myid {}\nsentinel monitor log 127.0.0.1 {} 2\n",
+            dir.display(),
+            id.repeat(40),
+            master.addr().port()
+        );
+        Program::new("redis-server")
+            .arg(dir.write(&format!("{port}.conf"), settings))
+            .arg("--sentinel")
+            .start()
+    });
+    (processes, options(&format!("redis://{}?sentinel=log&replicas=1", hosts.join(",")), dir))
+}
+
+#[tokio::test]
+async fn sentinels_with_the_same_id_are_an_obstacle() {
+    let (master, _replicas) = master_and_replicas().await;
+    let dir = TempDir::new();
+    let (_sentinels, options) = sentinels(&master, ["a", "a", "a"], &dir);
+    redundancy_says(&options, "sentinel myid").await;
+}
+
+#[tokio::test]
+async fn replica_that_cannot_replace_the_master_is_an_obstacle() {
+    let (master, replicas) = master_and_replicas().await;
+    let dir = TempDir::new();
+    let (_sentinels, options) = sentinels(&master, ["a", "b", "c"], &dir);
+    redundancy_says(&options, "none").await;
+
+    for (setting, wrong, right, words) in [
+        ("appendonly", "no", "yes", "set `appendonly yes`"),
+        ("replica-priority", "0", "100", "replica-priority 0"),
+        ("min-replicas-to-write", "2", "0", "needs 3"),
+    ] {
+        let _: () = ask(&replicas[1], &["CONFIG", "SET", setting, wrong]).await;
+        redundancy_says(&options, words).await;
+        let _: () = ask(&replicas[1], &["CONFIG", "SET", setting, right]).await;
+        redundancy_says(&options, "none").await;
+    }
+}
+
 #[tokio::test]
 async fn after_a_failover_commits_do_not_wait_for_the_sentinel_to_ask_the_new_master_for_its_run_id() {
     let ((master, _replicas), dir, port) = (master_and_replicas().await, TempDir::new(), free_port());
@@ -125,7 +183,9 @@ async fn after_a_failover_commits_do_not_wait_for_the_sentinel_to_ask_the_new_ma
     let options = options(&format!("redis://127.0.0.1:{port}?sentinel=log&replicas=1"), &dir);
     eventually("the Sentinel to know the replicas", LIMIT, async || {
         let members = connect(&options).await.ok()?.redundancy().await.ok()?.members;
-        members.iter().all(|member| member.problem.is_none()).then_some(())
+        // This is the last thing that is checked, and a single Sentinel never has others.
+        let is_ready = |problem: &String| problem.contains("0 other Sentinel(s)");
+        members.iter().all(|member| member.problem.as_ref().is_none_or(is_ready)).then_some(())
     })
     .await;
     let term = lead(&options).await;
