@@ -18,7 +18,7 @@ async fn connect(options: &RedisOptions) -> anyhow::Result<RedisConnection> {
 
 pub(crate) async fn back_up(config: &Config, dir: &Path) -> anyhow::Result<()> {
     let made = match &config.log_location {
-        LogLocation::Files(log) => async { Ok(StoppedLog::open(log).await?.copy_to(dir)?) }.await,
+        LogLocation::Files(log) => async { Ok(StoppedLog::open(log)?.copy_to(dir).await?) }.await,
         LogLocation::Redis(options) => {
             async { anyhow::Ok(connect(options).await?.back_up(dir).await?) }.await
         }
@@ -28,10 +28,10 @@ pub(crate) async fn back_up(config: &Config, dir: &Path) -> anyhow::Result<()> {
 }
 
 pub(crate) async fn restore(config: &Config, dir: &Path) -> anyhow::Result<()> {
-    let from = StoppedLog::open(dir).await?;
+    let from = StoppedLog::open(dir)?;
     match &config.log_location {
         LogLocation::Files(log) => {
-            from.copy_to(log).with_context(|| format!("cannot restore to {}", log.display()))?
+            from.copy_to(log).await.with_context(|| format!("cannot restore to {}", log.display()))?
         }
         LogLocation::Redis(options) => connect(options).await?.restore(&from).await?,
     }

@@ -173,6 +173,39 @@ impl StateDir {
     }
 }
 
+/// Keeps a [`StateDir`] from being opened while it is read. It writes nothing, so it works on a read-only volume.
+#[derive(Debug)]
+pub struct ReadLock {
+    _lock: Option<File>,
+}
+
+impl ReadLock {
+    /// Locks a directory. One without a lock file is not in use, and stays without one.
+    ///
+    /// # Errors
+    /// [`StateDirError::Locked`] if it is in use, [`StateDirError::Io`] if its lock file cannot be read.
+    pub fn take(dir: &Path) -> Result<Self, StateDirError> {
+        let path = dir.join(LOCK);
+        let file = match File::open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self { _lock: None }),
+            opened => opened.map_err(StateDirError::io("open", &path))?,
+        };
+
+        match file.try_lock_shared() {
+            Ok(()) => Ok(Self { _lock: Some(file) }),
+            Err(TryLockError::WouldBlock) => Err(locked(dir, &file)),
+            Err(TryLockError::Error(error)) => Err(StateDirError::io("lock", &path)(error)),
+        }
+    }
+}
+
+/// The error for a lock that another process holds. The file has that process's id.
+fn locked(dir: &Path, mut lock_file: &File) -> StateDirError {
+    let mut text = String::new();
+    let pid = lock_file.read_to_string(&mut text).ok().and_then(|_| text.trim().parse().ok());
+    StateDirError::Locked { dir: dir.to_owned(), pid }
+}
+
 fn lock(dir: &Path) -> Result<File, StateDirError> {
     let path = dir.join(LOCK);
     let failed = |doing| StateDirError::io(doing, &path);
@@ -181,11 +214,7 @@ fn lock(dir: &Path) -> Result<File, StateDirError> {
         options.read(true).write(true).create(true).truncate(false).open(&path).map_err(failed("open"))?;
     match file.try_lock() {
         Ok(()) => {}
-        Err(TryLockError::WouldBlock) => {
-            let mut text = String::new();
-            let pid = file.read_to_string(&mut text).ok().and_then(|_| text.trim().parse().ok());
-            return Err(StateDirError::Locked { dir: dir.to_owned(), pid });
-        }
+        Err(TryLockError::WouldBlock) => return Err(locked(dir, &file)),
         Err(TryLockError::Error(error)) => return Err(failed("lock")(error)),
     }
     let write = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));

@@ -1,10 +1,11 @@
 //! Copies whole logs. A backup is a log in files, so the same two steps move a log between files and Redis.
 
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use daemon::state_dir::StateDir;
+use daemon::state_dir::ReadLock;
 
 use crate::disk::{self, Disk, RealDisk};
 use crate::file::frame::VERSION;
@@ -13,49 +14,84 @@ use crate::file::open::PURPOSE;
 use crate::file::recover::FOLDERS;
 use crate::{FileLog, FileLogOptions, OpenError};
 
-/// Bytes that are copied at once.
-pub(crate) const PIECE: usize = 1 << 20;
-
-/// A log in files that no process is using.
+/// A log in files that no process is using. It is only read, so it may be on a read-only volume.
 pub struct StoppedLog {
-    pub(crate) disk: RealDisk,
-    pub(crate) files: Vec<String>,
-    _lock: StateDir,
+    dir: PathBuf,
+    _lock: ReadLock,
 }
 
 impl StoppedLog {
-    /// Locks the log, after reading all of it, so that damage shows now and not when the copy is needed.
+    /// Keeps proxies from opening the log.
     ///
     /// # Errors
-    /// [`OpenError`], also if the directory has no log.
-    pub async fn open(dir: &Path) -> Result<Self, OpenError> {
-        let failed = |source| OpenError::Io { doing: "read a log in", path: dir.to_owned(), source };
-        dir.join(format!("{PURPOSE}.format")).metadata().map_err(failed)?;
-        check_and_close(FileLogOptions::new(dir)).await?;
-        let (_lock, disk) = (StateDir::open(dir)?, RealDisk::new(dir));
-        let mut files = disk.list("").map_err(failed)?;
-        files.retain(|name| name != "lock" && !name.ends_with(".format") && dir.join(name).is_file());
-        for folder in FOLDERS {
-            files.extend(disk.list(folder).map_err(failed)?.iter().map(|name| format!("{folder}/{name}")));
-        }
-        Ok(Self { disk, files, _lock })
+    /// [`OpenError`], if the log is in use or the directory has none.
+    pub fn open(dir: &Path) -> Result<Self, OpenError> {
+        dir.join(format_file()).metadata().map_err(io_error("read a log in", dir))?;
+        Ok(Self { dir: dir.to_owned(), _lock: ReadLock::take(dir)? })
     }
 
     /// Copies it to a new directory.
     ///
     /// # Errors
-    /// If that directory has files, or a disk fails.
-    pub fn copy_to(&self, dir: &Path) -> io::Result<()> {
-        let new = NewLog::begin(dir)?;
-        for name in &self.files {
-            let (from, to) = (self.disk.open(name)?, new.disk.create(name)?);
-            for offset in (0..from.len()?).step_by(PIECE) {
-                disk::write_all(&*to, &disk::read(&*from, offset, PIECE)?, offset)?;
-            }
-            to.sync()?;
-        }
-        new.finish()
+    /// If the log is damaged, that directory has files, or a disk fails.
+    pub async fn copy_to(&self, dir: &Path) -> Result<(), OpenError> {
+        self.checked_copy(dir).await?.finish().map_err(io_error("write to", dir))
     }
+
+    /// Makes a copy and recovers it, so that damage shows now and not when the copy is needed. A recovery writes, so it
+    /// cannot run on the original.
+    pub(crate) async fn checked_copy(&self, dir: &Path) -> Result<NewLog, OpenError> {
+        let copy = NewLog::begin(dir).map_err(io_error("copy the log to", dir))?;
+        let names = data_files(&self.dir).map_err(io_error("read a log in", &self.dir))?;
+        for name in names.into_iter().chain([format_file()]) {
+            copy_file(&self.dir.join(&name), &copy.disk.path(&name))?;
+        }
+
+        let copy_dir = copy.disk.path("");
+        let checked = check_and_close(FileLogOptions::new(&copy_dir)).await;
+        checked.map(|()| copy).map_err(|error| self.name_the_original(error, &copy_dir))
+    }
+
+    /// The copy is gone by the time that somebody reads the error.
+    fn name_the_original(&self, mut error: OpenError, copy_dir: &Path) -> OpenError {
+        if let OpenError::Damaged { path, .. } | OpenError::Newer { path, .. } = &mut error
+            && let Ok(name) = path.strip_prefix(copy_dir)
+        {
+            *path = self.dir.join(name);
+        }
+        error
+    }
+}
+
+fn format_file() -> String {
+    format!("{PURPOSE}.format")
+}
+
+fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenError {
+    move |source| OpenError::Io { doing, path: path.to_owned(), source }
+}
+
+/// The names of the files of a log, without its lock and its format.
+pub(crate) fn data_files(dir: &Path) -> io::Result<Vec<String>> {
+    let disk = RealDisk::new(dir);
+    let mut names = disk.list("")?;
+    names.retain(|name| name != "lock" && !name.ends_with(".format") && dir.join(name).is_file());
+
+    // Some archives and object stores drop empty folders. The recovery notices files that are missing.
+    for folder in FOLDERS.into_iter().filter(|folder| !matches!(dir.join(folder).try_exists(), Ok(false))) {
+        names.extend(disk.list(folder)?.iter().map(|name| format!("{folder}/{name}")));
+    }
+    Ok(names)
+}
+
+/// The copy is private and writable, whatever the mode of the original.
+fn copy_file(from: &Path, to: &Path) -> Result<(), OpenError> {
+    let mut original = File::open(from).map_err(io_error("read", from))?;
+    let mut options = daemon::private::file_options();
+    let mut copy = options.write(true).create_new(true).open(to).map_err(io_error("create", to))?;
+
+    io::copy(&mut original, &mut copy).map_err(io_error("copy", from))?;
+    copy.sync_data().map_err(io_error("sync", to))
 }
 
 /// Recovers a log and closes it, without removing anything that its owner's settings might keep.
@@ -87,7 +123,7 @@ impl NewLog {
     /// Its files must be synced.
     pub(crate) fn finish(self) -> io::Result<()> {
         FOLDERS.into_iter().try_for_each(|folder| self.disk.sync_folder(folder))?;
-        disk::replace(&self.disk, &format!("{PURPOSE}.format"), format!("{VERSION}\n").as_bytes())?;
+        disk::replace(&self.disk, &format_file(), format!("{VERSION}\n").as_bytes())?;
         std::fs::rename(self.disk.path(""), &self.dir)?;
         RealDisk::new(&self.dir).sync_folder("..")
     }

@@ -186,6 +186,9 @@ pub enum StoreError {
         /// The underlying error.
         source: std::io::Error,
     },
+    /// The log that is to be restored cannot be copied, or is damaged.
+    #[error(transparent)]
+    Backup(#[from] crate::OpenError),
 }
 
 impl StoreError {
@@ -198,7 +201,7 @@ impl StoreError {
             | Self::Unchecked { .. }
             | Self::Forbidden { .. }
             | Self::Url(_) => 78,
-            Self::Unavailable { .. } | Self::Directory { .. } => 1,
+            Self::Unavailable { .. } | Self::Directory { .. } | Self::Backup(_) => 1,
         }
     }
 }

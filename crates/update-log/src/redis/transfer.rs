@@ -8,11 +8,13 @@ use super::term::boot;
 use super::term_disk::is_file_name;
 use super::{commits, scripts};
 use crate::FileLogOptions;
-use crate::backup::{NewLog, PIECE, StoppedLog, check_and_close};
+use crate::backup::{NewLog, StoppedLog, check_and_close, data_files};
 use crate::disk::{self, Disk};
 use crate::file::journal::random;
 
 const ATTEMPTS: usize = 5;
+/// Bytes that are copied at once.
+const PIECE: usize = 1 << 20;
 
 /// The term, the losses, and the name, key and length of each file.
 type Listing = (u64, u64, Vec<(String, String, usize)>);
@@ -71,7 +73,7 @@ impl RedisConnection {
         new.finish().map(|()| true).map_err(unusable)
     }
 
-    /// Makes a log that has never been used a copy of one in files.
+    /// Makes a log that has never been used a copy of one in files. It is checked in the temporary directory first.
     ///
     /// # Errors
     /// [`StoreError`]. Unless the last step has failed, the log is still unused.
@@ -83,11 +85,16 @@ impl RedisConnection {
         if !observation.is_unused() {
             return Err(is_used());
         }
+
+        let scratch = std::env::temp_dir().join(format!("update-log-{:016x}", random()));
+        let unusable = |source| StoreError::Directory { path: scratch.clone(), source };
+        let copy = from.checked_copy(&scratch).await?;
+        let names = data_files(&copy.disk.path("")).map_err(unusable)?;
+
         let attempt = random();
-        let files: Vec<_> = (from.files.iter().zip(0..))
-            .map(|(name, at)| (name, format!("file:0-{attempt:x}-{at}")))
-            .collect();
-        if let Err(error) = self.upload(from, &files).await {
+        let files: Vec<_> =
+            (names.iter().zip(0..)).map(|(name, at)| (name, format!("file:0-{attempt:x}-{at}"))).collect();
+        if let Err(error) = self.upload(&copy, &files).await {
             self.unlink(&files).await;
             return Err(error);
         }
@@ -100,7 +107,7 @@ impl RedisConnection {
         commits::wait_for_replicas(options, &mut connection, &observation.run).await
     }
 
-    async fn upload(&self, from: &StoppedLog, files: &[(&String, String)]) -> Result<(), StoreError> {
+    async fn upload(&self, from: &NewLog, files: &[(&String, String)]) -> Result<(), StoreError> {
         for (name, key) in files {
             let unreadable = |source| StoreError::Directory { path: from.disk.path(name), source };
             let file = from.disk.open(name).map_err(unreadable)?;

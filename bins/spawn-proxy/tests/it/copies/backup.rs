@@ -1,6 +1,8 @@
 //! The ids that clients hold work after a move from files to Redis, and after a restore.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use testkit::{Program, RedisServer, TempDir, eventually};
 
@@ -74,4 +76,41 @@ async fn one_node_and_the_log_restore_the_service_in_redis_or_in_files() {
         has_all(&proxy, &items).await;
         assert_eq!(copies[2].data().items.len(), 2, "{log}");
     }
+}
+
+/// When each file and folder below `path` was last changed.
+fn modification_times(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
+    let mut times = BTreeMap::from([(path.to_owned(), path.metadata().unwrap().modified().unwrap())]);
+    for entry in path.read_dir().into_iter().flatten() {
+        times.extend(modification_times(&entry.unwrap().path()));
+    }
+    times
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restore_changes_nothing_in_a_snapshot_and_names_a_damaged_file_in_it() {
+    let server = RedisServer::start().await;
+    let copies = three(true);
+    let dir = TempDir::new();
+    let mut proxy = primary_mode(&copies).spawn().await;
+    let items = [proxy.create("1").await];
+    proxy.all_serve().await;
+    proxy.process.kill9();
+
+    // It was not closed, so it needs a recovery. An archive has dropped its empty folder.
+    let snapshot = proxy.dir.join("data/log");
+    std::fs::remove_dir(snapshot.join("dead")).unwrap();
+    let before = modification_times(&snapshot);
+    for log in [server.log_url(), format!("file:{}", dir.join("log").display())] {
+        done(&["restore", "--log", &log], &snapshot).await;
+        assert_eq!(modification_times(&snapshot), before);
+        let restored = primary_mode(&copies).and(&["--log", &log]).spawn().await;
+        has_all(&restored, &items).await;
+    }
+
+    std::fs::write(snapshot.join("notes"), "damaged").unwrap();
+    let (code, log) = run(&["restore", "--data-dir", dir.join("new").to_str().unwrap()], &snapshot).await;
+    assert_eq!(code, Some(1));
+    assert!(log.contains(&format!("{} is damaged", snapshot.join("notes").display())), "{log}");
+    assert_eq!(dir.join("new").read_dir().unwrap().count(), 0);
 }
