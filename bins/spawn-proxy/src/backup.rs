@@ -53,8 +53,7 @@ pub(crate) async fn check_nothing_is_left_behind(
         return Ok(());
     }
     let log = storage::open_log(&dir, config.log)?;
-    let has_pairs =
-        log.nodes().iter().any(|node| log.notes(node).iter().any(|(key, _)| dictionary::is_pair(key)));
+    let has_pairs = !dictionary::nodes_with_tables(&log).is_empty();
     log.close().await?;
     let advice = format!(
         "{0} has translations that the new log in Redis lacks: run `spawn-proxy restore {0}` with these settings, or \

@@ -131,6 +131,9 @@ static SETTINGS: &[Setting] = &[
         .flag("node")
         .warn_if_removed("no node is configured any more")
         .value_name("NODE"),
+    Setting::new("moved-nodes", Kind::Texts, "A node with a new address, which keeps its queue and its translations: HOST:PORT=HOST:PORT, the old one first")
+        .flag("moved-node")
+        .value_name("OLD=NEW"),
     Setting::new("profile", Kind::Choice(&profiles::NAMES), "Defaults for a known service: see spawn-proxy profile")
         .flag("profile")
         .value_name("NAME"),

@@ -1575,7 +1575,7 @@ paths:
                           properties:
                             kind:
                               type: string
-                              enum: [node, proxy, redis, sentinel]
+                              enum: [node, proxy, redis, sentinel, table]
                             name:
                               type: string
                             ok:
@@ -1584,6 +1584,114 @@ paths:
                               type: string
                             detail:
                               type: string
+  /absent-nodes:
+    get:
+      operationId: absentNodes
+      summary: The inactive and removed nodes that the log remembers
+      responses:
+        '200':
+          description: The absent nodes
+          content:
+            application/json:
+              schema:
+                type: object
+                required:
+                  - duration
+                  - took
+                  - data
+                properties:
+                  duration:
+                    type: integer
+                    format: int64
+                  took:
+                    type: string
+                  data:
+                    type: object
+                    required:
+                      - results
+                      - success
+                      - total
+                    properties:
+                      results:
+                        type: array
+                        items:
+                          $ref: '#/components/schemas/AbsentNode'
+                      success:
+                        type: boolean
+                      total:
+                        type: integer
+                        format: int64
+  /absent-nodes/{node}:
+    delete:
+      operationId: forgetAbsentNode
+      summary: Removes what is kept of an absent node, including its translation table
+      parameters:
+        - name: node
+          in: path
+          required: true
+          description: HOST:PORT
+          schema:
+            type: string
+      security:
+        - token: []
+        - {}
+      responses:
+        '200':
+          description: How many pairs were removed
+          content:
+            application/json:
+              schema:
+                type: object
+                required:
+                  - duration
+                  - took
+                  - data
+                properties:
+                  duration:
+                    type: integer
+                    format: int64
+                  took:
+                    type: string
+                  data:
+                    type: object
+                    required:
+                      - success
+                    properties:
+                      success:
+                        type: boolean
+                      translations:
+                        type: integer
+                        format: int64
+        '400':
+          description: Invalid parameter
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '404':
+          description: There is no such record
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '401':
+          description: The bearer token is required
+          content:
+            application/json:
+              schema:
+                type: object
+        '403':
+          description: Changes are not allowed on this address, or from this page
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '500':
+          description: The change could not be saved to disk, so it was not applied
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
   /queues:
     get:
       operationId: queues
@@ -2597,7 +2705,7 @@ components:
           format: int64
         reason:
           type: string
-          enum: [status, ids, body, dead-letter, repeated, unproven, broke-off, rejected, data, state, table-full, lost]
+          enum: [status, ids, body, dead-letter, repeated, unproven, broke-off, rejected, data, state, table-full, lost, missed]
         answers:
           type: object
           additionalProperties:
@@ -2607,6 +2715,22 @@ components:
           format: date-time
         next:
           type: string
+    AbsentNode:
+      type: object
+      required:
+        - node
+        - translations
+        - first_missed
+      properties:
+        node:
+          type: string
+        translations:
+          type: integer
+          format: int64
+        first_missed:
+          type: integer
+          nullable: true
+          format: int64
     Clone:
       type: object
       required:

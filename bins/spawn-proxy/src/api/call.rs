@@ -41,6 +41,10 @@ pub(super) enum Call {
     PutNodes,
     /// Removes nodes.
     DeleteNodes(NodeSelector),
+    /// Lists the nodes without a queue, of which the log keeps something.
+    AbsentNodes,
+    /// Removes what the log keeps of such a node.
+    ForgetNode(NodeId),
     /// Says whether a machine can be lost now.
     Status,
     /// Lists all queues.
@@ -126,7 +130,7 @@ impl Call {
             Self::RetryDeadLetter { .. } | Self::RetryDeadLetters { .. } => true,
             Self::DropDeadLetter(..) | Self::DropDeadLetters(_) | Self::Sync(..) | Self::Drain(_) => true,
             Self::BeginClone { .. } | Self::FinishClone(_) | Self::GiveUpClone(_) => true,
-            Self::Vouch(_) | Self::MakePrimary(_) => true,
+            Self::Vouch(_) | Self::MakePrimary(_) | Self::ForgetNode(_) => true,
             // It changes nothing, but shows the sessions and tokens of clients.
             Self::Translations(_) => true,
             // It changes nothing here, but lets the caller send requests to the nodes.
@@ -134,7 +138,9 @@ impl Call {
             Self::Options(_) | Self::Info | Self::List(_) | Self::MetricsTable | Self::MetricsJson => false,
             // These have their own rules: a caller who logs in is not authenticated yet.
             Self::LogIn | Self::Session(_) | Self::LogOut(_) => false,
-            Self::Divergences | Self::ReadDivergences | Self::Events | Self::Status => false,
+            Self::Divergences | Self::ReadDivergences | Self::Events | Self::Status | Self::AbsentNodes => {
+                false
+            }
             Self::Nodes(_) | Self::Queues | Self::Writes(_) | Self::Write(_) | Self::DeadLetters(_) => false,
         }
     }
@@ -186,6 +192,8 @@ impl Call {
             (Resource::Nodes, _) => Self::Nodes(NodeSelector::All),
             (Resource::Host, _) => Self::Nodes(NodeSelector::Host(host(part(0))?)),
             (Resource::Node, _) => Self::Nodes(NodeSelector::One(node(part(0), part(1))?)),
+            (Resource::AbsentNodes, _) => Self::AbsentNodes,
+            (Resource::AbsentNode, _) => Self::ForgetNode(address(":node", part(0))?),
             (Resource::Status, _) => Self::Status,
             (Resource::Queues, _) => Self::Queues,
             (Resource::Queue, _) => Self::DiscardQueue(address(":node", part(0))?),

@@ -263,6 +263,9 @@ impl From<ChangeError<Fault>> for Fault {
             ChangeError::WouldDiscard(nodes) => Self::Waiting(nodes),
             ChangeError::Log(error) => Self::log(&error),
             ChangeError::Clone(error) => Self::not_cloned(&error),
+            ChangeError::Address(error) => {
+                Self::new(StatusCode::CONFLICT, "A translation table prevents the change", error.to_string())
+            }
             ChangeError::Store(error) => {
                 let message = "The change could not be kept, so it was not made";
                 let info = format!("Writing the nodes to the data directory failed: {error}");

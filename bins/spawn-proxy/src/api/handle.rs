@@ -22,8 +22,8 @@ use super::query::Query;
 use super::queues::{in_order, queues};
 use super::writes_json::{DivergenceView, WriteView};
 use super::{
-    Api, Backend, RequestContext, clones, dead_letters, events, forward, help, info, logins, patch, roles,
-    status, translations, verify,
+    Api, Backend, RequestContext, absent_nodes, clones, dead_letters, events, forward, help, info, logins,
+    patch, roles, status, translations, verify,
 };
 use crate::leader_client::LeaderClient;
 use crate::nodes::Nodes;
@@ -126,6 +126,8 @@ pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[
         Call::DeleteNodes(selector) => {
             change(nodes, move |nodes| plan::delete(nodes, &selector, discard)).await?
         }
+        Call::AbsentNodes => absent_nodes::list(nodes).await,
+        Call::ForgetNode(node) => absent_nodes::forget(nodes, node).await?,
         Call::Status => status::of(shared, executor.peers.as_deref()).await,
         Call::Queues => Reply::list(queues(shared)),
         Call::DiscardQueue(id) => discard_queue(nodes, id).await?,
@@ -146,7 +148,7 @@ pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[
         Call::Drain(node) => drain(nodes, node).await?,
         Call::Vouch(node) => roles::assign(nodes, &node, Command::DeclareInSync).await?,
         Call::MakePrimary(node) => roles::assign(nodes, &node, Command::MakePrimary).await?,
-        Call::Translations(node) => translations::export(nodes, &node)?,
+        Call::Translations(node) => translations::export(nodes, node).await?,
         Call::BeginClone { from, to } => clones::begin(nodes, from, to).await?,
         Call::FinishClone(node) => clones::finish(nodes, node).await?,
         Call::GiveUpClone(node) => clones::give_up(nodes, node).await?,

@@ -4,6 +4,7 @@
 //! parses the request, [`guard`] authorizes it, [`patch`] parses the body, [`plan`] computes the change, the
 //! nodes apply it, and [`envelope`] renders the response.
 
+mod absent_nodes;
 mod access;
 mod call;
 mod clones;

@@ -52,6 +52,9 @@ pub(super) enum Resource {
     Clone,
     /// Ends a clone whose data has been copied.
     CloneDone,
+    /// Nodes without a queue, of which the log keeps something.
+    AbsentNodes,
+    AbsentNode,
     /// Whether a machine can be lost now.
     Status,
     Queues,
@@ -253,6 +256,24 @@ pub(super) const ROUTES: &[Route] = &[
         verbs: &[Verb {
             method: "POST",
             does: "Finish the clone once the data is copied: this node becomes active, and both nodes catch up",
+            query: &[],
+        }],
+    },
+    Route {
+        path: "/absent-nodes",
+        options: true,
+        resource: Resource::AbsentNodes,
+        verbs: &[get(
+            "Inactive and removed nodes, with their kept translations and the first write that they missed",
+        )],
+    },
+    Route {
+        path: "/absent-nodes/:node",
+        options: true,
+        resource: Resource::AbsentNode,
+        verbs: &[Verb {
+            method: "DELETE",
+            does: "Permanently remove what is kept of HOST:PORT, including its translation table",
             query: &[],
         }],
     },

@@ -1,5 +1,6 @@
 //! `/status`: a row for each node, each proxy and Redis, and whether any one machine can be lost now.
 
+use common::node::NodeId;
 use http::StatusCode;
 use replication::Status;
 use serde::Serialize;
@@ -12,6 +13,7 @@ use crate::config::Ack;
 use crate::leader_client::roster::{self, Proxy};
 use crate::leader_client::{Leader, LeaderClient};
 use crate::state::Shared;
+use crate::upstream::dictionary;
 use crate::upstream::table::NodeEntry;
 
 /// A node that is further behind would keep clients waiting after a failover.
@@ -31,10 +33,11 @@ type Section = (Vec<Part>, Option<String>);
 
 pub(super) async fn of<L>(shared: &Shared<L>, peers: Option<&LeaderClient>) -> Reply {
     let sections = [nodes(shared), proxies(shared, peers), redis(peers).await];
+    let kept_tables = kept_tables(shared);
     // Without a leader, what is known of the rest is old.
     let order = if peers.is_some() && shared.local_driver().is_none() { [1, 0, 2] } else { [0, 1, 2] };
     let obstacle = order.into_iter().find_map(|at| sections[at].1.as_ref());
-    let parts: Vec<_> = sections.iter().flat_map(|(parts, _)| parts).collect();
+    let parts: Vec<_> = sections.iter().flat_map(|(parts, _)| parts).chain(&kept_tables).collect();
     let advice = match obstacle {
         Some(obstacle) => format!("Do not take a machine away: {obstacle}."),
         None => "Any one machine can be lost now.".to_owned(),
@@ -101,6 +104,27 @@ impl Counts {
         };
         (good < needed).then(|| format!("{good} node(s) serve clients and keep up, and it takes {needed}"))
     }
+}
+
+/// The tables of absent nodes. They are no obstacle, but stay until an operator removes them.
+fn kept_tables<L>(shared: &Shared<L>) -> Vec<Part> {
+    let Some(driver) = shared.local_driver() else { return Vec::new() };
+    let part = |node: &NodeId| Part {
+        kind: "table",
+        name: node.to_string(),
+        ok: true,
+        state: "kept",
+        detail: format!(
+            "The translations of an absent node. If it will not return: DELETE /absent-nodes/{node}"
+        ),
+    };
+    driver
+        .log
+        .absent_nodes()
+        .iter()
+        .filter(|node| dictionary::has_table(&driver.log, node))
+        .map(part)
+        .collect()
 }
 
 fn proxies<L>(shared: &Shared<L>, peers: Option<&LeaderClient>) -> Section {

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use common::node::NodeId;
@@ -27,10 +28,27 @@ struct PairView<'a> {
     own: Cow<'a, str>,
 }
 
-pub(super) fn export(nodes: &Nodes, id: &NodeId) -> Result<Reply, Fault> {
-    let node_state = nodes.shared.table.load().get(id).ok_or_else(Fault::no_record)?.node_state.clone();
+pub(super) async fn export(nodes: &Nodes, id: NodeId) -> Result<Reply, Fault> {
+    let entry = nodes.shared.table.load().get(&id).cloned();
+    let node_state = match entry {
+        Some(entry) if entry.node.active => entry.node_state,
+        None if !nodes.shared.log.knows(&id) => return Err(Fault::no_record()),
+        _ => load_absent(nodes, id).await,
+    };
+
     let frames = batches(node_state).map(|pairs| Ok(Frame::data(lines(&pairs))));
     Ok(Reply::new(StatusCode::OK, Content::Lines(StreamBody::new(stream::iter(frames)).boxed_unsync())))
+}
+
+/// Only the log has the table of an absent node.
+async fn load_absent(nodes: &Nodes, id: NodeId) -> Arc<NodeState> {
+    let log = nodes.shared.log.clone();
+    threads::blocking(move || {
+        let node_state = NodeState::new(id, Instant::now());
+        node_state.dictionary.load(&log.notes(&node_state.id));
+        Arc::new(node_state)
+    })
+    .await
 }
 
 fn batches(node_state: Arc<NodeState>) -> impl Iterator<Item = Vec<Pair>> {

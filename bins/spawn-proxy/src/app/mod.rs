@@ -26,9 +26,8 @@ use crate::backup;
 use crate::config::tls::ActiveTls;
 use crate::config::{Config, LogLocation, ReloadableConfig};
 use crate::leader_client::LeaderClient;
-use crate::nodes::Nodes;
 use crate::nodes::store::ListStore;
-use crate::nodes::{storage, watchers};
+use crate::nodes::{ChangeError, Nodes, storage, watchers};
 use crate::proxy::service::Service;
 use crate::settings::profiles;
 use crate::shared_log::SharedLog;
@@ -90,13 +89,16 @@ async fn run_alone(listeners: Listeners, state: Arc<StateDir>, log: Arc<FileLog>
         Nodes::new(shared.clone(), ListStore::Dir(state), stored, spawner.clone(), config.upstream_tls);
     let nodes = Arc::new(nodes);
     let workers = Workers::start(&spawner, jobs, &shared)?;
-    nodes.load(&config.nodes).await.context("cannot load the nodes")?;
+    match nodes.load(&config.nodes, &config.moved_nodes).await {
+        Err(ChangeError::Address(error)) => return Err(Failure::configuration(error.to_string()).into()),
+        loaded => loaded.context("cannot load the nodes")?,
+    }
     nodes.placed().await;
     watchers::start(&nodes, &spawner, config.log.max_pending_bytes);
     tokio::spawn(watchers::keep_ready(shared.clone(), listeners.lifecycle.readiness.clone()));
     let own = nodes.clone();
     let reload = async move |config: &Config| {
-        own.load(&config.nodes).await.map_err(|error| error.to_string())?;
+        own.load(&config.nodes, &config.moved_nodes).await.map_err(|error| error.to_string())?;
         own.set_upstream_tls(config.upstream_tls.clone()).await;
         Ok(())
     };
@@ -125,8 +127,7 @@ async fn run_on_shared_log(
     let shared_log = Arc::new(shared_log.await?);
     shared_log.keep_ready(&listeners.lifecycle.readiness);
     let own = shared_log.clone();
-    let reload =
-        async move |config: &Config| own.reload(config.nodes.clone(), config.upstream_tls.clone()).await;
+    let reload = async move |config: &Config| own.reload(config).await;
     let (began, operators) =
         listeners.serve(&shared, &spawner, Backend::Leader(shared.clone(), peers), reload).await;
     shared_log.stop(began).await;

@@ -1,6 +1,7 @@
 //! Builds the typed configuration from the settings, and reports all problems at once.
 
 mod health;
+mod moved_nodes;
 mod rules;
 mod verify;
 
@@ -27,6 +28,7 @@ use crate::delivery::retry::FIRST_PAUSE;
 impl DaemonConfig for Config {
     fn from_values(values: &Values, problems: &mut Problems) -> Option<Self> {
         let nodes = nodes(values, problems);
+        let moved_nodes = moved_nodes::moved_nodes(values, problems);
         let reloadable = reloadable(values, problems);
         let log_location = log_location(values, problems);
         if let Some(reloadable) = &reloadable {
@@ -82,6 +84,7 @@ impl DaemonConfig for Config {
             tls: tls?,
             upstream_tls: upstream_tls?.into(),
             nodes: nodes?,
+            moved_nodes: moved_nodes?,
             reloadable: reloadable?,
         })
     }

@@ -24,6 +24,7 @@ use crate::config::rules::{RequestRule, Rules};
 use crate::config::tls::ListenersTls;
 use crate::config::tls::upstream::UpstreamTls;
 use crate::config::trace::NewTrace;
+use crate::nodes::addresses::Move;
 
 /// The configuration from flags, environment and file.
 #[derive(Debug, Clone)]
@@ -58,6 +59,8 @@ pub struct Config {
     pub upstream_tls: Arc<UpstreamTls>,
     /// The nodes from the configuration file or the flags.
     pub nodes: Vec<Node>,
+    /// The old and the new address of nodes that have moved.
+    pub moved_nodes: Vec<Move>,
     /// The settings that a reload can change.
     pub reloadable: ReloadableConfig,
 }

@@ -64,11 +64,13 @@ impl Attempt {
         let (broken, status) = (receiver.ending == Ending::BrokeOff, receiver.status.as_u16());
         let leads =
             has_primary && (broken && self.node_state.role.is_primary() || self.leads_in_the_end().await);
-        if has_primary && !leads && status < 400 {
+        // A former primary may have answered the client and then left the list. Its ids remain the public ones.
+        let sets_public_ids = leads && !self.shared().log.is_answered_by_absent_node(self.write.sequence);
+        if has_primary && !sets_public_ids && status < 400 {
             self.learn(receiver);
         }
         let (answer, body) = receiver.take_answer();
-        if leads && status < 400 && !broken {
+        if sets_public_ids && status < 400 && !broken {
             self.keep_reference(&answer.headers, body.as_deref());
         }
         let is_for_client =

@@ -1,5 +1,6 @@
 //! The update log as the state machine reads it. Records and probes are stored as JSON, in notes of each node.
 
+use bytes::Bytes;
 use common::node::NodeId;
 use common::queue::Sequence;
 use replication::{Ledger, Probe, Record, Stored};
@@ -13,6 +14,12 @@ pub(super) struct LogLedger<'a>(pub(super) &'a FileLog);
 impl LogLedger<'_> {
     pub(super) fn set_record(&self, node: &NodeId, record: &Record) {
         self.0.set_note(node, RECORD.into(), serde_json::to_vec(record).ok().map(Into::into));
+
+        // The record now says what follows from the writes that the node missed.
+        if self.0.first_missed(node).is_some() {
+            self.0.set_note(node, PROBES.into(), None);
+            self.0.set_first_missed(node, None);
+        }
     }
 
     pub(super) fn set_probes(&self, node: &NodeId, probes: &[Probe]) {
@@ -36,12 +43,16 @@ impl Ledger for LogLedger<'_> {
     fn stored(&self, node: &NodeId) -> Stored {
         let note = |key| self.0.note(node, key).unwrap_or_default();
         let above = self.0.queue(node).and_then(|queue| queue.cursor.above().last());
+        let first_missed = self.0.first_missed(node).map(|sequence| sequence.0);
+        // The missed writes may have deleted what its probes ask for.
+        let probes = if first_missed.is_some() { Bytes::new() } else { note(PROBES) };
+
         Stored {
             record: serde_json::from_slice(&note(RECORD)).unwrap_or_default(),
-            probes: serde_json::from_slice(&note(PROBES)).unwrap_or_default(),
+            probes: serde_json::from_slice(&probes).unwrap_or_default(),
             unjudged: self.0.unjudged(node).iter().map(|sequence| sequence.0).collect(),
             newest: above.map_or(self.cursor(node) - 1, |last| last.0),
-            first_missed: None,
+            first_missed,
         }
     }
 }

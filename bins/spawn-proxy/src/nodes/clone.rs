@@ -87,6 +87,7 @@ impl Nodes {
     pub async fn begin_clone<E>(&self, from: &NodeId, to: &NodeId) -> Result<(), ChangeError<E>> {
         let known = |id: &NodeId| self.shared.table.load().get(id).map(|entry| entry.node.clone());
         let copied = known(from).ok_or_else(|| CloneError::Unknown(from.clone()))?;
+        self.check_table_limit(to)?;
         let is_out_of_sync =
             |id| self.shared.table.load().get(id).is_some_and(|entry| entry.node_state.role.is_out_of_sync());
         match known(to) {

@@ -3,6 +3,8 @@
 //! Changes are made one at a time, under a lock that no request ever takes: requests read a table
 //! that is swapped as a whole.
 
+mod absent;
+pub mod addresses;
 pub mod clone;
 pub mod clone_command;
 pub mod drain;
@@ -26,6 +28,7 @@ use replication::{Command, Event};
 use tokio::sync::Mutex;
 use update_log::{LogError, UnsubscribeError};
 
+use addresses::{AddressError, Move};
 use clone::{CloneError, CloneNotes};
 use drain::DrainingNode;
 use log_pressure::LogPressure;
@@ -71,6 +74,13 @@ impl Editor {
         self.stored.draining.iter().any(|draining| draining.leaves && draining.id == *id)
     }
 
+    /// The configured nodes that were being drained because they had left, perhaps under their old address.
+    fn returning(&self, configured: &[Node], moves: &[Move]) -> Vec<NodeId> {
+        let same_address = configured.iter().map(|node| &node.id).filter(|id| self.leaves(id));
+        let new_address = moves.iter().filter(|(old, _)| self.leaves(old)).map(|(_, new)| new);
+        same_address.chain(new_address).cloned().collect()
+    }
+
     /// Stores the nodes durably.
     async fn publish(&mut self, stored: StoredNodes) -> std::io::Result<()> {
         if let Err(error) = self.store.write(&stored).await {
@@ -112,6 +122,9 @@ pub enum ChangeError<E> {
     /// A clone to one of the nodes prevents the change.
     #[error(transparent)]
     Clone(#[from] CloneError),
+    /// The change would lose or bypass what the log knows of a node.
+    #[error(transparent)]
+    Address(#[from] AddressError),
     /// The log refused a step of the change.
     #[error(transparent)]
     Log(#[from] LogError),
@@ -171,12 +184,16 @@ impl Nodes {
 
     /// Merges the configured nodes into the current ones, at start and at each reload. Changes through the
     /// API win over the configuration. A node that left the configuration while it has pending writes is
-    /// [drained](drain).
+    /// [drained](drain). `moves` has the old and the new address of nodes that have moved.
     ///
     /// # Errors
-    /// If the log or the disk refuses; the nodes stay as they were.
-    pub async fn load(&self, configured: &[Node]) -> Result<(), ChangeError<std::convert::Infallible>> {
-        self.merge(&mut *self.editor.lock().await, configured).await
+    /// If the addresses, the log or the disk prevent it; the nodes stay as they were.
+    pub async fn load(
+        &self,
+        configured: &[Node],
+        moves: &[Move],
+    ) -> Result<(), ChangeError<std::convert::Infallible>> {
+        self.merge(&mut *self.editor.lock().await, configured, moves).await
     }
 
     /// The same for one of several proxies, each with a configuration of its own. `before` is what that proxy stored
@@ -188,6 +205,7 @@ impl Nodes {
         &self,
         before: Option<StoredNodes>,
         configured: &[Node],
+        moves: &[Move],
     ) -> Result<StoredNodes, ChangeError<std::convert::Infallible>> {
         let mut editor = self.editor.lock().await;
         if editor.has_list {
@@ -196,14 +214,26 @@ impl Nodes {
         } else {
             editor.stored = before.unwrap_or_default();
         }
-        self.merge(&mut editor, configured).await.map(|()| editor.stored.clone())
+        self.merge(&mut editor, configured, moves).await.map(|()| editor.stored.clone())
     }
 
     async fn merge(
         &self,
         editor: &mut Editor,
         configured: &[Node],
+        moves: &[Move],
     ) -> Result<(), ChangeError<std::convert::Infallible>> {
+        let moves = self.due_moves(configured, moves)?;
+        let merged = addresses::after_moves(&editor.stored, &moves).merge(configured);
+        // A crash may have left renames that are stored, and that the log has not made yet.
+        let mut renamed = editor.stored.renamed.clone();
+        renamed.retain(|stored| !moves.contains(stored));
+        renamed.extend(moves.iter().cloned());
+        // A new leader loads the stored list without a configuration, and must always be able to.
+        if !configured.is_empty() {
+            self.check_some_node_is_known(editor, &merged, &renamed)?;
+        }
+
         // If the log was recreated, it may never reach the last write of a drain.
         let last = self.last();
         editor.stored.draining.iter_mut().for_each(|draining| draining.last = draining.last.min(last));
@@ -211,18 +241,16 @@ impl Nodes {
         let mut waited_for: Vec<NodeId> = Vec::new();
         loop {
             let mut change = NodeChange {
-                nodes: editor.stored.merge(configured),
-                renamed: editor.stored.renamed.clone(),
-                undrained: configured
-                    .iter()
-                    .map(|node| node.id.clone())
-                    .filter(|id| editor.leaves(id))
-                    .collect(),
+                nodes: merged.clone(),
+                renamed: renamed.clone(),
+                undrained: editor.returning(configured, &moves),
                 filled: true,
                 ..NodeChange::default()
             };
             self.keep_clones_inactive(editor, &mut change.nodes);
             for id in &waited_for {
+                // A node that moves and becomes inactive at once keeps its queue too, at its new address.
+                let id = moves.iter().find(|(old, _)| old == id).map_or(id, |(_, new)| new);
                 let (node, leaving) = self.start_leaving(editor, id);
                 change.nodes.retain(|node| node.id != *id);
                 change.nodes.push(node);
@@ -236,6 +264,9 @@ impl Nodes {
                     waited_for.extend(waiting.into_iter().map(|(id, _)| id));
                 }
                 Ok(_) => {
+                    for (old, new) in &moves {
+                        tracing::info!(node = %new, %old, "the node has moved, and keeps its queue and its translation table");
+                    }
                     waited_for.iter().for_each(|id| drain::log_left(id, editor.leaves(id)));
                     editor.stored.removed().for_each(|node| {
                         tracing::warn!(%node, "node is configured, but the stored list lacks it, after a change through the API or at another proxy: PUT it to use it");
@@ -258,6 +289,7 @@ impl Nodes {
     ) -> Result<ChangeSummary, ChangeError<E>> {
         let mut editor = self.editor.lock().await;
         let change = plan(&self.shared.table.load().nodes()).map_err(ChangeError::Refused)?;
+        self.check_no_table_is_replaced(&change.renamed)?;
         let configured = editor.stored.configured.clone();
         self.apply(&mut editor, change, configured).await
     }
@@ -270,8 +302,10 @@ impl Nodes {
         change: NodeChange,
         configured: Vec<Node>,
     ) -> Result<ChangeSummary, ChangeError<E>> {
-        let steps = plan::steps(&self.shared.log.nodes(), &change);
+        let steps = plan::steps(&self.shared.log.nodes(), &self.shared.log.absent_nodes(), &change);
+        let renamed = plan::renames(&steps);
         self.check_filled(&steps, &change)?;
+        plan::newly_subscribed(&steps).try_for_each(|id| self.check_table_limit(id))?;
         let waiting: Vec<(NodeId, u64)> = plan::leaving(&steps)
             .filter_map(|id| Some((id.clone(), self.shared.log.queue(id)?.pending)))
             .filter(|(_, pending)| *pending > 0)
@@ -282,7 +316,7 @@ impl Nodes {
         let before = editor.stored.clone();
         let nodes = change.nodes.clone();
         let draining = drain::after(&editor.stored.draining, &change);
-        let stored = StoredNodes { configured, nodes, renamed: plan::renames(&steps), draining };
+        let stored = StoredNodes { configured, nodes, renamed: renamed.clone(), draining };
         editor.publish(stored).await.map_err(ChangeError::Store)?;
         let mut changed = ChangeSummary::default();
         for (done, step) in steps.iter().enumerate() {
@@ -298,17 +332,35 @@ impl Nodes {
                 }
             }
         }
+        self.remove_replaced(&renamed);
         self.install(editor, change.nodes, &change.renamed);
         // A renamed node may have replaced another one, whose queue its deliverer has read.
         change.renamed.iter().for_each(|(_, new)| editor.tasks.refresh(new));
+
+        plan::leaving(&steps).for_each(|id| self.log_kept_table(id));
+        self.forget_oldest(editor).await;
         Ok(changed)
+    }
+
+    /// Takes the nodes that a rename has replaced out of the table. The renamed nodes would otherwise inherit their
+    /// standing and their translations.
+    fn remove_replaced(&self, renamed: &[Move]) {
+        let before = self.shared.table.load_full();
+        let mut entries = before.entries().to_vec();
+        entries.retain(|entry| !renamed.iter().any(|(_, new)| *new == entry.node.id));
+
+        if entries.len() < before.entries().len() {
+            let table = Arc::new(NodeTable::new(entries));
+            self.shared.driver().set_nodes(&table);
+            self.shared.table.store(table);
+        }
     }
 
     /// Applies one step to the log, and returns the number of dropped writes.
     async fn apply_step<E>(&self, step: &Step, discard: bool) -> Result<u64, ChangeError<E>> {
         match step {
             Step::Subscribe(id) if self.clone_to(id).is_some() => self.finish_copy(id).await?,
-            Step::Subscribe(id) => self.shared.log.subscribe(id).await?,
+            Step::Subscribe(id) => self.subscribe(id).await?,
             Step::Rename(old, new) => self.shared.log.rename(old, new).await?,
             Step::Unsubscribe(id) => {
                 return self.shared.log.unsubscribe(id, discard).await.map_err(|error| match error {

@@ -9,7 +9,7 @@ use super::NodeChange;
 /// One step for the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Hand a queue over to a new address.
+    /// Hand a queue, or what is kept of an absent node, over to a new address.
     Rename(NodeId, NodeId),
     /// Remove a queue.
     Unsubscribe(NodeId),
@@ -18,21 +18,27 @@ pub enum Step {
 }
 
 /// The steps that turn the log's current queues into those needed after the change.
-pub fn steps(subscribed: &[NodeId], change: &NodeChange) -> Vec<Step> {
+pub fn steps(subscribed: &[NodeId], absent: &[NodeId], change: &NodeChange) -> Vec<Step> {
     let active: HashSet<&NodeId> =
         change.nodes.iter().filter(|node| node.active).map(|node| &node.id).collect();
     let mut kept: HashSet<&NodeId> = subscribed.iter().collect();
     let mut steps = Vec::new();
     for (old, new) in &change.renamed {
-        if !kept.contains(old) || !active.contains(new) {
+        if !kept.contains(old) && !absent.contains(old) {
             continue;
         }
+
         // The node that had this address before is replaced.
         if kept.remove(new) {
             steps.push(Step::Unsubscribe(new.clone()));
         }
-        kept.remove(old);
-        kept.insert(new);
+
+        let has_queue = kept.remove(old);
+        if has_queue && active.contains(new) {
+            kept.insert(new);
+        } else if has_queue {
+            steps.push(Step::Unsubscribe(old.clone()));
+        }
         steps.push(Step::Rename(old.clone(), new.clone()));
     }
     let mut leaving: Vec<&NodeId> = kept.iter().copied().filter(|id| !active.contains(id)).collect();
@@ -51,7 +57,16 @@ pub fn leaving(steps: &[Step]) -> impl Iterator<Item = &NodeId> {
     })
 }
 
-/// The old and new addresses of queues that are handed over.
+/// The nodes that get a queue, other than those that a rename brings to their address.
+pub fn newly_subscribed(steps: &[Step]) -> impl Iterator<Item = &NodeId> {
+    let is_renamed = |id: &NodeId| steps.iter().any(|step| matches!(step, Step::Rename(_, new) if new == id));
+    steps.iter().filter_map(move |step| match step {
+        Step::Subscribe(id) if !is_renamed(id) => Some(id),
+        _ => None,
+    })
+}
+
+/// The old and new addresses of the nodes that the log renames.
 pub fn renames(steps: &[Step]) -> Vec<(NodeId, NodeId)> {
     let pair = |step: &Step| match step {
         Step::Rename(old, new) => Some((old.clone(), new.clone())),
@@ -92,21 +107,26 @@ mod tests {
     #[test]
     fn queues_follow_activity() {
         let steps =
-            steps(&[id(1), id(2), id(3)], &change(&[(1, true), (2, false), (4, true), (5, false)], &[]));
+            steps(&[id(1), id(2), id(3)], &[], &change(&[(1, true), (2, false), (4, true), (5, false)], &[]));
         assert_eq!(steps, [Step::Unsubscribe(id(2)), Step::Unsubscribe(id(3)), Step::Subscribe(id(4))]);
     }
 
     #[test]
     fn rename_keeps_the_queue_and_replaces_the_target_node() {
-        let steps = steps(&[id(1), id(2)], &change(&[(2, true)], &[(1, 2)]));
+        let steps = steps(&[id(1), id(2)], &[], &change(&[(2, true)], &[(1, 2)]));
         assert_eq!(steps, [Step::Unsubscribe(id(2)), Step::Rename(id(1), id(2))]);
         assert_eq!(leaving(&steps).collect::<Vec<_>>(), [&id(2)]);
     }
 
     #[test]
     fn renaming_an_inactive_node_or_renaming_while_deactivating_moves_no_queue() {
-        assert_eq!(steps(&[], &change(&[(2, true)], &[(1, 2)])), [Step::Subscribe(id(2))]);
-        assert_eq!(steps(&[id(1)], &change(&[(2, false)], &[(1, 2)])), [Step::Unsubscribe(id(1))]);
+        let rename = Step::Rename(id(1), id(2));
+        let activating = change(&[(2, true)], &[(1, 2)]);
+        assert_eq!(steps(&[], &[], &activating), [Step::Subscribe(id(2))]);
+        assert_eq!(steps(&[], &[id(1)], &activating), [rename.clone(), Step::Subscribe(id(2))]);
+
+        let deactivating = change(&[(2, false)], &[(1, 2)]);
+        assert_eq!(steps(&[id(1)], &[], &deactivating), [Step::Unsubscribe(id(1)), rename]);
     }
 
     #[test]

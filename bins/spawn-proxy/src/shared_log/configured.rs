@@ -6,25 +6,53 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::node::Node;
 use daemon::state_dir::StateDir;
 use tokio::sync::{Mutex, watch};
 
+use crate::config::Config;
 use crate::leader_client::message::{Call, Message};
 use crate::leader_client::pipes::Pipe;
 use crate::leader_client::{LeaderClient, RETRY_DELAY};
-use crate::nodes::Nodes;
 use crate::nodes::store::{self, StoredNodes};
+use crate::nodes::{ChangeError, Nodes};
 use crate::state::Shared;
 
 const COPY_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The status with which the leader refuses the addresses of a configuration. Asking again would not help.
+const REFUSED: u16 = 409;
+
 pub(super) struct Configured {
     peers: Arc<LeaderClient>,
     state: Arc<StateDir>,
-    /// The copy, and the nodes of the configuration in use.
-    lists: Mutex<(Option<StoredNodes>, Vec<Node>)>,
-    is_applied: watch::Sender<bool>,
+    lists: Mutex<Lists>,
+    /// Set once the leader has applied the nodes of the start, or has refused them.
+    first_result: watch::Sender<Option<Result<(), String>>>,
+}
+
+struct Lists {
+    /// The copy in the data directory.
+    copy: Option<StoredNodes>,
+    /// The configuration in use, as [`request_for`] makes it.
+    request: StoredNodes,
+}
+
+/// Why a configuration was not applied.
+#[derive(Debug, thiserror::Error)]
+enum ApplyError {
+    #[error("{0}")]
+    Refused(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// What the leader needs of a configuration: its nodes, and as `renamed` its `moved-nodes`.
+fn request_for(config: &Config) -> StoredNodes {
+    StoredNodes {
+        configured: config.nodes.clone(),
+        renamed: config.moved_nodes.clone(),
+        ..StoredNodes::default()
+    }
 }
 
 fn text(stored: &StoredNodes) -> String {
@@ -36,45 +64,77 @@ impl Configured {
         peers: Arc<LeaderClient>,
         state: Arc<StateDir>,
         stored: Option<StoredNodes>,
-        nodes: Vec<Node>,
+        config: &Config,
     ) -> Self {
-        Self { peers, state, lists: Mutex::new((stored, nodes)), is_applied: watch::Sender::new(false) }
+        let lists = Mutex::new(Lists { copy: stored, request: request_for(config) });
+        Self { peers, state, lists, first_result: watch::Sender::new(None) }
     }
 
-    /// Resolves once the nodes of the start are in use here.
-    pub(super) async fn applied(&self) {
-        let _ = self.is_applied.subscribe().wait_for(|is_applied| *is_applied).await;
+    /// Resolves once the nodes of the start are in use here, or with the reason why the leader refuses them.
+    pub(super) async fn applied(&self) -> Result<(), String> {
+        let mut results = self.first_result.subscribe();
+        let result = results.wait_for(Option::is_some).await;
+        result.ok().and_then(|result| result.clone()).unwrap_or(Ok(()))
     }
 
     /// Applies the nodes of the start, and then keeps the copy current. Never returns.
     pub(super) async fn keep_applied(self: Arc<Self>, shared: Arc<Shared<()>>) {
-        while self.apply(None, RETRY_DELAY).await.is_err() {
-            tokio::time::sleep(RETRY_DELAY).await;
+        let result = self.apply_at_start().await;
+        // The start does not wait long for a leader. After that, only the log can tell of a refusal.
+        if let Err(error) = &result
+            && self.first_result.is_closed()
+        {
+            tracing::error!(error, "the configured nodes are not in use: correct them and reload");
         }
-        self.peers.catch_up().await;
-        self.is_applied.send_replace(true);
+        self.first_result.send_replace(Some(result));
+
         loop {
             tokio::time::sleep(COPY_INTERVAL).await;
-            let (mut lists, nodes) = (self.lists.lock().await, shared.table.load().nodes());
-            if let Some(copy) = lists.0.as_mut().filter(|copy| copy.nodes != nodes) {
+            let mut lists = self.lists.lock().await;
+            let nodes = shared.table.load().nodes();
+            if let Some(copy) = lists.copy.as_mut().filter(|copy| copy.nodes != nodes) {
                 copy.nodes = nodes;
                 self.save(copy).await;
             }
         }
     }
 
-    /// Applies `nodes`, or else those in use.
-    pub(super) async fn apply(&self, nodes: Option<Vec<Node>>, patience: Duration) -> Result<(), String> {
+    /// Asks until a leader has applied or refused the nodes.
+    async fn apply_at_start(&self) -> Result<(), String> {
+        loop {
+            match self.apply(None, RETRY_DELAY).await {
+                Ok(()) => break,
+                Err(ApplyError::Refused(reason)) => return Err(reason),
+                Err(ApplyError::Failed(_)) => tokio::time::sleep(RETRY_DELAY).await,
+            }
+        }
+
+        self.peers.catch_up().await;
+        Ok(())
+    }
+
+    /// Applies the nodes of a reloaded configuration.
+    pub(super) async fn reload(&self, config: &Config, timeout: Duration) -> Result<(), String> {
+        self.apply(Some(request_for(config)), timeout).await.map_err(|error| error.to_string())
+    }
+
+    /// Applies `request`, or else the one in use.
+    async fn apply(&self, request: Option<StoredNodes>, timeout: Duration) -> Result<(), ApplyError> {
         let mut lists = self.lists.lock().await;
-        let now =
-            StoredNodes { configured: nodes.unwrap_or_else(|| lists.1.clone()), ..StoredNodes::default() };
-        let call = Message::new(Call::Configure { before: lists.0.as_ref().map(text), now: text(&now) }, "");
-        let answer = self.peers.call(&call, patience).await?.whole_answer().await;
-        let (_, error, data) = answer.ok_or("the leader did not answer: reload again")?;
-        error.map_or(Ok(()), Err)?;
-        let copy = StoredNodes { configured: now.configured.clone(), ..StoredNodes::from_json(&data)? };
+        let request = request.unwrap_or_else(|| lists.request.clone());
+
+        let call = Call::Configure { before: lists.copy.as_ref().map(text), now: text(&request) };
+        let pipe = self.peers.call(&Message::new(call, ""), timeout).await.map_err(ApplyError::Failed)?;
+        let list = match pipe.whole_answer().await {
+            Some((REFUSED, Some(reason), _)) => return Err(ApplyError::Refused(reason)),
+            Some((_, Some(reason), _)) => return Err(ApplyError::Failed(reason)),
+            Some((_, None, list)) => StoredNodes::from_json(&list).map_err(ApplyError::Failed)?,
+            None => return Err(ApplyError::Failed("the leader did not answer: reload again".to_owned())),
+        };
+
+        let copy = StoredNodes { configured: request.configured.clone(), ..list };
         self.save(&copy).await;
-        *lists = (Some(copy), now.configured);
+        *lists = Lists { copy: Some(copy), request };
         Ok(())
     }
 
@@ -89,11 +149,13 @@ impl Configured {
 /// At the leader: applies another proxy's configuration, and answers with the resulting list.
 pub(super) async fn serve(nodes: &Nodes, pipe: Pipe, before: Option<String>, now: &str) -> Option<()> {
     let before = before.map(|before| StoredNodes::from_json(before.as_bytes())).transpose().ok()?;
-    let adopted = nodes.adopt(before, &StoredNodes::from_json(now.as_bytes()).ok()?.configured).await;
+    let request = StoredNodes::from_json(now.as_bytes()).ok()?;
+    let adopted = nodes.adopt(before, &request.configured, &request.renamed).await;
     nodes.placed().await;
     nodes.shared.commit().await;
     match adopted {
         Ok(list) => pipe.answer(200, None, list.shared().into()).await,
+        Err(ChangeError::Address(error)) => pipe.answer(REFUSED, Some(error.to_string()), "".into()).await,
         Err(error) => pipe.answer(500, Some(error.to_string()), "".into()).await,
     }
 }

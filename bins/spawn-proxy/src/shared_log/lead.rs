@@ -170,7 +170,7 @@ impl Candidate {
             upstream_tls,
         ));
         if has_list {
-            nodes.load(&[]).await.context("cannot load the nodes")?;
+            nodes.load(&[], &[]).await.context("cannot load the nodes")?;
         }
         if let Some(known) = known {
             tracing::error!(

@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
-use common::node::Node;
 use daemon::Failure;
 use daemon::readiness::Readiness;
 use daemon::state_dir::StateDir;
@@ -83,7 +82,7 @@ impl SharedLog {
             (watch::Sender::new(config.upstream_tls.clone()), watch::Sender::new(None));
         let follower =
             Arc::new(Follower::new(shared.clone(), peers.clone(), spawner, upstream_tls.subscribe()));
-        let configured = Arc::new(Configured::new(peers.clone(), state, stored, config.nodes.clone()));
+        let configured = Arc::new(Configured::new(peers.clone(), state, stored, config));
         let ((chances, next_chance), (refusal, mut refused)) = (mpsc::channel(1), mpsc::channel(1));
         let candidate = Candidate {
             options: options.clone(),
@@ -99,11 +98,17 @@ impl SharedLog {
         tokio::spawn(reports::send(follower.clone()));
         tokio::spawn(tables::fetch(follower));
         tokio::spawn(configured.clone().keep_applied(shared.clone()));
-        tokio::select! {
+        let applied = tokio::select! {
             Some(error) = refused.recv() => return Err(failure(error).into()),
-            _ = tokio::time::timeout(options.takeover * 2, configured.applied()) => {}
+            applied = tokio::time::timeout(options.takeover * 2, configured.applied()) => applied,
+        };
+
+        let shared_log = Self { shared, peers, configured, upstream_tls, stopping, terms };
+        if let Ok(Err(refusal)) = applied {
+            shared_log.stop(Instant::now()).await;
+            return Err(Failure::configuration(refusal).into());
         }
-        Ok(Self { shared, peers, configured, upstream_tls, stopping, terms })
+        Ok(shared_log)
     }
 
     /// Keeps the conditions of `/readyz` current. Without a leader, another proxy may serve clients better.
@@ -139,13 +144,9 @@ impl SharedLog {
     ///
     /// # Errors
     /// If no leader has confirmed them.
-    pub(crate) async fn reload(
-        &self,
-        nodes: Vec<Node>,
-        upstream_tls: Arc<UpstreamTls>,
-    ) -> Result<(), String> {
-        self.configured.apply(Some(nodes), self.peers.patience(self.shared.config.load().timeout)).await?;
-        self.upstream_tls.send_replace(upstream_tls);
+    pub(crate) async fn reload(&self, config: &Config) -> Result<(), String> {
+        self.configured.reload(config, self.peers.patience(self.shared.config.load().timeout)).await?;
+        self.upstream_tls.send_replace(config.upstream_tls.clone());
         self.peers.catch_up().await;
         Ok(())
     }

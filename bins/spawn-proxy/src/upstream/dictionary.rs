@@ -6,15 +6,27 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
+use common::node::NodeId;
 use serde::{Deserialize, Serialize};
 use translate::{Limits, Pair, Table, TableFull};
+use update_log::FileLog;
 
 /// The key of a pair's note is this, followed by the public value.
 const NOTE: &[u8] = b"=";
 
-/// Whether the note with this key is a pair.
-pub fn is_pair(key: &[u8]) -> bool {
-    key.starts_with(NOTE)
+/// Whether the log has any pair for a node, which may be absent.
+pub fn has_table(log: &FileLog, node: &NodeId) -> bool {
+    log.count_notes(node, NOTE, 1) > 0
+}
+
+/// The number of pairs that the log has for a node, which may be absent. It reads all notes of that node.
+pub fn count_pairs(log: &FileLog, node: &NodeId) -> usize {
+    log.count_notes(node, NOTE, usize::MAX)
+}
+
+/// The nodes, with a queue or absent, for which the log has pairs.
+pub fn nodes_with_tables(log: &FileLog) -> Vec<NodeId> {
+    log.nodes().into_iter().chain(log.absent_nodes()).filter(|node| has_table(log, node)).collect()
 }
 
 /// Maximum number of additions that are kept for copies of the table.
@@ -55,7 +67,7 @@ impl fmt::Debug for Dictionary {
 impl Dictionary {
     /// Replaces the table with the pairs among a node's notes.
     pub fn load(&self, notes: &[(Bytes, Bytes)]) {
-        let pairs = notes.iter().filter(|(key, _)| is_pair(key));
+        let pairs = notes.iter().filter(|(key, _)| key.starts_with(NOTE));
         let table = Table::new(
             pairs.filter_map(|(key, value)| Pair::decode(key.slice(NOTE.len()..), value)).collect(),
         );

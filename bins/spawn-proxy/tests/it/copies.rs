@@ -1,5 +1,6 @@
 //! Three copies of an ordinary service behave as one: reads, nodes that differ, doubt, and primary mode.
 
+mod absent;
 mod backup;
 mod differing;
 mod doubt;

@@ -112,6 +112,7 @@ impl Batch {
             Command::Subscribe { .. }
             | Command::Unsubscribe { .. }
             | Command::Rename { .. }
+            | Command::Forget { .. }
             | Command::Discard { .. }
             | Command::Rewind { .. }
             | Command::Park { .. }

@@ -140,8 +140,11 @@ impl Writer {
             let mut core = self.shared.core();
             let (slot, from) = core.cloned(to)?;
             let since = core.state.node(slot).map_or(0, |node| node.since);
-            core.change_notes(slot, NoteChange::CopyOf(from));
-            (slot, core.state.stands_at(from, since))
+            let whole = core.state.stands_at(from, since);
+            if whole {
+                core.change_notes(slot, NoteChange::CopyOf(from));
+            }
+            (slot, whole)
         };
         let record = Record::Clone { slot, from: None, at_ms: 0 };
         let done = match whole {

@@ -61,6 +61,10 @@ pub(crate) enum Command {
         new: NodeId,
         reply: Reply<Result<(), LogError>>,
     },
+    Forget {
+        node: NodeId,
+        reply: Reply<Result<(), LogError>>,
+    },
     Rewind {
         node: NodeId,
         from: Option<Sequence>,

@@ -10,6 +10,7 @@ use common::queue::Sequence;
 use super::FileLog;
 use super::core::Core;
 use super::inbox::Command;
+use super::packed::PackedMap;
 use super::state::State;
 use super::writer::MAX_UNSYNCED_RECORDS;
 use crate::format::record::{NoteChange, Record, Slot};
@@ -206,28 +207,34 @@ impl FileLog {
         self.shared.core().state.references.get(&sequence.0).cloned()
     }
 
-    /// Sets or removes a note of a node. Notes follow a rename, are copied by a clone, and end with the queue.
+    /// Sets or removes a note of a node. Notes follow a rename, and are replaced by those of the source when a clone
+    /// finishes. They outlast the queue: see [`absent_nodes`](Self::absent_nodes).
     pub fn set_note(&self, node: &NodeId, key: Bytes, value: Option<Bytes>) {
         let mut core = self.shared.core();
         let Some(slot) = core.state.slot(node) else { return };
-        let change = match value {
-            Some(value) => NoteChange::Set { key, value },
-            None => NoteChange::Remove { key },
-        };
-        core.change_notes(slot, change);
+        core.change_notes(slot, NoteChange::of(key, value));
     }
 
     /// One note of a node.
     pub fn note(&self, node: &NodeId, key: &[u8]) -> Option<Bytes> {
         let core = self.shared.core();
-        core.notes.get(core.state.slot(node)?, key).map(Bytes::copy_from_slice)
+        core.notes.get(core.notes_slot(node)?, key).map(Bytes::copy_from_slice)
     }
 
     /// The keys and values of a node's notes, in any order. They share their memory, so copy those that are to be kept.
     pub fn notes(&self, node: &NodeId) -> Vec<(Bytes, Bytes)> {
+        self.copy_of_notes(node).map(|notes| notes.to_vec()).unwrap_or_default()
+    }
+
+    /// The number of a node's notes whose key begins with `prefix`. Counting stops at `at_most`.
+    pub fn count_notes(&self, node: &NodeId, prefix: &[u8], at_most: usize) -> usize {
+        let Some(notes) = self.copy_of_notes(node) else { return 0 };
+        notes.iter().filter(|(key, _)| key.starts_with(prefix)).take(at_most).count()
+    }
+
+    /// A cheap copy, so that millions of notes can be read without the lock.
+    fn copy_of_notes(&self, node: &NodeId) -> Option<PackedMap> {
         let core = self.shared.core();
-        let notes = core.state.slot(node).map(|slot| core.notes.of(slot));
-        drop(core);
-        notes.map(|notes| notes.to_vec()).unwrap_or_default()
+        core.notes_slot(node).map(|slot| core.notes.of(slot))
     }
 }

@@ -22,24 +22,10 @@ impl Writer {
                 let _ = reply.send(self.unsubscribe(&node, discard));
             }
             Command::Rename { old, new, reply } => {
-                let core = self.shared.core();
-                let (from, to) = (core.state.slot(&old), core.state.slot(&new));
-                // Dead letters older than its queue may be its own, from earlier subscriptions.
-                let since = from.and_then(|slot| core.state.node(slot)).map_or(0, |node| node.since);
-                drop(core);
-                let done = match (from, to) {
-                    (Some(slot), None) => {
-                        let record = Record::Rename { slot, name: new.to_string() };
-                        redelivery::prepare_rename(&self.shared, &old, slot)
-                            .and_then(|()| redelivery::overtake_earlier(&self.shared, &new, since))
-                            .and_then(|()| self.drop_earlier_dead_letters(&new, slot, since))
-                            .and_then(|()| self.record(&record))
-                            .map(|()| self.apply(record))
-                    }
-                    (None, _) => Err(LogError::Node(old)),
-                    (Some(_), Some(_)) => Err(LogError::Node(new)),
-                };
-                let _ = reply.send(done);
+                let _ = reply.send(self.rename(&old, &new));
+            }
+            Command::Forget { node, reply } => {
+                let _ = reply.send(self.forget(&node));
             }
             Command::Discard { node, reply } => {
                 let _ = reply.send(self.discard(&node));
@@ -75,9 +61,36 @@ impl Writer {
         if count >= usize::from(u16::MAX) {
             return Err(LogError::Node(node));
         }
+
+        // The notes go into the same frame as the record, so a crash leaves both or neither.
+        self.shared.core().prepare_return(&node, slot);
         let record = Record::Subscribe { slot, name: node.to_string() };
+        self.record(&record).inspect_err(|_| self.shared.core().cancel_return(slot))?;
+
+        self.apply(record);
+        self.shared.core().prune_notes();
+        Ok(())
+    }
+
+    fn rename(&mut self, old: &NodeId, new: &NodeId) -> Result<(), LogError> {
+        let core = self.shared.core();
+        if core.state.slot(new).is_some() {
+            return Err(LogError::Node(new.clone()));
+        }
+        let slot = core.state.slot(old);
+        // Dead letters older than its queue may be its own, from earlier subscriptions.
+        let since = slot.and_then(|slot| core.state.node(slot)).map_or(0, |node| node.since);
+        drop(core);
+        let Some(slot) = slot else { return self.rename_absent(old, new) };
+
+        redelivery::prepare_rename(&self.shared, old, slot)?;
+        redelivery::overtake_earlier(&self.shared, new, since)?;
+        self.drop_earlier_dead_letters(new, slot, since)?;
+
+        let record = Record::Rename { slot, name: new.to_string() };
         self.record(&record)?;
         self.apply(record);
+        self.shared.core().prune_notes();
         Ok(())
     }
 
@@ -88,9 +101,10 @@ impl Writer {
             return Err(UnsubscribeError::Pending(pending));
         }
         redelivery::end_dead_letter_retries(&self.shared, node)?;
+
+        self.shared.core().begin_absence(node, slot);
         let record = Record::Unsubscribe { slot };
-        self.record(&record)?;
-        self.shared.core().notes.retain(|of| of != slot);
+        self.record(&record).inspect_err(|_| self.shared.core().prune_notes())?;
         Ok(self.drop_pending(slot, record))
     }
 

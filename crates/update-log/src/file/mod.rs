@@ -1,5 +1,6 @@
 //! The engine: a write-ahead log in files, which are in a local directory or in Redis.
 
+mod absent;
 mod api;
 mod batch;
 mod clock;

@@ -204,6 +204,7 @@ impl FileLog {
         let mut core = Core::new(state, keys, options.cache_bytes);
         (core.files, core.bodies, core.dead, core.outcomes) = (files, bodies, dead, outcomes);
         (core.retried, core.notes) = (retried, notes);
+        core.prune_notes();
         core.diverged = Divergences::load(&*disk);
         core.state.now_ms = clock.now_ms();
         core.restore_keys(clock.now_ms());

@@ -76,8 +76,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, remember_ms: u64) -> Result<Recovere
     for folder in [LOG.folder, ANSWERS.folder, spool::FOLDER, dead_letters::FOLDER] {
         disk.sync_folder(folder).map_err(|error| io_error(&**disk, "sync", folder, error))?;
     }
-    let Replay { state, keys, mut notes, bodies, files, newest_ms, clean, outcomes, .. } = replay;
-    notes.retain(|slot| state.node(slot).is_some_and(|node| node.until.is_none() || node.parked));
+    let Replay { state, keys, notes, bodies, files, newest_ms, clean, outcomes, .. } = replay;
     let bodies = bodies.into_iter().map(|(sequence, (name, len, crc))| {
         let body = spool::kept_body(disk, &name, len, crc);
         (sequence, body)

@@ -239,7 +239,7 @@ impl Writer {
 
     /// Writes responses before the outcomes that finish their writes: if only the outcome survived a crash,
     /// no node would ever send that response again.
-    fn answers_first(&mut self) {
+    pub(super) fn answers_first(&mut self) {
         if let Err(error) = self.write_answers() {
             tracing::debug!(%error, "cannot write answers yet, keeping them in memory");
         }

@@ -88,6 +88,16 @@ pub(crate) enum NoteChange {
     CopyOf(Slot),
 }
 
+impl NoteChange {
+    /// Sets a note, or removes it if there is no value.
+    pub(crate) fn of(key: Bytes, value: Option<Bytes>) -> Self {
+        match value {
+            Some(value) => Self::Set { key, value },
+            None => Self::Remove { key },
+        }
+    }
+}
+
 /// The state before a segment's first record, as far as the segment and those after it need it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Snapshot {

@@ -16,12 +16,12 @@ async fn run(words: &[&str], dir: &Path) -> (Option<i32>, String) {
     (process.ended(SOON).await.code(), process.log().join("\n"))
 }
 
-async fn done(words: &[&str], dir: &Path) {
+pub(super) async fn done(words: &[&str], dir: &Path) {
     let (code, log) = run(words, dir).await;
     assert_eq!(code, Some(0), "{log}");
 }
 
-async fn has_all(proxy: &Proxy, items: &[String]) {
+pub(super) async fn has_all(proxy: &Proxy, items: &[String]) {
     for item in items {
         eventually(item, SOON, async || (proxy.get(item).await.status == 200).then_some(())).await;
     }

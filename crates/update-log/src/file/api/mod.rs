@@ -1,5 +1,6 @@
 //! The public methods of [`FileLog`](super::FileLog), by who calls them. Those of the judge are in `judging`.
 
+mod absent_nodes;
 mod clones;
 mod dead_letters;
 mod deliveries;

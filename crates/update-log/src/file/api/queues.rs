@@ -9,7 +9,7 @@ use crate::{LogError, LogFuture, NodeQueue, RewindError, UnsubscribeError};
 
 impl FileLog {
     /// Starts queueing writes for `node`, from the next append on. Durable when it resolves. Does nothing if
-    /// the node is already subscribed.
+    /// the node is already subscribed. An [absent](Self::absent_nodes) node gets its notes back.
     pub fn subscribe(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let node = node.clone();
         Box::pin(async move { self.ask(|reply| Command::Subscribe { node, reply }).await? })
@@ -26,7 +26,7 @@ impl FileLog {
 
     /// Moves `old`'s cursor and pending writes to `new`, which must not be subscribed. Drops `new`'s dead
     /// letters, except those older than `old`'s queue, which are marked as overtaken. Durable when it
-    /// resolves.
+    /// resolves. `old` may be [absent](Self::absent_nodes). Its notes replace those that were kept for `new`.
     pub fn rename(&self, old: &NodeId, new: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let (old, new) = (old.clone(), new.clone());
         Box::pin(async move { self.ask(|reply| Command::Rename { old, new, reply }).await? })

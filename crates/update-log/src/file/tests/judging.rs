@@ -106,6 +106,7 @@ fn notes_follow_clones_and_renames_and_outlive_their_segments() {
         assert_eq!(notes(log, "c"), ["gone=1", "kept=1"]);
     }
     wait(log.unsubscribe(&node("c"), true)).unwrap();
+    wait(log.forget(&node("c"))).unwrap();
     wait(log.subscribe(&node("c"))).unwrap();
     assert!(notes(&log, "c").is_empty());
     let damaged = disk.killed();

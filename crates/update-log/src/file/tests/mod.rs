@@ -1,5 +1,6 @@
 //! Tests of the file engine on a disk that crashes, fills up, fails and lies.
 
+mod absent;
 mod basic;
 mod clone;
 mod cut;

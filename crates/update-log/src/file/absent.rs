@@ -1,0 +1,206 @@
+//! Absent nodes: those whose queue has ended. Their notes are kept until they return or are forgotten.
+//!
+//! The notes stay under the slot of the ended queue. The notes of [`REGISTRY`] say whose they are, so absences are
+//! stored, replayed and saved like any other note. Only the writer changes them.
+
+use bytes::Bytes;
+use common::node::NodeId;
+
+use super::core::Core;
+use super::frame;
+use super::state::State;
+use super::writer::Writer;
+use crate::codec::{Input, put_number};
+use crate::format::encode;
+use crate::format::record::{NoteChange, Slot};
+use crate::{DeliveryState, LogError, Progress};
+
+/// No node gets this slot. Each of its notes has the name of a node as its key, and an [`Absence`] as its value.
+const REGISTRY: Slot = Slot::MAX;
+/// No node gets this slot either, and it has no notes.
+const EMPTY: Slot = Slot::MAX - 1;
+/// The key of the note behind [`FileLog::first_missed`](crate::FileLog::first_missed).
+const FIRST_MISSED: &[u8] = b"first-missed";
+
+/// How the queue of a node ended.
+#[derive(Debug, Clone, Copy)]
+struct Absence {
+    /// The slot that has its notes.
+    slot: Slot,
+    /// It may lack this write and all later ones.
+    first_lacking: u64,
+}
+
+impl Absence {
+    fn encode(self) -> Bytes {
+        let mut bytes = Vec::new();
+        put_number(&mut bytes, self.slot.into());
+        put_number(&mut bytes, self.first_lacking);
+        bytes.into()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut input = Input(bytes);
+        Some(Self { slot: input.small().ok()?, first_lacking: input.number().ok()? })
+    }
+}
+
+impl State {
+    /// The first write that a node may lack if its queue ends now.
+    fn first_lacking(&self, slot: Slot) -> u64 {
+        match self.node(slot) {
+            // Parking has discarded writes, and the cursor does not say which.
+            Some(node) if node.parked => node.since,
+            Some(node) if node.source.is_none() => node.cursor.low().0,
+            // A clone that did not finish may have overwritten any of its data.
+            _ => 1,
+        }
+    }
+
+    /// Whether another node has, or will get, a write that an absent node may lack. A write that has left the log
+    /// counts, since nothing shows that it was refused.
+    fn has_missed_writes(&self, absence: Absence) -> bool {
+        let takes_effect = |progress: Progress| match progress.state {
+            DeliveryState::Discarded => progress.may_have_applied(),
+            _ => !progress.is_refused(),
+        };
+        let went_to_others = |sequence| {
+            self.nodes_of(sequence).any(|(slot, progress)| slot != absence.slot && takes_effect(progress))
+        };
+
+        absence.first_lacking < self.first() || (absence.first_lacking..self.next()).any(went_to_others)
+    }
+
+    /// See [`FileLog::is_answered_by_absent_node`](crate::FileLog::is_answered_by_absent_node).
+    pub(super) fn is_answered_by_absent_node(&self, sequence: u64) -> bool {
+        let has_ended = |slot| self.node(slot).is_some_and(|node| node.until.is_some() && !node.parked);
+        self.nodes_of(sequence).any(|(slot, progress)| {
+            progress.state == DeliveryState::Delivered && progress.evidence.told && has_ended(slot)
+        })
+    }
+}
+
+impl Core {
+    fn absence(&self, node: &NodeId) -> Option<Absence> {
+        Absence::decode(self.notes.get(REGISTRY, node.as_str().as_bytes())?)
+    }
+
+    fn absences(&self) -> Vec<(NodeId, Absence)> {
+        let decode =
+            |(name, absence)| Some((str::from_utf8(name).ok()?.parse().ok()?, Absence::decode(absence)?));
+        self.notes.of(REGISTRY).iter().filter_map(decode).collect()
+    }
+
+    fn set_absence(&mut self, node: &NodeId, absence: Option<Absence>) {
+        let key = Bytes::copy_from_slice(node.as_str().as_bytes());
+        self.change_notes(REGISTRY, NoteChange::of(key, absence.map(Absence::encode)));
+    }
+
+    /// See [`FileLog::absent_nodes`](crate::FileLog::absent_nodes).
+    pub(super) fn absent_nodes(&self) -> Vec<NodeId> {
+        let mut absences = self.absences();
+        absences.retain(|(node, _)| self.state.slot(node).is_none());
+        absences.sort_by_key(|(_, absence)| (absence.first_lacking, absence.slot));
+        absences.into_iter().map(|(node, _)| node).collect()
+    }
+
+    /// The slot with the notes of a node that is subscribed or absent.
+    pub(super) fn notes_slot(&self, node: &NodeId) -> Option<Slot> {
+        self.state.slot(node).or_else(|| Some(self.absence(node)?.slot))
+    }
+
+    /// See [`FileLog::first_missed`](crate::FileLog::first_missed).
+    pub(super) fn first_missed(&self, node: &NodeId) -> Option<u64> {
+        let note = self.notes.get(self.notes_slot(node)?, FIRST_MISSED);
+        let noted = note.and_then(|note| Input(note).number().ok());
+
+        let absence = self.absence(node).filter(|_| self.state.slot(node).is_none());
+        let since_absence = absence.filter(|absence| self.state.has_missed_writes(*absence));
+
+        noted.into_iter().chain(since_absence.map(|absence| absence.first_lacking)).min()
+    }
+
+    pub(super) fn set_first_missed(&mut self, slot: Slot, sequence: Option<u64>) {
+        let value = sequence.map(|sequence| {
+            let mut bytes = Vec::new();
+            put_number(&mut bytes, sequence);
+            Bytes::from(bytes)
+        });
+
+        if self.notes.get(slot, FIRST_MISSED) != value.as_deref() {
+            self.change_notes(slot, NoteChange::of(FIRST_MISSED.into(), value));
+        }
+    }
+
+    /// Keeps the notes of a node whose queue is about to end.
+    pub(super) fn begin_absence(&mut self, node: &NodeId, slot: Slot) {
+        let first_lacking = self.state.first_lacking(slot);
+        self.set_absence(node, Some(Absence { slot, first_lacking }));
+    }
+
+    /// Gives the notes of an absent node to the slot that it is about to get.
+    pub(super) fn prepare_return(&mut self, node: &NodeId, new_slot: Slot) {
+        let Some(absence) = self.absence(node) else { return };
+        let first_missed = self.first_missed(node);
+
+        self.change_notes(new_slot, NoteChange::CopyOf(absence.slot));
+        self.set_first_missed(new_slot, first_missed);
+    }
+
+    /// Undoes [`prepare_return`](Self::prepare_return), because a different node may get that slot.
+    pub(super) fn cancel_return(&mut self, new_slot: Slot) {
+        self.change_notes(new_slot, NoteChange::CopyOf(EMPTY));
+    }
+
+    /// Ends the absence of every name that has a queue, and drops the notes that belong to no node. It follows each
+    /// change of the queues, and the recovery, because a crash may have come in between.
+    pub(super) fn prune_notes(&mut self) {
+        let mut kept_slots = vec![REGISTRY];
+        for (node, absence) in self.absences() {
+            match self.state.slot(&node) {
+                Some(_) => self.set_absence(&node, None),
+                None => kept_slots.push(absence.slot),
+            }
+        }
+
+        kept_slots.extend(self.state.names.values());
+        kept_slots.sort_unstable();
+        self.notes.retain(|slot| kept_slots.binary_search(&slot).is_ok());
+    }
+}
+
+impl Writer {
+    /// See [`FileLog::forget`](crate::FileLog::forget).
+    pub(super) fn forget(&mut self, node: &NodeId) -> Result<(), LogError> {
+        self.shared.core().absence(node).ok_or_else(|| LogError::Node(node.clone()))?;
+        self.store_absences(&[(node, None)])
+    }
+
+    /// Gives an absent node another name. `new` must have no queue.
+    pub(super) fn rename_absent(&mut self, old: &NodeId, new: &NodeId) -> Result<(), LogError> {
+        let absence = self.shared.core().absence(old).ok_or_else(|| LogError::Node(old.clone()))?;
+        self.store_absences(&[(old, None), (new, Some(absence))])
+    }
+
+    /// Makes all of the changes durably, or none.
+    fn store_absences(&mut self, changes: &[(&NodeId, Option<Absence>)]) -> Result<(), LogError> {
+        self.answers_first();
+
+        let mut core = self.shared.core();
+        let before: Vec<_> = changes.iter().map(|(node, _)| (*node, core.absence(node))).collect();
+        changes.iter().for_each(|(node, absence)| core.set_absence(node, *absence));
+        let records = std::mem::take(&mut core.outcomes);
+        drop(core);
+
+        let mut frame = frame::begin();
+        records.iter().for_each(|record| encode::encode(&mut frame, record));
+        let written = self.write(&mut frame, records, true);
+
+        let mut core = self.shared.core();
+        if written.is_err() {
+            before.into_iter().for_each(|(node, absence)| core.set_absence(node, absence));
+        }
+        core.prune_notes();
+        written.map(drop)
+    }
+}
