@@ -182,6 +182,19 @@ async fn a_read_of_a_known_target_shows_a_restart_that_nobody_saw() {
 }
 
 #[tokio::test]
+async fn the_audit_of_another_node_shows_a_restart_that_nobody_saw() {
+    let copies = three(false);
+    let proxy = in_front_of(&copies).and(&["--timeout", "2s"]).start().await;
+    proxy.put("/items/a", "1").await;
+    proxy.caught_up().await;
+
+    copies[1].set_data(Data::default());
+    proxy.maintain(&copies[0], || ()).await;
+
+    assert_eq!(proxy.out_of_sync(copies[1].addr).await["reason"], "data");
+}
+
+#[tokio::test]
 async fn the_state_page_shows_a_restart_that_nobody_saw() {
     let (copies, dir) = (three(false), TempDir::new());
     let proxy = in_front_of(&copies)

@@ -115,12 +115,17 @@ impl Step<'_> {
     /// Keeps clients from a node that differs while its grace runs. Not from the primary, which would lose its role.
     fn suspend_during_grace(&mut self, node: usize, audit: &Audit) {
         let replica = &mut self.group.replicas[node];
-        if replica.record.primary {
+        if replica.record.primary || replica.record.probation {
             return;
         }
 
+        let newest = audit.tail - 1;
         if replica.is_checked() {
-            replica.record.left_at = Some(audit.tail - 1);
+            replica.record.left_at = Some(newest);
+        }
+        // On probation it is asked only for what was written before its return, which must include what it lacks now.
+        if let Some(returned) = &mut replica.checks.returned {
+            returned.floor = newest;
         }
         replica.record.probation = true;
     }
