@@ -15,7 +15,7 @@ use crate::row::Row;
 /// Why healing leaves a node to a person.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Obstacle {
-    /// Only one node is in sync, and nothing shows that it is the right one.
+    /// No second node agrees with the source, and nothing else shows that it is the right one.
     LoneSource,
     /// No node is known to have kept its data.
     NoCheckedSource,
@@ -31,7 +31,9 @@ impl Obstacle {
     /// The reason, as a clause.
     pub(crate) fn explanation(self) -> String {
         match self {
-            Self::LoneSource => "only one node is in sync, and it may be the one that has lost data".into(),
+            Self::LoneSource => {
+                "no second node confirms the one in sync, which may itself have lost data".into()
+            }
             Self::NoCheckedSource => "no other node is known to have kept its data".into(),
             Self::SourceLacksData => "the nodes in sync lack data that this one may have".into(),
             Self::SoleCopy(sequence) => {
@@ -114,9 +116,10 @@ fn would_be_destroyed(comparison: &Comparison<'_>, row: &Row, source: usize, tar
 /// Whether two nodes agreed where the target differed, and still do.
 fn agree_against(comparison: &Comparison<'_>, pair: [usize; 2], target: Target<'_>) -> bool {
     // A node that an operator has declared in sync since then was on the target's side, for all we know.
+    let finding = &target.out_of_sync.finding;
+    let disputed_write = finding.sequence.filter(|_| finding.reason != Reason::Missed);
     let was_in_sync = |node: &usize| {
-        let sequence = target.out_of_sync.finding.sequence;
-        sequence.is_none_or(|sequence| comparison.replicas[*node].was_right_at(sequence))
+        disputed_write.is_none_or(|sequence| comparison.replicas[*node].was_right_at(sequence))
     };
     let differs = |row: &Row| {
         let is_answered = pair.iter().all(|node| row.is_answered_by(*node));
