@@ -1,7 +1,8 @@
-//! The manual's commands for copying a node between machines replace the target's data, and report a failure.
+//! The manual's commands for copying a node between machines replace the target's data, keep what it had, and report a failure.
 
 use std::fs::{File, create_dir_all, read_to_string, set_permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
@@ -17,6 +18,7 @@ cd "$(dirname "$0")/$1" && shift && exec sh -c "$(sed 's| /srv| srv|g' <<<"$*")"
 fn clone(word: &str, dir: &TempDir, prefix: &str) -> bool {
     let page = read("docs/guide/spawn-proxy-clone.md");
     let command = page.lines().flat_map(code).find(|code| code.contains(word)).unwrap();
+    let command = &command.replace("/var/lib/spawn-proxy", &dir.display().to_string());
     set_permissions(dir.write("ssh", SSH), PermissionsExt::from_mode(0o755)).unwrap();
     let mut shell = Command::new("sh");
     shell.args(["-c", command]).envs([("PGUSER", "shop"), ("PGPASSWORD", "shop")]);
@@ -25,6 +27,12 @@ fn clone(word: &str, dir: &TempDir, prefix: &str) -> bool {
         .env("SPAWN_CLONE_FROM", format!("{prefix}from:8080"))
         .env("SPAWN_CLONE_TO", format!("{prefix}to:8080"));
     shell.status().unwrap().success()
+}
+
+/// What a command has kept of the target's data, in this directory.
+fn kept_in(dir: &Path) -> PathBuf {
+    let mut paths = dir.read_dir().unwrap().map(|entry| entry.unwrap().path());
+    paths.find(|path| path.to_string_lossy().contains(".before-")).expect("the old data is kept")
 }
 
 #[test]
@@ -39,6 +47,10 @@ fn files_are_replaced_although_size_and_time_are_the_same() {
     assert!(clone("rsync", &dir, ""));
     assert_eq!(read_to_string(dir.join("to/srv/data/item")).unwrap(), "new");
     assert!(!deleted.exists());
+
+    let kept = kept_in(&dir.join("to/srv"));
+    assert_eq!(read_to_string(kept.join("item")).unwrap(), "old");
+    assert!(kept.join("deleted").exists());
 }
 
 #[tokio::test]
@@ -63,6 +75,10 @@ async fn a_database_is_replaced_and_a_failed_dump_is_no_success() {
     let prefix = format!("{}/", dir.display());
     assert!(clone("pg_dump", &dir, &prefix));
     assert_eq!(query("to", "TABLE items"), "from\n");
+
+    let kept = Command::new("pg_restore").args(["-f", "-"]).arg(kept_in(&dir.join(""))).output().unwrap();
+    assert!(String::from_utf8(kept.stdout).unwrap().contains("\nto\n"));
+
     drop(from);
     assert!(!clone("pg_dump", &dir, &prefix));
     assert_eq!(query("to", "TABLE items"), "from\n");
