@@ -147,6 +147,25 @@ async fn confirm_empty_sends_the_token_only_to_the_configured_certificate() {
 }
 
 #[tokio::test]
+async fn confirm_empty_names_the_certificate_of_another_tls_server() {
+    let dir = TempDir::new();
+    let token = dir.write("token", TOKEN);
+    let other_dir = TempDir::new();
+    let ours = Pki::new(&dir);
+    let stranger = testkit::RecorderNode::start("stranger");
+    stranger.set_tls(Some(Pki::new(&other_dir).server(&["localhost"])));
+
+    let address = stranger.addr().to_string();
+    let flags = ["confirm-empty", "s", "--address", &address, "--api-token-file", token.to_str().unwrap()];
+    let tls = ["--tls-cert", ours.certificate.to_str().unwrap(), "--tls-key", ours.key.to_str().unwrap()];
+    let output = keyrouter(&[&flags[..], &tls].concat());
+
+    let said = text(&output.stderr);
+    assert!(output.status.code() == Some(1) && said.contains("its certificate is not the one in"), "{said}");
+    assert_eq!(stranger.reads(), 0);
+}
+
+#[tokio::test]
 async fn commands_without_tls_flags_learn_that_the_daemon_expects_tls() {
     let (router, _pki) = with_tls(&[]).await;
     let address = router.addr.to_string();

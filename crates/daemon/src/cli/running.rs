@@ -34,7 +34,11 @@ pub fn ask_running(
     path: &str,
     token: Option<&str>,
 ) -> Result<Answer, Failure> {
-    OwnApi::find(loaded.program(), loaded.values())?.ask(method, path, token)
+    let mut api = OwnApi::configured(loaded.program(), loaded.values())?;
+    // From the first request on, so that the error names the certificate whatever that server would have said.
+    api.is_pinned = token.is_some() && api.certificate.is_some();
+
+    api.identify(loaded.program())?.ask(method, path, token)
 }
 
 /// Where the daemon serves its API.
@@ -44,16 +48,22 @@ pub(super) struct OwnApi {
     certificate: Option<PathBuf>,
     /// It uses TLS, because that file is given or the address is an `https://` URL.
     has_tls: bool,
+    /// The server must present the certificate in that file.
+    is_pinned: bool,
 }
 
 impl OwnApi {
     /// Locates the API by the settings, and checks that this program answers there.
     pub(super) fn find(program: &Program, values: &Values) -> Result<Self, Failure> {
-        let api = Self::configured(program, values)?;
-        let Answer { status, body } = api.ask("GET", "/version", None)?;
+        Self::configured(program, values)?.identify(program)
+    }
+
+    /// Checks that this program answers at the address.
+    fn identify(self, program: &Program) -> Result<Self, Failure> {
+        let Answer { status, body } = self.ask("GET", "/version", None)?;
         let version: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
         if status == "200" && version["name"] == program.name {
-            return Ok(api);
+            return Ok(self);
         }
         // What a server or a proxy before it says to plain HTTP on a port for TLS, or to a client that it does not trust.
         let why = match body.to_lowercase() {
@@ -67,7 +77,7 @@ impl OwnApi {
         };
         Err(Failure::running(format!(
             "{} does not answer as the API of {}: {why}",
-            api.address, program.name
+            self.address, program.name
         )))
     }
 
@@ -83,7 +93,12 @@ impl OwnApi {
             }
         };
         let certificate = certificates.iter().find_map(|key| values.opt_path(Key(key)));
-        Ok(Self { has_tls: certificate.is_some() || address.is_https(), address, certificate })
+        Ok(Self {
+            has_tls: certificate.is_some() || address.is_https(),
+            is_pinned: false,
+            address,
+            certificate,
+        })
     }
 
     pub(super) fn ask(&self, method: &str, path: &str, token: Option<&str>) -> Result<Answer, Failure> {
@@ -102,8 +117,11 @@ impl OwnApi {
                 )));
             }
             file => {
-                let stream = crate::tls::connect_to_own(stream, token.and(file))
-                    .map_err(|error| Failure::running(format!("no TLS connection to {address}: {error}")))?;
+                let stream =
+                    crate::tls::connect_to_own(stream, file.filter(|_| self.is_pinned || token.is_some()))
+                        .map_err(|error| {
+                            Failure::running(format!("no TLS connection to {address}: {error}"))
+                        })?;
                 send_and_read(stream, &request)
             }
         };

@@ -34,8 +34,8 @@ pub(crate) fn connect_to_own(
         let chain = certificates(file).map_err(|error| error.to_string())?;
         if session.peer_certificates().and_then(<[_]>::first) != chain.first() {
             return Err(format!(
-                "its certificate is not the one in {}, so the token was not sent. If you replaced that file, \
-                 reload the daemon first",
+                "its certificate is not the one in {}, so the token was not sent. Check the address; if you \
+                 replaced that file, reload the daemon first",
                 file.display()
             ));
         }
