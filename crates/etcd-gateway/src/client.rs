@@ -266,7 +266,7 @@ impl Etcd {
                     rotation.asking = false;
                     return Ok(lines);
                 }
-                Err(FetchError::Status { status, what }) => {
+                Err(FetchError::Status { status, what, .. }) => {
                     rotation.refused(status, what.as_bytes(), &what)?
                 }
                 Err(error) => rotation.failed(error.to_string()),

@@ -42,6 +42,8 @@ pub enum FetchError {
     Status {
         /// The status.
         status: StatusCode,
+        /// The header `Retry-After`.
+        retry_after: Option<String>,
         /// The beginning of the body.
         what: String,
     },

@@ -151,11 +151,14 @@ impl Fetch {
     pub async fn lines(&self, request: Request<Bytes>, within: Duration) -> Result<Lines, FetchError> {
         let whole = async {
             let response = self.head(request).await?;
-            let (status, lines) = (response.status(), Lines::new(response.into_body(), self.limits.body));
+            let status = response.status();
+            let retry_after = response.headers().get(http::header::RETRY_AFTER);
+            let retry_after = retry_after.and_then(|value| value.to_str().ok()).map(str::to_owned);
+            let lines = Lines::new(response.into_body(), self.limits.body);
             if status == StatusCode::OK {
                 return Ok(lines);
             }
-            Err(FetchError::Status { status, what: lines.first().await })
+            Err(FetchError::Status { status, retry_after, what: lines.first().await })
         };
         tokio::time::timeout(within, whole).await.map_err(|_| FetchError::Silent { within })?
     }

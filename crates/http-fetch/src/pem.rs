@@ -60,6 +60,21 @@ pub fn private_key(content: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
         Error::NoItemsFound => "contains no PEM private key without a passphrase".to_owned(),
         error => format!("is not PEM: {error}"),
     })?;
+    of_supported_type(key)
+}
+
+/// The private key in the content of a file in PEM or DER, both of which libpq reads.
+///
+/// # Errors
+/// A message that is worded to follow the file name.
+pub fn private_key_or_der(content: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
+    match PrivateKeyDer::try_from(content) {
+        Ok(key) => of_supported_type(key.clone_key()),
+        Err(_) => private_key(content),
+    }
+}
+
+fn of_supported_type(key: PrivateKeyDer<'static>) -> Result<PrivateKeyDer<'static>, String> {
     let kinds = "RSA with at least 2048 bits, P-256, P-384, P-521 or Ed25519";
     any_supported_type(&key).map_err(|_| format!("contains no key of a supported type: use {kinds}"))?;
     Ok(key)

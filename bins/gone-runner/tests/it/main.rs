@@ -4,6 +4,7 @@
 
 mod calls;
 mod children;
+mod client_files;
 mod compat;
 mod faults;
 mod harness;

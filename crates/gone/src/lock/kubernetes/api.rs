@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::kubeconfig::Token;
-use super::throttle::Throttle;
+use super::throttle::{self, Throttle};
 use super::url::KubernetesUrl;
 use crate::error::LockError;
 use crate::lock::cas_store::millis;
@@ -69,7 +69,10 @@ impl Api {
         self.throttle.wait(Instant::now() + WATCH_TIME).await.map_err(|what| self.failed(&what))?;
         let request = self.request(Method::GET, &query, Bytes::new()).map_err(|what| self.failed(&what))?;
         self.fetch.lines(request, self.timeout).await.map_err(|error| match error {
-            FetchError::Status { status, .. } => self.refused("watch", status, "the watch was refused"),
+            FetchError::Status { status, retry_after, .. } => {
+                self.throttle.pause_watches(retry_after.as_deref().and_then(throttle::seconds));
+                self.refused("watch", status, "the watch was refused")
+            }
             error => self.failed(&error.to_string()),
         })
     }

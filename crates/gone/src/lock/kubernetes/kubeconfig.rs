@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
 use serde_json::Value;
 
 const LARGEST: u64 = 16 << 20;
@@ -48,6 +49,13 @@ pub(super) fn usual_files() -> Vec<PathBuf> {
     files.into_iter().filter(|path| path.exists()).collect()
 }
 
+/// Whether `KUBECONFIG` selects a context. In a Pod, kubectl then prefers that to the service account.
+pub(super) fn is_selected_by_variable() -> bool {
+    // A file that cannot be read counts, so that its error is shown and the lease is not taken in another cluster.
+    let selects = |path: &PathBuf| parse(path).map_or(true, |file| text(&file, "current-context").is_some());
+    std::env::var_os("KUBECONFIG").is_some_and(|list| !list.is_empty()) && usual_files().iter().any(selects)
+}
+
 impl Context {
     /// The named context, or else the current one. Of each name, the first file counts.
     pub(super) fn read(paths: &[PathBuf], name: Option<&str>) -> Result<Self, String> {
@@ -89,11 +97,36 @@ impl Context {
 
 fn parse(path: &Path) -> Result<Value, String> {
     let text = text_file::read(path, LARGEST).map_err(|error| format!("the kubeconfig {error}"))?;
+    // Like kubectl, this reads only the first document, so a `---` at the end does no harm.
+    let Some(document) = serde_yaml_ng::Deserializer::from_str(&text).next() else { return Ok(Value::Null) };
+
     // The parser's own message may quote a token.
-    serde_yaml_ng::from_str(&text).map_err(|error| {
+    let mut file = Value::deserialize(document).map_err(|error| {
         let line = error.location().map(|place| format!(" at line {}", place.line())).unwrap_or_default();
         format!("the kubeconfig {} is not valid YAML{line}", path.display())
-    })
+    })?;
+    apply_merge_keys(&mut file);
+    Ok(file)
+}
+
+/// Replaces each `<<` by the entries of the mappings that it names. A key that is already there wins. The parser's
+/// own `apply_merge` misses a merged mapping that has a `<<` itself.
+fn apply_merge_keys(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(apply_merge_keys),
+        Value::Object(entries) => {
+            entries.values_mut().for_each(apply_merge_keys);
+
+            let sources = match entries.remove("<<") {
+                Some(Value::Array(sources)) => sources,
+                source => Vec::from_iter(source),
+            };
+            for (key, merged) in sources.iter().filter_map(Value::as_object).flatten() {
+                entries.entry(key).or_insert_with(|| merged.clone());
+            }
+        }
+        _ => {}
+    }
 }
 
 fn text<'a>(object: &'a Value, key: &str) -> Option<&'a str> {

@@ -113,6 +113,8 @@ impl LeaseObject {
         while let Some(line) = lines.next().await.map_err(|error| self.api.failed(&error.to_string()))? {
             let event: Value = serde_json::from_slice(&line).unwrap_or_default();
             if event["type"] == "ERROR" {
+                let retry_after = event["object"]["details"]["retryAfterSeconds"].as_u64();
+                self.api.throttle.pause_watches(retry_after.map(Duration::from_secs));
                 return Err(self.api.failed(event["object"]["message"].as_str().unwrap_or_default()));
             }
             notify();
@@ -166,6 +168,11 @@ impl CasStore for LeaseObject {
     async fn follow(&self, _: u64, notify: &(dyn Fn() + Send + Sync)) -> LockError {
         let mut failures = 0_u32;
         loop {
+            while !self.api.throttle.may_watch() {
+                tokio::time::sleep(WATCH_PAUSE).await;
+                notify();
+            }
+
             match tokio::time::timeout(WATCH_TIME + WATCH_PAUSE * 10, self.watch(notify)).await {
                 Ok(Err(error)) => {
                     failures = failures.saturating_add(1);

@@ -17,6 +17,13 @@ struct State {
     /// The end of the pause, and the refusal that began it.
     pause: Option<(Instant, String)>,
     held_until: Option<Instant>,
+    /// No watch begins before this time.
+    next_watch: Option<Instant>,
+}
+
+/// The time in a `Retry-After`, which Kubernetes always gives in seconds.
+pub(super) fn seconds(retry_after: &str) -> Option<Duration> {
+    retry_after.trim().parse().ok().map(Duration::from_secs)
 }
 
 impl Throttle {
@@ -32,10 +39,21 @@ impl Throttle {
     /// Begins a pause. A holder keeps it short enough for some more tries, or its job would be stopped.
     pub(super) fn pause(&self, retry_after: Option<&str>, refusal: String) {
         let (mut state, now) = (self.state(), Instant::now());
-        let asked = retry_after.and_then(|seconds| seconds.trim().parse().ok()).map(Duration::from_secs);
+        let asked = retry_after.and_then(seconds);
         let spare = state.held_until.and_then(|until| until.checked_duration_since(now)).map(|left| left / 4);
         let pause = asked.unwrap_or(PAUSES.0).min(spare.unwrap_or(PAUSES.1)).clamp(PAUSES.0 / 10, PAUSES.1);
         state.pause = Some((now + pause, refusal));
+    }
+
+    /// Begins a pause for watches alone, if the server has asked for one. A server whose cache is starting refuses
+    /// only those, and renewals must go on.
+    pub(super) fn pause_watches(&self, asked: Option<Duration>) {
+        self.state().next_watch = asked.map(|pause| Instant::now() + pause.min(PAUSES.1));
+    }
+
+    /// Whether the pause for watches is over.
+    pub(super) fn may_watch(&self) -> bool {
+        self.state().next_watch.is_none_or(|next| Instant::now() >= next)
     }
 
     /// Waits for the end of the pause. If that is after `latest`, it returns the refusal at once.

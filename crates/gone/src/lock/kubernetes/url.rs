@@ -1,4 +1,5 @@
-//! Parses `kubernetes://[NAMESPACE][?OPTIONS]`. What it leaves out comes from the Pod, or else from a kubeconfig.
+//! Parses `kubernetes://[NAMESPACE][?OPTIONS]`. What it leaves out comes from `KUBECONFIG`, the Pod, or
+//! `~/.kube/config`, in this order.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -49,7 +50,7 @@ impl KubernetesUrl {
                 return Err(wrong("give either server, or kubeconfig and context".into()));
             }
             (Some(server), _) => server.clone(),
-            (None, Some(server)) if !wants_kubeconfig => {
+            (None, Some(server)) if !wants_kubeconfig && !kubeconfig::is_selected_by_variable() => {
                 token.get_or_insert_with(|| Token::InFile(account.join("token")));
                 ca = Some(ca.map_or_else(|| read(url, &format!("{ACCOUNT}/ca.crt")), Ok)?);
                 server

@@ -115,7 +115,8 @@ fn of_service(service: &str) -> Result<Options, String> {
     for path in own.into_iter().chain(of_system) {
         let (text, title) = (read(&path)?, format!("[{service}]"));
         let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-        if lines.any(|line| line == title) {
+        // As in libpq, the rest of a title's line is ignored.
+        if lines.any(|line| line.starts_with(&title)) {
             let pairs = lines.take_while(|line| !line.starts_with('[')).map(|line| line.split_once('='));
             let mut pairs: Vec<_> = pairs
                 .collect::<Option<_>>()

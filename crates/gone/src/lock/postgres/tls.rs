@@ -66,9 +66,11 @@ impl Protection {
         // `require` used to check everything, so its users are told what is no longer checked.
         let verifier = Verifier::new(roots, with_system, check, is_required);
 
-        let versions = [("TLSv1.2", &TLS12), ("TLSv1.3", &TLS13)].into_iter().filter(|(name, _)| {
-            get("ssl_min_protocol_version").is_none_or(|least| *name >= least)
-                && get("ssl_max_protocol_version").is_none_or(|most| *name <= most)
+        let least = get("ssl_min_protocol_version").map(str::to_ascii_lowercase);
+        let most = get("ssl_max_protocol_version").map(str::to_ascii_lowercase);
+        let versions = [("tlsv1.2", &TLS12), ("tlsv1.3", &TLS13)].into_iter().filter(|(name, _)| {
+            least.as_deref().is_none_or(|least| *name >= least)
+                && most.as_deref().is_none_or(|most| *name <= most)
         });
         let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_protocol_versions(&versions.map(|(_, version)| version).collect::<Vec<_>>())
@@ -83,7 +85,7 @@ impl Protection {
             (None, _) => builder.with_no_client_auth(),
             (Some(_), None) => return Err("sslcert and sslkey go together".to_owned()),
             (Some(chain), Some(key)) => {
-                let (chain, key) = (read(&chain, pem::certificates)?, read(&key, pem::private_key)?);
+                let (chain, key) = (read(&chain, pem::certificates)?, read(&key, pem::private_key_or_der)?);
                 builder.with_client_cert_resolver(pem::identity(chain, &key)?)
             }
         };
