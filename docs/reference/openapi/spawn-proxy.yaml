@@ -2689,6 +2689,9 @@ components:
           type: boolean
         sync:
           $ref: '#/components/schemas/Sync'
+        check_error:
+          type: string
+          description: Why the health check fails. Present while the node is used because no other node passes.
     Sync:
       type: object
       required:

@@ -33,6 +33,9 @@ pub(super) struct NodeView {
     primary: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     sync: Option<SyncView>,
+    /// Why its health check fails, while it is used anyway.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    check_error: Option<String>,
 }
 
 /// Why a node is not known to be in sync.
@@ -128,6 +131,7 @@ impl NodeView {
     pub(super) fn of_entry(entry: &NodeEntry) -> Self {
         Self {
             draining: entry.draining,
+            check_error: entry.node_state.tolerated_failure(),
             primary: entry.node.active && entry.node_state.role.is_primary(),
             ..Self::from(&entry.node)
         }

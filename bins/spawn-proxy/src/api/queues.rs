@@ -50,7 +50,7 @@ fn state(entry: &NodeEntry, pending: u64, parked: bool) -> QueueState {
         QueueState::Maintenance
     } else if entry.node.active && entry.node_state.role.is_out_of_sync() {
         QueueState::OutOfSync
-    } else if !entry.node_state.is_healthy() || (entry.node_state.is_waiting() && pending > 0) {
+    } else if !entry.node_state.is_usable() || (entry.node_state.is_waiting() && pending > 0) {
         QueueState::Waiting
     } else {
         QueueState::Flowing

@@ -70,6 +70,10 @@ fn node(entry: &NodeEntry, queue: Option<&QueueView>) -> Part {
         None => sync.message.clone(),
     });
     let (state, detail) = match (queue.state, sync.map(|sync| sync.state)) {
+        ("flowing" | "waiting", _) if let Some(error) = entry.node_state.tolerated_failure() => (
+            "unhealthy",
+            Some(format!("its health check fails ({error}); it is used because no other node passes")),
+        ),
         ("flowing" | "waiting", _) if !entry.node_state.is_healthy() => ("down", queue.last_error.clone()),
         ("flowing", Some(Status::InDoubt)) => ("in-doubt", message),
         ("flowing", _) if entry.draining => ("draining", Some(backlog)),

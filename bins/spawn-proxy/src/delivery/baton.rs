@@ -49,7 +49,7 @@ impl Attempt {
         if let Some(held) = self.baton.take() {
             self.baton.set(Some(held));
             let began = Instant::now();
-            while self.node_state.is_healthy() && began.elapsed() < LONGEST_TURN {
+            while self.node_state.is_usable() && began.elapsed() < LONGEST_TURN {
                 sleep(LOOK_EVERY).await;
                 self.node_state.ask_for_check();
             }

@@ -413,6 +413,6 @@ impl Deliverer {
         self.worker.shared.driver().refresh();
         let pending = !self.schedule.is_empty();
         self.node_state.set_limited_by_order(self.schedule.is_limited_by_order());
-        self.node_state.set_waiting(pending && (!self.node_state.is_healthy() || self.schedule.is_probing()));
+        self.node_state.set_waiting(pending && (!self.node_state.is_usable() || self.schedule.is_probing()));
     }
 }

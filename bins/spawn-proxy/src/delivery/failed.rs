@@ -7,11 +7,11 @@ use std::time::SystemTime;
 
 use http::StatusCode;
 use replication::{Decision, Event};
-use update_log::{FailedAttempt, WriteResponse};
+use update_log::{FailedAttempt, Write, WriteResponse};
 
 use super::attempt::{Attempt, AttemptResult, RECORD_RETRY_DELAY, is_lasting};
 use super::retry::{self, AttemptOutcome};
-use crate::config::{Ack, Mode};
+use crate::config::{Ack, Mode, ReloadableConfig};
 use crate::upstream::pool::ExchangeError;
 use crate::upstream::state::RequestKind;
 
@@ -121,16 +121,27 @@ impl Attempt {
         }
         self.shared().driver().send_from(
             &self.node_state,
-            Event::Failed { delivery: self.delivery(), client_waits: self.client_still_waits() },
+            Event::Failed { delivery: self.delivery(), client_waits: self.client_wants_refusal(status) },
             identity,
         )
     }
 
-    /// Whether the client is still waiting for an answer, and has not received a 202. One that has
-    /// not begun to wait is expected to for half of `--timeout`.
-    pub(super) fn client_still_waits(&self) -> bool {
-        let is_new = self.write.appended.is_some_and(|appended| appended.elapsed() < self.config.timeout / 2);
-        self.config.writes.ack != Ack::Queued
-            && self.write.tracker.as_ref().is_some_and(|tracker| tracker.is_awaited(is_new))
+    /// Whether the write may be rejected for the sake of its client. In broadcast mode it rather waits for a node
+    /// that is starting, as it does for one that is down.
+    fn client_wants_refusal(&self, status: u16) -> bool {
+        let waits_for_node = self.config.mode == Mode::Broadcast && self.node_state.is_starting(status);
+        self.client_still_waits() && !waits_for_node
     }
+
+    pub(super) fn client_still_waits(&self) -> bool {
+        has_waiting_client(&self.write, &self.config)
+    }
+}
+
+/// Whether the client is still waiting for an answer, and has not received a 202. One that has
+/// not begun to wait is expected to for half of `--timeout`.
+pub(super) fn has_waiting_client(write: &Write, config: &ReloadableConfig) -> bool {
+    let is_new = write.appended.is_some_and(|appended| appended.elapsed() < config.timeout / 2);
+    config.writes.ack != Ack::Queued
+        && write.tracker.as_ref().is_some_and(|tracker| tracker.is_awaited(is_new))
 }

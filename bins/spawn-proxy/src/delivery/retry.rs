@@ -25,6 +25,9 @@ use crate::upstream::state::OutcomeCounts;
 
 /// The pause after the first failure.
 pub const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// The pause after an attempt without a response, if the next one is the last. It outlasts a restart of workers,
+/// and is short because later writes wait too.
+pub(super) const PAUSE_BEFORE_LAST_ATTEMPT: Duration = Duration::from_millis(1500);
 /// After this many consecutive failures the node gets one write at a time.
 const PROBE_AFTER: u32 = 8;
 /// The longest `Retry-After` that is honoured with `path` ordering, where few other writes have to wait.
@@ -151,7 +154,7 @@ impl Attempts {
         self.in_a_row >= max_attempts
     }
 
-    /// Whether a passed health check may cut the back-off short: not before the node's `Retry-After` has
+    /// Whether the node's recovery may cut the back-off short: not before the node's `Retry-After` has
     /// passed.
     pub(super) fn may_go(&self, now: Duration) -> bool {
         self.not_before <= now
@@ -233,8 +236,8 @@ impl NodeFailures {
         self.in_a_row = 0;
     }
 
-    /// The node passed a health check: it can be probed at once.
-    pub(super) fn node_passed_check(&mut self) {
+    /// The node passes its health check again: it can be probed at once.
+    pub(super) fn node_recovered(&mut self) {
         self.probe_at = Duration::ZERO;
     }
 

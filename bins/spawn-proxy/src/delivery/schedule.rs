@@ -62,6 +62,8 @@ pub struct Schedule {
     due: BTreeSet<(Duration, Sequence)>,
     under_way: usize,
     node_failures: NodeFailures,
+    /// Whether the node failed its last health check.
+    is_node_failing: bool,
     /// The last failed write, until [`next`](Self::next) has decided what to do about it.
     failed: Option<Sequence>,
     /// The write that is in flight ahead of earlier ones, which the node keeps refusing.
@@ -79,6 +81,7 @@ impl Schedule {
             due: BTreeSet::new(),
             under_way: 0,
             node_failures: NodeFailures::default(),
+            is_node_failing: false,
             failed: None,
             instead: None,
         }
@@ -229,7 +232,7 @@ impl Schedule {
     fn second_opinion(&self, failed: Sequence) -> Option<Sequence> {
         let refused = |entry: &ScheduledWrite| entry.attempts.are_suspect(self.policy.max_attempts);
         let (first, entry) = self.entries.first_key_value()?;
-        if *first != failed || !refused(entry) {
+        if *first != failed || !refused(entry) || self.is_node_failing {
             return None;
         }
         let passed_over = |entry: &ScheduledWrite| refused(entry) && entry.state != WritePhase::Sent;
@@ -275,30 +278,48 @@ impl Schedule {
         }
     }
 
-    /// The node passed a health check. Decides whether the failures before it count, and ends the pauses
-    /// between attempts. Returns the writes that have failed too often and become dead letters.
+    /// The node passed a health check. Decides whether the failures before it count. Returns the writes that have
+    /// failed too often and become dead letters.
     pub fn node_passed_check(&mut self, now: Duration, outcome_counts: OutcomeCounts) -> Vec<Sequence> {
-        self.node_failures.node_passed_check();
+        if std::mem::take(&mut self.is_node_failing) {
+            // A last resort has been sent writes since its last failed check.
+            self.excuse_failures(outcome_counts);
+            self.end_back_offs(now);
+        }
+
         let mut hopeless = Vec::new();
-        let mut sooner = Vec::new();
         let only = self.entries.len() == 1;
         for (&sequence, entry) in &mut self.entries {
-            let WritePhase::Due(due) = entry.state else { continue };
-            if entry.attempts.node_passed_check(outcome_counts, only, self.policy.max_attempts) {
+            if matches!(entry.state, WritePhase::Due(_))
+                && entry.attempts.node_passed_check(outcome_counts, only, self.policy.max_attempts)
+            {
                 hopeless.push(sequence);
-            } else if due > now && entry.attempts.may_go(now) {
-                sooner.push((due, sequence));
             }
-        }
-        for (due, sequence) in sooner {
-            self.due.remove(&(due, sequence));
-            self.again(sequence, now);
         }
         hopeless
     }
 
+    /// Makes the failed writes due now, because the node has recovered. A node that has passed its checks all along
+    /// shows nothing new by passing another, and would use up the attempts of a write within one short fault.
+    fn end_back_offs(&mut self, now: Duration) {
+        self.node_failures.node_recovered();
+
+        let may_go = |sequence| self.entries.get(sequence).is_some_and(|entry| entry.attempts.may_go(now));
+        let waiting: Vec<_> =
+            self.due.iter().filter(|(due, sequence)| *due > now && may_go(sequence)).copied().collect();
+        for (due, sequence) in waiting {
+            self.due.remove(&(due, sequence));
+            self.again(sequence, now);
+        }
+    }
+
     /// The node failed a health check, so the failures before it do not count.
     pub fn node_failed_check(&mut self, outcome_counts: OutcomeCounts) {
+        self.is_node_failing = true;
+        self.excuse_failures(outcome_counts);
+    }
+
+    fn excuse_failures(&mut self, outcome_counts: OutcomeCounts) {
         for entry in self.entries.values_mut() {
             entry.attempts.node_failed_check(entry.state == WritePhase::Sent, outcome_counts);
         }

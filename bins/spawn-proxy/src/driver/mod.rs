@@ -198,7 +198,7 @@ impl Driver {
         {
             let copied_at = node_state.copied_at.load(SeqCst);
             let now = Observation {
-                is_up: node_state.is_healthy() && !node_state.is_parked(),
+                is_up: node_state.is_usable() && !node_state.is_parked(),
                 in_maintenance: node.maintenance,
                 absences: node_state.role.absences(),
                 is_draining: *draining,

@@ -82,7 +82,7 @@ pub async fn ask(
     probe: &Probe,
 ) -> Option<Seen> {
     // The settings may have changed since the probe was taken.
-    (node_state.is_healthy() && is_allowed(config, probe.kind, &probe.target)).then_some(())?;
+    (node_state.is_usable() && is_allowed(config, probe.kind, &probe.target)).then_some(())?;
     let (is_state, deadline) = (probe.kind == ProbeKind::State, Instant::now() + config.health.timeout);
     let mut request = NodeRequest::get(&*probe.target, fields(probe));
     if config.host_of_node && !is_state || probe.host.is_none() {

@@ -31,11 +31,11 @@ enum DrainOutcome {
 }
 
 /// The outcome of a drain; `None` while it is in progress.
-fn ended(draining: &DrainingNode, has_all: bool, is_healthy: bool) -> Option<DrainOutcome> {
+fn ended(draining: &DrainingNode, has_all: bool, is_usable: bool) -> Option<DrainOutcome> {
     match (has_all, draining.leaves) {
         (true, true) => Some(DrainOutcome::Removed),
         (true, false) => Some(DrainOutcome::Maintenance),
-        (false, leaves) => (leaves && !is_healthy).then_some(DrainOutcome::Stranded),
+        (false, leaves) => (leaves && !is_usable).then_some(DrainOutcome::Stranded),
     }
 }
 
@@ -95,7 +95,7 @@ impl Nodes {
     /// Otherwise it goes into maintenance, as does a node whose removal was interrupted and never reported.
     pub(super) fn start_leaving(&self, editor: &Editor, id: &NodeId) -> (Node, Option<DrainingNode>) {
         let known = editor.stored.nodes.iter().find(|node| node.id == *id && node.active);
-        if let Some(node) = known.filter(|node| !node.maintenance && self.is_healthy(id)) {
+        if let Some(node) = known.filter(|node| !node.maintenance && self.is_usable(id)) {
             return (node.clone(), Some(DrainingNode { id: id.clone(), last: self.last(), leaves: true }));
         }
         let node = known.cloned().unwrap_or_else(|| Node::new(id.clone()));
@@ -103,8 +103,8 @@ impl Nodes {
     }
 
     /// Whether the node is healthy. An unknown one counts as healthy.
-    fn is_healthy(&self, id: &NodeId) -> bool {
-        self.shared.table.load().get(id).is_none_or(|entry| entry.node_state.is_healthy())
+    fn is_usable(&self, id: &NodeId) -> bool {
+        self.shared.table.load().get(id).is_none_or(|entry| entry.node_state.is_usable())
     }
 
     /// Sets drained nodes to maintenance or removes them. If that fails, the next call tries again.
@@ -119,7 +119,7 @@ impl Nodes {
 
             let has_all = self.shared.log.queue(id).is_none_or(|queue| queue.cursor.low().0 > draining.last)
                 || self.shared.log.is_parked(id);
-            let Some(ended) = ended(&draining, has_all, self.is_healthy(id)) else { continue };
+            let Some(ended) = ended(&draining, has_all, self.is_usable(id)) else { continue };
             let mut nodes = editor.stored.nodes.clone();
             match ended {
                 DrainOutcome::Removed => nodes.retain(|node| node.id != *id),

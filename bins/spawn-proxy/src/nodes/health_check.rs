@@ -1,18 +1,23 @@
-//! Health checks. Each active node has a background task for them; no client waits for a check.
+//! Health checks. Each active node has a background task for them. A request waits for a check only if
+//! it has no node to go to.
 
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::Backoff;
 use http::StatusCode;
 use http_body_util::{BodyExt, Limited};
 use http1::Fields;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::last_resort;
 use crate::config::HealthConfig;
+use crate::state::Shared;
 use crate::state::worker::Worker;
+use crate::upstream::health::Health;
 use crate::upstream::pool::{NodeRequest, Pool};
 use crate::upstream::state::NodeState;
 
@@ -20,46 +25,100 @@ use crate::upstream::state::NodeState;
 const MAX_MATCHED_BODY: usize = 1024 * 1024;
 /// Interval at which names are resolved again.
 const RESOLVE_EVERY: Duration = Duration::from_secs(30);
+/// The pauses between the checks of a node that is not healthy. They are short whatever the interval is, because
+/// the node is missed for as long as nobody notices that it is back.
+const RECHECKS: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+
+/// Why a check failed.
+struct CheckFailure {
+    error: String,
+    /// Whether the service itself responded, so that it may be able to serve other requests.
+    has_responded: bool,
+}
+
+impl CheckFailure {
+    fn no_response(error: impl std::fmt::Display) -> Self {
+        Self { error: error.to_string(), has_responded: false }
+    }
+}
 
 /// Checks a node until it is stopped.
 pub async fn watch<L>(worker: Rc<Worker<L>>, node_state: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
-    let resolving = resolve(&node_state);
-    let checking = async {
-        loop {
-            let begun = Instant::now();
-            let config = worker.shared.config.load().health.clone();
-            let error = check(&node_state, &config).await.err();
-            if report(&node_state, error) {
-                worker.shared.nodes_changed();
-            }
-            tokio::select! {
-                () = tokio::time::sleep_until(begun + config.interval) => {}
-                () = node_state.check_requested(begun) => {}
-            }
-        }
-    };
     tokio::select! {
-        () = checking => {}
-        () = resolving => {}
+        () = keep_checking(&worker.shared, &node_state) => {}
+        () = resolve(&node_state) => {}
         _ = stop.wait_for(|stop| *stop) => {}
     }
 }
 
-/// Returns whether the node's health has changed.
-fn report(node_state: &NodeState, error: Option<String>) -> bool {
-    let changed = node_state.checked(error.clone());
-    match error {
-        _ if !changed => {}
-        None => tracing::info!(node = %node_state.id, "node is healthy"),
-        Some(error) => {
-            tracing::warn!(node = %node_state.id, %error, "node failed its health check: no more traffic")
+async fn keep_checking<L>(shared: &Shared<L>, node_state: &NodeState) {
+    let mut rechecks = RECHECKS;
+    loop {
+        let begun = Instant::now();
+        let config = shared.config.load().health.clone();
+        let (health, error) = assess(shared, node_state, &config).await;
+        publish(shared, node_state, health, error);
+
+        let pause = if health == Health::Healthy {
+            rechecks.reset();
+            config.interval
+        } else {
+            // During an outage every request asks for a check, which must not flood a node that is starting.
+            tokio::time::sleep_until(begun + RECHECKS.first()).await;
+            rechecks.next(1.0)
+        };
+        tokio::select! {
+            () = tokio::time::sleep_until(begun + pause) => {}
+            () = node_state.check_requested(begun) => {}
         }
     }
-    changed
+}
+
+/// Checks the node. Returns its health, and why the check failed.
+async fn assess<L>(
+    shared: &Shared<L>,
+    node_state: &NodeState,
+    config: &HealthConfig,
+) -> (Health, Option<String>) {
+    let applied_before = node_state.applied_before();
+    let Err(failure) = check(node_state, config).await else { return (Health::Healthy, None) };
+
+    let table = shared.table.load_full();
+    let passes_check = async |other: &NodeState| check(other, config).await.is_ok();
+    let is_needed = failure.has_responded
+        && last_resort::is_needed(&table, node_state, applied_before, passes_check).await;
+
+    (if is_needed { Health::LastResort } else { Health::Down }, Some(failure.error))
+}
+
+/// Stores the result of a check, and announces a change of health.
+fn publish<L>(shared: &Shared<L>, node_state: &NodeState, health: Health, error: Option<String>) {
+    let before = node_state.checked(health, error.clone());
+    if before == health {
+        return;
+    }
+
+    let node = &node_state.id;
+    let error = error.unwrap_or_default();
+    match health {
+        Health::Healthy => tracing::info!(%node, "node is healthy"),
+        Health::Down => tracing::warn!(%node, %error, "node failed its health check: no more traffic"),
+        Health::LastResort => {
+            tracing::warn!(%node, %error, "node failed its health check, and is used anyway because no other node passes");
+        }
+    }
+    shared.nodes_changed();
+
+    // The others have the same fault, or the same repair, or are no longer needed.
+    if before == Health::LastResort || health == Health::LastResort {
+        let table = shared.table.load();
+        let others = table.entries().iter().filter(|entry| entry.node.id != *node);
+        others.for_each(|entry| entry.node_state.check_now());
+    }
 }
 
 /// Runs one check, always on a new connection, to verify that the node accepts connections.
-async fn check(node_state: &NodeState, config: &HealthConfig) -> Result<(), String> {
+async fn check(node_state: &NodeState, config: &HealthConfig) -> Result<(), CheckFailure> {
     let mut fields = Fields::default();
     fields.push("host", config.host.as_ref().unwrap_or(&node_state.header));
     fields.push("user-agent", "spawn-proxy health check");
@@ -67,15 +126,15 @@ async fn check(node_state: &NodeState, config: &HealthConfig) -> Result<(), Stri
     let (pool, mut rest) = (Pool::default(), None);
     let verdict = async {
         let answer =
-            pool.exchange(node_state, request, config.timeout).await.map_err(|error| error.to_string())?;
+            pool.exchange(node_state, request, config.timeout).await.map_err(CheckFailure::no_response)?;
         let body = rest.insert(Limited::new(answer.body, MAX_MATCHED_BODY));
         check_status(answer.head.status, config.strict)?;
         let Some(regexp) = &config.regexp else { return Ok(()) };
-        let body = body.collect().await.map_err(|error| error.to_string())?;
+        let body = body.collect().await.map_err(CheckFailure::no_response)?;
         if regexp.is_match(&body.to_bytes()) {
             Ok(())
         } else {
-            Err(format!("the answer does not match '{regexp}'"))
+            Err(CheckFailure { error: format!("the answer does not match '{regexp}'"), has_responded: true })
         }
     };
     let verdict = tokio::time::timeout(config.timeout, verdict).await;
@@ -86,13 +145,21 @@ async fn check(node_state: &NodeState, config: &HealthConfig) -> Result<(), Stri
         }
         pool.close().await;
     }));
-    verdict.unwrap_or_else(|_| Err(format!("no complete answer within {:?}", config.timeout)))
+    verdict.unwrap_or_else(|_| {
+        Err(CheckFailure::no_response(format!("no complete answer within {:?}", config.timeout)))
+    })
 }
 
 /// With a configured URL (`strict`), only 2xx and 3xx pass; otherwise anything below 500 does.
-fn check_status(status: StatusCode, strict: bool) -> Result<(), String> {
+fn check_status(status: StatusCode, strict: bool) -> Result<(), CheckFailure> {
     let fine = if strict { status.is_success() || status.is_redirection() } else { status.as_u16() < 500 };
-    if fine { Ok(()) } else { Err(format!("answered {status}")) }
+    if fine {
+        return Ok(());
+    }
+
+    // With these, a web server in front of the service says that the service did not respond.
+    let is_from_gateway = [StatusCode::BAD_GATEWAY, StatusCode::GATEWAY_TIMEOUT].contains(&status);
+    Err(CheckFailure { error: format!("answered {status}"), has_responded: !is_from_gateway })
 }
 
 /// Resolves the name of a node periodically, so that pools close connections to addresses that it no longer

@@ -164,7 +164,7 @@ fn backlogs(shared: &Shared, max_lag: Duration) -> Vec<NodeBacklog> {
         let copied_to = clone.map(|clone| clone.to.clone());
         let is_out_of_sync = node_state.role.is_out_of_sync();
         let served =
-            !entry.node.maintenance && node_state.is_healthy() && !node_state.is_waiting() && !is_out_of_sync;
+            !entry.node.maintenance && node_state.is_usable() && !node_state.is_waiting() && !is_out_of_sync;
         let lag = node_state.lag();
         let flows = served && copied_to.is_none() && lag <= max_lag;
         let bytes = shared.log.queue(&entry.node.id)?.bytes;

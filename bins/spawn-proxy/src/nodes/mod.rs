@@ -11,6 +11,7 @@ pub mod drain;
 pub mod health_check;
 mod idle;
 pub mod jobs;
+mod last_resort;
 pub mod log_pressure;
 pub mod plan;
 pub(crate) mod storage;

@@ -98,7 +98,7 @@ impl<'a, L> ReadChoice<'a, L> {
             let showing = floor.showing();
             let is_settled = level.settle(floor);
             let is_usable =
-                |entry: &&NodeEntry| entry.node_state.is_healthy() && !self.failed.contains(&entry.node.id);
+                |entry: &&NodeEntry| entry.node_state.is_usable() && !self.failed.contains(&entry.node.id);
             showing.filter(|role| {
                 !is_settled
                     || table
@@ -204,7 +204,7 @@ impl<'a, L> ReadChoice<'a, L> {
     /// Waits until a node may serve the read.
     ///
     /// # Errors
-    /// `last`, or else 503: at once if there is no node to wait for, and otherwise after `--timeout`.
+    /// `last`, or else 503: after one more check if there is no node to wait for, and otherwise after `--timeout`.
     pub(super) async fn wait(&mut self, last: &mut Option<Refusal>) -> Result<(), Refusal> {
         let deadline = self.deadline();
         let any = |test: &dyn Fn(&NodeTable, &NodeEntry) -> bool| {
@@ -231,6 +231,9 @@ impl<'a, L> ReadChoice<'a, L> {
             }
             return Ok(());
         }
+        if Instant::now() < deadline && self.shared.table.load_full().has_node_returned(&self.failed).await {
+            return Ok(());
+        }
         Err(last.take().unwrap_or_else(|| self.unavailable(has_hope())))
     }
 
@@ -251,7 +254,7 @@ impl<'a, L> ReadChoice<'a, L> {
             ),
             None => Refusal::unavailable(
                 "No node can serve this read",
-                "There is no node, or every node is inactive, in maintenance, out of sync or failing its health check",
+                "There is no node, or every node is inactive, in maintenance, out of sync or down",
             ),
         }
     }

@@ -153,6 +153,7 @@ impl StoredWrite {
             && config.writes.unanimous_answer
             && let Some(at) =
                 self.required.weigh(shared, tracker, &reports, |acks| acks.refusal_of_majority())
+            && !is_from_starting_node(shared, &reports[at])
             && let Some(refusal) = reports[at].answer.clone()
             && shared.driver().reject(self.sequence, refusal.clone(), true).await
         {
@@ -274,4 +275,9 @@ fn to_client(answer: &WriteResponse) -> Option<Answer> {
         body,
         upgrade: None,
     })
+}
+
+/// Whether a refusal only says that its node is not ready, which is no reason to reject the write.
+fn is_from_starting_node(shared: &Shared, refusal: &Report) -> bool {
+    shared.table.load().get(&refusal.node).is_some_and(|entry| entry.node_state.is_starting(refusal.status))
 }

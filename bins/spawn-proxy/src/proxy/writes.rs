@@ -84,12 +84,15 @@ pub async fn store(
         let NodeEntry { node, node_state, .. } = entry;
         node.active
             && !node.maintenance
-            && node_state.is_healthy()
+            && node_state.is_usable()
             && !node_state.is_parked()
             && !node_state.role.is_out_of_sync()
     };
-    if !takes_202 && !shared.table.load().entries().iter().any(may_lead) {
-        let info = "No node can be primary: each is inactive, in maintenance, out of sync or failing its health check";
+    if !takes_202
+        && !shared.table.load().entries().iter().any(may_lead)
+        && !Box::pin(shared.table.load_full().has_node_returned(&[])).await
+    {
+        let info = "No node can be primary: each is inactive, in maintenance, out of sync or down";
         return Err(Refusal::unavailable("The update was not taken, and no node got it", info).closing());
     }
     let mut reserved = shared.buffer.reserve();

@@ -33,7 +33,7 @@ pub(super) async fn send(follower: Arc<Follower>) {
         for (id, own) in &follower.lock().active {
             match own.node_state.role.absences() {
                 absences if absences == own.reported_absences => drop(announced.remove(id)),
-                absences if own.node_state.is_healthy() => back.push((id.clone(), absences)),
+                absences if own.node_state.is_usable() => back.push((id.clone(), absences)),
                 absences if announced.get(id).is_none_or(|(known, _)| *known != absences) => {
                     announced.insert(id.clone(), (absences, Instant::now()));
                     gone.push(id.to_string());

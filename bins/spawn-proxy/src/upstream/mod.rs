@@ -5,6 +5,7 @@ pub mod body;
 pub mod body_relay;
 pub mod dictionary;
 pub mod headers;
+pub mod health;
 pub mod pool;
 pub mod route;
 pub(crate) mod scratch;

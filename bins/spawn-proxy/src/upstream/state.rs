@@ -14,6 +14,7 @@ use tokio::sync::{Notify, watch};
 use update_log::ReadCounter;
 
 use super::dictionary::Dictionary;
+use super::health::{Health, SharedHealth};
 use crate::config::tls::upstream::NodeTls;
 
 /// Request counts by kind, as the legacy program counted them: `set` is POST, PUT, PATCH and so on.
@@ -95,7 +96,9 @@ pub struct NodeState {
     /// address and no name.
     pub addresses: ArcSwapOption<Vec<IpAddr>>,
     epoch: Instant,
-    healthy: AtomicBool,
+    health: SharedHealth,
+    /// The first write that it lacked when it last became healthy.
+    recovered_before: AtomicU64,
     check_now: Notify,
     check_soon: Notify,
     checks: watch::Sender<CheckResult>,
@@ -147,7 +150,8 @@ impl NodeState {
             tls: ArcSwapOption::empty(),
             addresses: ArcSwapOption::empty(),
             epoch,
-            healthy: AtomicBool::new(true),
+            health: SharedHealth::new(Health::Healthy),
+            recovered_before: AtomicU64::new(0),
             check_now: Notify::new(),
             check_soon: Notify::new(),
             checks: watch::Sender::default(),
@@ -167,15 +171,40 @@ impl NodeState {
         }
     }
 
-    /// Whether the node may be sent requests.
+    /// Whether the node passed its last check, and no connection to it has failed since.
     pub fn is_healthy(&self) -> bool {
-        self.healthy.load(Relaxed)
+        self.health.is(Health::Healthy)
+    }
+
+    /// Whether the node may be sent requests: it is healthy, or a last resort.
+    pub fn is_usable(&self) -> bool {
+        !self.health.is(Health::Down)
+    }
+
+    /// Whether the node is used although it fails its check.
+    pub fn is_last_resort(&self) -> bool {
+        self.health.is(Health::LastResort)
+    }
+
+    /// Whether a response with this status, together with the failing check, says that the node is not ready yet.
+    pub fn is_starting(&self, status: u16) -> bool {
+        status == http::StatusCode::SERVICE_UNAVAILABLE && self.is_last_resort()
+    }
+
+    /// Why the check of a last resort fails; `None` for any other node.
+    pub fn tolerated_failure(&self) -> Option<String> {
+        self.checks.borrow().error.clone().filter(|_| self.is_last_resort())
+    }
+
+    /// The first write that the node lacked when it last became healthy; 0 if it has always been.
+    pub fn recovered_before(&self) -> u64 {
+        self.recovered_before.load(Relaxed)
     }
 
     /// A request could not connect to the node. The node is taken out until a check passes, and a check
     /// starts at once.
     pub fn unreachable(&self) {
-        if self.healthy.swap(false, Relaxed) {
+        if self.health.replace(Health::Down) != Health::Down {
             self.role.went_away();
             tracing::warn!(node = %self.id, "cannot reach the node, taking it out until a health check passes");
             self.check_now.notify_one();
@@ -186,6 +215,11 @@ impl NodeState {
     /// traffic, but is checked at once. This causes at most one check a second.
     pub fn ask_for_check(&self) {
         self.check_soon.notify_one();
+    }
+
+    /// Has the node checked at once.
+    pub fn check_now(&self) {
+        self.check_now.notify_one();
     }
 
     /// Whether a client may see at once what the node applies, because it has an open tunnel to the node.
@@ -221,15 +255,19 @@ impl NodeState {
         }
     }
 
-    /// Stores the result of a check. Returns whether the health of the node has changed.
-    pub fn checked(&self, error: Option<String>) -> bool {
-        let healthy = error.is_none();
-        let changed = self.healthy.swap(healthy, Relaxed) != healthy;
-        if changed && !healthy {
+    /// Stores the result of a check. Returns the health before it.
+    pub fn checked(&self, health: Health, error: Option<String>) -> Health {
+        if health == Health::Healthy && !self.is_healthy() {
+            self.recovered_before.store(self.applied_before(), Relaxed);
+        }
+
+        let before = self.health.replace(health);
+        if before.is_absence(health) {
             self.role.went_away();
         }
+
         self.checks.send_modify(|last| *last = CheckResult { number: last.number + 1, error });
-        changed
+        before
     }
 
     /// Has the node checked at once, and waits for the result.

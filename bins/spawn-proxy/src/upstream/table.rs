@@ -1,10 +1,16 @@
 //! The table of nodes for the data path. It is immutable, and replaced as a whole.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use common::node::{Node, NodeId};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 
 use super::state::NodeState;
+
+/// The longest that a request waits for the checks of nodes that are down.
+const RECHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One row of the table.
 #[derive(Debug, Clone)]
@@ -19,14 +25,14 @@ pub struct NodeEntry {
 }
 
 impl NodeEntry {
-    /// Whether the node may get reads: it is active and healthy, and neither drained, parked nor in
-    /// maintenance.
+    /// Whether the node is meant to get reads: it is active, and neither drained, parked nor in maintenance.
+    pub fn is_in_service(&self) -> bool {
+        self.node.active && !self.node.maintenance && !self.draining && !self.node_state.is_parked()
+    }
+
+    /// Whether the node may get reads: it is in service, and not down.
     pub fn serves_reads(&self) -> bool {
-        self.node.active
-            && !self.node.maintenance
-            && !self.draining
-            && !self.node_state.is_parked()
-            && self.node_state.is_healthy()
+        self.is_in_service() && self.node_state.is_usable()
     }
 
     /// Whether it may, and nothing says that it differs from the others.
@@ -66,8 +72,29 @@ impl NodeTable {
         self.entries.iter().find(|entry| entry.node.id == *id)
     }
 
+    /// For a request that has found no node: checks those that are down, because one may be back since its last
+    /// check, as in a rolling restart. Returns whether one is. Nodes in `except` are left out.
+    pub async fn has_node_returned(&self, except: &[NodeId]) -> bool {
+        let could_serve = |entry: &&NodeEntry| {
+            entry.is_in_service()
+                && !entry.node_state.role.is_out_of_sync()
+                && !except.contains(&entry.node.id)
+        };
+        let checks: FuturesUnordered<_> =
+            self.entries.iter().filter(could_serve).map(|entry| is_usable_now(&entry.node_state)).collect();
+
+        checks.any(std::future::ready).await
+    }
+
     /// The nodes without their state, in configured order.
     pub fn nodes(&self) -> Vec<Node> {
         self.entries.iter().map(|entry| entry.node.clone()).collect()
     }
+}
+
+async fn is_usable_now(node_state: &NodeState) -> bool {
+    if !node_state.is_usable() {
+        node_state.check(RECHECK_TIMEOUT).await;
+    }
+    node_state.is_usable()
 }

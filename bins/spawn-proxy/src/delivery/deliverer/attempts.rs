@@ -6,14 +6,16 @@ use std::time::Duration;
 use common::queue::Sequence;
 use futures_util::FutureExt;
 use replication::Delivery;
-use update_log::{DeliveryOutcome, Write};
+use update_log::{DeliveryOutcome, DeliveryState, Write};
 
 use super::Deliverer;
 use crate::config::Mode;
 use crate::delivery::attempt::{self, Attempt, AttemptResult};
-use crate::delivery::retry::AttemptOutcome;
+use crate::delivery::failed::has_waiting_client;
+use crate::delivery::retry::{AttemptOutcome, PAUSE_BEFORE_LAST_ATTEMPT};
 use crate::delivery::schedule::NextAction;
 use crate::delivery::window::WindowEntry;
+use crate::state::worker::Worker;
 
 impl Deliverer {
     /// Sends the writes that are due. Returns the time until the next one is due.
@@ -25,12 +27,13 @@ impl Deliverer {
             // It may contain a value that the node has yet to learn, whatever the ordering says.
             let mut earlier = producers.iter().take_while(|producer| **producer < write.sequence);
             earlier.all(|producer| write.unanswered.contains(*producer))
+                && (node_state.is_healthy() || may_go_to_last_resort(&worker, write))
                 && worker
                     .shared
                     .driver()
                     .may_send(Delivery { node: &node_state.id, sequence: write.sequence.0 })
         };
-        while node_state.is_healthy() {
+        while node_state.is_usable() {
             let now = self.now();
             let may_go = |sequence| {
                 let passes = self.window.get(sequence).is_none_or(|one| may_send(&one.write));
@@ -96,6 +99,7 @@ impl Deliverer {
             self.window.failed(sequence, status, error);
         }
         let now = self.now();
+        let outcome = if status == 0 { self.after_no_response(sequence, outcome) } else { outcome };
         self.schedule.done(sequence, outcome, now, &mut self.rng);
         if outcome == AttemptOutcome::Finished {
             self.take_out(sequence);
@@ -106,6 +110,20 @@ impl Deliverer {
             self.node_state.set_queue_error(None);
         } else if gives_up {
             self.record_dead_letter(sequence);
+        }
+    }
+
+    /// A write that no node has accepted gets only one more attempt after one without a response, since it may crash
+    /// its handler. That attempt must not fall into the same restart of the node's workers.
+    fn after_no_response(&self, sequence: Sequence, outcome: AttemptOutcome) -> AttemptOutcome {
+        let is_last_attempt_next = matches!(outcome, AttemptOutcome::Failed { .. })
+            && self.worker.config().writes.unanimous_answer
+            && !is_delivered_anywhere(&self.worker, sequence);
+
+        if is_last_attempt_next {
+            AttemptOutcome::Failed { retry_after: Some(PAUSE_BEFORE_LAST_ATTEMPT) }
+        } else {
+            outcome
         }
     }
 
@@ -121,13 +139,21 @@ impl Deliverer {
     pub(super) fn apply_health_check(&mut self) {
         let error = self.checks.borrow_and_update().error.clone();
         if error.is_some() {
-            self.node_state.set_queue_error(error);
+            // The queue of a last resort goes on, and has errors of its own.
+            let queue_error = if self.node_state.is_usable() { self.last_write_error() } else { error };
+            self.node_state.set_queue_error(queue_error);
             self.schedule.node_failed_check(self.node_state.outcome_counts());
             return;
         }
         for sequence in self.schedule.node_passed_check(self.now(), self.node_state.outcome_counts()) {
             self.record_dead_letter(sequence);
         }
+    }
+
+    /// Why the last attempt at the first pending write failed.
+    fn last_write_error(&self) -> Option<String> {
+        let first = self.window.get(self.first()?)?;
+        Some(first.last_error.clone()).filter(|error| !error.is_empty())
     }
 
     fn record_dead_letter(&mut self, sequence: Sequence) {
@@ -152,4 +178,21 @@ impl Deliverer {
         tracing::error!(node = %self.node_state.id, %sequence, attempts, error = %one.last_error,
             "giving up on a write: it is now a dead letter");
     }
+}
+
+/// Whether a write may be sent to a node that fails its health check.
+///
+/// Such a node may be starting, and respond to everything with 404 or 500, which would end the write. That loses
+/// nothing if the client is told, or if another node has the write. Any other write may have been acknowledged with
+/// 202, so it waits for a node that passes its check.
+fn may_go_to_last_resort(worker: &Worker, write: &Write) -> bool {
+    has_waiting_client(write, &worker.config()) || is_delivered_anywhere(worker, write.sequence)
+}
+
+fn is_delivered_anywhere(worker: &Worker, sequence: Sequence) -> bool {
+    let mut is_delivered = false;
+    worker.shared.log.outcomes(sequence, &mut |outcome| {
+        is_delivered |= outcome.progress.state == DeliveryState::Delivered;
+    });
+    is_delivered
 }
