@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use update_log::{Observation, RedisOptions, Term};
 
 use super::reports::{self, Rivals};
-use super::{configured, loss, tables, views};
+use super::{configured, known_health, loss, tables, views};
 use crate::api::{self, Executor};
 use crate::config::LogConfig;
 use crate::config::tls::upstream::UpstreamTls;
@@ -98,6 +98,7 @@ impl Candidate {
         };
         // With nothing to compare, a node on probation would be let in before the first report has come.
         self.peers.reads_for(term.number()).into_iter().for_each(|probe| nodes.shared.offer_probe(probe));
+        known_health::adopt(&nodes.shared, &self.front);
         let resume = hold_deliveries(&nodes.shared);
         let workers = Workers::start(&spawner, jobs, &nodes.shared)?;
         watchers::start(&nodes, &spawner, self.log.max_pending_bytes);

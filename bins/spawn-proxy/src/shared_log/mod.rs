@@ -7,6 +7,7 @@
 
 mod configured;
 mod follower;
+mod known_health;
 mod lead;
 mod link;
 mod loss;
