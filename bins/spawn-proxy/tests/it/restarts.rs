@@ -75,16 +75,22 @@ fn drop_writes_for_a_second(node: &RecorderNode) {
     node.rule(Rule::new(Act::CloseBefore).writes().when(is_restarting));
 }
 
-#[tokio::test]
-async fn a_second_of_dropped_writes_makes_no_dead_letter() {
-    // With a single node, no other one accepts the write, and it has only two attempts.
-    for count in [3, 1] {
-        let nodes = RecorderNode::start_many(count);
-        let proxy = Flags::new().nodes(&nodes).start().await;
-        drop_writes_for_a_second(&nodes[0]);
+async fn write_outlasts_dropped_connections(mode: &str, nodes: &[RecorderNode]) {
+    let restarting = nodes.last().unwrap();
+    let proxy = Flags::new().nodes(nodes).and(&["--mode", mode]).start().await;
+    drop_writes_for_a_second(restarting);
 
-        assert_eq!(proxy.put("/note", "v").await.status, 200, "{count} node(s)");
-        eventually("the write to arrive", SOON, async || (nodes[0].applied() == 1).then_some(())).await;
-        assert!(proxy.results("/dead-letters").await.is_empty());
-    }
+    assert_eq!(proxy.put("/note", "v").await.status, 200);
+    eventually("the write to arrive", SOON, async || (restarting.applied() == 1).then_some(())).await;
+    assert!(proxy.results("/dead-letters").await.is_empty());
+}
+
+#[tokio::test]
+async fn passed_checks_do_not_use_up_the_attempts_at_a_node_that_drops_writes() {
+    write_outlasts_dropped_connections("primary", &RecorderNode::start_many(3)).await;
+}
+
+#[tokio::test]
+async fn the_two_attempts_of_a_write_that_no_node_has_outlast_a_second_of_drops() {
+    write_outlasts_dropped_connections("broadcast", &RecorderNode::start_many(1)).await;
 }
