@@ -142,7 +142,7 @@ fn sentinels(master: &RedisServer, ids: [&str; 3], dir: &TempDir) -> ([Process; 
             master.addr().port()
         );
         Program::new("redis-server")
-            .arg(dir.write(&format!("{port}.conf"), settings))
+            .arg(dir.write(format!("{port}.conf"), settings))
             .arg("--sentinel")
             .start()
     });
