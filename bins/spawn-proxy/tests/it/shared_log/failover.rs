@@ -1,12 +1,12 @@
 //! Changes of the leader that clients should not notice, and a Redis that loses commits or its replica.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use testkit::http::{ask, get};
 use testkit::{Act, RecorderNode, RedisServer, Rule, Store, TempDir, eventually};
 
-use super::{Database, flags, kill_and_end_lease, leader, leads};
+use super::{Database, HeldLease, flags, kill_and_end_lease, leader, leads};
 use crate::harness::{Flags, SOON};
 
 const QUICK: &str = "updates.takeover = '3s'";
@@ -202,25 +202,23 @@ async fn a_proxy_that_was_cut_off_from_two_nodes_does_not_unseat_them() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_does_not_wait_for_a_primary_that_its_proxy_knows_to_be_silent() {
-    const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
     let (server, dir) = (Store::Redis.share().await, TempDir::new());
     let mut nodes = RecorderNode::start_many(3);
-    let settings = format!("mode = 'primary'\nhealth-check.timeout = '{}s'", CHECK_TIMEOUT.as_secs());
-    let flags = flags(&server).nodes(&nodes).settings(&dir, &settings);
+    let settings = "mode = 'primary'\nhealth-check.timeout = '5s'\nupdates.takeover = '60s'";
+    let flags = flags(&server).nodes(&nodes).settings(&dir, settings);
     let mut first = flags.clone().spawn().await;
     let second = flags.start().await;
     assert_eq!(second.put("/k", "v").await.status, 200);
     second.caught_up().await;
 
-    // The leader is frozen too, so that it cannot move the role of primary.
-    first.process.signal(rustix::process::Signal::STOP);
-    nodes[0].pause();
-    let unreachable = format!("spawn_proxy_node_up{{node=\"{}\"}} 0", nodes[0].addr());
-    let began = std::time::Instant::now();
-    assert_eq!(second.put("/k", "w").await.status, 200);
-
-    // Its own check would begin with its term, after the lease of 4 s.
-    assert!(began.elapsed() < CHECK_TIMEOUT + Duration::from_secs(3), "{:?}", began.elapsed());
-    assert!(get(second.api, "/metrics").await.text().contains(&unreachable));
+    // Leader and primary fall silent together, and the follower finds that out while nobody takes its reports.
+    let lease = HeldLease::of(&first, &server).await;
     first.process.kill9();
+    nodes[0].pause();
+    second.healthy(nodes[0].addr(), false).await;
+
+    lease.end(&server).await;
+    let began = Instant::now();
+    assert_eq!(second.put("/k", "w").await.status, 200);
+    assert!(began.elapsed() < Duration::from_secs(4), "it took {:?}, as long as a check", began.elapsed());
 }
