@@ -10,6 +10,8 @@ use crate::row::Row;
 /// The pause between audits that decide nothing doubles from this.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// The longest pause while a node is kept from clients only because an audit could not compare it.
+const LONGEST_PAUSE_FOR_ADMISSION: Duration = Duration::from_secs(1);
 
 impl Audits {
     pub(super) fn note_end(&mut self, began: Duration, now: Duration) {
@@ -85,12 +87,21 @@ impl Step<'_> {
             repair_due.is_some_and(|due| due > audits.last_began) || judged().any(has_new_question);
         let has_old_reason = audits.is_wanted || repair_due.is_some() || judged().any(has_open_question);
 
-        // The pause must not delay the verdict on a difference whose grace ends sooner.
+        // Probes fail for as long as a machine is overloaded. Its node must not then wait as long again.
+        let awaits_admission =
+            |replica: &Replica| replica.record.probation && replica.checks.differences.is_empty();
+        let pause = if judged().any(awaits_admission) {
+            audits.pause.min(LONGEST_PAUSE_FOR_ADMISSION)
+        } else {
+            audits.pause
+        };
+
+        // Nor must the pause delay the verdict on a difference whose grace ends sooner.
         let differences = judged().flat_map(|replica| &replica.checks.differences);
         let ends_of_grace = differences.map(|difference| difference.since + self.group.policy.grace);
         let next = ends_of_grace
             .filter(|end| *end > audits.last_ended)
-            .fold(audits.last_ended + audits.pause, Duration::min);
+            .fold(audits.last_ended + pause, Duration::min);
 
         let has_been_quiet = self.now > audits.last_ended + LONGEST_PAUSE * 2;
         if has_new_reason || has_been_quiet {
@@ -114,4 +125,63 @@ fn has_new_question(replica: &Replica) -> bool {
 
 fn has_open_question(replica: &Replica) -> bool {
     replica.record.probation || replica.dispute().is_some() || !replica.checks.differences.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use common::delivery::Progress;
+    use common::node::NodeId;
+
+    use super::*;
+    use crate::{Effect, Event, Group, Ledger, Observation, Policy, Probe, ProbeKind, Seen, Status, Stored};
+
+    /// A log whose one write every node has finished.
+    struct QuietLog;
+
+    impl Ledger for QuietLog {
+        fn outcomes(&self, _: u64, _: &mut dyn FnMut(&NodeId, Progress, bool)) {}
+
+        fn tail(&self) -> u64 {
+            2
+        }
+
+        fn cursor(&self, _: &NodeId) -> u64 {
+            2
+        }
+
+        fn stored(&self, _: &NodeId) -> Stored {
+            Stored { probes: vec![Probe::new(ProbeKind::Made, "/a", 1)], newest: 1, ..Stored::default() }
+        }
+    }
+
+    #[test]
+    fn a_node_whose_probes_timed_out_for_a_while_is_admitted_soon_afterwards() {
+        let observed =
+            Observation { is_up: true, last: u64::MAX, applied_before: 2, ..Observation::default() };
+        let nodes = [1, 2].map(|port| (NodeId::new("h", port).unwrap(), observed));
+        let slow = &nodes[1].0;
+        let mut now = Duration::from_secs(1000);
+        let recovers = now + Duration::from_secs(17);
+
+        let mut group = Group::default();
+        group.step(now, Event::Configured(Policy { takes_out: true, ..Policy::default() }), &QuietLog);
+        group.step(now, Event::Nodes(&nodes), &QuietLog);
+        let mut effects = group.step(now, Event::Suspected(slow), &QuietLog);
+
+        while group.report(slow).unwrap().status == Status::Probation {
+            assert!(now < recovers + Duration::from_secs(2), "the node is still on probation");
+            now += Duration::from_millis(100);
+            for effect in std::mem::replace(&mut effects, group.step(now, Event::Tick, &QuietLog)) {
+                let Effect::Probe { node, round, .. } = effect else { continue };
+                let response =
+                    (node != *slow || now >= recovers).then_some(Seen { status: 200, ..Seen::default() });
+                effects.extend(group.step(
+                    now,
+                    Event::Probed { node: &node, round, responses: vec![response] },
+                    &QuietLog,
+                ));
+            }
+        }
+        assert!(now >= recovers, "the node was admitted without having been compared");
+    }
 }
