@@ -55,8 +55,12 @@ impl KubernetesUrl {
                 ca = Some(ca.map_or_else(|| read(url, &format!("{ACCOUNT}/ca.crt")), Ok)?);
                 server
             }
-            (None, _) => {
+            (None, pod_server) => {
                 let context = context(&given).map_err(wrong)?;
+                // The variable may be meant for the job, and runners in different clusters do not exclude each other.
+                if pod_server.is_some() && !wants_kubeconfig {
+                    tracing::warn!(target: "setup", "the lease is kept in the cluster that KUBECONFIG selects, which may not be this Pod's: confirm that with ?kubeconfig=PATH, or set the variable in the job's command instead");
+                }
                 if token.is_none() && client[0].is_none() {
                     (token, client) = context.credentials().map_err(wrong)?;
                 }
