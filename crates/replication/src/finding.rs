@@ -15,6 +15,9 @@ pub struct Record {
     pub(crate) unchecked: bool,
     /// Its answers to earlier writes are from before it was last out of sync, and count for nothing.
     pub(crate) since: u64,
+    /// When it last joined the running group or was declared in sync, in milliseconds since the Unix epoch. It may be a
+    /// copy of another node from then, so it is no second opinion on earlier findings.
+    pub(crate) joined_ms: u64,
     /// It gets writes first.
     pub(crate) primary: bool,
     /// The last write that it had when it was last known to have its data. Later ones prove nothing, since an
@@ -182,7 +185,7 @@ mod tests {
         let stored = r#"{"out_of_sync":{"finding":{"reason":"status","sequence":18,"status":404,"other":["h:1",201]},"found_ms":5,"first_wrong":18,"retried_before":null},"probation":true,"unchecked":true,"since":3,"primary":true}"#;
         let again = serde_json::to_string(&serde_json::from_str::<Record>(stored).unwrap()).unwrap();
         let newer = r#","left_at":null,"is_suspect":false,"first_failed":null"#;
-        assert_eq!(again.replace(newer, ""), stored);
+        assert_eq!(again.replace(newer, "").replace(r#""joined_ms":0,"#, ""), stored);
     }
 
     #[test]

@@ -32,13 +32,14 @@ impl Obstacle {
     pub(crate) fn explanation(self) -> String {
         match self {
             Self::LoneSource => {
-                "no second node confirms the one in sync, which may itself have lost data".into()
+                "no two nodes agreed against this one, so the other side may be the one that has lost data"
+                    .into()
             }
             Self::NoCheckedSource => "no other node is known to have kept its data".into(),
             Self::SourceLacksData => "the nodes in sync lack data that this one may have".into(),
             Self::SoleCopy(sequence) => {
                 format!(
-                    "this node has the only copy of write {sequence}, which its client was told is stored"
+                    "this node has the only copy of write {sequence} (GET /updates/{sequence}), which its client was told is stored: a clone loses it, unless you send it again afterwards"
                 )
             }
             Self::ClonesDoNotHelp => "several clones have not kept this node in sync".into(),
@@ -115,12 +116,9 @@ fn would_be_destroyed(comparison: &Comparison<'_>, row: &Row, source: usize, tar
 
 /// Whether two nodes agreed where the target differed, and still do.
 fn agree_against(comparison: &Comparison<'_>, pair: [usize; 2], target: Target<'_>) -> bool {
-    // A node that an operator has declared in sync since then was on the target's side, for all we know.
-    let finding = &target.out_of_sync.finding;
-    let disputed_write = finding.sequence.filter(|_| finding.reason != Reason::Missed);
-    let was_in_sync = |node: &usize| {
-        disputed_write.is_none_or(|sequence| comparison.replicas[*node].was_right_at(sequence))
-    };
+    // A clone of the source only repeats it, and a node that was declared in sync may be on the target's side.
+    let was_in_sync =
+        |node: &usize| comparison.replicas[*node].record.joined_ms < target.out_of_sync.found_ms;
     let differs = |row: &Row| {
         let is_answered = pair.iter().all(|node| row.is_answered_by(*node));
         is_answered && !row.is_refused() && !row.agree(pair[0], pair[1])

@@ -22,6 +22,7 @@ impl Step<'_> {
         if replica.record.out_of_sync.take().is_some() {
             tracing::warn!(node = %replica.id, "the node is in sync on the word of an operator");
             replica.record.since = replica.observed.applied_before.max(replica.writes.newest_answered + 1);
+            replica.record.joined_ms = self.now.as_millis() as u64;
 
             // What it lacks of the data so far is accepted, and must not take it out again. The audit withdraws the
             // excuse for what it has.

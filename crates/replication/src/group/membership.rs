@@ -79,6 +79,7 @@ impl Step<'_> {
             self.resume_service(node, oldest_pending);
             self.load_sample(probes);
         } else {
+            replica.record.joined_ms = self.now.as_millis() as u64;
             self.group.sample.joined(id);
             self.begin_probation(node);
         }

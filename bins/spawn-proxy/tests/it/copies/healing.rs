@@ -27,7 +27,7 @@ async fn choice(proxy: &Proxy, node: &Service, choice: &str) -> Vec<String> {
     let part = parts.iter().find(|part| part["name"] == node.addr.to_string()).unwrap();
 
     let detail = part["detail"].as_str().unwrap();
-    assert!(detail.contains("Healing waits for a person, because no second node"), "{detail}");
+    assert!(detail.contains("Healing waits for a person, because no two nodes"), "{detail}");
     let calls = detail.split(". ").find_map(|sentence| sentence.strip_prefix(choice)).expect(detail);
     calls.split(", ").map(str::to_owned).collect()
 }
@@ -76,6 +76,30 @@ async fn a_lone_primary_overwrites_nobody_and_status_names_the_calls_that_overru
         assert!(response.status < 300, "{call}: {}", response.text());
     }
     assert_eq!(proxy.get("/items/old").await.text(), "from before the proxy");
+}
+
+#[tokio::test]
+async fn a_clone_of_the_lone_node_is_no_second_opinion() {
+    let copies = three(false);
+    let flags = primary_mode(&copies).and(&["--timeout", "2s", "--heal", "--clone-command", "true"]);
+    let mut proxy = flags.spawn().await;
+    proxy.put("/items/a", "1").await;
+    copies[0].fail(Fault::Answers(409));
+    proxy.post("/counter", "").await;
+    proxy.out_of_sync(copies[1].addr).await;
+    proxy.out_of_sync(copies[2].addr).await;
+
+    assert_eq!(proxy.act(copies[1].addr, &format!("clone?from={}", copies[0].addr)).await.status, 202);
+    proxy.process.logs("clone finished").await;
+
+    eventually("healing to wait although two nodes are in sync", SOON, async || {
+        assert!(!proxy.process.log().iter().any(|line| line.contains(OVERWRITTEN)));
+        let clone = proxy.queue(copies[1].addr).await;
+        let next = proxy.queue(copies[2].addr).await["sync"]["next"].to_string();
+        (clone["state"] == "flowing" && clone["sync"].is_null() && next.contains("Healing waits"))
+            .then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]
