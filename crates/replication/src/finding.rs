@@ -168,9 +168,10 @@ impl Finding {
                 "It was out of sync when Redis lost the end of the log".to_owned()
             }
             Reason::Lost => format!("It lacks write {write}, which another node has and Redis has lost"),
-            Reason::Missed => format!(
-                "It may lack the writes from {write} on: it was inactive or not in the list of nodes, or a clone to it did not finish"
-            ),
+            Reason::Missed if write == 1 => {
+                "Nothing is known of its data: it is new and has no translation table, a clone to it did not finish, or it left before the first write".to_owned()
+            }
+            Reason::Missed => format!("It was inactive or not in the list of nodes, and has missed the writes from {write} on"),
             Reason::TableFull => format!("Its table of ids was full at write {write}"),
         }
     }

@@ -56,15 +56,15 @@ impl Group {
 
     /// Both sides of a difference, and the calls of the API that decide for each.
     pub(super) fn next_step(&self, id: &NodeId, finding: &Finding) -> String {
+        let path = api_path(id);
         let mut sentences = Vec::new();
         if let Some(obstacle) = self.healing.obstacle(id) {
             sentences.push(format!("Healing waits for a person, because {}", obstacle.explanation()));
         }
-        let path = api_path(id);
-        sentences.extend(first_step(finding, &path));
+        sentences.extend(self.first_step(id, finding));
 
-        let mut in_sync: Vec<&Replica> =
-            self.replicas.iter().filter(|replica| !replica.is_out_of_sync()).collect();
+        let (out_of_sync, mut in_sync): (Vec<&Replica>, Vec<&Replica>) =
+            self.replicas.iter().partition(|replica| replica.is_out_of_sync());
         in_sync
             .sort_by_key(|replica| (!replica.is_present(), !replica.may_be_source(), replica.record.primary));
         let Some(source) = in_sync.first().map(|replica| &replica.id) else {
@@ -74,23 +74,51 @@ impl Group {
             return sentences.join(". ");
         };
 
-        let out_of_sync = self.replicas.iter().filter(|replica| replica.is_out_of_sync());
-        sentences.push(format!(
-            "In sync: {}; out of sync: {}",
-            names(in_sync.iter().copied()),
-            names(out_of_sync)
-        ));
+        sentences.push(format!("In sync: {}; out of sync: {}", names(&in_sync), names(&out_of_sync)));
         sentences.push(format!("To overwrite this node with {source}: POST {path}/clone?from={source}"));
+
+        // Without its table of ids, even a node with the right data must not serve.
+        if may_be_new(finding) && self.policy.has_primary {
+            return sentences.join(". ");
+        }
         if in_sync.len() == 1 {
-            // It is deactivated first, because its answers would take this node out again.
+            // It is deactivated first, because its responses would take this node out again.
             let other = api_path(source);
             sentences.push(format!(
-                r#"To overwrite {source} with this node: PUT {other}?discard=true {{"active":false}}, POST {path}/in-sync, POST {other}/clone?from={id}"#
+                r#"To overwrite {source} with this node (no node serves between the first two calls): PUT {other}?discard=true {{"active":false}}, POST {path}/in-sync, POST {other}/clone?from={id}"#
             ));
         }
         sentences.push(format!("If the difference does not matter: POST {path}/in-sync"));
         sentences.join(". ")
     }
+
+    /// What to do before a clone, or instead of it.
+    fn first_step(&self, id: &NodeId, finding: &Finding) -> Option<String> {
+        Some(match finding.reason {
+            Reason::DeadLetter => "Repair the node and retry its dead letters, or clone it".to_owned(),
+            Reason::Ids if self.policy.has_primary => {
+                "If the service generates these ids, set a translate.min-length that covers them".to_owned()
+            }
+            Reason::Ids => {
+                "If the service generates these ids, use --mode primary, with a translate.min-length that covers them".to_owned()
+            }
+            Reason::TableFull => "Raise translate.max-ids first".to_owned(),
+            Reason::Missed if may_be_new(finding) => format!(
+                "If it is a known node under a new address, remove that address, DELETE /absent-nodes/{id}, and add it again with --moved-node OLD={id}"
+            ),
+            Reason::Missed => format!(
+                "If it has all earlier writes, and has got none of the later ones under another address, resend those while the log holds them: POST {}/sync?from={}",
+                api_path(id),
+                finding.sequence?
+            ),
+            _ => return None,
+        })
+    }
+}
+
+/// Whether the proxy knows nothing of the node's data. Resending all writes could then double every one.
+fn may_be_new(finding: &Finding) -> bool {
+    finding.reason == Reason::Missed && finding.sequence == Some(1)
 }
 
 fn status(replica: &Replica) -> Status {
@@ -107,26 +135,10 @@ fn status(replica: &Replica) -> Status {
     }
 }
 
-/// What to do before a clone, or instead of it.
-fn first_step(finding: &Finding, path: &str) -> Option<String> {
-    Some(match finding.reason {
-        Reason::DeadLetter => "Repair the node and retry its dead letters, or clone it".to_owned(),
-        Reason::Ids => {
-            "If the service generates these ids, use --mode primary, with a translate.min-length that covers them".to_owned()
-        }
-        Reason::TableFull => "Raise translate.max-ids first".to_owned(),
-        Reason::Missed => format!(
-            "If it has all earlier writes, resend the rest while the log holds them: POST {path}/sync?from={}",
-            finding.sequence?
-        ),
-        _ => return None,
-    })
-}
-
 fn api_path(id: &NodeId) -> String {
     format!("/nodes/{}/{}", id.host(), id.port())
 }
 
-fn names<'a>(replicas: impl Iterator<Item = &'a Replica>) -> String {
-    replicas.map(|replica| replica.id.as_str()).collect::<Vec<_>>().join(", ")
+fn names(replicas: &[&Replica]) -> String {
+    replicas.iter().map(|replica| replica.id.as_str()).collect::<Vec<_>>().join(", ")
 }

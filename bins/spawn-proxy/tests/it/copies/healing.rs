@@ -69,7 +69,10 @@ async fn a_lone_primary_overwrites_nobody_and_status_names_the_calls_that_overru
     .await;
     assert!(!proxy.process.log().iter().any(|line| line.contains(OVERWRITTEN)));
 
-    let overrule = format!("To overwrite {} with this node: ", copies[0].addr);
+    let overrule = format!(
+        "To overwrite {} with this node (no node serves between the first two calls): ",
+        copies[0].addr
+    );
     for call in choice(&proxy, &copies[1], &overrule).await {
         let words: Vec<&str> = call.split(' ').collect();
         let response = ask(words[0], words[1]).body(*words.get(2).unwrap_or(&"")).of(proxy.api).await;
