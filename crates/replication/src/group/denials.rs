@@ -24,19 +24,17 @@ impl Step<'_> {
     ) -> Option<Decision> {
         let has_failed = match reference(outcomes) {
             Some(reference) => reference.is_accepted() && self.gets_another_try(sequence, status, denied),
-            None => self.goes_no_further(sequence, denied.node, outcomes),
+            None => match self.group.leader(self.now, sequence, outcomes) {
+                // The role has moved while the write was in flight, so the new primary's response decides.
+                Some(leader) if leader != denied.node => return Some(Decision::Wait),
+                // A rejection would cost a node that may have applied the write.
+                leader => leader.is_some() && !self.may_any_have_applied(sequence, outcomes, denied.node),
+            },
         };
 
         // The other nodes will not see this write, so only an audit can show that the primary has lost its target.
         self.group.audits.is_wanted |= has_failed && may_show_loss(status);
         (!has_failed).then_some(Decision::Final)
-    }
-
-    /// Whether the denial of the node that has the write first decides for all. Not if any node may have applied the
-    /// write, since a rejection would cost that node.
-    fn goes_no_further(&self, sequence: u64, node: usize, outcomes: &[Outcome]) -> bool {
-        self.group.leader(self.now, sequence, outcomes) == Some(node)
-            && !self.may_any_have_applied(sequence, outcomes, node)
     }
 
     /// A node that denies a write which the primary has accepted is asked again, until the grace is over.
