@@ -208,13 +208,15 @@ impl<'a> Comparison<'a> {
 
     /// Whether the node may lack the last version of a resource, although that is not proven.
     fn raises_doubt(&self, row: &Row, node: usize) -> bool {
+        let returned_by = |node: usize| row.cells[node].found().map(|seen| seen.content);
+        let returned = returned_by(node);
         if row.has_other_version(node) {
-            return true;
+            // Two nodes with the same new version have both been upgraded.
+            return row.is_lacked_by(node) || !self.peers(node).any(|peer| returned_by(peer) == returned);
         }
 
         // Only another node can tell an old version from a service that does not return what was stored.
         let stored = row.probe.content;
-        let returned = row.cells[node].found().map(|seen| seen.content);
         let has_peers = self.peers(node).next().is_some();
         let may_be_old =
             has_peers && stored.zip(returned).is_some_and(|(stored, returned)| stored != returned);

@@ -67,7 +67,7 @@ impl SyncView {
     /// `None` for a node that is in sync, or of which its queue says all that is known.
     pub(super) fn of<L>(shared: &Shared<L>, entry: &NodeEntry) -> Option<Self> {
         let id = &entry.node.id;
-        let NodeReport { status: state, out_of_sync, next_step: next, has_odd_bodies, doubt } =
+        let NodeReport { status: state, out_of_sync, next_step: next, may_have_lost_data, doubt } =
             shared.local_driver()?.inspect(|group| group.report(id))?;
         if let Some(OutOfSync { finding, found_ms, .. }) = out_of_sync {
             let answers = finding
@@ -92,11 +92,11 @@ impl SyncView {
             Status::Probation => {
                 "It was away, and serves no clients until it has caught up and agreed with another node"
             }
-            Status::Unchecked if has_odd_bodies => {
-                "It alone keeps answering writes with a different body, so reads prefer other nodes. Outside an upgrade, compare its data"
+            Status::Unchecked if !may_have_lost_data => {
+                "It is unchecked, because it alone keeps answering writes with a different body, so reads prefer other nodes. Outside an upgrade, compare its data"
             }
             Status::Unchecked => {
-                "It was away, and nothing shows that it has kept its data, so reads prefer other nodes"
+                "It is unchecked: it was away, and nothing shows that it has kept its data, so reads prefer other nodes"
             }
             Status::InSync | Status::OutOfSync => return None,
         };

@@ -51,12 +51,24 @@ fn nodes<L>(shared: &Shared<L>) -> Section {
     let queue = |entry: &NodeEntry| queues.iter().find(|queue| queue.node() == entry.node.id.as_str());
     let parts: Vec<_> = in_order(shared, &table).into_iter().map(|entry| node(entry, queue(entry))).collect();
     let active = || table.entries().iter().filter(|entry| entry.node.active);
+    let is_good =
+        |entry: &&NodeEntry| parts.iter().any(|part| part.ok && part.name == entry.node.id.as_str());
+    let good = || table.entries().iter().filter(is_good);
     let counts = Counts {
-        good: parts.iter().filter(|part| part.ok).count(),
+        good: good().count(),
+        checked: good().filter(|entry| !is_unproven(shared, entry)).count(),
         all: parts.len(),
         counted: active().filter(|entry| !entry.node.maintenance).count(),
     };
     (parts, counts.obstacle(shared.config.load().writes.ack))
+}
+
+/// Whether the node may have lost its data while it was away. Bodies that differ do not count, or a rolling upgrade
+/// that waits for this status could never go on.
+fn is_unproven<L>(shared: &Shared<L>, entry: &NodeEntry) -> bool {
+    let report =
+        shared.local_driver().and_then(|driver| driver.inspect(|group| group.report(&entry.node.id)));
+    report.is_some_and(|report| report.may_have_lost_data)
 }
 
 fn node(entry: &NodeEntry, queue: Option<&QueueView>) -> Part {
@@ -91,6 +103,8 @@ fn node(entry: &NodeEntry, queue: Option<&QueueView>) -> Part {
 #[derive(Debug, Clone, Copy)]
 struct Counts {
     good: usize,
+    /// Those of them that are known to have their data.
+    checked: usize,
     /// With the inactive ones: after a clone that has failed, its target is one of those.
     all: usize,
     /// The nodes of which most or all must acknowledge a write.
@@ -100,13 +114,21 @@ struct Counts {
 impl Counts {
     fn obstacle(self, ack: Ack) -> Option<String> {
         // A takeover may leave one of the remaining nodes in doubt, which takes another to resolve.
-        let Self { good, all, counted } = self;
+        let Self { good, checked, all, counted } = self;
         let needed = match ack {
             Ack::All => return Some("with `--ack all`, writes wait for every node".to_owned()),
             Ack::Quorum => all.clamp(2, 3).max(counted / 2 + 2),
             Ack::First | Ack::Queued => all.clamp(2, 3),
         };
-        (good < needed).then(|| format!("{good} node(s) serve clients and keep up, and it takes {needed}"))
+        if good < needed {
+            return Some(format!("{good} node(s) serve clients and keep up, and it takes {needed}"));
+        }
+
+        (checked < 2).then(|| {
+            format!(
+                "{checked} node(s) are known to have their data, and it takes 2. Set health-check.state-url, or compare the unchecked nodes yourself and POST /nodes/HOST/PORT/in-sync"
+            )
+        })
     }
 }
 
@@ -197,7 +219,8 @@ mod tests {
 
     #[test]
     fn enough_nodes_must_remain_to_compare_and_to_acknowledge() {
-        let can_lose = |good, all, ack| Counts { good, all, counted: all }.obstacle(ack).is_none();
+        let can_lose =
+            |good, all, ack| Counts { good, checked: good, all, counted: all }.obstacle(ack).is_none();
         assert!(can_lose(2, 2, Ack::First) && can_lose(3, 3, Ack::First) && can_lose(3, 5, Ack::First));
         assert!(!can_lose(0, 0, Ack::First) && !can_lose(1, 1, Ack::First) && !can_lose(2, 3, Ack::First));
         assert!(can_lose(3, 3, Ack::Quorum) && can_lose(4, 5, Ack::Quorum));

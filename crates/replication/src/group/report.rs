@@ -32,8 +32,8 @@ pub struct NodeReport {
     pub out_of_sync: Option<OutOfSync>,
     /// What an operator can do about that; empty if it is not out of sync.
     pub next_step: String,
-    /// It is unchecked because it alone keeps answering writes with a different body.
-    pub has_odd_bodies: bool,
+    /// Nothing has shown that it kept its data while it was away. Otherwise it is unchecked only for its bodies.
+    pub may_have_lost_data: bool,
     /// The first write that it is in doubt about.
     pub doubt: Option<u64>,
 }
@@ -49,7 +49,7 @@ impl Group {
             status: status(replica),
             out_of_sync,
             next_step: next_step.unwrap_or_default(),
-            has_odd_bodies: replica.writes.odd_path.is_some(),
+            may_have_lost_data: replica.record.unchecked,
             doubt: replica.first_doubt(),
         })
     }

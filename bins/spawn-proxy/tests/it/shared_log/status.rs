@@ -1,5 +1,6 @@
 //! `spawn-proxy status` names what is missing. The guide to three machines shows it with all parts.
 
+use testkit::http::ask;
 use testkit::{Program, RecorderNode, RedisServer, eventually};
 
 use super::flags;
@@ -26,6 +27,24 @@ async fn a_single_proxy_cannot_be_lost() {
     says(&proxy, 1, &["down", "2 node(s) serve clients and keep up, and it takes 3"]).await;
     proxy.process.stop().await;
     says(&proxy, 3, &["does not answer"]).await;
+}
+
+#[tokio::test]
+async fn nodes_that_may_have_returned_empty_do_not_count() {
+    let nodes = RecorderNode::start_many(3);
+    let proxy = Flags::new().nodes(&nodes).start().await;
+    // It leaves nothing to probe.
+    ask("POST", "/action").of(proxy.addr).await;
+    proxy.caught_up().await;
+
+    for node in &nodes[1..] {
+        proxy.change(node.addr(), r#"{"maintenance":true}"#).await;
+        proxy.change(node.addr(), r#"{"maintenance":false}"#).await;
+    }
+    says(&proxy, 1, &["It is unchecked", "1 node(s) are known to have their data"]).await;
+
+    ask("POST", &format!("/nodes/127.0.0.1/{}/in-sync", nodes[1].addr().port())).of(proxy.api).await;
+    says(&proxy, 1, &["the only copy of the log"]).await;
 }
 
 #[tokio::test]
