@@ -66,7 +66,8 @@ impl Deployment<'_> {
     fn assess(&self, fallback_address: &str, needed: usize) -> Redundancy {
         let named = self.valid_reports().find(|report| report.run == self.master.run);
         let address = named.map_or(fallback_address, |report| &report.address);
-        let mut members = vec![Member { role: "master", address: address.to_owned(), problem: None }];
+        let problem = self.survey.master_problem.clone();
+        let mut members = vec![Member { role: "master", address: address.to_owned(), problem }];
 
         for (address, lag) in &self.master.replicas {
             let problem = self.replica_problem(address, *lag);
@@ -152,6 +153,9 @@ impl Deployment<'_> {
     fn obstacle(&self, members: &[Member], needed: usize) -> Option<String> {
         if self.reports.is_empty() {
             return Some("Redis may be lost with acknowledged writes. Run three with Sentinel, and set `sentinel=NAME&replicas=1` in --log".to_owned());
+        }
+        if self.survey.master_problem.is_some() {
+            return Some("the master of Redis has a wrong setting".to_owned());
         }
         if let Some(address) = self.unusable_replica() {
             return Some(format!("the replica {address} of Redis is not fit to replace the master"));

@@ -27,6 +27,8 @@ pub(crate) struct Survey {
     pub(crate) sentinels: HashMap<String, Result<SentinelView, String>>,
     /// The master's `min-replicas-to-write`.
     pub(crate) min_replicas: usize,
+    /// What is wrong with the master's settings, which may have changed since the proxy connected.
+    pub(crate) master_problem: Option<String>,
 }
 
 /// What a replica says of itself.
@@ -70,6 +72,9 @@ impl Survey {
 
         Self {
             min_replicas: min_replicas(connection).await,
+            master_problem: wrong_setting(connection, required)
+                .await
+                .unwrap_or_else(|error| Some(server_message(&error))),
             replicas: replicas.join_all().await.into_iter().collect(),
             sentinels: sentinels.join_all().await.into_iter().collect(),
         }
@@ -100,7 +105,8 @@ async fn ask_replica(
     Ok(ReplicaView { misconfiguration, min_replicas: min_replicas(&mut connection).await })
 }
 
-async fn misconfiguration(
+/// A setting that a server needs on either side of a failover, and lacks.
+async fn wrong_setting(
     connection: &mut MultiplexedConnection,
     required: &[RequiredSetting],
 ) -> Result<Option<String>, RedisError> {
@@ -111,6 +117,28 @@ async fn misconfiguration(
                 "it has `{name} {found}`, so it could not be used as the master: set `{name} {value}`"
             )));
         }
+    }
+
+    // `CONFIG` may be forbidden, which an operator may have accepted.
+    let mut read = async |name| setting(connection, name).await.unwrap_or_default();
+    let user = read("masteruser").await;
+    let sent = read("masterauth").await;
+    let demanded = read("requirepass").await;
+
+    // A link that is up outlasts a change of password, so nothing else shows this before the failover.
+    let is_stale = user.is_empty() && !demanded.is_empty() && sent != demanded;
+    Ok(is_stale.then(|| {
+        "its `masterauth` is not its `requirepass`, so it could not follow a new master: set both alike"
+            .to_owned()
+    }))
+}
+
+async fn misconfiguration(
+    connection: &mut MultiplexedConnection,
+    required: &[RequiredSetting],
+) -> Result<Option<String>, RedisError> {
+    if let Some(problem) = wrong_setting(connection, required).await? {
+        return Ok(Some(problem));
     }
 
     let replication: String = redis::cmd("INFO").arg("replication").query_async(connection).await?;

@@ -177,6 +177,27 @@ async fn replica_that_cannot_replace_the_master_is_an_obstacle() {
 }
 
 #[tokio::test]
+async fn settings_that_change_at_the_master_after_the_start_are_an_obstacle() {
+    let (master, _replicas) = master_and_replicas().await;
+    let dir = TempDir::new();
+    let (_sentinels, options) = sentinels(&master, ["a", "b", "c"], &dir);
+    redundancy_says(&options, "none").await;
+    let connection = connect(&options).await.unwrap();
+
+    // The password comes last, because only the connections that are open can go on without it.
+    for (setting, wrong, right) in [("appendfsync", "no", Some("always")), ("requirepass", "new", None)] {
+        let _: () = ask(&master, &["CONFIG", "SET", setting, wrong]).await;
+        let redundancy = connection.redundancy().await.unwrap();
+        assert!(redundancy.obstacle.unwrap().contains("the master"));
+        assert!(redundancy.members[0].problem.as_ref().unwrap().contains(setting));
+
+        if let Some(right) = right {
+            let _: () = ask(&master, &["CONFIG", "SET", setting, right]).await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn after_a_failover_commits_do_not_wait_for_the_sentinel_to_ask_the_new_master_for_its_run_id() {
     let ((master, _replicas), dir, port) = (master_and_replicas().await, TempDir::new(), free_port());
     let _sentinel = sentinel(&master, 1, port, &dir);
