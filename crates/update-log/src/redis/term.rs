@@ -20,7 +20,7 @@ use crate::{FileLog, FileLogOptions, OpenError};
 /// Small, because a segment is deleted whole, and Redis keeps it in memory until then.
 const SEGMENT_BYTES: u64 = 8 << 20;
 /// The file for the caller's list of nodes.
-const NODES: &str = "shared";
+pub(super) const NODES: &str = "shared";
 
 /// This process's term. Dropping it ends the term without releasing the lease.
 pub struct Term {

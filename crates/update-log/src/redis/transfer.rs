@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::connection::RedisConnection;
 use super::options::StoreError;
-use super::term::boot;
+use super::term::{NODES, boot};
 use super::term_disk::is_file_name;
 use super::{commits, scripts};
 use crate::FileLogOptions;
@@ -89,7 +89,10 @@ impl RedisConnection {
         let scratch = std::env::temp_dir().join(format!("update-log-{:016x}", random()));
         let unusable = |source| StoreError::Directory { path: scratch.clone(), source };
         let copy = from.checked_copy(&scratch).await?;
-        let names = data_files(&copy.disk.path("")).map_err(unusable)?;
+        let mut names = data_files(&copy.disk.path("")).map_err(unusable)?;
+        // The proxies' settings name the nodes, as for a log in files. The stored list would overrule them, and its
+        // addresses may be gone.
+        names.retain(|name| name != NODES);
 
         let attempt = random();
         let files: Vec<_> =

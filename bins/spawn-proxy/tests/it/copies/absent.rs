@@ -69,6 +69,33 @@ async fn last_node_has_all(proxy: &Proxy, copies: &[Service; 3], items: &[String
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_restored_in_redis_refuses_new_addresses_until_they_are_mapped() {
+    let server = RedisServer::start().await;
+    let copies = three(true);
+    let dir = TempDir::new();
+    let (mut proxy, items) = start_with_items(&copies, &["--log", &server.log_url()]).await;
+    proxy.process.stop().await;
+    let url = format!("{}-again", server.log_url());
+    done(&["backup", "--log", &server.log_url()], &dir.join("backup")).await;
+    done(&["restore", "--log", &url], &dir.join("backup")).await;
+
+    let restored = [Service::start(true)];
+    restored[0].set_data(copies[2].data());
+    for copy in &copies {
+        copy.kill().await;
+    }
+    let flags = || primary_mode(&restored).and(&["--log", &url]);
+    let mut refused = flags().program(&dir).start();
+    assert_eq!(refused.ended(SOON).await.code(), Some(78));
+    assert!(refused.log().concat().contains("--moved-node"));
+
+    let moved = format!("{}={}", copies[2].addr, restored[0].addr);
+    let proxy = flags().and(&["--moved-node", &moved]).spawn_in(dir).await;
+    has_all(&proxy, &items).await;
+    assert_eq!(proxy.results("/nodes").await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tables_survive_an_empty_list_and_a_restart_in_files_and_in_redis() {
     let server = RedisServer::start().await;
     for log_flags in [&[][..], &["--log", &server.log_url(), "--drain-timeout", "1s"]] {
