@@ -101,7 +101,10 @@ pub fn watch_nodes<L>(shared: &Shared<L>, condition: &ConditionHandle) {
     let unusable: Vec<&str> = table
         .entries()
         .iter()
-        .filter(|entry| !entry.serves_reads() || entry.node_state.role.is_out_of_sync())
+        // A last resort serves, but this condition is where operators see that the checks fail.
+        .filter(|entry| {
+            !entry.is_in_service() || !entry.node_state.is_healthy() || entry.node_state.role.is_out_of_sync()
+        })
         .map(|entry| entry.node.id.as_str())
         .collect();
     match table.entries().len() {
