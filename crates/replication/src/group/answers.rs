@@ -80,8 +80,13 @@ impl Step<'_> {
 
         let replica = &self.group.replicas[outcome.node];
         let broken = answer.broken && answer.is_accepted();
-        let votes = !outcome.evidence().in_doubt && !broken && replica.has_vote(sequence);
         let is_first = !outcomes.iter().any(Outcome::is_told);
+
+        // Maintenance may begin between a primary's response and this event. Its ids are the public ones by then, and it
+        // has learnt no others, so it would be out of sync if its successor's response counted instead.
+        let has_led = self.group.policy.has_primary && answer.is_for_client && is_first;
+        let has_just_left = has_led && !replica.is_out_of_sync() && replica.first_doubt().is_none();
+        let votes = !outcome.evidence().in_doubt && !broken && (replica.has_vote(sequence) || has_just_left);
         let told = votes && is_first && answer.is_for_client && replica.first_doubt().is_none();
 
         outcome.progress.evidence = Evidence {
@@ -158,5 +163,73 @@ impl Step<'_> {
         let is_decided = !self.group.replicas[node].writes.open.contains_key(&sequence);
         self.resumes |= is_decided;
         is_decided
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use common::delivery::Progress;
+    use common::node::NodeId;
+
+    use super::*;
+    use crate::{Delivery, Event, Fingerprint, Group, Ledger, Observation, Policy, Stored};
+
+    /// A log whose one write is in flight at the first node.
+    struct OneWrite([NodeId; 2]);
+
+    impl Ledger for OneWrite {
+        fn outcomes(&self, _: u64, each: &mut dyn FnMut(&NodeId, Progress, bool)) {
+            each(&self.0[0], Progress::default(), true);
+            each(&self.0[1], Progress::default(), false);
+        }
+
+        fn tail(&self) -> u64 {
+            2
+        }
+
+        fn cursor(&self, _: &NodeId) -> u64 {
+            1
+        }
+
+        fn stored(&self, _: &NodeId) -> Stored {
+            Stored::default()
+        }
+    }
+
+    #[test]
+    fn the_response_of_a_primary_stands_if_maintenance_begins_while_it_is_reported() {
+        let log = OneWrite([1, 2].map(|port| NodeId::new("h", port).unwrap()));
+        let observed =
+            Observation { is_up: true, last: u64::MAX, applied_before: 1, ..Observation::default() };
+        let mut nodes = log.0.clone().map(|id| (id, observed));
+        let now = Duration::from_secs(1000);
+        let mut group = Group::default();
+        group.step(
+            now,
+            Event::Configured(Policy { has_primary: true, takes_out: true, ..Policy::default() }),
+            &log,
+        );
+        group.step(now, Event::Nodes(&nodes), &log);
+
+        nodes[0].1.in_maintenance = true;
+        group.step(now, Event::Nodes(&nodes), &log);
+        let answer = Answer {
+            method: "POST",
+            path: "/notes",
+            status: 201,
+            fingerprint: Fingerprint(1),
+            made: None,
+            broken: false,
+            age: Duration::ZERO,
+            is_for_client: true,
+        };
+        let effects =
+            group.step(now, Event::Answered(Delivery { node: &log.0[0], sequence: 1 }, answer), &log);
+
+        let is_reference =
+            |effect: &Effect| matches!(effect, Effect::Evidence { evidence, .. } if evidence.told);
+        assert!(effects.iter().any(is_reference), "{effects:?}");
     }
 }
