@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use argon2::Params;
 use common::Backoff;
-use common::node::Node;
+use common::node::{Node, NodeId};
 use daemon::http::{BodyLimits, Guard, Limits, Token};
 use http::{HeaderName, HeaderValue, Uri};
 use regex::bytes::Regex;
@@ -24,7 +24,9 @@ use crate::config::rules::{RequestRule, Rules};
 use crate::config::tls::ListenersTls;
 use crate::config::tls::upstream::UpstreamTls;
 use crate::config::trace::NewTrace;
-use crate::nodes::addresses::Move;
+
+/// The old and the new address of a node.
+pub type Move = (NodeId, NodeId);
 
 /// The configuration from flags, environment and file.
 #[derive(Debug, Clone)]

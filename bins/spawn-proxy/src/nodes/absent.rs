@@ -5,12 +5,9 @@ use common::node::NodeId;
 use common::queue::Sequence;
 use update_log::LogError;
 
-use super::addresses::AddressError;
 use super::{Editor, Nodes};
 use crate::upstream::dictionary;
 
-/// While this many absent nodes have a table, no unknown node may join, because it could leave another table behind.
-pub(super) const MAX_KEPT_TABLES: usize = 32;
 /// Of the absent nodes that have no table and are not in the list, this many are remembered.
 const MAX_REMEMBERED: usize = 1000;
 
@@ -43,20 +40,6 @@ impl Nodes {
                 return tracing::warn!(node = %id, %error, "cannot forget an absent node, retrying at the next change");
             }
         }
-    }
-
-    /// Refuses a queue for an unknown node while [`MAX_KEPT_TABLES`] are kept.
-    pub(super) fn check_table_limit(&self, joining: &NodeId) -> Result<(), AddressError> {
-        let log = &self.shared.log;
-        if log.knows(joining) {
-            return Ok(());
-        }
-
-        let kept_tables = log.absent_nodes().iter().filter(|id| dictionary::has_table(log, id)).count();
-        if kept_tables >= MAX_KEPT_TABLES {
-            return Err(AddressError::TooManyTables(joining.clone()));
-        }
-        Ok(())
     }
 
     /// Creates the queue of a node. Where ids are translated, an unknown node counts as having missed every write:

@@ -3,13 +3,13 @@
 
 use common::node::{Node, NodeId};
 
-use super::absent::MAX_KEPT_TABLES;
 use super::store::StoredNodes;
 use super::{Editor, Nodes};
+use crate::config::Move;
 use crate::upstream::dictionary;
 
-/// The old and the new address of a node.
-pub type Move = (NodeId, NodeId);
+/// While this many absent nodes have a table, no unknown node may join, because it could leave another table behind.
+const MAX_KEPT_TABLES: usize = 32;
 
 /// Why nodes are not accepted at these addresses. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -114,6 +114,20 @@ impl Nodes {
 
         let known = [log.nodes(), log.absent_nodes()].concat();
         Err(AddressError::Unmapped { kept, known, unknown: active })
+    }
+
+    /// Refuses a queue for an unknown node while [`MAX_KEPT_TABLES`] are kept.
+    pub(super) fn check_table_limit(&self, joining: &NodeId) -> Result<(), AddressError> {
+        let log = &self.shared.log;
+        if log.knows(joining) {
+            return Ok(());
+        }
+
+        let kept_tables = log.absent_nodes().iter().filter(|id| dictionary::has_table(log, id)).count();
+        if kept_tables >= MAX_KEPT_TABLES {
+            return Err(AddressError::TooManyTables(joining.clone()));
+        }
+        Ok(())
     }
 
     /// Refuses a rename onto the address of a node that has a table, because a rename replaces that node.

@@ -29,7 +29,7 @@ use replication::{Command, Event};
 use tokio::sync::Mutex;
 use update_log::{LogError, UnsubscribeError};
 
-use addresses::{AddressError, Move};
+use addresses::AddressError;
 use clone::{CloneError, CloneNotes};
 use drain::DrainingNode;
 use log_pressure::LogPressure;
@@ -37,6 +37,7 @@ use plan::Step;
 use store::{ListStore, StoredNodes};
 use task_set::TaskSet;
 
+use crate::config::Move;
 use crate::config::tls::upstream::UpstreamTls;
 use crate::state::Shared;
 use crate::state::worker::Spawner;

@@ -3,7 +3,7 @@
 use common::node::NodeId;
 use daemon::settings::{Problems, Values, key};
 
-use crate::nodes::addresses::Move;
+use crate::config::Move;
 
 pub(super) fn moved_nodes(values: &Values, problems: &mut Problems) -> Option<Vec<Move>> {
     let moves = parse_all(&values.texts(key!("moved-nodes")));
