@@ -27,8 +27,12 @@ impl Step<'_> {
             None => match self.group.leader(self.now, sequence, outcomes) {
                 // The role has moved while the write was in flight, so the new primary's response decides.
                 Some(leader) if leader != denied.node => return Some(Decision::Wait),
-                // A rejection would cost a node that may have applied the write.
-                leader => leader.is_some() && !self.may_any_have_applied(sequence, outcomes, denied.node),
+                None => false,
+                // A rejection would cost a node that may have applied the write, and a read may have shown it there.
+                Some(_) if self.may_any_have_applied(sequence, outcomes, denied.node) => {
+                    self.gets_another_try(sequence, status, denied)
+                }
+                Some(_) => true,
             },
         };
 
@@ -37,7 +41,7 @@ impl Step<'_> {
         (!has_failed).then_some(Decision::Final)
     }
 
-    /// A node that denies a write which the primary has accepted is asked again, until the grace is over.
+    /// A node that denies a write which another one may have applied is asked again, until the grace is over.
     fn gets_another_try(&mut self, sequence: u64, status: u16, denied: &Outcome) -> bool {
         let replica = &self.group.replicas[denied.node];
         // A repeat may be denied because of its first attempt, and a node that differs already would only fall behind.

@@ -28,8 +28,9 @@ use world::World;
 /// The time with requests and faults, in milliseconds.
 const BUSY: u64 = 30_000;
 
-/// Seeds of rare histories, in which the last node that was up lacked the write that it seemed to have twice.
-const ONCE_FAILED: [u64; 6] = [9789, 56_906, 67_619, 95_072, 121_236, 137_647];
+/// Seeds of rare histories. In the first six, the last node that was up lacked the write that it seemed to have twice.
+/// In the others, a new primary denied a write that a read had shown at its predecessor.
+const ONCE_FAILED: [u64; 10] = [9789, 56_906, 67_619, 95_072, 121_236, 137_647, 8758, 30_991, 34_704, 64_311];
 
 fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
     let mut rng = SmallRng::seed_from_u64(seed);
