@@ -16,6 +16,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use standby::{Halt, Id, Integrity, Local, Marks, Position, Record};
 
+use crate::reached::{self, Reached};
+
 const FORMAT: u32 = 1;
 pub(crate) const DATA: &str = "data";
 const MARKS: &str = "copy.json";
@@ -65,6 +67,7 @@ pub(crate) struct LocalCopy {
     file: Mutex<(File, Vec<u8>)>,
     /// Its head is the copy's position.
     journal: Mutex<Option<Arc<Journal>>>,
+    reached: Reached,
     has_room: AtomicBool,
 }
 
@@ -74,7 +77,7 @@ impl LocalCopy {
         let (dir, data) = (StateDir::open(path)?, path.join(DATA));
         dir.check_format("standby-runner", FORMAT)?;
         // A service that found the plain files could change them behind the mirror's back.
-        dir.restrict(|name| name == DATA || name == MARKS);
+        dir.restrict(|name| [DATA, MARKS, reached::FILE_NAME].contains(&name));
         fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
         let (found, is_empty) = (data.metadata()?, is_empty(&data)?);
         let directory = (found.ino(), found.created().ok().map(Time::from));
@@ -110,6 +113,8 @@ impl LocalCopy {
             stored.marks.doubt();
         }
         let position = stored.marks.start(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim());
+        let reached = Reached::open(&dir.file(reached::FILE_NAME))
+            .with_context(|| format!("cannot write to {}", path.display()))?;
         let copy = Self {
             id: stored.marks.copy,
             tree,
@@ -117,9 +122,12 @@ impl LocalCopy {
             stored: Mutex::new(stored),
             file: Mutex::new((File::options().write(true).open(dir.file(MARKS))?, Vec::new())),
             journal: Mutex::new(position.map(Journal::new)),
+            reached,
             has_room: AtomicBool::new(true),
             dir,
         };
+        // A full disk must not keep the runner from starting. A copy that has noted too little only leads less.
+        let _ = copy.note_position();
         copy.mark(|_| {})?;
         Ok(copy)
     }
@@ -146,6 +154,7 @@ impl LocalCopy {
         Local {
             integrity: self.stored.lock().marks.integrity,
             position,
+            reached: self.reached.get(),
             has_room: self.has_room.load(Ordering::Relaxed),
         }
     }
@@ -192,6 +201,13 @@ impl LocalCopy {
         Ok(())
     }
 
+    /// Notes how far this copy has come. That must happen before the record's floor can be raised so far, or a copy
+    /// whose runner was killed would look like one that was rolled back.
+    pub(crate) fn note_position(&self) -> io::Result<()> {
+        let Some(journal) = self.journal() else { return Ok(()) };
+        self.reached.note(journal.head()).map_err(|error| self.blame(&error))
+    }
+
     pub(crate) fn forget_position(&self) {
         *self.journal.lock() = None;
     }
@@ -217,6 +233,7 @@ impl LocalCopy {
     /// Declares the files to be those of this position.
     pub(crate) fn complete(&self, position: Position) -> io::Result<Arc<Journal>> {
         self.sync()?;
+        self.reached.note(position).map_err(|error| self.blame(&error))?;
         self.mark(|marks| marks.integrity = Integrity::Intact)?;
         Ok(self.journal.lock().insert(Journal::new(position)).clone())
     }

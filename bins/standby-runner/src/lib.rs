@@ -21,6 +21,7 @@ mod config;
 mod copy;
 mod peer;
 pub mod protocol;
+mod reached;
 mod replica;
 mod run;
 pub mod settings;

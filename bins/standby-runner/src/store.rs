@@ -10,6 +10,8 @@ use standby::Record;
 use crate::config::Config;
 
 const FORMAT: u64 = 1;
+/// How often a command tries to write between two writes of the floor.
+const ATTEMPTS: usize = 3;
 /// How long a command waits for the store.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -56,6 +58,23 @@ impl Store {
         self.version = version.unwrap_or(self.version);
         Ok(version.is_some())
     }
+
+    /// Changes the record for a command. Returns false if it has changed since it was read. The primary
+    /// raises the floor all the time, so that does not count.
+    pub(crate) async fn change(&mut self, new: &Record) -> anyhow::Result<bool> {
+        let mut new = new.next();
+        for _ in 0..ATTEMPTS {
+            if self.write(&new).await? {
+                return Ok(true);
+            }
+
+            match self.read().await? {
+                Some(stored) if stored.counter + 1 == new.counter => new.floor = stored.floor,
+                _ => return Ok(false),
+            }
+        }
+        Ok(false)
+    }
 }
 
 fn parse(text: &str) -> anyhow::Result<Record> {
@@ -75,6 +94,7 @@ mod tests {
     fn format_1_is_read_and_a_later_one_is_refused() {
         let sample = r#"{"group":7,"counter":3,"epoch":12,"primary":1,"min_copies":2,
             "copies":{"1":"a:7160","2":"b:7160"},"in_sync":[1,2],"successor":null,"format":1}"#;
+        assert_eq!(parse(sample).unwrap().floor, None);
         assert_eq!(parse(sample).unwrap().primary_address(), Some("a:7160"));
         assert!(parse(r#"{"format":2}"#).unwrap_err().to_string().contains("use a newer version"));
     }

@@ -104,6 +104,9 @@ pub struct Local {
     pub integrity: Integrity,
     /// `None` if its runner was killed, or a change failed halfway.
     pub position: Option<Position>,
+    /// It has come at least this far. Unlike the position, this outlives the runner.
+    #[serde(skip)]
+    pub reached: Option<Position>,
     /// Whether its disk has space left.
     pub has_room: bool,
 }

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::ring::Position;
+
 /// The random id of a group or of a copy. It has 53 bits, so that every JSON tool keeps it exact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Id(pub u64);
@@ -20,7 +22,8 @@ impl Id {
 pub struct Record {
     /// Tells this group from an earlier one of the same name.
     pub group: Id,
-    /// Every write raises it, so a store that was restored from a backup is noticed.
+    /// Every write raises it, so a store that was restored from a backup is noticed. A write that only raises the
+    /// floor does not: such writes are frequent, and a store may lose one without harm.
     pub counter: u64,
     /// The fencing token of the last primary.
     pub epoch: u64,
@@ -32,6 +35,9 @@ pub struct Record {
     pub copies: BTreeMap<Id, String>,
     /// The copies that the gate waits for, with the primary.
     pub in_sync: BTreeSet<Id>,
+    /// A position that clients may have seen, so every intact member has reached it. Version 0.3 writes none.
+    #[serde(default)]
+    pub floor: Option<Position>,
     /// The copy that should lead next: the target of a switchover, or a standby that cannot reach the primary.
     pub successor: Option<Id>,
 }
@@ -39,13 +45,27 @@ pub struct Record {
 impl Record {
     /// A group whose data is on one copy.
     pub fn new(group: Id, first: Id, min_copies: usize) -> Self {
-        let (copies, in_sync) = (BTreeMap::new(), BTreeSet::from([first]));
-        Self { group, counter: 0, epoch: 0, primary: first, min_copies, copies, in_sync, successor: None }
+        Self {
+            group,
+            counter: 0,
+            epoch: 0,
+            primary: first,
+            min_copies,
+            copies: BTreeMap::new(),
+            in_sync: BTreeSet::from([first]),
+            floor: None,
+            successor: None,
+        }
     }
 
     /// Unknown until the first primary has run.
     pub fn primary_address(&self) -> Option<&str> {
         self.copies.get(&self.primary).map(String::as_str)
+    }
+
+    /// Whether the two are equal, apart from their floors.
+    pub fn equals_but_for_floor(&self, other: &Self) -> bool {
+        *self == Self { floor: self.floor, ..other.clone() }
     }
 
     /// A copy of this record, to be changed and written in its place.

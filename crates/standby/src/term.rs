@@ -1,5 +1,6 @@
 //! A primary's decisions about its standbys during one epoch: who is sent what, and whom the gate waits for.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -56,6 +57,7 @@ pub(crate) struct Link {
 #[derive(Debug)]
 pub(crate) struct Term {
     me: Id,
+    epoch: u64,
     pub(crate) links: BTreeMap<LinkId, Link>,
     /// The time limit for members to show their positions, until they have (rule 2).
     pub(crate) gathering: Option<Duration>,
@@ -63,6 +65,10 @@ pub(crate) struct Term {
     confirmed: BTreeMap<Id, u64>,
     /// The last change that a client may have seen.
     released: u64,
+    /// This copy's position when it had gathered the tails. Later changes are of this epoch.
+    start: Option<Position>,
+    /// The position of the last change that this gate has let a client see. It becomes the record's floor.
+    pub(crate) shown: Option<Position>,
     /// The members of every set that the store has, or may yet get from a write with an unknown result.
     pub(crate) recorded: BTreeSet<Id>,
 }
@@ -71,10 +77,13 @@ impl Term {
     pub(crate) fn new(record: &Record, now: Duration) -> Self {
         Self {
             me: record.primary,
+            epoch: record.epoch,
             links: BTreeMap::new(),
             gathering: Some(now + SILENCE),
             confirmed: BTreeMap::new(),
             released: 0,
+            start: None,
+            shown: None,
             recorded: record.in_sync.clone(),
         }
     }
@@ -113,8 +122,27 @@ impl Term {
             && self.recorded.iter().chain(joining).all(|copy| self.has(*copy, number));
         if is_open {
             self.released = self.released.max(number);
+            self.shown = self.shown.max(self.position_of(number));
         }
         is_open
+    }
+
+    /// Unknown for changes before the start, whose epochs only the ring knows.
+    fn position_of(&self, number: u64) -> Option<Position> {
+        let start = self.start?;
+        match number.cmp(&start.number) {
+            Ordering::Less => None,
+            Ordering::Equal => Some(start),
+            Ordering::Greater => Some(Position { epoch: self.epoch, number }),
+        }
+    }
+
+    /// Rule 8: a member is still ahead after the tails were fetched, so this copy may be a snapshot or a clone, and
+    /// must not overwrite it. Once clients have seen this history, it is the member's that has to go.
+    pub(crate) fn is_behind_a_member(&self, head: Position) -> bool {
+        let is_member_ahead =
+            |link: &Link| self.recorded.contains(&link.hello.copy) && link.hello.position > Some(head);
+        self.shown.is_none() && self.links.values().any(is_member_ahead)
     }
 
     fn has(&self, copy: Id, number: u64) -> bool {
@@ -144,7 +172,9 @@ impl Term {
             link.duty = Duty::Fetch;
         } else if now >= until || self.recorded.iter().all(|copy| self.is_linked(*copy) || !is_alive(*copy)) {
             // Clients of earlier primaries may have seen any of it.
-            (self.gathering, self.released) = (None, head.number);
+            self.released = head.number;
+            self.start = Some(head);
+            self.gathering = None;
         }
     }
 

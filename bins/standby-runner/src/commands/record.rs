@@ -19,10 +19,7 @@ pub(super) const RISK_OF_ONE_COPY: &str =
     "With min-copies 1, a primary without a standby answers alone, and those writes are lost with its disk.";
 
 async fn write(store: &mut Store, record: &Record) -> anyhow::Result<()> {
-    ensure!(
-        store.write(&record.next()).await?,
-        "the group has changed just now, and nothing was done: try again"
-    );
+    ensure!(store.change(record).await?, "the group has changed just now, and nothing was done: try again");
     Ok(())
 }
 
@@ -86,8 +83,9 @@ pub(crate) async fn promote(config: &Config, values: &Values) -> anyhow::Result<
     let now = (unix_time() + 1) * 1000;
     let (epoch, counter) = (now.max(old.epoch.max(marks.epoch) + 1), now.max(old.counter.max(marks.counter)));
     let in_sync = BTreeSet::from([marks.copy]);
-    write(&mut store, &Record { epoch, counter, primary: marks.copy, in_sync, successor: None, ..old })
-        .await?;
+    let promoted =
+        Record { epoch, counter, primary: marks.copy, in_sync, floor: None, successor: None, ..old };
+    write(&mut store, &promoted).await?;
     say(format!(
         "The copy in {dir} leads next, with min-copies {}. Start the runners that are not running.",
         old.min_copies

@@ -110,6 +110,7 @@ impl Standby<'_> {
         if self.acknowledged.replace(number) == Some(number) {
             Ok(())
         } else {
+            self.written(self.node.copy.note_position())?;
             self.replica.reply(&Reply::Applied(number))
         }
     }

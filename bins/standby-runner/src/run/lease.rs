@@ -121,9 +121,18 @@ async fn lead(node: &Arc<Node>, fence: &Fence) {
         () = verify::keep_comparing(node, &term, requests) => {}
         () = report_quorum(node) => {}
     }
+    write_last_floor(node).await;
     node.term.send_replace(None);
     threads::blocking(move || term.source.close()).await;
     tracing::info!(epoch, "this machine is no longer the primary: {}", node.plan().resign.map_or("", reason));
+}
+
+/// If all machines stop now, the floor is all that tells their copies from an earlier snapshot.
+async fn write_last_floor(node: &Node) {
+    node.update(Machine::hurry_floor);
+    if node.plan().resign != Some(Resignation::LeaseLost) {
+        let _ = timeout(SILENCE, node.until(|plan| !plan.write)).await;
+    }
 }
 
 async fn begin(node: &Arc<Node>, epoch: u64, verify: mpsc::Sender<VerifyRequest>) -> io::Result<Term> {
@@ -190,6 +199,7 @@ fn reason(why: Resignation) -> &'static str {
             "the lease could not be renewed in time; if the store was only slow, raise --expiry"
         }
         Resignation::NotEligible => "the record names another primary",
+        Resignation::Behind => "another copy has later changes",
         Resignation::DiskFailed => "its disk or its mount failed",
     }
 }

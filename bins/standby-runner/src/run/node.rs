@@ -24,6 +24,7 @@ use crate::protocol::{Details, Setup};
 pub(super) enum Topic {
     Store,
     Disk,
+    Copy,
     Service,
     Primary,
     Quorum,

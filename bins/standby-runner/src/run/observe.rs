@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::node::{Node, Topic};
+use crate::copy::LocalCopy;
 use crate::peer::{Peer, Purpose, within};
 use crate::protocol::Call;
 use crate::store::Store;
@@ -27,6 +28,7 @@ pub(super) async fn tick(node: Arc<Node>, ready: ConditionHandle) {
             node.fail(error);
         }
         node.update(|_| {});
+        report_stale_copy(&node);
         let in_sync = node.is_in_sync();
         ready.set(
             in_sync,
@@ -51,7 +53,7 @@ pub(super) async fn keep_record(node: Arc<Node>, mut store: Store) {
 }
 
 /// Reads the record, and writes what is proposed until it is time to read again.
-async fn use_store(node: &Node, store: &mut Store) -> anyhow::Result<()> {
+async fn use_store(node: &Arc<Node>, store: &mut Store) -> anyhow::Result<()> {
     let record = store.read().await?;
     if let Some(halt) = node.copy.check(record.as_ref()) {
         return Err(explain(node, halt).into());
@@ -60,6 +62,7 @@ async fn use_store(node: &Node, store: &mut Store) -> anyhow::Result<()> {
     node.update(|machine| machine.read(record));
     loop {
         while let Some(record) = node.update(Machine::propose) {
+            note_floor(node, &record).await;
             if !store.write(&record).await? {
                 return Ok(());
             }
@@ -79,6 +82,34 @@ async fn use_store(node: &Node, store: &mut Store) -> anyhow::Result<()> {
         if node.unless(|plan| plan.write, timeout(READ_EVERY, node.reread.notified())).await.is_some() {
             return Ok(());
         }
+    }
+}
+
+/// The primary notes a floor on its own disk first. It goes on if that disk is sick, because the record must still
+/// change then: at worst, this copy later leaves the lead to another one.
+async fn note_floor(node: &Arc<Node>, record: &Record) {
+    if record.floor > node.copy.local().reached {
+        let _ = timeout(SILENCE, node.on_disk(LocalCopy::note_position)).await;
+    }
+}
+
+/// Says why this copy does not lead, if it is a snapshot or a clone.
+fn report_stale_copy(node: &Node) {
+    let dir = node.copy.path().display();
+
+    if let Some(original) = node.ask(|machine| machine.original().map(str::to_owned)) {
+        let advice = format!(
+            "to add this machine, empty {dir}; to move {original} here, stop it for good; then start this runner again"
+        );
+        node.problem(
+            Topic::Copy,
+            format!("this disk is a clone of that of {original}, and is not used: {advice}"),
+        );
+    } else if node.ask(Machine::is_rolled_back) {
+        let why = "lacks changes that it once had, as after a rollback to a snapshot: it leads only when it has caught up";
+        node.problem(Topic::Copy, format!("the copy in {dir} {why}"));
+    } else {
+        node.solved(Topic::Copy);
     }
 }
 
@@ -141,8 +172,9 @@ async fn exchange_with(node: Arc<Node>, group: Id, copy: Id, address: String) {
 }
 
 pub(super) fn heard(node: &Node, report: Report) {
+    let counter = report.counter;
     node.update(|machine| machine.heard(report));
-    if report.counter > node.ask(Machine::report).counter {
+    if counter > node.ask(Machine::report).counter {
         node.reread.notify_one();
     }
 }

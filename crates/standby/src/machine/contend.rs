@@ -15,7 +15,7 @@ impl Machine {
     /// Whether this copy follows a primary, and is in the set.
     pub fn is_following_member(&self) -> bool {
         let is_member = self.record.as_ref().is_some_and(|record| record.in_sync.contains(&self.me));
-        is_member && self.alone_since.is_none() && self.local.position.is_some()
+        is_member && self.alone_since.is_none() && self.local.position.is_some() && !self.is_rolled_back()
     }
 
     /// The copy could not apply a change. It is tried again after a growing pause (rule 7).
@@ -26,14 +26,21 @@ impl Machine {
     /// This machine holds the lease. Call it only once it has stopped following, so that the copy stays as it is
     /// from the check until the claim (rule 1).
     pub fn won(&mut self, epoch: u64, deadline: Duration) {
-        let (term, successor, resigned) = (None, None, None);
-        self.lease =
-            Some(Lease { epoch, deadline, claimed: false, term, unsettled: false, successor, resigned });
+        self.lease = Some(Lease {
+            epoch,
+            deadline,
+            claimed: false,
+            term: None,
+            unsettled: false,
+            floor_due: self.now,
+            successor: None,
+            resigned: None,
+        });
     }
 
     pub(super) fn primary_to_follow(&self) -> Option<u64> {
         let record = self.record.as_ref().filter(|record| record.primary != self.me)?;
-        (self.lease.is_none() && self.now >= self.disk.at).then_some(record.epoch)
+        (self.lease.is_none() && self.original.is_none() && self.now >= self.disk.at).then_some(record.epoch)
     }
 
     pub(super) fn contends(&self) -> bool {
@@ -48,20 +55,6 @@ impl Machine {
 
     fn is_alone_for(&self, time: Duration) -> bool {
         self.alone_since.is_some_and(|since| self.now >= since + time)
-    }
-
-    fn may_lead(&self, record: &Record) -> bool {
-        let is_no_better = |copy| {
-            copy == self.me || self.peer(copy).is_some_and(|peer| peer.local.integrity != Integrity::Intact)
-        };
-        match self.local.integrity {
-            Integrity::Intact => record.in_sync.contains(&self.me),
-            // Rule 5: after a power cut on all, the last primary has every change that the service synced.
-            Integrity::Doubtful => {
-                record.primary == self.me && record.in_sync.iter().copied().all(is_no_better)
-            }
-            Integrity::Partial => false,
-        }
     }
 
     /// Why the winner of the lease should not write its epoch.

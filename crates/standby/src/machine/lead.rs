@@ -35,6 +35,8 @@ pub enum Resignation {
     LeaseLost,
     /// The record no longer lets this copy lead.
     NotEligible,
+    /// A member has later changes, which this copy cannot fetch.
+    Behind,
     /// The copy lost track of its files.
     DiskFailed,
 }
@@ -60,6 +62,13 @@ impl Machine {
     pub fn resign(&mut self, why: Resignation) {
         if let Some(lease) = &mut self.lease {
             lease.resigned.get_or_insert(why);
+        }
+    }
+
+    /// Has the floor written now if it has moved. Call it once the service has sent its last response.
+    pub fn hurry_floor(&mut self) {
+        if let Some(lease) = &mut self.lease {
+            lease.floor_due = self.now;
         }
     }
 
@@ -169,7 +178,7 @@ impl Machine {
         };
         term.watch(self.now, head.number, self.expiry);
         term.gather(self.now, head, |copy| self.peers.contains_key(&copy));
-        if term.gathering.is_none() {
+        if term.gathering.is_none() && !term.is_behind_a_member(head) {
             term.assign(reaches);
         }
     }
@@ -198,7 +207,11 @@ impl Machine {
             Some(Resignation::DiskFailed)
         } else if lease.successor.is_some() && lease.successor == record.successor {
             Some(Resignation::Switchover)
-        } else if lease.term.as_ref()?.gathering.is_some() || self.is_refilling() {
+        } else if lease.term.as_ref()?.gathering.is_some() {
+            None
+        } else if lease.term.as_ref()?.is_behind_a_member(self.local.position?) {
+            Some(Resignation::Behind)
+        } else if self.is_refilling() {
             None
         } else if record.successor.is_some() && !self.has_quorum() {
             Some(Resignation::Isolated)
@@ -214,6 +227,11 @@ impl Machine {
             lease.term.as_ref().filter(|term| term.gathering.is_none() && record.epoch == lease.epoch)?;
         let complaint = record.successor.filter(|_| !self.has_quorum());
         let new = Record { successor: lease.successor.or(complaint), ..term.revise(record) };
-        (self.local.position.is_some() && (lease.unsettled || new != *record)).then_some(new)
+
+        let floor = record.floor.max(term.shown);
+        let is_floor_due = floor != record.floor && self.now >= lease.floor_due;
+        let is_due = lease.unsettled || is_floor_due || new != *record;
+
+        (self.local.position.is_some() && is_due).then_some(Record { floor, ..new })
     }
 }

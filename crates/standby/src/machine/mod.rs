@@ -4,6 +4,7 @@
 //! the [`Plan`] that comes back.
 
 mod contend;
+mod eligibility;
 mod lead;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,8 @@ pub use lead::{Gate, Resignation};
 
 /// How long another machine's report counts.
 const REPORT_AGE: Duration = Duration::from_millis(1500);
+/// How often the floor is written while it moves.
+const FLOOR_EVERY: Duration = Duration::from_secs(2);
 
 /// What should be going on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,10 +47,13 @@ pub struct Plan {
 }
 
 /// What machines tell each other of themselves.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
     /// Its copy.
     pub copy: Id,
+    /// Where other machines reach it. Version 0.3 does not say. In `status`, the name `address` is taken.
+    #[serde(default, rename = "advertises")]
+    pub address: Option<String>,
     /// The state of that copy.
     pub local: Local,
     /// The epoch of the last record that it read.
@@ -72,6 +78,8 @@ struct Lease {
     term: Option<Term>,
     /// The last write of the record had an unknown result.
     unsettled: bool,
+    /// When a higher floor is worth a write of its own.
+    floor_due: Duration,
     successor: Option<Id>,
     resigned: Option<Resignation>,
 }
@@ -93,6 +101,10 @@ pub struct Machine {
     alone_since: Option<Duration>,
     /// Until when it leaves the lease to others. Ends with the epoch.
     yields_until: Option<Duration>,
+    /// When it last knew of an intact member, or else when it started.
+    intact_member_seen: Duration,
+    /// See [`Machine::original`].
+    original: Option<String>,
     service: Retry,
     disk: Retry,
 }
@@ -127,6 +139,8 @@ impl Machine {
             is_leaving: false,
             alone_since: Some(now),
             yields_until: None,
+            intact_member_seen: now,
+            original: None,
             service: retry(),
             disk: retry(),
         }
@@ -136,6 +150,7 @@ impl Machine {
     pub fn step(&mut self, now: Duration, local: Local, reaches: &dyn Fn(Position) -> bool) -> Plan {
         (self.now, self.local) = (now, local);
         self.peers.retain(|_, (_, heard)| now < *heard + REPORT_AGE);
+        self.watch_for_intact_members();
         self.direct(reaches);
         if let Some(why) = self.reason_to_resign() {
             self.resign(why);
@@ -170,10 +185,15 @@ impl Machine {
 
     /// The record to write in the place of the last one. Unless that succeeds, read before the next call.
     pub fn propose(&mut self) -> Option<Record> {
-        let record = self.proposal()?.next();
-        if let Some(Lease { term: Some(term), unsettled, .. }) = &mut self.lease {
+        let proposal = self.proposal()?;
+        let old = self.record.as_ref()?;
+        let only_raises_floor = proposal.floor > old.floor && proposal.equals_but_for_floor(old);
+        let record = if only_raises_floor { proposal } else { proposal.next() };
+
+        if let Some(Lease { term: Some(term), unsettled, floor_due, .. }) = &mut self.lease {
             term.recorded.extend(&record.in_sync);
             *unsettled = true;
+            *floor_due = self.now + FLOOR_EVERY;
         }
         Some(record)
     }
@@ -204,7 +224,8 @@ impl Machine {
     pub fn report(&self) -> Report {
         Report {
             copy: self.me,
-            local: self.local,
+            address: Some(self.address.clone()),
+            local: Local { integrity: self.reported_integrity(), ..self.local },
             epoch: self.record.as_ref().map_or(0, |record| record.epoch),
             counter: self.record.as_ref().map_or(0, |record| record.counter),
             leads: self.term().is_some(),
@@ -215,7 +236,9 @@ impl Machine {
 
     /// Another machine has reported.
     pub fn heard(&mut self, report: Report) {
-        if report.copy != self.me {
+        if report.copy == self.me {
+            self.met_twin(&report);
+        } else {
             self.peers.insert(report.copy, (report, self.now));
         }
     }

@@ -143,6 +143,7 @@ impl World {
             link.follows |= matches!(order, Order::Follow(..));
             self.obey(at, order)?;
         }
+        self.hosts[at].note_position();
         link.heartbeats
             .push_back(self.runner(at).ring.as_ref().filter(|_| link.follows).map(|ring| ring.head().number));
         (self.now < link.pinged + Duration::from_secs(3)).then_some(())
@@ -166,6 +167,7 @@ impl World {
             Order::Follow(position, Some(files)) => {
                 (host.marks.integrity, host.synced, host.files) = (Integrity::Intact, files.len(), files);
                 runner.ring = Some(Ring::new(position, RING));
+                host.reached = Some(position);
             }
         }
         Some(())

@@ -6,6 +6,7 @@ mod faults;
 mod links;
 mod rules;
 mod runner;
+mod snapshots;
 mod world;
 
 use faults::Fault;

@@ -7,21 +7,21 @@ use standby::{Report, Ring, SILENCE};
 
 use crate::world::EXPIRY;
 
-const EPOCH: u64 = 2;
+pub(crate) const EPOCH: u64 = 2;
 
-fn local(integrity: Integrity, number: u64) -> Local {
-    Local { integrity, position: Some(Position { epoch: 1, number }), has_room: true }
+pub(crate) fn local(integrity: Integrity, number: u64) -> Local {
+    Local { integrity, position: Some(Position { epoch: 1, number }), reached: None, has_room: true }
 }
 
 /// The machine of copy 0.
-fn machine(primary: u64, members: &[u64]) -> Machine {
+pub(crate) fn machine(primary: u64, members: &[u64]) -> Machine {
     let mut machine = Machine::new(Id(0), "0".into(), EXPIRY, local(Integrity::Intact, 0), Duration::ZERO);
     let in_sync = members.iter().copied().map(Id).collect();
     machine.read(Record { in_sync, ..Record::new(Id(9), Id(primary), 2) });
     machine
 }
 
-fn primary(members: &[u64]) -> Machine {
+pub(crate) fn primary(members: &[u64]) -> Machine {
     let mut machine = machine(0, members);
     machine.won(EPOCH, EXPIRY);
     let claim = machine.propose().expect("a claim");
@@ -30,12 +30,12 @@ fn primary(members: &[u64]) -> Machine {
     machine
 }
 
-fn attach(machine: &mut Machine, copy: u64, number: Option<u64>) -> LinkId {
+pub(crate) fn attach(machine: &mut Machine, copy: u64, number: Option<u64>) -> LinkId {
     let position = number.map(|number| Position { epoch: 1, number });
     machine.attach(Hello { epoch: EPOCH, copy: Id(copy), address: copy.to_string(), position }).expect("room")
 }
 
-fn step(machine: &mut Machine, head: u64) -> Plan {
+pub(crate) fn step(machine: &mut Machine, head: u64) -> Plan {
     machine.step(SILENCE / 2, local(Integrity::Intact, head), &|position| position.number <= head)
 }
 

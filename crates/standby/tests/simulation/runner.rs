@@ -24,6 +24,8 @@ pub(crate) struct Runner {
     /// A write that the store has confirmed, with the answer still on its way.
     confirmed: Option<Record>,
     must_read: bool,
+    /// The version of the record that it last read or wrote.
+    version: u64,
     /// Answers at the gate: the epoch, the number of the last change, and what they show.
     answers: VecDeque<(u64, u64, Files)>,
 }
@@ -31,7 +33,9 @@ pub(crate) struct Runner {
 impl Runner {
     pub(crate) fn new(number: usize, host: &mut Host, now: Duration, process: u64) -> Self {
         let position = host.marks.start(&host.boot.to_string());
-        let local = Local { integrity: host.marks.integrity, position, has_room: true };
+        host.reached = position.or(host.reached);
+        let local =
+            Local { integrity: host.marks.integrity, position, reached: host.reached, has_room: true };
         Self {
             process,
             machine: Machine::new(host.marks.copy, number.to_string(), EXPIRY, local, now),
@@ -43,12 +47,24 @@ impl Runner {
             leaves: false,
             confirmed: None,
             must_read: true,
+            version: 0,
             answers: VecDeque::new(),
         }
+    }
+
+    /// The machine sees the copy only at a step, so its last view may be older than the files.
+    pub(crate) fn is_taken_for_rolled_back(&self) -> bool {
+        self.machine.is_rolled_back()
+            && self.machine.report().local.position == self.ring.as_ref().map(Ring::head)
     }
 }
 
 impl Host {
+    pub(crate) fn note_position(&mut self) {
+        let position = self.runner.as_ref().and_then(|runner| runner.ring.as_ref()).map(Ring::head);
+        self.reached = position.or(self.reached);
+    }
+
     pub(crate) fn apply(&mut self, entry: Entry) {
         let write = u64::from_le_bytes(entry.change[..].try_into().expect("a number"));
         self.files.push(write);
@@ -62,8 +78,9 @@ impl Host {
 impl World {
     pub(crate) fn step(&mut self, at: usize) {
         let (has_room, integrity) = (!self.suffers(at, &[Fault::DiskFull]), self.hosts[at].marks.integrity);
+        let reached = self.hosts[at].reached;
         let (now, Runner { machine, ring, plan, .. }) = (self.now, self.runner(at));
-        let local = Local { integrity, position: ring.as_ref().map(Ring::head), has_room };
+        let local = Local { integrity, position: ring.as_ref().map(Ring::head), reached, has_room };
         let new =
             machine.step(now, local, &|position| ring.as_ref().is_some_and(|ring| ring.reaches(position)));
         if *plan != new {
@@ -98,9 +115,12 @@ impl World {
         } else if !self.runner(at).must_read
             && let Some(record) = self.runner(at).machine.propose()
         {
+            self.hosts[at].note_position();
+            let version = self.runner(at).version;
             if !self.reaches_store(at) || self.suffers(at, &[Fault::StoreFlaky]) && self.chance(50) {
-                self.late.push(record);
-            } else if self.compare_and_set(&record) {
+                self.late.push((version, record));
+            } else if self.compare_and_set(version, &record) {
+                self.runner(at).version = self.version;
                 return self.runner(at).confirmed = Some(record);
             }
             self.runner(at).must_read = true;
@@ -111,6 +131,7 @@ impl World {
                 "no objection to the record",
             );
             self.runner(at).machine.read(record);
+            self.runner(at).version = self.version;
             self.runner(at).must_read = false;
         }
     }
@@ -181,6 +202,7 @@ impl World {
         runner.ring.get_or_insert(Ring::new(Position { epoch, number: 0 }, RING));
         runner.began = true;
         runner.machine.begin_term();
+        self.hosts[at].note_position();
     }
 
     fn handle_request(&mut self, at: usize, epoch: u64) {

@@ -22,6 +22,8 @@ pub(crate) struct Host {
     pub(crate) files: Files,
     /// How many of them a power cut would leave at least.
     pub(crate) synced: usize,
+    /// The last position that it has noted beside its files.
+    pub(crate) reached: Option<Position>,
     pub(crate) runner: Option<Runner>,
     pub(crate) faults: BTreeSet<Fault>,
 }
@@ -34,8 +36,12 @@ pub(crate) struct World {
     pub(crate) hosts: Vec<Host>,
     pub(crate) links: Vec<Link>,
     pub(crate) record: Record,
-    /// Writes of the record whose senders have stopped waiting.
-    pub(crate) late: Vec<Record>,
+    /// The store's version of the record.
+    pub(crate) version: u64,
+    /// Writes of the record whose senders have stopped waiting, with the versions that they replace.
+    pub(crate) late: Vec<(u64, Record)>,
+    /// Copies that were rolled back, so that their marks cannot be believed.
+    pub(crate) rolled_back: BTreeSet<Id>,
     /// The last token, and until when it is held.
     pub(crate) lease: (u64, Duration),
     pub(crate) lease_works: bool,
@@ -55,6 +61,7 @@ impl World {
             boot: 0,
             files: vec![],
             synced: 0,
+            reached: None,
             runner: None,
             faults: [].into(),
         };
@@ -66,7 +73,9 @@ impl World {
             hosts: (0..3).map(host).collect(),
             links: Vec::new(),
             record: Record::new(Id(9), Id(0), 2),
+            version: 0,
             late: Vec::new(),
+            rolled_back: BTreeSet::new(),
             lease: (0, Duration::ZERO),
             lease_works: true,
             reports_at_once: false,
@@ -80,28 +89,34 @@ impl World {
         world
     }
 
-    fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.now += TICK;
         let first = self.any_machine();
         (0..3).for_each(|n| self.run_machine((first + n) % 3));
         self.run_links();
         if self.chance(5) && !self.late.is_empty() {
-            let record = self.late.swap_remove(self.rng.random_range(0..self.late.len()));
-            self.compare_and_set(&record);
+            let (version, record) = self.late.swap_remove(self.rng.random_range(0..self.late.len()));
+            self.compare_and_set(version, &record);
         }
         for host in self.hosts.iter().filter(|host| self.record.in_sync.contains(&host.marks.copy)) {
             let mut marks = host.marks.clone();
             marks.start(&host.boot.to_string());
-            let is_right = marks.integrity != Integrity::Intact || host.files.starts_with(&self.seen);
-            self.require(is_right, "every intact member to have what clients saw");
+            if marks.integrity != Integrity::Intact || self.rolled_back.contains(&marks.copy) {
+                continue;
+            }
+
+            self.require(host.files.starts_with(&self.seen), "every intact member to have what clients saw");
+            let is_suspected = host.runner.as_ref().is_some_and(|runner| runner.is_taken_for_rolled_back());
+            self.require(!is_suspected, "no sound copy to be below the floor");
         }
     }
 
-    pub(crate) fn compare_and_set(&mut self, record: &Record) -> bool {
-        let lands = record.counter == self.record.counter + 1;
+    pub(crate) fn compare_and_set(&mut self, version: u64, record: &Record) -> bool {
+        let lands = version == self.version;
         if lands {
             self.say(format_args!("{record:?}"));
             self.record = record.clone();
+            self.version += 1;
             self.late.clear();
         }
         lands

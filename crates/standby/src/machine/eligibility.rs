@@ -1,0 +1,87 @@
+//! Which copy may lead. A copy's word that it is intact is not enough, because a snapshot or a clone says so too.
+
+use std::time::Duration;
+
+use super::{Machine, Report};
+use crate::copy::Integrity;
+use crate::record::{Id, Record};
+
+/// After a power cut, how long the last primary waits for members that may have more than it has.
+const WAIT_FOR_ABSENT: Duration = Duration::from_secs(30);
+
+impl Machine {
+    /// Whether this copy is a member that lacks changes which it once acknowledged, as after a rollback to a
+    /// snapshot (rule 8). It stops being so when it has caught up.
+    pub fn is_rolled_back(&self) -> bool {
+        let Some(record) = &self.record else { return false };
+        let Some(reached) = self.local.position.or(self.local.reached) else { return false };
+
+        self.local.integrity == Integrity::Intact
+            && record.in_sync.contains(&self.me)
+            && record.floor.is_some_and(|floor| reached < floor)
+    }
+
+    /// The integrity that other machines are told.
+    pub(super) fn reported_integrity(&self) -> Integrity {
+        if self.is_rolled_back() { Integrity::Doubtful } else { self.local.integrity }
+    }
+
+    /// The address of the machine whose disk this one's is a clone of (rule 8). A clone neither leads nor follows,
+    /// because the record would take it for the original.
+    pub fn original(&self) -> Option<&str> {
+        self.original.as_deref()
+    }
+
+    /// Another machine has reported with this copy's id. The one at the recorded address is the original.
+    pub(super) fn met_twin(&mut self, twin: &Report) {
+        let recorded = self.record.as_ref().and_then(|record| record.copies.get(&self.me));
+        let is_original = |address: &&String| **address != self.address && Some(*address) == recorded;
+
+        if let Some(address) = twin.address.as_ref().filter(is_original) {
+            self.original = Some(address.clone());
+        }
+    }
+
+    pub(super) fn may_lead(&self, record: &Record) -> bool {
+        if self.original.is_some() || self.is_rolled_back() {
+            return false;
+        }
+
+        match self.local.integrity {
+            Integrity::Intact => record.in_sync.contains(&self.me),
+            Integrity::Doubtful => self.may_resume(record),
+            Integrity::Partial => false,
+        }
+    }
+
+    /// Rule 5: after a power cut, the last primary has every change that the service synced. An intact member has
+    /// more, so it goes first. Members that stay away are given up once most machines are known to have been hit.
+    fn may_resume(&self, record: &Record) -> bool {
+        let are_all_members_hit = record.in_sync.iter().all(|copy| self.is_known_not_intact(*copy));
+
+        let machines_hit = record.copies.keys().filter(|copy| self.is_known_not_intact(**copy)).count();
+        let is_majority_hit = machines_hit * 2 > record.copies.len();
+        let has_waited = self.now >= self.intact_member_seen + WAIT_FOR_ABSENT;
+
+        record.primary == self.me && (are_all_members_hit || is_majority_hit && has_waited)
+    }
+
+    fn is_known_not_intact(&self, copy: Id) -> bool {
+        let integrity = match self.peer(copy) {
+            Some(peer) => peer.local.integrity,
+            None if copy == self.me => self.reported_integrity(),
+            None => return false,
+        };
+        integrity != Integrity::Intact
+    }
+
+    /// Restarts the wait of rule 5 while an intact member is in sight, be it this copy.
+    pub(super) fn watch_for_intact_members(&mut self) {
+        let is_in_sight = |copy: Id| copy == self.me || self.peer(copy).is_some();
+        let mut members = self.record.iter().flat_map(|record| &record.in_sync).copied();
+
+        if members.any(|copy| is_in_sight(copy) && !self.is_known_not_intact(copy)) {
+            self.intact_member_seen = self.now;
+        }
+    }
+}
