@@ -61,6 +61,8 @@ pub(crate) struct LocalCopy {
     pub(crate) tree: Tree,
     /// Held by a thread that applies another machine's changes, which goes on for a moment after its task ends.
     pub(crate) applying: Arc<tokio::sync::Mutex<()>>,
+    /// The last runner on it did not stop in order.
+    pub(crate) was_interrupted: bool,
     dir: StateDir,
     stored: Mutex<Stored>,
     /// The file of the marks, and what it holds.
@@ -112,6 +114,7 @@ impl LocalCopy {
             );
             stored.marks.doubt();
         }
+        let was_interrupted = stored.marks.boot.is_some();
         let position = stored.marks.start(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim());
         let reached = Reached::open(&dir.file(reached::FILE_NAME))
             .with_context(|| format!("cannot write to {}", path.display()))?;
@@ -119,6 +122,7 @@ impl LocalCopy {
             id: stored.marks.copy,
             tree,
             applying: Arc::default(),
+            was_interrupted,
             stored: Mutex::new(stored),
             file: Mutex::new((File::options().write(true).open(dir.file(MARKS))?, Vec::new())),
             journal: Mutex::new(position.map(Journal::new)),
@@ -199,6 +203,12 @@ impl LocalCopy {
         }
         *written = sector;
         Ok(())
+    }
+
+    /// Writes the marks again, and waits for the disk.
+    pub(crate) fn probe(&self) -> io::Result<()> {
+        self.file.lock().1.clear();
+        self.mark(|_| {})
     }
 
     /// Notes how far this copy has come. That must happen before the record's floor can be raised so far, or a copy

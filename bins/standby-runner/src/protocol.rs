@@ -25,6 +25,8 @@ const LARGEST_FRAME: usize = 2 << 20;
 pub enum Call {
     /// Another machine's report, answered with this one's.
     Report { group: Id, report: Report },
+    /// The primary of this epoch asks this copy not to take over. Answered with the duration of the promise.
+    Promise { group: Id, epoch: u64, copy: Id },
     /// Answered with [`Details`].
     Status,
     /// A standby connects. [`Order`]s and [`Reply`]s follow.

@@ -69,6 +69,11 @@ impl Source {
         self.writer.lock().applier = None;
     }
 
+    /// Returns once the change that is being applied, if any, is done. A sync does not count, since it may take long.
+    pub fn wait_for_current_change(&self) {
+        drop(self.writer.lock());
+    }
+
     /// Gives the directory to a user if it is empty, so that a new service can write to it.
     pub fn give_if_empty(&self, uid: u32, gid: u32) -> io::Result<()> {
         if !self.inode(&RelativePath::root())?.names()?.is_empty() {

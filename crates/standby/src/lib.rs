@@ -8,6 +8,7 @@
 
 mod copy;
 mod machine;
+mod pace;
 mod record;
 mod ring;
 mod term;

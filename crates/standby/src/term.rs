@@ -1,11 +1,12 @@
 //! A primary's decisions about its standbys during one epoch: who is sent what, and whom the gate waits for.
 
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::pace::{Pace, Probation};
 use crate::record::{Id, Record};
 use crate::ring::Position;
 
@@ -52,6 +53,7 @@ pub(crate) struct Link {
     owed: Option<(u64, Duration)>,
     /// It has been close behind the primary, so the gate waits for it.
     caught_up: bool,
+    pace: Pace,
 }
 
 #[derive(Debug)]
@@ -71,6 +73,8 @@ pub(crate) struct Term {
     pub(crate) shown: Option<Position>,
     /// The members of every set that the store has, or may yet get from a write with an unknown result.
     pub(crate) recorded: BTreeSet<Id>,
+    /// The standbys that were dropped as slow.
+    probations: BTreeMap<Id, Probation>,
 }
 
 impl Term {
@@ -85,6 +89,7 @@ impl Term {
             start: None,
             shown: None,
             recorded: record.in_sync.clone(),
+            probations: BTreeMap::new(),
         }
     }
 
@@ -96,7 +101,15 @@ impl Term {
             return Err("the group has nine machines already");
         }
         self.confirmed.remove(&hello.copy);
-        let link = Link { hello, duty: Duty::Wait, heard: now, fetched: false, owed: None, caught_up: false };
+        let link = Link {
+            hello,
+            duty: Duty::Wait,
+            heard: now,
+            fetched: false,
+            owed: None,
+            caught_up: false,
+            pace: Pace::default(),
+        };
         self.links.insert(id, link);
         Ok(())
     }
@@ -115,7 +128,9 @@ impl Term {
     }
 
     /// Whether a client may see the changes up to this number. If so, it counts as having seen them.
-    pub(crate) fn release(&mut self, number: u64, record: &Record) -> bool {
+    pub(crate) fn release(&mut self, now: Duration, number: u64, record: &Record) -> bool {
+        self.begin_waits(now, number);
+
         let joining = self.links.values().filter(|link| link.caught_up).map(|link| &link.hello.copy);
         let is_open = self.gathering.is_none()
             && record.in_sync.len() >= record.min_copies
@@ -151,6 +166,7 @@ impl Term {
 
     /// Rule 3: gives up standbys that are silent, or hold the gate for an expiry.
     pub(crate) fn watch(&mut self, now: Duration, head: u64, expiry: Duration) {
+        self.begin_waits(now, head);
         self.links.retain(|_, link| {
             if link.duty == Duty::Stream {
                 let has = |number| self.confirmed.get(&link.hello.copy).is_some_and(|at| *at >= number);
@@ -161,6 +177,56 @@ impl Term {
             // A fetch writes to our files, so it must end by itself before anything else begins.
             link.duty == Duty::Fetch || !(is_slow || now > link.heard + SILENCE)
         });
+    }
+
+    /// The links of the standbys that the gate waits for, with the last change of each.
+    fn gated(&self) -> impl Iterator<Item = (LinkId, Option<u64>)> {
+        let is_gated = |link: &Link| link.caught_up && link.duty == Duty::Stream;
+        let links = self.links.iter().filter(move |(_, link)| is_gated(link));
+        links.map(|(id, link)| (*id, self.confirmed.get(&link.hello.copy).copied()))
+    }
+
+    fn begin_waits(&mut self, now: Duration, number: u64) {
+        for link in self.links.values_mut().filter(|link| link.caught_up) {
+            if self.confirmed.get(&link.hello.copy) < Some(&number) {
+                link.pace.awaited(now, number);
+            }
+        }
+    }
+
+    /// Notes how far each standby is, and how far the gate could go without it.
+    pub(crate) fn compare_paces(&mut self, now: Duration, min_copies: usize) {
+        let mut standbys: Vec<_> = self.gated().collect();
+        standbys.sort_by_key(|(_, confirmed)| Reverse(*confirmed));
+
+        for (id, confirmed) in &standbys {
+            // Even where one copy is enough, a standby is compared with another standby, and not with the primary.
+            let mut others = standbys.iter().filter(|(other, _)| other != id);
+            let confirmed_by_others =
+                others.nth(min_copies.saturating_sub(2)).and_then(|(_, number)| *number);
+
+            if let Some(link) = self.links.get_mut(id) {
+                link.pace.observe(now, *confirmed, confirmed_by_others);
+            }
+        }
+    }
+
+    /// Rule 3: drops a standby that holds the gate much longer than the others, if enough members remain.
+    pub(crate) fn drop_slow_standby(&mut self, now: Duration, min_copies: usize) {
+        let Some((&id, slow)) = self.links.iter().find(|(_, link)| link.pace.is_slow(now)) else { return };
+        let copy = slow.hello.copy;
+
+        let is_other_member =
+            |other: &LinkId| *other != id && self.recorded.contains(&self.links[other].hello.copy);
+        let remaining = 1 + self.gated().filter(|(other, _)| is_other_member(other)).count();
+        if remaining >= min_copies {
+            self.links.remove(&id);
+            self.probations.entry(copy).or_default().begin(now);
+        }
+    }
+
+    pub(crate) fn is_on_probation(&self, copy: Id, now: Duration) -> bool {
+        self.probations.get(&copy).is_some_and(|probation| now < probation.until)
     }
 
     /// Rule 2: takes the tail of each member that is ahead, so that a failover needs no refill.

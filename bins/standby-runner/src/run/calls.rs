@@ -40,12 +40,19 @@ async fn answer(node: Arc<Node>, mut stream: Stream) -> io::Result<()> {
     let (call, sender) = (stream.receiver.json().await?, &mut stream.sender);
     let ours = node.ask(|machine| machine.record().map(|record| record.group));
     match (call, node.term()) {
-        (Call::Report { group, .. } | Call::Follow { group, .. }, _) if Some(group) != ours => {
+        (Call::Report { group, .. } | Call::Follow { group, .. } | Call::Promise { group, .. }, _)
+            if Some(group) != ours =>
+        {
             sender.refuse("it does not know this group").await
         }
         (Call::Report { report, .. }, _) => {
             observe::heard(&node, report);
             sender.answer(Ok(node.ask(Machine::report))).await
+        }
+        (Call::Promise { copy, .. }, _) if copy != node.copy.id => sender.refuse("it has another copy").await,
+        (Call::Promise { epoch, .. }, _) => {
+            let promise = node.update(|machine| machine.promise(gone::clock::now(), epoch));
+            sender.answer(promise.ok_or("it may take over".to_owned())).await
         }
         (Call::Status, _) => sender.answer(Ok(node.details())).await,
         (Call::Follow { hello, setup, .. }, _) => {

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::node::{Node, Topic};
 use super::service::{self, Fence};
 use super::term::{Term, VerifyRequest};
-use super::{follow, hazards, verify};
+use super::{deadline, follow, hazards, verify};
 
 struct Won {
     keeper: Handle,
@@ -70,7 +70,7 @@ async fn contend(node: &Node) -> anyhow::Result<Won> {
     bail!("contending for the lease has ended")
 }
 
-async fn hold(node: &Arc<Node>, Won { mut keeper, epoch, deadline }: Won) {
+async fn hold(node: &Arc<Node>, Won { keeper, epoch, deadline }: Won) {
     let _holding = node.holding.lock().await;
     // A machine whose disk hangs must not keep the lease from the others.
     if timeout(node.run.timing.expiry, node.copy.applying.lock()).await.is_err() {
@@ -79,22 +79,13 @@ async fn hold(node: &Arc<Node>, Won { mut keeper, epoch, deadline }: Won) {
     node.update(|machine| machine.won(epoch, deadline));
     let fence = Fence { deadline: watch::Sender::new(deadline), lock: keeper.descriptor() };
     let mut states = keeper.watch();
-    let renew = async {
-        while let Some(Order::Arm { kill_at, .. }) = keeper.order().await {
-            node.update(|machine| machine.renewed(kill_at));
-            fence.deadline.send_replace(kill_at);
-        }
-    };
-    let notice_loss = async {
-        let _ = states.wait_for(|state| !matches!(state, State::Held { .. })).await;
-        node.update(|machine| machine.resign(Resignation::LeaseLost));
-    };
     tokio::select! {
         () = lead(node, &fence) => {}
-        _ = async { tokio::join!(renew, notice_loss, std::future::pending::<()>()) } => {}
+        never = deadline::keep(node, keeper, epoch, &fence) => match never {},
     }
+    node.solved(Topic::Lease);
     node.update(Machine::end_term);
-    drop((fence, keeper));
+    drop(fence);
     let _ = timeout(SILENCE, states.wait_for(|state| matches!(state, State::Ended(_)))).await;
 }
 
@@ -199,6 +190,7 @@ fn reason(why: Resignation) -> &'static str {
             "the lease could not be renewed in time; if the store was only slow, raise --expiry"
         }
         Resignation::NotEligible => "the record names another primary",
+        Resignation::DiskHangs => "its disk does not respond",
         Resignation::Behind => "another copy has later changes",
         Resignation::DiskFailed => "its disk or its mount failed",
     }

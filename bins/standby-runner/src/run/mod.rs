@@ -1,6 +1,7 @@
 //! `run`: the tasks around one [`Node`], from the start to a clean stop.
 
 mod calls;
+mod deadline;
 mod feed;
 mod follow;
 mod gate;
@@ -11,6 +12,7 @@ mod metrics;
 mod mount_point;
 mod node;
 mod observe;
+mod probe;
 mod relay;
 mod service;
 mod term;
@@ -52,7 +54,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let api = run.api.as_ref().map(BoundApi::new).transpose()?;
     let forwarded = Forwarded::install()?;
     supervise::reap_orphans()?;
-    lifecycle.own_end = run.stop_grace + run.tuning.drain_timeout + LAST_SYNC;
+    lifecycle.own_end = run.stop_grace + run.tuning.drain_timeout + run.timing.expiry + LAST_SYNC;
 
     // Last of all that can fail, because only a clean stop gives the copy its position back.
     let copy = LocalCopy::open(config.state_dir()?)?;
@@ -61,6 +63,8 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let api = api.map(|api| api.serve(node.clone(), lifecycle.admin.clone(), Drain::new()));
     let (mut tasks, clients) = (JoinSet::new(), Drain::new());
     tasks.spawn(observe::tick(node.clone(), lifecycle.readiness.condition("in-sync", true)));
+    tasks.spawn(probe::keep_inspecting(node.clone()));
+    tasks.spawn(probe::keep_probing(node.clone()));
     tasks.spawn(observe::keep_record(node.clone(), store));
     tasks.spawn(observe::exchange_reports(node.clone()));
     tasks.spawn(lease::take_turns(node.clone()));
@@ -89,6 +93,13 @@ fn listen(role: &str, address: &Address) -> anyhow::Result<TcpListener> {
     Ok(TcpListener::from_std(listener.into_std())?)
 }
 
+/// The next runner would not know of a promise. This takes an expiry at most.
+async fn outlast_promise(node: &Node) {
+    while node.ask(Machine::is_bound) {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
 /// A primary hands over first, and then passes the clients that waited meanwhile to its successor.
 async fn shut_down(
     node: Arc<Node>,
@@ -105,6 +116,7 @@ async fn shut_down(
         node.relayed.settle().await;
     };
     let _ = tokio::time::timeout(node.tuning().drain_timeout, answered).await;
+    outlast_promise(&node).await;
     tasks.shutdown().await;
     let _no_changes = node.copy.applying.lock().await;
     node.on_disk(LocalCopy::close).await?;

@@ -23,7 +23,9 @@ use crate::protocol::{Details, Setup};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
     Store,
+    Lease,
     Disk,
+    Stall,
     Copy,
     Service,
     Primary,
@@ -75,14 +77,14 @@ impl Node {
         copy: LocalCopy,
         drain: Drain,
     ) -> Arc<Self> {
+        let mut machine =
+            Machine::new(copy.id, run.address.clone(), run.timing.expiry, copy.local(), clock::now());
+        if copy.was_interrupted {
+            machine.may_have_promised();
+        }
+
         Arc::new(Self {
-            machine: Mutex::new(Machine::new(
-                copy.id,
-                run.address.clone(),
-                run.timing.expiry,
-                copy.local(),
-                clock::now(),
-            )),
+            machine: Mutex::new(machine),
             health: watch::Sender::new(run.health.clone()),
             tuning: watch::Sender::new(run.tuning),
             open_files: runner::command::raise_open_files(),

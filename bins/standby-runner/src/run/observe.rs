@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::node::{Node, Topic};
+use super::probe;
 use crate::copy::LocalCopy;
 use crate::peer::{Peer, Purpose, within};
 use crate::protocol::Call;
@@ -24,11 +25,9 @@ const REPORT_EVERY: Duration = Duration::from_millis(400);
 
 pub(super) async fn tick(node: Arc<Node>, ready: ConditionHandle) {
     loop {
-        if let Err(error) = node.copy.inspect() {
-            node.fail(error);
-        }
         node.update(|_| {});
         report_stale_copy(&node);
+        probe::report_stall(&node);
         let in_sync = node.is_in_sync();
         ready.set(
             in_sync,

@@ -28,7 +28,8 @@ impl Machine {
     pub fn won(&mut self, epoch: u64, deadline: Duration) {
         self.lease = Some(Lease {
             epoch,
-            deadline,
+            granted_until: deadline,
+            promised_until: Duration::ZERO,
             claimed: false,
             term: None,
             unsettled: false,
@@ -48,6 +49,8 @@ impl Machine {
         let must_refill = self.local.integrity == Integrity::Intact && self.local.position.is_none();
         let delay = self.expiry * (u32::from(must_refill) + u32::from(!self.local.has_room));
         !self.is_leaving
+            && !self.is_bound()
+            && !self.disk_hangs()
             && self.now >= self.service.at.max(self.disk.at).max(self.yields_until.unwrap_or_default())
             && (delay.is_zero() || self.is_alone_for(delay))
             && self.record.as_ref().is_some_and(|record| self.may_lead(record))
@@ -62,7 +65,7 @@ impl Machine {
         // The same epoch is our own claim, whose answer was lost.
         let is_newest =
             record.epoch < lease.epoch || (record.epoch, record.primary) == (lease.epoch, self.me);
-        if !is_newest || !self.may_lead(record) {
+        if !is_newest || !self.may_lead(record) || self.is_bound() {
             return Some(Resignation::NotEligible);
         }
         // Only once: the successor may be unable to reach the store.

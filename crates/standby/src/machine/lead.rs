@@ -39,6 +39,8 @@ pub enum Resignation {
     Behind,
     /// The copy lost track of its files.
     DiskFailed,
+    /// Its disk does not respond, and that of another member does.
+    DiskHangs,
 }
 
 impl Machine {
@@ -51,10 +53,11 @@ impl Machine {
         }
     }
 
-    /// The lease has another deadline.
-    pub fn renewed(&mut self, deadline: Duration) {
-        if let Some(lease) = &mut self.lease {
-            lease.deadline = deadline;
+    /// The store has moved the deadline, by a renewal or by a new lease. Once the deadline has passed, that counts
+    /// for nothing, because another machine may have led in between.
+    pub fn renewed(&mut self, now: Duration, deadline: Duration) {
+        if let Some(lease) = self.lease.as_mut().filter(|lease| now < lease.deadline()) {
+            lease.granted_until = deadline;
         }
     }
 
@@ -114,9 +117,12 @@ impl Machine {
     /// Whether a client may see the changes of this epoch up to this number.
     pub fn gate(&mut self, now: Duration, epoch: u64, number: u64) -> Gate {
         let (Some(lease), Some(record)) = (&mut self.lease, &self.record) else { return Gate::Closed };
-        let leads = lease.epoch == epoch && record.epoch == epoch && now < lease.deadline;
+        let leads = lease.epoch == epoch && record.epoch == epoch && now < lease.deadline();
         let term = lease.term.as_mut().filter(|_| leads && self.local.position.is_some());
-        term.map_or(Gate::Closed, |term| if term.release(number, record) { Gate::Open } else { Gate::Wait })
+        term.map_or(
+            Gate::Closed,
+            |term| if term.release(now, number, record) { Gate::Open } else { Gate::Wait },
+        )
     }
 
     /// A standby has connected.
@@ -124,6 +130,7 @@ impl Machine {
     /// # Errors
     /// Why it is refused.
     pub fn attach(&mut self, hello: Hello) -> Result<LinkId, &'static str> {
+        let has_quorum = self.has_quorum();
         let lease = self.lease.as_mut().filter(|lease| lease.epoch == hello.epoch);
         let term = lease.and_then(|lease| lease.term.as_mut()).ok_or("it is not the primary")?;
         let mut taken =
@@ -131,16 +138,24 @@ impl Machine {
         if hello.address == self.address || taken.any(|address| *address == hello.address) {
             return Err("another machine has the same --advertise: give each its own address");
         }
+        // A slow copy is better than none, and than one that the gate still waits for.
+        if term.is_on_probation(hello.copy, self.now) && has_quorum && !term.recorded.contains(&hello.copy) {
+            return Err(
+                "this machine made clients wait, and is kept out for a while: check its disk and its network",
+            );
+        }
         self.last_link += 1;
         term.attach(self.last_link, hello, self.now).map(|()| self.last_link)
     }
 
     /// A standby has sent a heartbeat, with the number of its last change once it follows this history.
     pub fn heartbeat(&mut self, now: Duration, link: LinkId, applied: Option<u64>) {
+        let min_copies = self.min_copies();
         let Some(term) = self.term_mut() else { return };
         term.links.entry(link).and_modify(|link| link.heard = now);
         if let Some(number) = applied {
             term.acknowledged(link, number);
+            term.compare_paces(now, min_copies);
         }
     }
 
@@ -163,6 +178,10 @@ impl Machine {
         self.term().is_some_and(|term| term.gathering.is_some())
     }
 
+    fn min_copies(&self) -> usize {
+        self.record.as_ref().map_or(0, |record| record.min_copies)
+    }
+
     fn term_mut(&mut self) -> Option<&mut Term> {
         self.lease.as_mut()?.term.as_mut()
     }
@@ -172,11 +191,14 @@ impl Machine {
     }
 
     pub(super) fn direct(&mut self, reaches: &dyn Fn(Position) -> bool) {
+        let min_copies = self.min_copies();
         let (Some(Lease { term: Some(term), .. }), Some(head)) = (&mut self.lease, self.local.position)
         else {
             return;
         };
         term.watch(self.now, head.number, self.expiry);
+        term.compare_paces(self.now, min_copies);
+        term.drop_slow_standby(self.now, min_copies);
         term.gather(self.now, head, |copy| self.peers.contains_key(&copy));
         if term.gathering.is_none() && !term.is_behind_a_member(head) {
             term.assign(reaches);
@@ -197,7 +219,7 @@ impl Machine {
         let (lease, record) = (self.lease.as_ref()?, self.record.as_ref()?);
         if self.is_leaving {
             Some(Resignation::Leaving)
-        } else if self.now >= lease.deadline {
+        } else if self.now >= lease.deadline() {
             Some(Resignation::LeaseLost)
         } else if !lease.claimed {
             self.reason_to_decline(lease, record)
@@ -225,6 +247,10 @@ impl Machine {
     pub(super) fn revision(&self, lease: &Lease, record: &Record) -> Option<Record> {
         let term =
             lease.term.as_ref().filter(|term| term.gathering.is_none() && record.epoch == lease.epoch)?;
+        if lease.rests_on_promises() {
+            return None;
+        }
+
         let complaint = record.successor.filter(|_| !self.has_quorum());
         let new = Record { successor: lease.successor.or(complaint), ..term.revise(record) };
 

@@ -4,8 +4,10 @@
 //! the [`Plan`] that comes back.
 
 mod contend;
+mod disk;
 mod eligibility;
 mod lead;
+mod promise;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,6 +38,8 @@ pub struct Plan {
     pub follow: Option<u64>,
     /// The record names this machine as the primary of this epoch.
     pub lead: Option<u64>,
+    /// When the service must be dead. Zero without the lease.
+    pub deadline: Duration,
     /// The service may start.
     pub serve: bool,
     /// Stop the service, and then release the lease.
@@ -66,13 +70,19 @@ pub struct Report {
     pub contends: bool,
     /// It could follow a primary, and has reached none for a while.
     pub stranded: bool,
+    /// Its disk has completed no write for some seconds.
+    #[serde(default)]
+    pub disk_stalls: bool,
 }
 
 /// A lease that this machine holds.
 #[derive(Debug)]
 struct Lease {
     epoch: u64,
-    deadline: Duration,
+    /// The deadline by the store.
+    granted_until: Duration,
+    /// The deadline by the promises of the members.
+    promised_until: Duration,
     /// The record has this epoch.
     claimed: bool,
     term: Option<Term>,
@@ -103,6 +113,12 @@ pub struct Machine {
     yields_until: Option<Duration>,
     /// When it last knew of an intact member, or else when it started.
     intact_member_seen: Duration,
+    /// Until when it has promised not to take over.
+    bound_until: Duration,
+    /// Since when the disk owes a probe.
+    probing_since: Option<Duration>,
+    /// When it last knew of no other member with a working disk.
+    last_without_successor: Duration,
     /// See [`Machine::original`].
     original: Option<String>,
     service: Retry,
@@ -140,6 +156,9 @@ impl Machine {
             alone_since: Some(now),
             yields_until: None,
             intact_member_seen: now,
+            bound_until: Duration::ZERO,
+            probing_since: None,
+            last_without_successor: now,
             original: None,
             service: retry(),
             disk: retry(),
@@ -151,6 +170,7 @@ impl Machine {
         (self.now, self.local) = (now, local);
         self.peers.retain(|_, (_, heard)| now < *heard + REPORT_AGE);
         self.watch_for_intact_members();
+        self.leave_hung_disk();
         self.direct(reaches);
         if let Some(why) = self.reason_to_resign() {
             self.resign(why);
@@ -162,6 +182,7 @@ impl Machine {
             primary: self.record.as_ref().map(|record| record.epoch),
             follow: self.primary_to_follow(),
             lead: self.lease.as_ref().filter(|lease| lease.claimed).map(|lease| lease.epoch),
+            deadline: self.lease.as_ref().map_or(Duration::ZERO, Lease::deadline),
             serve: self.may_serve(),
             resign: self.lease.as_ref().and_then(|lease| lease.resigned),
             links,
@@ -231,6 +252,7 @@ impl Machine {
             leads: self.term().is_some(),
             contends: self.contends(),
             stranded: self.is_stranded(),
+            disk_stalls: self.disk_stalls(),
         }
     }
 

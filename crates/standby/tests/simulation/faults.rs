@@ -19,8 +19,9 @@ pub(crate) enum Fault {
     Deaf,
     DiskFull,
     ServiceFails,
-    /// Only as a standby: a primary with such a disk is a service that fails its check.
     DiskHangs,
+    /// It applies changes only in one second of every four.
+    Slow,
     /// Half of its writes to the store have an unknown result.
     StoreFlaky,
 }
@@ -28,8 +29,8 @@ pub(crate) enum Fault {
 use Fault::*;
 
 impl Fault {
-    pub(crate) const OF_ONE_MACHINE: [Self; 12] = *Self::ALL.first_chunk().expect("there are more");
-    pub(crate) const ALL: [Self; 13] = [
+    pub(crate) const OF_ONE_MACHINE: [Self; 13] = *Self::ALL.first_chunk().expect("there are more");
+    pub(crate) const ALL: [Self; 14] = [
         Wiped,
         PowerCut,
         Killed,
@@ -42,6 +43,7 @@ impl Fault {
         DiskFull,
         ServiceFails,
         DiskHangs,
+        Slow,
         StoreFlaky,
     ];
 }
@@ -76,6 +78,7 @@ impl World {
     /// Faults and repairs at any moment, and in the end none is left.
     pub(crate) fn storm(&mut self, faults: &[Fault]) {
         let pace = self.pick(&[1, 3, 8]);
+        let store_uptime = self.pick(&[100, 80, 40]);
         for _ in 0..40 {
             let (machine, fault) = (self.any_machine(), self.pick(faults));
             let fault = self.pick(&[fault, fault, fault, StoreFlaky]);
@@ -84,8 +87,10 @@ impl World {
             } else {
                 self.repair(machine)
             }
+            self.store_is_up = self.chance(store_uptime);
             self.run_for_up_to(pace);
         }
+        self.store_is_up = true;
         (0..3).for_each(|machine| self.repair(machine));
     }
 
@@ -104,6 +109,11 @@ impl World {
     }
 
     pub(crate) fn reaches_store(&self, machine: usize) -> bool {
-        !self.suffers(machine, &[CutOff, CutFromStore, Deaf])
+        self.store_is_up && !self.suffers(machine, &[CutOff, CutFromStore, Deaf])
+    }
+
+    pub(crate) fn disk_responds(&self, machine: usize) -> bool {
+        let stalls = self.suffers(machine, &[Slow]) && !self.now.as_secs().is_multiple_of(4);
+        !stalls && !self.suffers(machine, &[DiskHangs])
     }
 }

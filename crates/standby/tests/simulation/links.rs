@@ -135,7 +135,7 @@ impl World {
         if hears && self.delivers(at, link.primary) {
             link.pinged = self.now;
         }
-        while hears && self.chance(70) && !self.suffers(at, &[Fault::DiskHangs]) {
+        while hears && self.chance(70) && self.disk_responds(at) {
             let Some(order) = link.orders.pop_front() else {
                 link.ends[0]?;
                 break;

@@ -4,13 +4,18 @@
 
 mod faults;
 mod links;
+mod promises;
 mod rules;
 mod runner;
+mod sick_disks;
 mod snapshots;
 mod world;
 
 use faults::Fault;
 use world::{EXPIRY, World};
+
+/// In seconds. A standby that was slow again and again is kept out this long.
+const LONGEST_PROBATION: u64 = 600;
 
 fn histories(run: fn(&mut World)) {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
@@ -29,7 +34,8 @@ fn the_service_outlives_the_loss_of_any_one_machine() {
             world.run_for_up_to(3);
             let (machine, fault) = (world.any_machine(), world.pick(&Fault::OF_ONE_MACHINE));
             world.inject(machine, fault);
-            world.expect_answer(EXPIRY.as_secs() + 6);
+            let time_to_notice = if fault == Fault::DiskHangs { 15 } else { EXPIRY.as_secs() };
+            world.expect_answer(time_to_notice + 6);
             world.run_for_up_to(8);
             world.repair(machine);
             world.expect("three copies again", 60, World::is_whole);
@@ -71,7 +77,7 @@ fn after_a_power_cut_on_all_the_synced_changes_are_served() {
 fn any_faults_that_spare_the_disks_heal_without_a_person() {
     histories(|world| {
         world.storm(&Fault::ALL[2..]);
-        world.expect("three copies again", 90, World::is_whole);
+        world.expect("three copies again", 90 + LONGEST_PROBATION, World::is_whole);
         assert_eq!(world.resumptions, 0);
     });
 }

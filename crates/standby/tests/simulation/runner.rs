@@ -6,6 +6,7 @@ use std::time::Duration;
 use standby::{Entry, Gate, Integrity, Local, Machine, Plan, Position, Record, Ring};
 
 use crate::faults::Fault;
+use crate::promises::Asking;
 use crate::world::{EXPIRY, Files, Host, World};
 
 /// About fifteen changes.
@@ -19,6 +20,10 @@ pub(crate) struct Runner {
     pub(crate) ring: Option<Ring>,
     pub(crate) serves: bool,
     token: Option<u64>,
+    /// When it last got the lease or renewed it.
+    pub(crate) renewed_at: Duration,
+    /// The promises that it is collecting.
+    pub(crate) asking: Option<Asking>,
     began: bool,
     leaves: bool,
     /// A write that the store has confirmed, with the answer still on its way.
@@ -32,17 +37,25 @@ pub(crate) struct Runner {
 
 impl Runner {
     pub(crate) fn new(number: usize, host: &mut Host, now: Duration, process: u64) -> Self {
+        let was_interrupted = host.marks.boot.is_some();
         let position = host.marks.start(&host.boot.to_string());
         host.reached = position.or(host.reached);
         let local =
             Local { integrity: host.marks.integrity, position, reached: host.reached, has_room: true };
+        let mut machine = Machine::new(host.marks.copy, number.to_string(), EXPIRY, local, now);
+        if was_interrupted {
+            machine.may_have_promised();
+        }
+
         Self {
             process,
-            machine: Machine::new(host.marks.copy, number.to_string(), EXPIRY, local, now),
+            machine,
             plan: Plan::default(),
             ring: position.map(|position| Ring::new(position, RING)),
             serves: false,
             token: None,
+            renewed_at: now,
+            asking: None,
             began: false,
             leaves: false,
             confirmed: None,
@@ -99,8 +112,16 @@ impl World {
         // The gate comes first: it must be right even before a machine that was frozen has looked at the clock.
         self.answer(at);
         self.step(at);
-        for activity in [Self::use_store, Self::use_lease, Self::exchange_reports, Self::lead, Self::connect]
-        {
+        let activities = [
+            Self::use_store,
+            Self::use_lease,
+            Self::collect_promises,
+            Self::exchange_reports,
+            Self::probe,
+            Self::lead,
+            Self::connect,
+        ];
+        for activity in activities {
             if self.chance(70) {
                 activity(self, at);
                 self.step(at);
@@ -140,18 +161,33 @@ impl World {
         let ((token, until), deadline) = (self.lease, self.now + EXPIRY);
         let is_free = self.now >= until || !self.lease_works && self.chance(1);
         let held = self.runner(at).token;
+        let now = self.now;
         match held {
-            _ if !self.reaches_store(at) => {}
+            _ if !self.reaches_store(at) => return,
             Some(held) if held == token && self.now < until => {
                 self.lease.1 = deadline;
-                self.runner(at).machine.renewed(deadline);
+                self.runner(at).machine.renewed(now, deadline);
+            }
+            Some(_) if is_free => {
+                self.lease = (token + 1, deadline);
+                self.runner(at).token = Some(token + 1);
+                self.runner(at).machine.renewed(now, deadline);
             }
             None if is_free && self.runner(at).plan.contend => {
                 self.lease = (token + 1, deadline);
                 self.runner(at).token = Some(token + 1);
                 self.runner(at).machine.won(token + 1, deadline);
             }
-            _ => {}
+            _ => return,
+        }
+        self.runner(at).renewed_at = now;
+    }
+
+    fn probe(&mut self, at: usize) {
+        let now = self.now;
+        self.runner(at).machine.probe_began(now);
+        if self.disk_responds(at) {
+            self.runner(at).machine.probe_succeeded();
         }
     }
 
@@ -182,13 +218,21 @@ impl World {
         if !self.runner(at).began {
             self.begin_term(at, epoch);
         } else if !self.runner(at).serves {
-            self.runner(at).serves = serve;
+            if serve {
+                self.start_service(at, epoch);
+            }
         } else if self.suffers(at, &[Fault::ServiceFails]) {
             self.runner(at).serves = false;
             self.runner(at).machine.service_failed();
-        } else if self.chance(50) && self.runner(at).answers.len() < 4 {
+        } else if self.chance(50) && self.runner(at).answers.len() < 4 && self.disk_responds(at) {
             self.handle_request(at, epoch);
         }
+    }
+
+    fn start_service(&mut self, at: usize, epoch: u64) {
+        self.runner(at).serves = true;
+        self.starts += 1;
+        self.latest_service = self.latest_service.max(epoch);
     }
 
     fn begin_term(&mut self, at: usize, epoch: u64) {
@@ -217,7 +261,11 @@ impl World {
     fn answer(&mut self, at: usize) {
         let now = self.now;
         while let Some((epoch, number, files)) = self.runner(at).answers.pop_front() {
-            match self.runner(at).machine.gate(now, epoch, number) {
+            let gate = self.runner(at).machine.gate(now, epoch, number);
+            let is_only_primary = epoch == self.latest_service || !self.lease_works;
+            self.require(gate != Gate::Open || is_only_primary, "no response after a successor has started");
+
+            match gate {
                 Gate::Wait => return self.runner(at).answers.push_front((epoch, number, files)),
                 Gate::Closed => {}
                 Gate::Open if files.starts_with(&self.seen) => {
@@ -237,7 +285,10 @@ impl World {
             self.runner(at).machine.leave();
         }
         let host = &mut self.hosts[at];
-        if let Some(runner) = host.runner.take_if(|runner| runner.leaves && runner.token.is_none()) {
+        if let Some(runner) = host
+            .runner
+            .take_if(|runner| runner.leaves && runner.token.is_none() && !runner.machine.is_bound())
+        {
             host.marks.stop(runner.ring.map(|ring| ring.head()));
             (host.synced, host.boot) = (host.files.len(), host.boot + 1);
             if !self.suffers(at, &[Fault::Stopped]) {

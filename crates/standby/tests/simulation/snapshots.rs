@@ -40,11 +40,6 @@ impl World {
         self.inject(machine, Fault::Stopped);
         self.expect("the runner to stop", 10, |world| world.hosts[machine].runner.is_none());
     }
-
-    fn run_for(&mut self, seconds: u64) {
-        let end = self.now + Duration::from_secs(seconds);
-        self.expect("time to pass", seconds + 1, |world| world.now >= end);
-    }
 }
 
 #[test]

@@ -45,6 +45,10 @@ pub(crate) struct World {
     /// The last token, and until when it is held.
     pub(crate) lease: (u64, Duration),
     pub(crate) lease_works: bool,
+    pub(crate) store_is_up: bool,
+    /// The highest epoch in which a service has started, and how many have started.
+    pub(crate) latest_service: u64,
+    pub(crate) starts: u32,
     /// As in the daemon, a machine tells the others at once when it begins or ceases to contend. Without it, reports
     /// come at random times, which no promise may depend on.
     pub(crate) reports_at_once: bool,
@@ -78,6 +82,9 @@ impl World {
             rolled_back: BTreeSet::new(),
             lease: (0, Duration::ZERO),
             lease_works: true,
+            store_is_up: true,
+            latest_service: 0,
+            starts: 0,
             reports_at_once: false,
             writes: 0,
             seen: Files::new(),
@@ -89,7 +96,7 @@ impl World {
         world
     }
 
-    pub(crate) fn tick(&mut self) {
+    fn tick(&mut self) {
         self.now += TICK;
         let first = self.any_machine();
         (0..3).for_each(|n| self.run_machine((first + n) % 3));
@@ -124,6 +131,10 @@ impl World {
 
     pub(crate) fn run_for_up_to(&mut self, seconds: u64) {
         (0..self.rng.random_range(0..seconds * 25)).for_each(|_| self.tick());
+    }
+
+    pub(crate) fn run_for(&mut self, seconds: u64) {
+        (0..seconds * 25).for_each(|_| self.tick());
     }
 
     pub(crate) fn expect(&mut self, what: &str, seconds: u64, is_done: impl Fn(&Self) -> bool) {

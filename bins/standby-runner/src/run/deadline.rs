@@ -1,0 +1,154 @@
+//! Moves the primary's deadline: by the lease, and by the standbys' promises while the store is away.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use gone::lease::State;
+use gone::{Handle, Order, clock};
+use standby::{Id, Machine, Record, Resignation, SILENCE};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::node::{Node, Topic};
+use super::service::Fence;
+use crate::peer::{Peer, Purpose, within};
+use crate::protocol::Call;
+
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// Keeps the deadline of this epoch ahead for as long as it can. Dropping this future releases the lease, so the
+/// service must be dead by then.
+pub(super) async fn keep(node: &Node, mut keeper: Handle, epoch: u64, fence: &Fence) -> Infallible {
+    let states = keeper.watch();
+    let promises = async {
+        // A kernel lock cannot be away, and the guard must hold the very one that the service began with.
+        if fence.lock.is_none() {
+            collect_promises(node, epoch, states).await;
+        }
+        std::future::pending().await
+    };
+
+    tokio::select! {
+        never = renew(node, &mut keeper) => match never {},
+        never = promises => return never,
+        () = enforce(node, fence) => {}
+    }
+
+    // The service was killed long ago, and the end of the term waits for the disk. Others must not wait with it.
+    drop(keeper);
+    std::future::pending().await
+}
+
+/// Passes renewals on. A lease that has run out is acquired again, and the term goes on under it if promises have
+/// bridged the gap.
+async fn renew(node: &Node, keeper: &mut Handle) -> Infallible {
+    let states = keeper.watch();
+    loop {
+        match timeout(LOOK_EVERY, keeper.order()).await {
+            Ok(Some(Order::Arm { kill_at, .. })) => {
+                node.update(|machine| machine.renewed(clock::now(), kill_at))
+            }
+            Ok(Some(Order::Start { .. })) => tracing::info!("the lease is held again"),
+            Ok(None) => sleep(LOOK_EVERY).await,
+            // No earlier: the keeper then releases the lease, on which the deadline rests until it is over.
+            Err(_) if is_over(&states.borrow()) => keeper.child_dead(),
+            Err(_) => {}
+        }
+    }
+}
+
+fn is_over(state: &State) -> bool {
+    matches!(state, State::Stopping { deadline, .. } if clock::now() >= *deadline)
+}
+
+/// Tells the guard each new deadline, and resigns when the guard begins to stop the service. Returns an expiry after
+/// the last deadline, when even a guard that missed it has killed the service by an earlier one.
+async fn enforce(node: &Node, fence: &Fence) {
+    let timing = node.run.timing;
+    loop {
+        let deadline = node.plan().deadline;
+        fence.deadline.send_if_modified(|known| std::mem::replace(known, deadline) != deadline);
+
+        let run_out = async {
+            sleep_until(deadline.saturating_sub(timing.grace)).await;
+            node.update(|machine| machine.resign(Resignation::LeaseLost));
+            sleep_until(deadline + timing.expiry).await;
+        };
+        if node.unless(|plan| plan.deadline != deadline, run_out).await.is_some() {
+            return;
+        }
+    }
+}
+
+async fn sleep_until(time: Duration) {
+    sleep(time.saturating_sub(clock::now())).await;
+}
+
+/// Asks only while a renewal is overdue, because a promise delays a failover.
+async fn collect_promises(node: &Node, epoch: u64, states: watch::Receiver<State>) {
+    let timing = node.run.timing;
+    let patience = timing.stop_after().saturating_sub(timing.extend_every) / 4;
+    let mut connections = BTreeMap::new();
+
+    while node.plan().resign != Some(Resignation::LeaseLost) {
+        let is_overdue = match *states.borrow() {
+            State::Held { stop_at, .. } => clock::now() + patience * 3 >= stop_at,
+            _ => true,
+        };
+
+        if !is_overdue {
+            node.solved(Topic::Lease);
+        } else if ask_members(node, epoch, &mut connections).await {
+            let why = "the service runs on as long as all machines that are in sync reach this one";
+            node.problem(Topic::Lease, format!("the lease cannot be renewed: {why}; check the store"));
+            sleep(patience).await;
+        }
+        sleep(LOOK_EVERY).await;
+    }
+    node.solved(Topic::Lease);
+}
+
+/// Returns whether all have promised.
+async fn ask_members(node: &Node, epoch: u64, connections: &mut BTreeMap<Id, Peer>) -> bool {
+    let Some(record) = node.record() else { return false };
+    let members = node.ask(Machine::promises_needed);
+    let asked_at = clock::now();
+
+    let standbys = members.iter().filter(|copy| **copy != node.copy.id);
+    let calls =
+        standbys.map(|copy| within(SILENCE, ask(node, &record, epoch, *copy, connections.remove(copy))));
+    let Ok(promises) = join_all(calls).await.into_iter().collect::<io::Result<Vec<_>>>() else {
+        return false;
+    };
+
+    let mut shortest = node.run.timing.expiry;
+    for (copy, peer, length) in promises {
+        shortest = shortest.min(length);
+        connections.insert(copy, peer);
+    }
+
+    let until = asked_at + shortest.saturating_sub(node.run.timing.margin);
+    node.update(|machine| machine.promised(clock::now(), epoch, &members, until));
+    !members.is_empty()
+}
+
+/// A runner of version 0.3 does not know the call, and so promises nothing.
+async fn ask(
+    node: &Node,
+    record: &Record,
+    epoch: u64,
+    copy: Id,
+    connection: Option<Peer>,
+) -> io::Result<(Id, Peer, Duration)> {
+    let address = record.copies.get(&copy).ok_or(io::ErrorKind::NotFound)?;
+    let peer = match connection {
+        Some(peer) => peer,
+        None => Peer::connect(&node.keys, address, Purpose::Calls).await?,
+    };
+
+    let (length, _) = peer.call(&Call::Promise { group: record.group, epoch, copy }).await?;
+    Ok((copy, peer, length))
+}
