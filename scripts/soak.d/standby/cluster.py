@@ -12,7 +12,6 @@ from pathlib import Path
 import disks
 from testbed.group import SERVICE, Group, etcd_trouble, start_etcd
 from testbed.machine import Machine
-from testbed.namespaces import mount_memory
 from testbed.network import Router
 from testbed.soak import Run
 from testbed.waiting import Trouble, wait
@@ -27,10 +26,11 @@ class Cluster:
         self.machines: list[Machine] = []
         for number in (1, 2, 3):
             # etcd reserves 128 MiB of it.
-            mount_memory(disk := run.data / f"disk{number}", "320m")
+            disks.make(disk := run.data / f"disk{number}", "360M")
             self.machines.append(Machine(f"machine{number}", number, run.logs, disk))
         self.group = Group("soak", run.program, self.machines, run.data)
         self._full: Machine | None = None
+        self._hung: Machine | None = None
         self._safe: dict[Path, os.stat_result] = {}
 
     def start(self, service_address: str) -> None:
@@ -64,7 +64,31 @@ class Cluster:
         self._full = machine
         disks.fill(machine.disk / "ballast")
 
+    def hang_disk(self, machine: Machine) -> None:
+        self._hung = machine
+        disks.freeze(machine.disk)
+
+    def thaw(self) -> None:
+        if self._hung:
+            disks.thaw(self._hung.disk)
+        self._hung = None
+
+    def take_snapshot(self, machine: Machine) -> Path:
+        """Copies the state directory while the runner is stopped."""
+        snapshot = self.run.data / "snapshot"
+        shutil.rmtree(snapshot, ignore_errors=True)
+
+        machine.terminate("runner")
+        subprocess.run(["cp", "-a", self.group.state(machine), snapshot], check=True)
+        machine.revive("runner")
+        return snapshot
+
+    def service_starts(self) -> int:
+        logs = [self.run.logs / f"{machine.name}-runner.log" for machine in self.machines]
+        return sum(log.read_text().count("the service has started") for log in logs)
+
     def restore(self) -> None:
+        self.thaw()
         self.router.restore()
         if self._full:
             (self._full.disk / "ballast").unlink()

@@ -1,13 +1,40 @@
-"""What the soak does on the machines' disks behind the runners' backs: it compares, damages and fills them."""
+"""What the soak does on the machines' disks behind the runners' backs: it makes, compares, damages, fills and freezes them."""
 
 import errno
 import hashlib
 import os
 import random
 import stat
+import subprocess
+import time
 from pathlib import Path
 
 from service import UNSYNCED, WIDTH
+
+
+def make(folder: Path, size: str) -> None:
+    """Mounts a new ext4, which unlike a file system in memory can be frozen. Its image lies beside the folder."""
+    image = folder.with_suffix(".image")
+    folder.mkdir()
+    subprocess.run(["truncate", "--size", size, image], check=True)
+    subprocess.run(["mkfs.ext4", "-q", "-m", "0", image], check=True)
+    subprocess.run(["mount", "-o", "loop", image, folder], check=True)
+
+
+def freeze(disk: Path) -> None:
+    """Every write waits from now on, and not even SIGKILL ends that."""
+    subprocess.run(["fsfreeze", "--freeze", disk], check=True)
+
+
+def thaw(disk: Path) -> None:
+    subprocess.run(["fsfreeze", "--unfreeze", disk], check=True)
+
+
+def roll_back(state: Path, snapshot: Path) -> None:
+    """Puts a copy back in place. As with a snapshot of the disk, `data` stays the same directory, and the marks are newest."""
+    subprocess.run(["rsync", "--archive", "--checksum", "--delete", f"{snapshot}/", state], check=True)
+    time.sleep(0.05)
+    (state / "copy.json").touch()
 
 
 def describe(path: Path) -> str:

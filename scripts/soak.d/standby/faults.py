@@ -6,10 +6,11 @@ import signal
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+import disks
 from cluster import BULK_BYTES, Cluster
 from testbed.group import RUNNERS
 from testbed.machine import Machine
-from testbed.waiting import PATIENCE
+from testbed.waiting import PATIENCE, Stuck
 
 WAYS = [
     "killed",
@@ -24,8 +25,13 @@ WAYS = [
     "with a full disk",
 ]
 POWER_CUT, STORE_AWAY, SECOND_FAULT = DISASTERS = ["all lose power", "the store is away", "second fault during a refill"]
-KINDS = [f"{role} {way}" for role in ("primary", "standby") for way in WAYS] + DISASTERS
+# Each of these takes up to a minute, so a short run leaves them out.
+SLOW_LINK, ROLLED_BACK, ONE_STAYS_OFF = ["standby with a slow link", "rolled back, and first to start", "all lose power, one stays off"]
+SICKNESSES = ["primary with a hung disk", "standby with a hung disk", SLOW_LINK, ROLLED_BACK, ONE_STAYS_OFF]
+KINDS = [f"{role} {way}" for role in ("primary", "standby") for way in WAYS] + DISASTERS + SICKNESSES
 LOSSES_PER_ROUND_OF_DISASTERS = 70
+LOSSES_PER_ROUND_OF_SICKNESSES = 50
+SLOW_LINK_BYTES_PER_SECOND = 50_000
 
 
 def lose(cluster: Cluster, victim: Machine, way: str, rng: random.Random) -> None:
@@ -55,6 +61,8 @@ def lose(cluster: Cluster, victim: Machine, way: str, rng: random.Random) -> Non
             cluster.wipe(victim)
         case "with a full disk":
             cluster.fill_disk(victim)
+        case "with a hung disk":
+            cluster.hang_disk(victim)
         case _:
             raise ValueError(way)
 
@@ -72,6 +80,48 @@ def begin_refill(cluster: Cluster, target: Machine) -> None:
     cluster.wait(not_begun, every=0.15)
 
 
+def take_store_away(cluster: Cluster) -> None:
+    starts = cluster.service_starts()
+    for machine in cluster.machines:
+        machine.kill("etcd")
+
+    cluster.linger(2 * cluster.expiry)
+    if cluster.service_starts() != starts:
+        raise Stuck("the service was restarted while only the store was away")
+
+
+def slow_down(cluster: Cluster, standby: Machine) -> None:
+    """Returns once the standby has been dropped."""
+
+    def not_dropped() -> str | None:
+        cluster.group.trouble()
+        return None if cluster.group.row(standby).get("in_sync") is False else f"{standby.name} is slow, and still in sync"
+
+    cluster.router.throttle(standby, SLOW_LINK_BYTES_PER_SECOND)
+    cluster.wait(not_dropped, every=0.3)
+
+
+def roll_back(cluster: Cluster, victim: Machine, rng: random.Random) -> None:
+    """Stops all runners, and starts only the one whose disk is back at an earlier state."""
+    snapshot = cluster.take_snapshot(victim)
+    cluster.settle()
+    cluster.linger(1)
+
+    # The victim stays a member to the end, so that the record lets it lead.
+    others = [machine for machine in cluster.machines if machine is not victim]
+    rng.shuffle(others)
+    others[0].terminate("runner")
+    cluster.linger(1.5 * cluster.expiry)
+    for machine in rng.sample([victim, others[1]], 2):
+        machine.terminate("runner")
+
+    disks.roll_back(cluster.group.state(victim), snapshot)
+    victim.revive("runner")
+    cluster.linger(2 * cluster.expiry)
+    others[0].revive("runner")
+    cluster.linger(2 * cluster.expiry)
+
+
 @dataclass
 class Fault:
     kind: str
@@ -87,9 +137,20 @@ class Fault:
         if self.kind == POWER_CUT:
             cluster.cut_power(*cluster.machines)
         elif self.kind == STORE_AWAY:
-            for machine in cluster.machines:
-                machine.kill("etcd")
-            cluster.linger(2 * cluster.expiry)
+            take_store_away(cluster)
+            return f"{primary.name} leads", cluster.machines
+        elif self.kind == ONE_STAYS_OFF:
+            cluster.cut_power(*cluster.machines)
+            primary.revive()
+            standby.revive()
+            return f"{third.name} stays off", [primary, standby]
+        elif self.kind == SLOW_LINK:
+            slow_down(cluster, standby)
+            return standby.name, [primary, third]
+        elif self.kind == ROLLED_BACK:
+            victim = self.rng.choice(cluster.machines)
+            roll_back(cluster, victim, self.rng)
+            return victim.name, []
         elif self.kind == SECOND_FAULT:
             victim, way = [primary, third, standby][self.earlier % 3], self.rng.choice(["killed", "cut off", "frozen", "rebooted"])
             begin_refill(cluster, standby)
@@ -114,11 +175,12 @@ def losses(rng: random.Random) -> Iterator[str]:
 
 
 def schedule(seed: int, count: int, only: str) -> list[Fault]:
-    """So many losses and then the disasters, or so many faults whose kind contains `only`."""
+    """So many losses and then the disasters and sicknesses, or so many faults whose kind contains `only`."""
     rng = random.Random(seed)
     if only:
         chosen = [kind for kind in rng.sample(KINDS, len(KINDS)) if only in kind]
         kinds = list(itertools.islice(itertools.cycle(chosen), count))
     else:
         kinds = [*itertools.islice(losses(rng), count), *DISASTERS * (1 + count // LOSSES_PER_ROUND_OF_DISASTERS)]
+        kinds += SICKNESSES * (count // LOSSES_PER_ROUND_OF_SICKNESSES)
     return [Fault(kind, random.Random(rng.random()), kinds[:at].count(kind)) for at, kind in enumerate(kinds)]

@@ -12,7 +12,7 @@ import time
 import disks
 import history
 from cluster import Cluster
-from faults import KINDS, POWER_CUT, Fault, schedule
+from faults import KINDS, ONE_STAYS_OFF, POWER_CUT, Fault, schedule
 from load import Connection, Load, Request, longest_pause, unserved
 from service import LEDGERS, UNSYNCED
 from testbed import namespaces
@@ -45,6 +45,7 @@ class Soak:
             cluster.settle()
             struck = time.monotonic()
             whom, spared = fault.strike(cluster)
+            power_back = time.monotonic() if fault.kind in (POWER_CUT, ONE_STAYS_OFF) else None
             print(f"({whom}, {clock(struck)})", end=" ", flush=True)
             if spared:
                 self.await_writes(requests, spared)
@@ -57,7 +58,7 @@ class Soak:
         pause = max(longest_pause(requests, door, struck) for door in self.doors(spared or cluster.machines))
         print(f"writes paused for {pause:.1f} s, three copies after {time.monotonic() - restored:.1f} s")
         self.run.pauses[fault.kind].append(pause)
-        self.check_ledgers(requests, power_back=restored if fault.kind == POWER_CUT else None)
+        self.check_ledgers(requests, power_back)
         self.check_copies()
 
     def read_ledgers(self) -> str | None:
@@ -106,9 +107,9 @@ def arguments() -> argparse.Namespace:
 
 def main() -> int:
     options = arguments()
-    if lack := namespaces.enter(FUSE_PROBE, real_root=True):
+    if lack := namespaces.enter(f"{FUSE_PROBE} && losetup --find", real_root=True):
         required = os.environ.get("CI") == "true"
-        print(f"{'FAILED' if required else 'SKIPPED'}: the soak of standby-runner needs root, namespaces and /dev/fuse: {lack}")
+        print(f"{'FAILED' if required else 'SKIPPED'}: the soak of standby-runner needs root, namespaces, /dev/fuse and loop devices: {lack}")
         return int(required)
     run = Run(options.bin / "standby-runner", options.seed)
     faults = schedule(options.seed, options.faults, options.only)
@@ -126,6 +127,8 @@ def main() -> int:
     except Stuck as why:
         print()
         run.report([("cannot go on", str(why))])
+    finally:
+        cluster.thaw()
     if run.violations:
         cluster.keep_states(run.logs / "states")
     if options.without_gate:

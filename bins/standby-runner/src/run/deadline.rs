@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::io;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -101,38 +100,39 @@ async fn collect_promises(node: &Node, epoch: u64, states: watch::Receiver<State
 
         if !is_overdue {
             node.solved(Topic::Lease);
-        } else if ask_members(node, epoch, &mut connections).await {
-            let why = "the service runs on as long as all machines that are in sync reach this one";
-            node.problem(Topic::Lease, format!("the lease cannot be renewed: {why}; check the store"));
-            sleep(patience).await;
+            sleep(LOOK_EVERY).await;
+            continue;
         }
-        sleep(LOOK_EVERY).await;
+
+        let (outlook, pause) = match ask_members(node, epoch, &mut connections).await {
+            Ok(()) => ("the service runs on as long as all machines that are in sync respond".to_owned(), patience),
+            Err(why) => (format!("the service stops soon, because {why}"), LOOK_EVERY),
+        };
+        node.problem(Topic::Lease, format!("the lease cannot be renewed: {outlook}; check the store"));
+        sleep(pause).await;
     }
     node.solved(Topic::Lease);
 }
 
-/// Returns whether all have promised.
-async fn ask_members(node: &Node, epoch: u64, connections: &mut BTreeMap<Id, Peer>) -> bool {
-    let Some(record) = node.record() else { return false };
+/// Moves the deadline if all promise, or else says why not.
+async fn ask_members(node: &Node, epoch: u64, connections: &mut BTreeMap<Id, Peer>) -> Result<(), String> {
     let members = node.ask(Machine::promises_needed);
+    let record = node.record().filter(|_| !members.is_empty()).ok_or("the term has not begun")?;
     let asked_at = clock::now();
 
     let standbys = members.iter().filter(|copy| **copy != node.copy.id);
-    let calls =
-        standbys.map(|copy| within(SILENCE, ask(node, &record, epoch, *copy, connections.remove(copy))));
-    let Ok(promises) = join_all(calls).await.into_iter().collect::<io::Result<Vec<_>>>() else {
-        return false;
-    };
+    let calls = standbys.map(|copy| ask(node, &record, epoch, *copy, connections.remove(copy)));
 
     let mut shortest = node.run.timing.expiry;
-    for (copy, peer, length) in promises {
+    for promise in join_all(calls).await {
+        let (copy, peer, length) = promise?;
         shortest = shortest.min(length);
         connections.insert(copy, peer);
     }
 
     let until = asked_at + shortest.saturating_sub(node.run.timing.margin);
     node.update(|machine| machine.promised(clock::now(), epoch, &members, until));
-    !members.is_empty()
+    Ok(())
 }
 
 /// A runner of version 0.3 does not know the call, and so promises nothing.
@@ -142,13 +142,16 @@ async fn ask(
     epoch: u64,
     copy: Id,
     connection: Option<Peer>,
-) -> io::Result<(Id, Peer, Duration)> {
-    let address = record.copies.get(&copy).ok_or(io::ErrorKind::NotFound)?;
-    let peer = match connection {
-        Some(peer) => peer,
-        None => Peer::connect(&node.keys, address, Purpose::Calls).await?,
+) -> Result<(Id, Peer, Duration), String> {
+    let address = record.copies.get(&copy).ok_or("a new machine is just joining")?;
+    let call = async {
+        let peer = match connection {
+            Some(peer) => peer,
+            None => Peer::connect(&node.keys, address, Purpose::Calls).await?,
+        };
+        let (length, _) = peer.call(&Call::Promise { group: record.group, epoch, copy }).await?;
+        Ok((copy, peer, length))
     };
 
-    let (length, _) = peer.call(&Call::Promise { group: record.group, epoch, copy }).await?;
-    Ok((copy, peer, length))
+    within(SILENCE, call).await.map_err(|error| format!("{address} does not promise to wait ({error})"))
 }

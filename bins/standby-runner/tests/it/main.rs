@@ -19,4 +19,5 @@ mod gate;
 mod guide;
 mod harness;
 mod services;
+mod sick_machines;
 mod stores;
