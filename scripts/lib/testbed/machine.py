@@ -16,9 +16,13 @@ INIT = 'mount --bind "$0" /proc/sys/kernel/random/boot_id && echo up && exec env
 
 
 def children(pid: int) -> list[int]:
+    """Those of all its threads."""
+    found: list[int] = []
     with contextlib.suppress(OSError):
-        return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-    return []
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            with contextlib.suppress(OSError):
+                found += map(int, (thread / "children").read_text().split())
+    return found
 
 
 def send(pids: Iterable[int], number: signal.Signals) -> None:

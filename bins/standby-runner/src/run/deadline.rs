@@ -105,7 +105,9 @@ async fn collect_promises(node: &Node, epoch: u64, states: watch::Receiver<State
         }
 
         let (outlook, pause) = match ask_members(node, epoch, &mut connections).await {
-            Ok(()) => ("the service runs on as long as all machines that are in sync respond".to_owned(), patience),
+            Ok(()) => {
+                ("the service runs on as long as all machines that are in sync respond".to_owned(), patience)
+            }
             Err(why) => (format!("the service stops soon, because {why}"), LOOK_EVERY),
         };
         node.problem(Topic::Lease, format!("the lease cannot be renewed: {outlook}; check the store"));

@@ -206,6 +206,13 @@ impl Node {
         }
     }
 
+    /// Like [`Self::problem`], for one whose details change with each attempt. Only the first is logged.
+    pub(super) fn lasting_problem(&self, topic: Topic, text: String) {
+        if self.problems.lock().insert(topic, text.clone()).is_none() {
+            tracing::warn!("{text}");
+        }
+    }
+
     /// Returns whether there was a problem.
     pub(super) fn solved(&self, topic: Topic) -> bool {
         self.problems.lock().remove(&topic).is_some()

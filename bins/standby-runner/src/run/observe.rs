@@ -44,7 +44,8 @@ pub(super) async fn keep_record(node: Arc<Node>, mut store: Store) {
             Ok(()) => {}
             Err(halt) if halt.is::<Failure>() => return node.fail(halt),
             Err(error) => {
-                node.problem(Topic::Store, format!("{error:#}"));
+                node.update(Machine::store_failed);
+                node.lasting_problem(Topic::Store, format!("{error:#}"));
                 sleep(TICK).await;
             }
         }

@@ -66,7 +66,7 @@ pub struct Report {
     pub counter: u64,
     /// It is the primary.
     pub leads: bool,
-    /// It contends for the lease.
+    /// It contends for the lease, and reaches the store.
     pub contends: bool,
     /// It could follow a primary, and has reached none for a while.
     pub stranded: bool,
@@ -107,6 +107,8 @@ pub struct Machine {
     lease: Option<Lease>,
     last_link: LinkId,
     is_leaving: bool,
+    /// The last use of the store has succeeded.
+    reaches_store: bool,
     /// Since when it has been without a primary.
     alone_since: Option<Duration>,
     /// Until when it leaves the lease to others. Ends with the epoch.
@@ -153,6 +155,7 @@ impl Machine {
             lease: None,
             last_link: 0,
             is_leaving: false,
+            reaches_store: true,
             alone_since: Some(now),
             yields_until: None,
             intact_member_seen: now,
@@ -202,6 +205,12 @@ impl Machine {
             (self.yields_until, self.alone_since) = (None, Some(self.now));
         }
         self.record = Some(record);
+        self.reaches_store = true;
+    }
+
+    /// The store did not respond. Nobody should hand over to this machine, since it could not take the lease.
+    pub fn store_failed(&mut self) {
+        self.reaches_store = false;
     }
 
     /// The record to write in the place of the last one. Unless that succeeds, read before the next call.
@@ -250,7 +259,7 @@ impl Machine {
             epoch: self.record.as_ref().map_or(0, |record| record.epoch),
             counter: self.record.as_ref().map_or(0, |record| record.counter),
             leads: self.term().is_some(),
-            contends: self.contends(),
+            contends: self.contends() && self.reaches_store,
             stranded: self.is_stranded(),
             disk_stalls: self.disk_stalls(),
         }

@@ -81,6 +81,20 @@ fn the_service_runs_on_while_the_store_is_away() {
     });
 }
 
+#[test]
+fn a_service_that_fails_while_the_store_is_away_is_restarted_in_place() {
+    histories(|world| {
+        let primary = world.primary();
+        world.store_is_up = false;
+        world.run_for(1);
+
+        world.inject(primary, Fault::ServiceFails);
+        world.run_for_up_to(10);
+        world.repair(primary);
+        world.expect_answer(25);
+    });
+}
+
 /// The primary alone loses the store, so the others could take the lease at any moment.
 #[test]
 fn two_primaries_never_both_respond_whatever_happens_to_those_that_promised() {

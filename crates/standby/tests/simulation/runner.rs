@@ -154,6 +154,8 @@ impl World {
             self.runner(at).machine.read(record);
             self.runner(at).version = self.version;
             self.runner(at).must_read = false;
+        } else if !self.reaches_store(at) {
+            self.runner(at).machine.store_failed();
         }
     }
 
