@@ -14,7 +14,7 @@ mod ring;
 mod term;
 
 pub use copy::{Halt, Integrity, Local, Marks};
-pub use machine::{Gate, Machine, Plan, Report, Resignation};
+pub use machine::{Gate, Machine, Plan, RAN_WELL, Report, Resignation};
 pub use record::{Id, Record};
 pub use ring::{Entry, Position, Ring};
 pub use term::{Duty, Hello, LinkId, SILENCE};

@@ -40,6 +40,9 @@ pub struct Record {
     pub floor: Option<Position>,
     /// The copy that should lead next: the target of a switchover, or a standby that cannot reach the primary.
     pub successor: Option<Id>,
+    /// An operator has stopped the service. Version 0.3 ignores this field, and drops it when it writes.
+    #[serde(default)]
+    pub paused: bool,
 }
 
 impl Record {
@@ -55,6 +58,7 @@ impl Record {
             in_sync: BTreeSet::from([first]),
             floor: None,
             successor: None,
+            paused: false,
         }
     }
 

@@ -88,7 +88,7 @@ impl Machine {
         }
     }
 
-    /// The service exited, failed its check or did not start. Another machine tries, or this one again (rule 7).
+    /// The service exited again, failed its check or did not start. Another machine tries, or this one again (rule 7).
     pub fn service_failed(&mut self) {
         self.service.failed(self.now);
         if self.successors().next().is_some() && !self.is_refilling() {
@@ -209,10 +209,8 @@ impl Machine {
         self.record.as_ref().is_some_and(|record| self.in_sync().count() + 1 >= record.min_copies)
     }
 
-    pub(super) fn may_serve(&self) -> bool {
-        self.term().is_some_and(|term| term.gathering.is_none())
-            && self.has_quorum()
-            && self.now >= self.service.at
+    pub(super) fn may_mount(&self) -> bool {
+        self.term().is_some_and(|term| term.gathering.is_none()) && self.has_quorum()
     }
 
     pub(super) fn reason_to_resign(&self) -> Option<Resignation> {

@@ -8,6 +8,7 @@ mod disk;
 mod eligibility;
 mod lead;
 mod promise;
+mod service;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use crate::ring::Position;
 use crate::term::{Duty, LinkId, Term};
 
 pub use lead::{Gate, Resignation};
+pub use service::RAN_WELL;
 
 /// How long another machine's report counts.
 const REPORT_AGE: Duration = Duration::from_millis(1500);
@@ -40,8 +42,12 @@ pub struct Plan {
     pub lead: Option<u64>,
     /// When the service must be dead. Zero without the lease.
     pub deadline: Duration,
+    /// The files may be mounted, and changed.
+    pub mount: bool,
     /// The service may start.
     pub serve: bool,
+    /// Stop the service, but keep the lease and the mount.
+    pub pause: bool,
     /// Stop the service, and then release the lease.
     pub resign: Option<Resignation>,
     /// Any link that is not here is to be closed.
@@ -124,6 +130,7 @@ pub struct Machine {
     /// See [`Machine::original`].
     original: Option<String>,
     service: Retry,
+    restarts: service::Restarts,
     disk: Retry,
 }
 
@@ -164,6 +171,7 @@ impl Machine {
             last_without_successor: now,
             original: None,
             service: retry(),
+            restarts: service::Restarts::default(),
             disk: retry(),
         }
     }
@@ -174,6 +182,7 @@ impl Machine {
         self.peers.retain(|_, (_, heard)| now < *heard + REPORT_AGE);
         self.watch_for_intact_members();
         self.leave_hung_disk();
+        self.forget_failures_while_paused();
         self.direct(reaches);
         if let Some(why) = self.reason_to_resign() {
             self.resign(why);
@@ -186,7 +195,9 @@ impl Machine {
             follow: self.primary_to_follow(),
             lead: self.lease.as_ref().filter(|lease| lease.claimed).map(|lease| lease.epoch),
             deadline: self.lease.as_ref().map_or(Duration::ZERO, Lease::deadline),
+            mount: self.may_mount(),
             serve: self.may_serve(),
+            pause: self.is_paused(),
             resign: self.lease.as_ref().and_then(|lease| lease.resigned),
             links,
             write: self.proposal().is_some(),

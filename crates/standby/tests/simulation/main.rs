@@ -7,6 +7,7 @@ mod links;
 mod promises;
 mod rules;
 mod runner;
+mod service;
 mod sick_disks;
 mod snapshots;
 mod world;

@@ -207,7 +207,7 @@ impl World {
     }
 
     fn lead(&mut self, at: usize) {
-        let Plan { lead, serve, resign, .. } = self.runner(at).plan;
+        let Plan { lead, serve, pause, resign, .. } = self.runner(at).plan;
         if resign.is_some() && (!self.runner(at).serves || self.chance(60)) {
             if self.runner(at).token.take() == Some(self.lease.0) && self.reaches_store(at) {
                 self.lease.1 = self.now;
@@ -220,21 +220,14 @@ impl World {
         if !self.runner(at).began {
             self.begin_term(at, epoch);
         } else if !self.runner(at).serves {
-            if serve {
-                self.start_service(at, epoch);
-            }
-        } else if self.suffers(at, &[Fault::ServiceFails]) {
+            self.start_service(at, serve);
+        } else if pause {
             self.runner(at).serves = false;
-            self.runner(at).machine.service_failed();
+        } else if self.suffers(at, &[Fault::ServiceFails]) {
+            self.fail_service(at);
         } else if self.chance(50) && self.runner(at).answers.len() < 4 && self.disk_responds(at) {
             self.handle_request(at, epoch);
         }
-    }
-
-    fn start_service(&mut self, at: usize, epoch: u64) {
-        self.runner(at).serves = true;
-        self.starts += 1;
-        self.latest_service = self.latest_service.max(epoch);
     }
 
     fn begin_term(&mut self, at: usize, epoch: u64) {
