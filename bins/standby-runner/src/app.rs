@@ -2,7 +2,7 @@
 
 use daemon::{Failure, Start};
 
-use crate::commands::{backup, exec, init, primary, record, status};
+use crate::commands::{backup, exec, init, pause, primary, record, status};
 use crate::config::Config;
 use crate::run;
 
@@ -26,6 +26,8 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             "exec" => exec::run(config, values, start.arguments.all("job")).await,
             "backup" => backup::run(config, argument("dir").as_ref()).await,
             "switchover" => primary::switchover(config, values).await,
+            "pause" => pause::pause(config).await,
+            "resume" => pause::resume(config).await,
             "verify" => primary::verify(config).await,
             "reload" => primary::reload(config, values).await,
             "remove" => record::remove(config, argument("address")).await,

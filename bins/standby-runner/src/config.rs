@@ -50,6 +50,8 @@ pub(crate) struct Tuning {
     pub(crate) proxy_protocol: bool,
     pub(crate) client_wait: Duration,
     pub(crate) drain_timeout: Duration,
+    /// How long requests under way may keep new clients waiting before the service is stopped.
+    pub(crate) request_wait: Duration,
     pub(crate) verify_every: Duration,
     pub(crate) verify_rate: u64,
 }
@@ -175,11 +177,20 @@ impl Reader<'_> {
                 proxy_protocol: values.switch(key!("proxy-protocol")),
                 client_wait: values.opt_duration(key!("client-wait"))?,
                 drain_timeout: values.opt_duration(key!("drain-timeout"))?,
+                request_wait: request_wait(values, expiry)?,
                 verify_every: values.opt_duration(key!("verify-every"))?,
                 verify_rate: values.opt_size(key!("verify-rate"))?,
             },
         })
     }
+}
+
+/// A long poll looks like a slow request. So unless the operator has chosen a time, the wait for it and the
+/// service's grace together stay below the expiry, which is what a crash would cost.
+fn request_wait(values: &Values, expiry: Duration) -> Option<Duration> {
+    let drain_timeout = values.opt_duration(key!("drain-timeout"))?;
+    let is_chosen = values.is_set(key!("drain-timeout"));
+    Some(if is_chosen { drain_timeout } else { drain_timeout.min(expiry * 3 / 5) })
 }
 
 fn is_wildcard(address: &Address) -> bool {

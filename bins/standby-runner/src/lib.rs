@@ -24,6 +24,7 @@ pub mod protocol;
 mod reached;
 mod replica;
 mod run;
+mod service_details;
 pub mod settings;
 mod setup;
 mod store;

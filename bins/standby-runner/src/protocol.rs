@@ -14,6 +14,7 @@ use mirror::{Checksum, RelativePath};
 use serde::{Deserialize, Serialize};
 use standby::{Hello, Id, Position, Report};
 
+pub use crate::service_details::{ServiceDetails, ServiceState};
 pub use crate::setup::Setup;
 
 /// The path of every call, with the version of this protocol.
@@ -106,7 +107,11 @@ pub struct Details {
     pub address: String,
     #[serde(flatten)]
     pub report: Report,
+    /// The service has been started, and has passed its check once if it has one.
     pub service_runs: bool,
+    /// Version 0.3 does not send it.
+    #[serde(default)]
+    pub service: Option<ServiceDetails>,
     /// A client has found that the service does not listen, long after its start.
     pub service_refuses: bool,
     pub reaches_store: bool,

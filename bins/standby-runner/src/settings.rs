@@ -12,7 +12,10 @@ pub static PROGRAM: Program = Program {
                standby-runner exec --config wiki.toml -- wiki migrate",
     settings: SETTINGS,
     shared: &[runner::api::SETTINGS],
-    subcommands: &[INIT, RUN, STATUS, SWITCHOVER, EXEC, RELOAD, BACKUP, VERIFY, REMOVE, MIN_COPIES, PROMOTE],
+    subcommands: &[
+        INIT, RUN, STATUS, SWITCHOVER, PAUSE, RESUME, EXEC, RELOAD, BACKUP, VERIFY, REMOVE, MIN_COPIES,
+        PROMOTE,
+    ],
     subcommand_required: true,
     api: Api::Address { address: "api.address", certificates: &["tls.cert"] },
     routes: &[("/status", "GET, HEAD"), ("/primary", "GET, HEAD, OPTIONS")],
@@ -146,7 +149,8 @@ const RUN: Subcommand = Subcommand {
         health::CHECK_URL,
         health::CHECK_INTERVAL,
         health::CHECK_FAILURES,
-        health::CHECK_START,
+        // A recovery after a crash can take minutes, and a restart would only begin it again.
+        health::CHECK_START.default("10m"),
         setting("verify-every", Kind::WAIT, GROUP, "Pause between two comparisons of the copies")
             .default("1h"),
         setting(
@@ -192,6 +196,11 @@ const SWITCHOVER: Subcommand = Subcommand {
     ],
     ..subcommand("switchover", "Move the service to another machine, while new connections wait")
 };
+
+const PAUSE: Subcommand =
+    subcommand("pause", "Stop the service, and keep its files mounted and mirrored for exec");
+
+const RESUME: Subcommand = subcommand("resume", "Start the service again after a pause");
 
 const EXEC: Subcommand = Subcommand {
     settings: &[

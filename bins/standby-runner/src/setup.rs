@@ -12,12 +12,15 @@ pub struct Setup {
     mount: String,
     /// A checksum, since the command may contain secrets.
     command: u64,
+    /// Version 0.3 does not, and would start a paused service.
+    #[serde(default)]
+    pub(crate) knows_pause: bool,
 }
 
 impl Setup {
     pub(crate) fn new(address: &str, mount: &Path, command: &[String]) -> Self {
         let command = XxHash3_64::oneshot(command.join("\0").as_bytes());
-        Self { address: address.to_owned(), mount: mount.display().to_string(), command }
+        Self { address: address.to_owned(), mount: mount.display().to_string(), command, knows_pause: true }
     }
 
     /// Why the other machine may not follow this one.

@@ -3,7 +3,7 @@
 use standby::Integrity;
 
 use super::group::Survey;
-use crate::protocol::Details;
+use crate::protocol::{Details, ServiceState};
 
 /// `Ok` if any one machine can be lost.
 pub(super) fn advice(survey: &Survey) -> Result<String, String> {
@@ -26,18 +26,18 @@ pub(super) fn advice(survey: &Survey) -> Result<String, String> {
     let step = hindrances.first().map_or("start `standby-runner run` on one more machine", String::as_str);
     if in_sync < needed {
         Err(format!("Clients wait, because {needed} machines must be in sync: {step}."))
+    } else if survey.record.paused {
+        Err(format!(
+            "The service is paused, and clients wait: when the work on {} is done, run `standby-runner resume`.",
+            primary.address
+        ))
     } else if !primary.report.local.has_room {
         Err(format!(
             "The service cannot write: make room on the disk of {}, and of the others.",
             primary.address
         ))
-    } else if primary.service_refuses {
-        Err(format!(
-            "Clients wait, because the service does not listen: check --port on {}.",
-            primary.address
-        ))
-    } else if !primary.service_runs {
-        Err(format!("The service is not running: if that lasts, read the log of {}.", primary.address))
+    } else if let Some(sentence) = service_trouble(primary) {
+        Err(sentence)
     } else if survey.machines.len() - hindrances.len() <= needed {
         Err(format!("The service runs, but no machine can be lost now: {step}."))
     } else if !hindrances.is_empty() {
@@ -47,6 +47,32 @@ pub(super) fn advice(survey: &Survey) -> Result<String, String> {
     } else {
         Ok("Any one machine can be lost now: there is nothing to do.".to_owned())
     }
+}
+
+/// Why the service does not work on the primary now.
+fn service_trouble(primary: &Details) -> Option<String> {
+    let address = &primary.address;
+    let failure = primary.service.as_ref().and_then(|service| service.failure.as_ref());
+
+    Some(match (primary.service_state(), failure) {
+        (ServiceState::Starting, _) => format!(
+            "Clients wait, because the service on {address} has not passed its health check yet: if that lasts, \
+             read the log there."
+        ),
+        (ServiceState::Working, _) if !primary.service_refuses => return None,
+        (ServiceState::Working | ServiceState::NotListening, _) => format!(
+            "Clients wait, because the service does not listen: unless it is still starting, check --port on {address}."
+        ),
+        (ServiceState::Unhealthy, _) => {
+            format!("The service on {address} has failed its last health check: the log there says how.")
+        }
+        (ServiceState::Stopped, Some(why)) => format!(
+            "The service is not running, because on {address} {why}; to repair its files, run `standby-runner pause`."
+        ),
+        (ServiceState::Stopped | ServiceState::Paused, _) => {
+            format!("The service is not running: if that lasts, read the log of {address}.")
+        }
+    })
 }
 
 /// What to do about a machine that could not carry the service on.

@@ -52,7 +52,7 @@ pub(crate) async fn run(config: &Config, values: &Values, words: &[String]) -> a
         _ = stream.receiver.frame() => {
             let _ = child.kill();
             child.wait().await;
-            bail!("the command was killed, because the service has stopped on this machine: check what it has done");
+            bail!("the command was killed, because this machine is no longer the primary: check what it has done");
         }
     };
     let confirmed = async {

@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod exec;
 mod group;
 pub(crate) mod init;
+pub(crate) mod pause;
 pub(crate) mod primary;
 pub(crate) mod record;
 pub(crate) mod status;

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use super::advice::difference;
 use super::group::{Group, say};
 use crate::config::Config;
-use crate::protocol::{Call, Details};
+use crate::protocol::{Call, Details, ServiceState};
 
 const LONGEST_SWITCHOVER: Duration = Duration::from_secs(300);
 
@@ -24,7 +24,9 @@ pub(crate) async fn switchover(config: &Config, values: &Values) -> anyhow::Resu
     }
     group.call_primary::<String>(&Call::Switchover { to: to.clone() }).await?;
     let taken_over = async {
-        let serves = |(primary, _): (Details, _)| primary.service_runs;
+        let serves = |(primary, _): (Details, _)| {
+            primary.service_runs || primary.service_state() == ServiceState::Paused
+        };
         while group.record.epoch == epoch || !group.call_primary(&Call::Status).await.is_ok_and(serves) {
             tokio::time::sleep(Duration::from_millis(50)).await;
             group.record = group.store.existing().await?;

@@ -43,7 +43,7 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
         let primary = survey.primary().map(|primary| &primary.address);
         say(json!({
             "id": id, "store": store, "epoch": epoch, "min_copies": min_copies,
-            "primary": primary, "machines": rows, "advice": sentence,
+            "paused": survey.record.paused, "primary": primary, "machines": rows, "advice": sentence,
         }))?;
     } else {
         say(format!(

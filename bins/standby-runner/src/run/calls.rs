@@ -10,9 +10,9 @@ use tokio::task::JoinSet;
 
 use super::node::Node;
 use super::term::Term;
-use super::{feed, gate, observe};
+use super::{feed, gate, jobs, observe};
 use crate::peer::{Incoming, Stream};
-use crate::protocol::{Answer, Call, Details};
+use crate::protocol::{Answer, Call, Details, Setup};
 
 /// Limits the connections that have not yet proved to know the secret.
 const HANDSHAKES: usize = 512;
@@ -55,16 +55,14 @@ async fn answer(node: Arc<Node>, mut stream: Stream) -> io::Result<()> {
             sender.answer(promise.ok_or("it may take over".to_owned())).await
         }
         (Call::Status, _) => sender.answer(Ok(node.details())).await,
-        (Call::Follow { hello, setup, .. }, _) => {
-            match setup.and_then(|theirs| node.setup().conflict(&theirs)) {
-                Some(why) => sender.refuse(why).await,
-                None => feed::standby(&node, hello, stream).await,
-            }
-        }
+        (Call::Follow { hello, setup, .. }, _) => match reason_to_refuse(&node, setup.as_ref()) {
+            Some(why) => sender.refuse(why).await,
+            None => feed::standby(&node, hello, stream).await,
+        },
         (Call::Relay(client), _) => gate::relayed(&node, &client, stream).await,
         (_, None) => sender.refuse("it is not the primary now: see `standby-runner status`").await,
         (Call::Backup, Some(term)) => feed::backup(&node, &term, stream).await,
-        (Call::Exec { epoch }, Some(term)) => attend(&node, &term, epoch, stream).await,
+        (Call::Exec { epoch }, Some(term)) => jobs::attend(&node, &term, epoch, stream).await,
         (Call::Switchover { to }, _) => {
             sender.answer(node.update(|machine| switch_over(machine, to.as_ref()))).await
         }
@@ -76,6 +74,16 @@ async fn answer(node: Arc<Node>, mut stream: Stream) -> io::Result<()> {
             sender.answer(sent.ok_or(NO_SERVICE.to_owned())).await
         }
     }
+}
+
+/// Why a machine may not follow this one, and so cannot become a member that could lead.
+fn reason_to_refuse(node: &Node, theirs: Option<&Setup>) -> Option<String> {
+    if node.plan().pause && !theirs.is_some_and(|setup| setup.knows_pause) {
+        return Some(
+            "the service is paused, and this version would start it: upgrade this runner".to_owned(),
+        );
+    }
+    node.setup().conflict(theirs?)
 }
 
 fn switch_over(machine: &mut Machine, to: Option<&String>) -> Answer<String> {
@@ -94,27 +102,4 @@ async fn verify(term: &Term) -> Option<Answer<Details>> {
     let (request, result) = oneshot::channel();
     term.verify.send(request).await.ok()?;
     result.await.ok()
-}
-
-/// A command of `exec` counts as a request under way, and its exit code passes the gate like an answer.
-async fn attend(
-    node: &Node,
-    term: &Term,
-    epoch: u64,
-    Stream { mut sender, mut receiver }: Stream,
-) -> io::Result<()> {
-    let Some(service) = node.service().filter(|_| term.epoch == epoch) else {
-        return sender.refuse(NO_SERVICE).await;
-    };
-    let connection = service.traffic.open();
-    connection.asked();
-    sender.accept().await?;
-    let done = service.over.run_until_cancelled(async {
-        receiver.frame().await?;
-        node.replicated(term).await
-    });
-    let done = done.await.unwrap_or(Err(io::Error::other("the service has stopped on this machine")));
-    sender.answer(done.map_err(|error| error.to_string())).await?;
-    // The mount stays until the command is dead, which the caller shows by hanging up.
-    receiver.frame().await.map(drop)
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daemon::drain::{Drain, Guard};
+use daemon::settings::Address;
 use futures_util::FutureExt;
 use rustix::process::{Resource, getrlimit};
 use standby::SILENCE;
@@ -176,7 +177,7 @@ impl Admitted {
     }
 }
 
-/// Waits until the service listens, and enough standbys are there for it to answer.
+/// Waits until the service has passed its check and listens, and enough standbys are there for it to answer.
 async fn admit(node: &Node, client: &Client) -> Option<Admitted> {
     let Some(port) = matching_port(&node.run.ports, client) else {
         let text = format!(
@@ -190,11 +191,14 @@ async fn admit(node: &Node, client: &Client) -> Option<Admitted> {
     let began = Instant::now();
     loop {
         node.until(|plan| plan.serve).await;
-        if let Some((term, service)) = node.term().zip(node.service()) {
+        if let Some((term, service)) = node.term().zip(node.service())
+            && service.readiness.admits_clients(node)
+        {
             let connection = service.traffic.open();
-            let connected = connect(port, &header).await;
+            let connected = connect(&port.service, &header).await;
             *service.refuses.lock() = connected.is_err();
             if let Ok(socket) = connected {
+                service.readiness.listens();
                 return Some(Admitted { socket, term, service, connection });
             }
         }
@@ -208,8 +212,8 @@ fn matching_port<'a>(ports: &'a [Port], client: &Client) -> Option<&'a Port> {
     same.or(ports.get(client.port).filter(|_| ports.len() == client.ports))
 }
 
-async fn connect(port: &Port, header: &str) -> io::Result<TcpStream> {
-    let mut socket = TcpStream::connect(port.service.to_string()).await?;
+pub(super) async fn connect(service: &Address, header: &str) -> io::Result<TcpStream> {
+    let mut socket = TcpStream::connect(service.to_string()).await?;
     // While nothing listens, the kernel may pick that very port for our end, which then talks to itself.
     if socket.local_addr()? == socket.peer_addr()? {
         socket.set_zero_linger()?;

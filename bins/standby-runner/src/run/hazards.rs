@@ -12,8 +12,10 @@ use anyhow::ensure;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
 
+use super::gate;
 use super::node::{Node, Topic};
 use crate::config::{Port, RunConfig};
+use crate::peer::within;
 
 const FIRST_LOOK: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_secs(60);
@@ -37,6 +39,25 @@ pub(super) async fn ports_are_free(run: &RunConfig) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Waits until the service listens on one of its ports.
+pub(super) async fn until_listening(ports: &[Port]) {
+    let began = Instant::now();
+    loop {
+        let listeners = threads::blocking(listeners).await;
+        for Port { service, .. } in ports {
+            if listeners.iter().any(|(_, number)| *number == service.port()) {
+                return;
+            }
+            // A service in another network namespace is not in the table. Connecting comes second, because
+            // services log such a client.
+            if began.elapsed() > SLOW_START && within(FIRST_LOOK, gate::connect(service, "")).await.is_ok() {
+                return;
+            }
+        }
+        sleep((began.elapsed() / 8).clamp(FIRST_LOOK / 20, FIRST_LOOK)).await;
+    }
 }
 
 /// On a standby, what is written to the bare mount point is in no copy.
@@ -67,7 +88,10 @@ pub(super) async fn watch(node: &Node) -> Infallible {
                 .map(|(ip, _)| *ip)
                 .collect::<Vec<_>>()
         };
+        let has_passed = node.service().is_some_and(|service| service.readiness.has_passed());
         match node.run.ports.iter().find(|port| at(port).is_empty()) {
+            // A service that has not passed its check is still starting, and need not listen.
+            _ if !has_passed => {}
             None => _ = node.solved(Topic::Service),
             Some(Port { service, .. }) if began.elapsed() > SLOW_START => node.problem(
                 Topic::Service,

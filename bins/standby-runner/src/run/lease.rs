@@ -159,6 +159,8 @@ async fn begin(node: &Arc<Node>, epoch: u64, verify: mpsc::Sender<VerifyRequest>
         mount: OnceLock::new(),
         standbys: Mutex::default(),
         service: Mutex::default(),
+        is_paused: Mutex::default(),
+        jobs: Default::default(),
     })
 }
 

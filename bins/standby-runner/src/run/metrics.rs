@@ -17,7 +17,7 @@ impl runner::api::Routes for Node {
     }
 
     fn probe(&self, path: &str) -> Option<bool> {
-        (path == "/primary").then(|| self.plan().serve && self.service().is_some())
+        (path == "/primary").then(|| self.plan().serve && self.service_runs())
     }
 }
 
@@ -59,6 +59,7 @@ impl Collector for Gauges {
         for (name, help, value) in [
             ("primary", "Whether this machine is the primary.", report.leads.into()),
             ("service_running", "Whether the service runs here.", service_runs.into()),
+            ("paused", "Whether an operator has paused the service.", node.plan().pause.into()),
             ("in_sync", "Whether this copy is in sync.", node.is_in_sync().into()),
             ("epoch", "The epoch of the last primary.", report.epoch),
             (

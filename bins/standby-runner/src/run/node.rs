@@ -17,7 +17,7 @@ use super::traffic::Traffic;
 use crate::config::{Config, RunConfig, Tuning};
 use crate::copy::LocalCopy;
 use crate::peer::{Keys, within};
-use crate::protocol::{Details, Setup};
+use crate::protocol::{Details, ServiceDetails, Setup};
 
 /// What a problem is about. Each has at most one at a time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -229,9 +229,20 @@ impl Node {
         self.drain.begin();
     }
 
-    /// Whether this copy is in the set, and is the primary of a running service or follows one.
+    /// Whether this copy is in the set, and is the primary of a running or paused service or follows one.
     pub(super) fn is_in_sync(&self) -> bool {
-        self.ask(Machine::is_following_member) || self.plan().serve && self.service().is_some()
+        let plan = self.plan();
+        self.ask(Machine::is_following_member) || plan.mount && (plan.pause || self.service().is_some())
+    }
+
+    /// Whether the service runs here, and has passed its check once.
+    pub(super) fn service_runs(&self) -> bool {
+        self.service().is_some_and(|service| service.readiness.has_passed())
+    }
+
+    fn service_details(&self) -> ServiceDetails {
+        let failure = self.problems.lock().get(&Topic::Service).cloned();
+        ServiceDetails { state: self.term().map(|term| term.service_state()).unwrap_or_default(), failure }
     }
 
     pub(super) fn details(&self) -> Details {
@@ -241,7 +252,8 @@ impl Node {
         Details {
             address: self.run.address.clone(),
             report,
-            service_runs: self.service().is_some(),
+            service_runs: self.service_runs(),
+            service: Some(self.service_details()),
             service_refuses: self.service().is_some_and(|service| *service.refuses.lock())
                 && self.has_problem(Topic::Service),
             reaches_store: !self.has_problem(Topic::Store),

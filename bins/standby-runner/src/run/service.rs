@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::node::{Node, Topic};
+use super::readiness::Readiness;
 use super::term::{Service, Term};
 use super::traffic::Traffic;
 use super::{hazards, mount_point};
@@ -31,28 +32,69 @@ fn resigns(plan: &Plan) -> bool {
     plan.resign.is_some()
 }
 
+fn stops_service(plan: &Plan) -> bool {
+    resigns(plan) || plan.pause
+}
+
+/// Why a run of the service has ended without being asked to.
+enum Failure {
+    Exited(anyhow::Error),
+    Other(anyhow::Error),
+}
+
 /// Returns when the machine has resigned, the service is dead and the mount is gone.
 pub(super) async fn keep_running(node: &Arc<Node>, term: &Arc<Term>, fence: &Fence) {
-    let may_start = async || node.unless(resigns, node.until(|plan| plan.serve)).await.is_some();
-    if !may_start().await {
+    if node.unless(resigns, node.until(|plan| plan.mount)).await.is_none() {
         return;
     }
     let mount = match mount(node, term).await {
         Ok(mount) => mount,
         Err(error) => return node.fail(error),
     };
-    while may_start().await {
-        if let Err(error) = run_once(node, term, fence).await {
-            node.counters.service_failures.inc();
-            node.problem(Topic::Service, format!("{error:#}"));
-            node.update(Machine::service_failed);
-        }
-    }
+
+    tokio::join!(run_until_resignation(node, term, fence), term.jobs.end_with_term(node));
+
     // What the service wrote as it stopped spares its successor a recovery, and this copy a refill.
-    if node.plan().serve {
+    if node.plan().mount {
         let _ = timeout(node.run.timing.expiry, node.replicated(term)).await;
     }
     threads::blocking(|| drop(mount)).await;
+}
+
+async fn run_until_resignation(node: &Node, term: &Term, fence: &Fence) {
+    while let Some(plan) = node.unless(resigns, node.until(|plan| plan.serve || plan.pause)).await {
+        if !term.is_mounted() {
+            // Nothing watches the mount between two runs.
+            report(node, Failure::Other(until_unmounted(node, term).await));
+        } else if plan.pause {
+            sit_out_pause(node, term).await;
+        } else if let Err(failure) = run_once(node, term, fence).await {
+            report(node, failure);
+        }
+    }
+}
+
+async fn sit_out_pause(node: &Node, term: &Term) {
+    tracing::info!("the service is paused, and its files stay mounted");
+    node.solved(Topic::Service);
+    *term.is_paused.lock() = true;
+
+    tokio::select! {
+        _ = node.until(|plan| resigns(plan) || !plan.pause) => {}
+        error = until_unmounted(node, term) => report(node, Failure::Other(error)),
+    }
+    *term.is_paused.lock() = false;
+}
+
+fn report(node: &Node, failure: Failure) {
+    let (Failure::Exited(error) | Failure::Other(error)) = &failure;
+    node.counters.service_failures.inc();
+    node.problem(Topic::Service, format!("{error:#}"));
+
+    match failure {
+        Failure::Exited(_) => node.update(Machine::service_exited),
+        Failure::Other(_) => node.update(Machine::service_failed),
+    }
 }
 
 async fn mount(node: &Node, term: &Term) -> anyhow::Result<Mount> {
@@ -63,11 +105,15 @@ async fn mount(node: &Node, term: &Term) -> anyhow::Result<Mount> {
     Ok(mount)
 }
 
-async fn run_once(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<()> {
-    let Some(free) = node.unless(resigns, hazards::ports_are_free(&node.run)).await else { return Ok(()) };
-    free?;
+async fn run_once(node: &Node, term: &Term, fence: &Fence) -> Result<(), Failure> {
+    let Some(free) = node.unless(stops_service, hazards::ports_are_free(&node.run)).await else {
+        return Ok(());
+    };
+    free.map_err(Failure::Other)?;
+
+    node.update(Machine::service_starts);
     let mut deadlines = fence.deadline.subscribe();
-    let service = Arc::new(start(node, term, fence).await?);
+    let service = Arc::new(start(node, term, fence).await.map_err(Failure::Other)?);
     tracing::info!(pid = service.child.pid(), "the service has started");
     let rearm = async {
         while deadlines.changed().await.is_ok() {
@@ -77,9 +123,9 @@ async fn run_once(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<()>
     };
     let run = async {
         *term.service.lock() = Some(service.clone());
-        let ended = node.unless(resigns, until_failure(node, term, &service)).await;
+        let ended = node.unless(stops_service, until_failure(node, term, &service)).await;
         *term.service.lock() = None;
-        stop(node, &service).await;
+        stop(node, term, &service).await;
         ended.unwrap_or(Ok(()))
     };
     tokio::select! {
@@ -116,45 +162,62 @@ async fn start(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<Servic
     }
     let deadline = Boottime::BOOT + *fence.deadline.borrow();
     let child = spec.spawn(deadline).await.map_err(|error| anyhow!("the service did not start: {error}"))?;
-    Ok(Service { child, traffic: Traffic::default(), refuses: false.into(), over: CancellationToken::new() })
+    Ok(Service {
+        child,
+        traffic: Traffic::default(),
+        refuses: false.into(),
+        readiness: Readiness::default(),
+        over: CancellationToken::new(),
+    })
 }
 
-async fn until_failure(node: &Node, term: &Term, service: &Service) -> anyhow::Result<()> {
+async fn until_failure(node: &Node, term: &Term, service: &Service) -> Result<(), Failure> {
     let checks = runner::health::until_unhealthy(
         node.health.subscribe(),
         environment(node, term),
         node.config.user.clone(),
+        |passes| service.readiness.checked(passes),
     );
-    let unmounted = async {
-        while term.is_mounted() {
-            sleep(Duration::from_millis(100)).await;
-        }
-    };
     tokio::select! {
         exit = service.child.wait() => {
             if exit.why == Why::DeadlineReached {
                 node.update(|machine| machine.resign(Resignation::LeaseLost));
                 return Ok(());
             }
-            Err(match exit.succeeded(Duration::ZERO) {
+            Err(Failure::Exited(match exit.succeeded(Duration::ZERO) {
                 Ok(()) => anyhow!("the service exited with code 0: it must stay in the foreground"),
                 Err(how) => anyhow!("the service {how}: its output is in the runner's log"),
-            })
+            }))
         }
-        () = checks => Err(anyhow!("the service failed its health check: the runner's log says how")),
-        () = unmounted => {
-            node.update(|machine| machine.resign(Resignation::DiskFailed));
-            Err(anyhow!("{} was unmounted under the service: stop the runner instead", node.run.mount.display()))
-        }
+        () = checks => Err(Failure::Other(anyhow!("the service failed its health check: the runner's log says how"))),
+        error = until_unmounted(node, term) => Err(Failure::Other(error)),
+        never = service.readiness.watch(node) => match never {},
         never = hazards::watch(node) => match never {},
     }
 }
 
-async fn stop(node: &Node, Service { child, traffic, over, .. }: &Service) {
-    let plan = node.plan();
-    if plan.serve && matches!(plan.resign, Some(Resignation::Leaving | Resignation::Switchover)) {
-        let _ = timeout(node.tuning().drain_timeout, traffic.settle()).await;
+/// Resigns when the mount is gone, and says so.
+async fn until_unmounted(node: &Node, term: &Term) -> anyhow::Error {
+    while term.is_mounted() {
+        sleep(Duration::from_millis(100)).await;
     }
+    node.update(|machine| machine.resign(Resignation::DiskFailed));
+    anyhow!("{} was unmounted under the service: stop the runner instead", node.run.mount.display())
+}
+
+fn is_planned_stop(plan: &Plan) -> bool {
+    match plan.resign {
+        Some(why) => matches!(why, Resignation::Leaving | Resignation::Switchover),
+        None => plan.pause,
+    }
+}
+
+async fn stop(node: &Node, term: &Term, Service { child, traffic, over, .. }: &Service) {
+    let plan = node.plan();
+    if plan.mount && is_planned_stop(&plan) {
+        tokio::join!(traffic.settle_within(node.tuning().request_wait), term.jobs.drain(node));
+    }
+
     // Nothing that it writes from now on would reach a standby.
     let is_cut_off = matches!(
         plan.resign,

@@ -10,9 +10,11 @@ use supervise::Child;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use super::jobs::Jobs;
 use super::link::Link;
+use super::readiness::Readiness;
 use super::traffic::Traffic;
-use crate::protocol::{Answer, Details, StandbyDetails};
+use crate::protocol::{Answer, Details, ServiceState, StandbyDetails};
 
 /// A request to compare the copies now.
 pub(super) type VerifyRequest = oneshot::Sender<Answer<Details>>;
@@ -25,6 +27,9 @@ pub(super) struct Term {
     pub(super) standbys: Mutex<BTreeMap<LinkId, (Hello, Arc<Link>)>>,
     /// Present while it takes new clients.
     pub(super) service: Mutex<Option<Arc<Service>>>,
+    /// The service has exited for a pause.
+    pub(super) is_paused: Mutex<bool>,
+    pub(super) jobs: Jobs,
     pub(super) verify: mpsc::Sender<VerifyRequest>,
 }
 
@@ -34,13 +39,22 @@ pub(super) struct Service {
     pub(super) traffic: Traffic,
     /// The last attempt to connect to it has failed.
     pub(super) refuses: Mutex<bool>,
-    /// Ends its connections, and the commands of `exec`.
+    pub(super) readiness: Readiness,
+    /// Ends its connections.
     pub(super) over: CancellationToken,
 }
 
 impl Term {
     pub(super) fn is_mounted(&self) -> bool {
         self.mount.get().is_some_and(|mount| mount.is_alive())
+    }
+
+    pub(super) fn service_state(&self) -> ServiceState {
+        match &*self.service.lock() {
+            Some(service) => service.readiness.state(),
+            None if *self.is_paused.lock() && self.is_mounted() => ServiceState::Paused,
+            None => ServiceState::Stopped,
+        }
     }
 
     pub(super) fn details(&self, in_sync: &[Id]) -> Vec<StandbyDetails> {

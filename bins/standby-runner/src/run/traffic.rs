@@ -63,6 +63,17 @@ impl Traffic {
         }
     }
 
+    /// Like [`Self::settle`], for `limit` at most. A connection that has already been silent for that long is a
+    /// long poll or an idle subscriber, and is not waited for.
+    pub(super) async fn settle_within(&self, limit: Duration) {
+        let began = Instant::now();
+        let is_awaited =
+            |activity: &Activity| activity.has_request_from_before(began) && activity.last.elapsed() < limit;
+        while began.elapsed() < limit && self.0.lock().values().any(is_awaited) {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
     /// Waits until no connection is left.
     pub(super) async fn ended(&self) {
         while !self.0.lock().is_empty() {

@@ -18,6 +18,8 @@ mod fuzz;
 mod gate;
 mod guide;
 mod harness;
+mod pause;
 mod services;
 mod sick_machines;
+mod starting;
 mod stores;

@@ -3,6 +3,7 @@
 mod check;
 mod config;
 mod monitor;
+mod startup;
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ pub use crate::settings::{CHECK_CMD, CHECK_FAILURES, CHECK_INTERVAL, CHECK_START
 pub use check::{HealthCheck, HttpUrl};
 pub use config::HealthConfig;
 pub use monitor::HealthMonitor;
+use startup::Startup;
 
 /// Counts the consecutive failed checks of one child. No I/O.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,11 +36,14 @@ impl FailureCount {
 }
 
 /// Checks a child that has just started, and resolves when it is unhealthy; never while there is no check.
+///
+/// `report` gets true when the child has started, which is at once if there is no check, and then each result.
 /// A check command gets `environment` and no ambient capabilities, and runs as `user`.
 pub async fn until_unhealthy(
     config: watch::Receiver<HealthConfig>,
     environment: Vec<(String, String)>,
     user: Option<User>,
+    report: impl Fn(bool),
 ) {
     let mut shell = monitor::shell(environment).without_ambient_capabilities();
     if let Some(user) = user {
@@ -52,10 +57,31 @@ pub async fn until_unhealthy(
             }
         }
     }
+
+    let since = Instant::now();
+    let was_healthy = match startup::until_first_pass(&config, &shell).await {
+        Startup::Passed => true,
+        Startup::Unchecked => false,
+        Startup::Failed => return,
+    };
+    report(true);
+
     let mut monitor = HealthMonitor::with_shell(config.clone(), shell);
-    let (since, mut count) = (Instant::now(), FailureCount::default());
+    let mut count = FailureCount { failures: 0, was_healthy };
+    let mut reloads = config.clone();
     loop {
-        let healthy = monitor.next().await;
+        let healthy = tokio::select! {
+            healthy = monitor.next() => healthy,
+            // A check that a reload has removed must not leave its last failure standing.
+            Ok(()) = reloads.changed() => {
+                if reloads.borrow().check.is_none() {
+                    report(true);
+                }
+                continue;
+            }
+        };
+        report(healthy);
+
         let HealthConfig { failures, start, .. } = *config.borrow();
         if count.record(healthy, since.elapsed(), start) >= failures {
             return;
@@ -74,7 +100,7 @@ mod tests {
         let (interval, start, since) =
             (Duration::from_millis(10), Duration::from_millis(300), Instant::now());
         let (reload, config) = watch::channel(HealthConfig::default());
-        let mut unhealthy = tokio::spawn(until_unhealthy(config, Vec::new(), None));
+        let mut unhealthy = tokio::spawn(until_unhealthy(config, Vec::new(), None, |_| {}));
         assert!(tokio::time::timeout(interval * 5, &mut unhealthy).await.is_err());
         reload.send_replace(HealthConfig {
             check: Some(HealthCheck::Url(url)),

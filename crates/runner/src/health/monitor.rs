@@ -103,7 +103,7 @@ async fn run_checks(
 
 /// Why the check failed; `None` when the child is healthy. Takes at most `limit`, plus the time to kill a
 /// check command.
-async fn problem(check: &HealthCheck, limit: Duration, shell: &Spec) -> Option<String> {
+pub(super) async fn problem(check: &HealthCheck, limit: Duration, shell: &Spec) -> Option<String> {
     match check {
         HealthCheck::Command(line) => command(line, limit, shell).await.err(),
         HealthCheck::Url(url) => match tokio::time::timeout(limit, get(url)).await {

@@ -1,0 +1,111 @@
+//! Tells a service that works from one that has only been started.
+
+use std::convert::Infallible;
+
+use runner::health::HealthCheck;
+use standby::Machine;
+use tokio::sync::watch;
+
+use super::hazards;
+use super::node::{Node, Topic};
+use crate::config::Port;
+use crate::protocol::ServiceState;
+
+/// How far one run of the service has come.
+#[derive(Default)]
+pub(super) struct Readiness(watch::Sender<Signs>);
+
+#[derive(Clone, Copy, Default)]
+struct Signs {
+    /// It has passed its check once, or has none.
+    has_passed: bool,
+    passes: bool,
+    listens: bool,
+}
+
+impl Readiness {
+    pub(super) fn checked(&self, passes: bool) {
+        self.0.send_modify(|signs| {
+            signs.has_passed |= passes;
+            signs.passes = passes;
+        });
+    }
+
+    pub(super) fn listens(&self) {
+        self.0.send_if_modified(|signs| !std::mem::replace(&mut signs.listens, true));
+    }
+
+    pub(super) fn has_passed(&self) -> bool {
+        self.0.borrow().has_passed
+    }
+
+    pub(super) fn state(&self) -> ServiceState {
+        match *self.0.borrow() {
+            Signs { has_passed: false, .. } => ServiceState::Starting,
+            Signs { listens: false, .. } => ServiceState::NotListening,
+            Signs { passes: false, .. } => ServiceState::Unhealthy,
+            _ => ServiceState::Working,
+        }
+    }
+
+    /// Tells the state machine when the service has begun to work.
+    pub(super) async fn watch(&self, node: &Node) -> Infallible {
+        let mut signs = self.0.subscribe();
+        let looked = async {
+            hazards::until_listening(&node.run.ports).await;
+            self.listens();
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = looked => {}
+            _ = signs.wait_for(|signs| signs.has_passed && signs.listens) => {}
+        }
+
+        node.update(Machine::service_works);
+        node.solved(Topic::Service);
+        std::future::pending().await
+    }
+
+    /// New clients wait until the check has passed once. The exception is a check that is itself such a client,
+    /// since it would wait for its own success.
+    pub(super) fn admits_clients(&self, node: &Node) -> bool {
+        self.has_passed()
+            || node
+                .health
+                .borrow()
+                .check
+                .as_ref()
+                .is_some_and(|check| names_public_port(check, &node.run.ports))
+    }
+}
+
+fn names_public_port(check: &HealthCheck, ports: &[Port]) -> bool {
+    let text = match check {
+        HealthCheck::Command(line) => line,
+        HealthCheck::Url(url) => &url.authority,
+    };
+    let is_only_public = |number: u16| {
+        ports.iter().any(|port| port.public.port() == number)
+            && ports.iter().all(|port| port.service.port() != number)
+    };
+
+    // A port follows a colon in a URL, and a space in the arguments of a program.
+    let words = text.split([':', ' ', '=', '/', '"', '\'']);
+    words.filter_map(|word| word.parse().ok()).any(is_only_public)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_through_the_runner_is_recognized() {
+        let ports =
+            [Port { public: "0.0.0.0:80".parse().unwrap(), service: "127.0.0.1:8080".parse().unwrap() }];
+        let is_public = |line: &str| names_public_port(&HealthCheck::Command(line.into()), &ports);
+
+        assert!(is_public("curl -f http://127.0.0.1:80/health"));
+        assert!(is_public("nc -z localhost 80"));
+        assert!(!is_public("curl -f http://10.0.0.80:8080/health"));
+    }
+}

@@ -1,0 +1,51 @@
+//! What a runner says about the service on its machine.
+
+use serde::{Deserialize, Serialize};
+
+use crate::protocol::Details;
+
+/// The service on one machine.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceDetails {
+    /// What it does now.
+    pub state: ServiceState,
+    /// Why it last failed here, until it works again.
+    pub failure: Option<String>,
+}
+
+/// What the service does on one machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ServiceState {
+    /// It has not passed its check yet, so clients wait.
+    Starting,
+    /// It has not begun to listen on any of its ports.
+    NotListening,
+    /// It takes clients.
+    Working,
+    /// It has failed its last check, though not yet often enough to be stopped.
+    Unhealthy,
+    /// It has exited for a pause, and its files are mounted.
+    Paused,
+    /// It does not run here. A state of a later version counts as this one.
+    #[default]
+    #[serde(other)]
+    Stopped,
+}
+
+impl Details {
+    /// Version 0.3 says only whether the service has been started.
+    pub(crate) fn service_state(&self) -> ServiceState {
+        match &self.service {
+            Some(service) => service.state,
+            None if self.service_runs => ServiceState::Working,
+            None => ServiceState::Stopped,
+        }
+    }
+
+    /// The version that began to send [`ServiceDetails`] is the first that keeps a pause.
+    pub(crate) fn knows_pause(&self) -> bool {
+        self.service.is_some()
+    }
+}
