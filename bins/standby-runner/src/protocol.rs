@@ -115,6 +115,9 @@ pub struct Details {
     /// A client has found that the service does not listen, long after its start.
     pub service_refuses: bool,
     pub reaches_store: bool,
+    /// Its `--lock`, without secrets. Version 0.3 does not send it.
+    #[serde(default)]
+    pub store: Option<String>,
     pub problems: Vec<String>,
     pub standbys: Vec<StandbyDetails>,
 }

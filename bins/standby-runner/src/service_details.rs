@@ -12,6 +12,14 @@ pub struct ServiceDetails {
     pub state: ServiceState,
     /// Why it last failed here, until it works again.
     pub failure: Option<String>,
+    /// On a standby: what would keep it from starting here, and what to do about that.
+    pub obstacle: Option<String>,
+    /// Its addresses, from `--port`.
+    pub addresses: Vec<String>,
+    /// On a standby: those of its addresses at which another program listens.
+    pub taken_addresses: Vec<String>,
+    /// The user id that it runs as.
+    pub uid: Option<u32>,
 }
 
 /// What the service does on one machine.

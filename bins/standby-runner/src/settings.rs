@@ -187,7 +187,10 @@ const INIT: Subcommand = Subcommand {
 
 const STATUS: Subcommand = Subcommand {
     settings: &[option("json", Kind::Switch, "Print JSON")],
-    ..subcommand("status", "Show all machines, and exit with 0 only if any one of them can be lost now")
+    ..subcommand(
+        "status",
+        "Show all machines, and exit with 0 only if the service works and any one can be lost",
+    )
 };
 
 const SWITCHOVER: Subcommand = Subcommand {

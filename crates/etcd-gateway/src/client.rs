@@ -133,6 +133,23 @@ impl Etcd {
         Self { attempts: 1, ..self.clone() }
     }
 
+    /// The URLs of the configured endpoints.
+    pub(crate) fn endpoints(&self) -> &[String] {
+        &self.endpoints
+    }
+
+    /// A clone that asks only this URL. `None` if that would use TLS differently than configured, so that a token
+    /// is never sent in the clear by mistake.
+    pub(crate) fn only_at(&self, url: &str) -> Option<Self> {
+        let scheme = if self.config.0.is_some() { "https://" } else { "http://" };
+        url.starts_with(scheme).then(|| Self {
+            endpoints: [url.to_owned()].into(),
+            first: Arc::default(),
+            attempts: 1,
+            ..self.clone()
+        })
+    }
+
     /// The index of the endpoint that the next request tries first.
     pub fn preferred_endpoint(&self) -> usize {
         self.first.load(Ordering::Relaxed)

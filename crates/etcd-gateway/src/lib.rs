@@ -6,6 +6,7 @@
 //! | [`Etcd::commit`] | `/v3/kv/txn` |
 //! | [`Etcd::grant`], [`Etcd::keep_alive`], [`Etcd::revoke`] | `/v3/lease/{grant,keepalive,revoke}` |
 //! | [`Etcd::watch`] | `/v3/watch`, a stream of lines |
+//! | [`Etcd::members`] | `/v3/cluster/member/list`, and `/v3/kv/range` at each member |
 //! | [`Config::login`] | `/v3/auth/authenticate`, if authentication is enabled |
 //!
 //! Endpoints are tried in turn, each with its share of the timeout. The one that responded is tried first
@@ -17,6 +18,7 @@ mod client;
 mod error;
 mod lease;
 mod login;
+mod members;
 mod txn;
 mod url;
 mod watch;
@@ -27,6 +29,7 @@ pub use error::EtcdError;
 pub use http_fetch::{Limits, Tls};
 pub use lease::LeaseId;
 pub use login::{Login, Password};
+pub use members::Member;
 pub use txn::{Committed, Compare, Entry, Found, Put, Since, Txn};
 pub use url::EtcdUrl;
 pub use watch::{Change, Events, Watch};

@@ -169,13 +169,13 @@ impl Etcd {
             "limit": "1",
         });
         let (response, _) = self.call::<RangeResponse>("reading keys", "/v3/kv/range", &body).await?;
-        let RangeResponse { header: Header { cluster, revision }, kvs, count } = response;
+        let RangeResponse { header: Header { cluster, revision, .. }, kvs, count } = response;
         Ok(Since { cluster, revision, count, written: !kvs.is_empty() })
     }
 
     async fn read(&self, body: Value) -> Result<Found, EtcdError> {
         let (response, date) = self.call::<RangeResponse>("reading keys", "/v3/kv/range", &body).await?;
-        let Header { cluster, revision } = response.header;
+        let Header { cluster, revision, .. } = response.header;
         Ok(Found { cluster, revision, entries: response.kvs, date })
     }
 

@@ -55,6 +55,8 @@ pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
 pub(crate) struct Header {
     #[serde(rename = "cluster_id", default, deserialize_with = "number")]
     pub(crate) cluster: u64,
+    #[serde(rename = "member_id", default, deserialize_with = "number")]
+    pub(crate) member: u64,
     #[serde(default, deserialize_with = "number")]
     pub(crate) revision: i64,
 }

@@ -48,6 +48,11 @@ impl User {
             [account.name, account.home].map(|text| OsStr::from_bytes(text.as_bytes()).to_owned());
         Ok(Self { uid: account.uid, gid, groups, name, home })
     }
+
+    /// Whether this is its primary group, or one of its others.
+    pub fn is_in_group(&self, gid: u32) -> bool {
+        self.gid == gid || self.groups.contains(&gid)
+    }
 }
 
 /// The highest number is no id: to the kernel it means "leave unchanged".

@@ -3,10 +3,12 @@
 use standby::Integrity;
 
 use super::group::Survey;
+use super::store_members::StoreMembers;
+use super::takeover;
 use crate::protocol::{Details, ServiceState};
 
-/// `Ok` if any one machine can be lost.
-pub(super) fn advice(survey: &Survey) -> Result<String, String> {
+/// `Ok` if the service works, and would work after the loss of any one machine.
+pub(super) fn advice(survey: &Survey, store: &StoreMembers) -> Result<String, String> {
     let primary = survey.primary().ok_or_else(|| without_primary(survey))?;
     if let Some(sentence) = difference(primary) {
         return Err(sentence);
@@ -38,8 +40,19 @@ pub(super) fn advice(survey: &Survey) -> Result<String, String> {
         ))
     } else if let Some(sentence) = service_trouble(primary) {
         Err(sentence)
+    } else if let Some(sentence) = failover_trouble(survey) {
+        Err(sentence)
     } else if survey.machines.len() - hindrances.len() <= needed {
         Err(format!("The service runs, but no machine can be lost now: {step}."))
+    } else if let Some(step) = store.weakness(survey) {
+        Err(format!("The service runs, but the loss of one machine could stop the store: {step}."))
+    } else if !primary.reaches_store {
+        Err(format!(
+            "The service runs, but {} cannot reach the store: see to what it reports.",
+            primary.address
+        ))
+    } else if let Some(step) = store.repair() {
+        Ok(format!("Any one machine can be lost now; still, {step}."))
     } else if !hindrances.is_empty() {
         Ok(format!("Any one machine can be lost now; still, {step}."))
     } else if let Some(machine) = survey.answering().find(|machine| !machine.problems.is_empty()) {
@@ -75,6 +88,14 @@ fn service_trouble(primary: &Details) -> Option<String> {
     })
 }
 
+/// Any standby may win the lease, so each must be able to start the service.
+fn failover_trouble(survey: &Survey) -> Option<String> {
+    survey.answering().filter(|machine| survey.is_in_sync(machine)).find_map(|standby| {
+        let obstacle = takeover::obstacle(survey, standby)?;
+        Some(format!("The service runs, but could not start on {}, because {obstacle}.", standby.address))
+    })
+}
+
 /// What to do about a machine that could not carry the service on.
 fn hindrance(survey: &Survey, machine: &Details) -> Option<String> {
     let address = &machine.address;
@@ -85,6 +106,8 @@ fn hindrance(survey: &Survey, machine: &Details) -> Option<String> {
         && (machine.report.contends || machine.report.leads)
     {
         None
+    } else if !machine.reaches_store {
+        Some(format!("let {address} reach the store"))
     } else if machine.problems.is_empty() {
         Some(format!("wait until {address} has caught up"))
     } else {
@@ -149,6 +172,7 @@ mod tests {
     use standby::{Id, Record};
 
     use super::*;
+    use crate::protocol::ServiceDetails;
 
     /// The advice for three healthy machines, after a change to them. The first is the primary.
     fn advice_after(change: fn(&mut [Details; 3])) -> Result<String, String> {
@@ -164,7 +188,7 @@ mod tests {
         });
         change(&mut machines);
         let machines = machines.map(|machine| (machine.address.clone(), Ok(machine))).into();
-        advice(&Survey { record: Record::new(Id(9), Id(0), 2), machines })
+        advice(&Survey { record: Record::new(Id(9), Id(0), 2), machines }, &StoreMembers::Unknown)
     }
 
     #[test]
@@ -175,5 +199,40 @@ mod tests {
         );
         assert!(advice_after(|all| all[1].report.local.has_room = false).unwrap_err().contains("disk of m1"));
         assert!(advice_after(|all| all[1].reaches_store = false).is_err());
+    }
+
+    fn service(machine: &mut Details) -> &mut ServiceDetails {
+        let state = machine.service_state();
+        machine.service.get_or_insert(ServiceDetails { state, ..ServiceDetails::default() })
+    }
+
+    #[test]
+    fn the_service_must_work_now() {
+        let starting = advice_after(|all| service(&mut all[0]).state = ServiceState::Starting);
+        assert!(starting.unwrap_err().contains("m0:1 has not passed"));
+        assert!(advice_after(|all| service(&mut all[0]).state = ServiceState::NotListening).is_err());
+        assert!(advice_after(|all| service(&mut all[0]).state = ServiceState::Unhealthy).is_err());
+    }
+
+    #[test]
+    fn each_standby_must_be_able_to_start_the_service() {
+        let taken = advice_after(|all| service(&mut all[2]).taken_addresses = vec!["127.0.0.1:80".into()]);
+        assert!(taken.unwrap_err().contains("on m2:1, because another program listens on 127.0.0.1:80"));
+
+        let other_user = advice_after(|all| {
+            service(&mut all[0]).uid = Some(33);
+            service(&mut all[1]).uid = Some(34);
+        });
+        assert!(other_user.unwrap_err().contains("on m1:1, because it would run as user 34"));
+    }
+
+    #[test]
+    fn a_standby_on_the_primarys_host_may_share_its_port() {
+        let shared = advice_after(|all| {
+            all[1].address = "m0:2".into();
+            service(&mut all[0]).addresses = vec!["127.0.0.1:80".into()];
+            service(&mut all[1]).taken_addresses = vec!["127.0.0.1:80".into()];
+        });
+        assert!(shared.is_ok());
     }
 }

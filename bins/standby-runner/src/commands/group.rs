@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, Write};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -19,6 +20,16 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn say(line: impl Display) -> anyhow::Result<()> {
     Ok(writeln!(io::stdout(), "{line}")?)
+}
+
+pub(super) fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+/// Whether two runners, by their addresses, run on the same host.
+pub(super) fn share_host(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|address| address.rsplit_once(':').map_or(address, |(host, _)| host));
+    one == other || is_loopback(one) && is_loopback(other)
 }
 
 pub(super) struct Group {
@@ -74,6 +85,11 @@ impl Survey {
 
     pub(super) fn primary(&self) -> Option<&Details> {
         self.answering().find(|machine| machine.report.leads && machine.report.epoch >= self.record.epoch)
+    }
+
+    /// Whether this is a trial, in which a "machine" is only a runner.
+    pub(super) fn is_on_one_host(&self) -> bool {
+        self.machines.windows(2).all(|pair| share_host(&pair[0].0, &pair[1].0))
     }
 
     /// A machine as the primary sees it.

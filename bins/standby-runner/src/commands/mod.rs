@@ -9,3 +9,5 @@ pub(crate) mod pause;
 pub(crate) mod primary;
 pub(crate) mod record;
 pub(crate) mod status;
+mod store_members;
+mod takeover;

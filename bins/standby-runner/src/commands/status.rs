@@ -4,11 +4,14 @@ use anyhow::anyhow;
 use daemon::settings::{Values, key};
 use serde::Serialize;
 use serde_json::json;
-use standby::{Integrity, Local};
+use standby::{Integrity, Local, Record};
 
 use super::advice::advice;
 use super::group::{Group, Survey, say};
+use super::store_members::StoreMembers;
+use super::takeover;
 use crate::config::Config;
+use crate::peer::Keys;
 use crate::protocol::{Answer, Comparison, Details, Progress, unix_time};
 
 #[derive(Default, Serialize)]
@@ -21,12 +24,20 @@ struct Row<'a> {
     comparison: Option<&'a Comparison>,
     copy: Option<Local>,
     problems: &'a [String],
+    /// Why the service could not start there.
+    obstacle: Option<String>,
+}
+
+/// Whether `status` would exit with 0.
+pub(crate) async fn can_lose_machine(config: &Config, keys: &Keys, record: Record) -> bool {
+    let (survey, members) = tokio::join!(Survey::take(keys, record), StoreMembers::ask(config));
+    advice(&survey, &members).is_ok()
 }
 
 pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> {
     let (id, store, as_json) = (config.id.as_str(), config.lock.address(), values.switch(key!("json")));
-    let survey = match Group::find(config).await {
-        Ok(group) => group.survey().await,
+    let (survey, members) = match Group::find(config).await {
+        Ok(group) => tokio::join!(group.survey(), StoreMembers::ask(config)),
         Err(error) if as_json => {
             say(
                 json!({ "id": id, "store": store, "primary": null, "machines": [], "advice": format!("{error:#}") }),
@@ -37,18 +48,21 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
     };
     let rows: Vec<_> =
         survey.machines.iter().map(|(address, answer)| row(&survey, address, answer)).collect();
-    let (advice, epoch, min_copies) = (advice(&survey), survey.record.epoch, survey.record.min_copies);
+    let (advice, epoch, min_copies) =
+        (advice(&survey, &members), survey.record.epoch, survey.record.min_copies);
     let (Ok(sentence) | Err(sentence)) = &advice;
     if as_json {
         let primary = survey.primary().map(|primary| &primary.address);
         say(json!({
             "id": id, "store": store, "epoch": epoch, "min_copies": min_copies,
             "paused": survey.record.paused, "primary": primary, "machines": rows, "advice": sentence,
+            "store_members": members.list(),
         }))?;
     } else {
         say(format!(
-            "{id} in {store}: epoch {epoch}, min-copies {min_copies}\n\n{}\n{sentence}",
-            table(&rows)
+            "{id} in {store}: epoch {epoch}, min-copies {min_copies}\n\n{}\n{}\n{sentence}",
+            table(&rows),
+            members.summary()
         ))?;
     }
     advice.map(drop).map_err(|_| anyhow!(daemon::Failure::silent(1)))
@@ -75,7 +89,8 @@ fn row<'a>(survey: &'a Survey, address: &'a str, answer: &'a Answer<Details>) ->
         _ => "waiting",
     };
     let (in_sync, copy) = (survey.is_in_sync(machine), Some(machine.report.local));
-    Row { address, role, in_sync, lag, refill, comparison, copy, problems: &machine.problems }
+    let obstacle = takeover::obstacle(survey, machine);
+    Row { address, role, in_sync, lag, refill, comparison, copy, problems: &machine.problems, obstacle }
 }
 
 fn table(rows: &[Row<'_>]) -> String {
@@ -89,6 +104,7 @@ fn table(rows: &[Row<'_>]) -> String {
         text +=
             &line([row.address, row.role, if row.in_sync { "yes" } else { "no" }, &lag, &state_of_copy(row)]);
         text.extend(row.problems.iter().map(|problem| format!("  {problem}\n")));
+        text.extend(row.obstacle.iter().map(|why| format!("  the service could not start, because {why}\n")));
     }
     text
 }

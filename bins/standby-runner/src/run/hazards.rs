@@ -126,7 +126,7 @@ pub(super) async fn watch(node: &Node) -> Infallible {
     }
 }
 
-fn listeners() -> Vec<(IpAddr, u16)> {
+pub(super) fn listeners() -> Vec<(IpAddr, u16)> {
     let tables =
         ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| fs::read_to_string(table).unwrap_or_default());
     tables.iter().flat_map(|table| table.lines()).filter_map(listener).collect()

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -9,7 +10,27 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::node::Node;
-use crate::protocol::{Details, StandbyDetails};
+use crate::commands::status::can_lose_machine;
+use crate::protocol::{Details, ServiceState, StandbyDetails};
+
+const JUDGE_EVERY: Duration = Duration::from_secs(5);
+
+/// The primary asks what `status` asks, so that an alert never disagrees with that command for long.
+pub(super) async fn keep_judging(node: Arc<Node>) {
+    loop {
+        node.until(|plan| plan.lead.is_some()).await;
+        let judge = async {
+            loop {
+                tokio::time::sleep(JUDGE_EVERY).await;
+                let Some(record) = node.record() else { continue };
+                let verdict = can_lose_machine(&node.config, &node.keys, record).await;
+                *node.can_lose_machine.lock() = verdict;
+            }
+        };
+        node.unless(|plan| plan.lead.is_none(), judge).await;
+        *node.can_lose_machine.lock() = false;
+    }
+}
 
 impl runner::api::Routes for Node {
     fn status(&self) -> serde_json::Value {
@@ -54,6 +75,8 @@ impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let (node, Details { report, service_runs, reaches_store, standbys, .. }) =
             (&self.0, self.0.details());
+        let works = node.term().is_some_and(|term| term.service_state() == ServiceState::Working);
+        let can_lose_machine = works && *node.can_lose_machine.lock();
         let count = |which: fn(&&StandbyDetails) -> bool| standbys.iter().filter(which).count() as u64;
         let lag = standbys.iter().filter_map(|standby| standby.lag).max().unwrap_or(0);
         for (name, help, value) in [
@@ -80,6 +103,7 @@ impl Collector for Gauges {
                 "On the primary: standbys that differ.",
                 count(|standby| standby.differs_at().is_some()),
             ),
+            ("can_lose_machine", "On the primary: whether status exits with 0.", can_lose_machine.into()),
             ("lag_changes", "On the primary: changes that the slowest standby lacks.", lag),
         ] {
             ConstGauge::new(value.cast_signed()).encode(encoder.encode_descriptor(

@@ -13,6 +13,7 @@ mod metrics;
 mod mount_point;
 mod node;
 mod observe;
+mod preflight;
 mod probe;
 mod readiness;
 mod relay;
@@ -71,6 +72,8 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     tasks.spawn(observe::exchange_reports(node.clone()));
     tasks.spawn(lease::take_turns(node.clone()));
     tasks.spawn(calls::listen(node.clone(), peers));
+    tasks.spawn(preflight::keep_inspecting(node.clone()));
+    tasks.spawn(metrics::keep_judging(node.clone()));
     tasks.spawn(service::forward_signals(node.clone(), forwarded));
     for (port, listener) in ports.into_iter().enumerate() {
         tasks.spawn(gate::listen(node.clone(), port, listener, clients.clone()));

@@ -9,9 +9,11 @@ use gone::clock;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use runner::health::HealthConfig;
+use rustix::process::geteuid;
 use standby::{Gate, Id, LinkId, Machine, Plan, Record};
 use tokio::sync::{Notify, watch};
 
+use super::preflight::Findings;
 use super::term::{Service, Term};
 use super::traffic::Traffic;
 use crate::config::{Config, RunConfig, Tuning};
@@ -64,6 +66,9 @@ pub(super) struct Node {
     /// The clients that are passed to another machine.
     pub(super) relayed: Traffic,
     problems: Mutex<BTreeMap<Topic, String>>,
+    pub(super) findings: Mutex<Findings>,
+    /// On the primary: `status` would have exited with 0 a moment ago.
+    pub(super) can_lose_machine: Mutex<bool>,
     pub(super) counters: Counters,
     pub(super) drain: Drain,
     pub(super) fatal: Mutex<Option<anyhow::Error>>,
@@ -100,6 +105,8 @@ impl Node {
             holding: tokio::sync::Mutex::default(),
             relayed: Traffic::default(),
             problems: Mutex::default(),
+            findings: Mutex::default(),
+            can_lose_machine: Mutex::default(),
             counters: Counters::default(),
             fatal: Mutex::default(),
         })
@@ -242,7 +249,15 @@ impl Node {
 
     fn service_details(&self) -> ServiceDetails {
         let failure = self.problems.lock().get(&Topic::Service).cloned();
-        ServiceDetails { state: self.term().map(|term| term.service_state()).unwrap_or_default(), failure }
+        let Findings { obstacle, taken_addresses } = self.findings.lock().clone();
+        ServiceDetails {
+            state: self.term().map(|term| term.service_state()).unwrap_or_default(),
+            failure,
+            obstacle,
+            addresses: self.run.ports.iter().map(|port| port.service.to_string()).collect(),
+            taken_addresses,
+            uid: Some(self.config.user.as_ref().map_or(geteuid().as_raw(), |user| user.uid)),
+        }
     }
 
     pub(super) fn details(&self) -> Details {
@@ -257,6 +272,7 @@ impl Node {
             service_refuses: self.service().is_some_and(|service| *service.refuses.lock())
                 && self.has_problem(Topic::Service),
             reaches_store: !self.has_problem(Topic::Store),
+            store: Some(self.config.lock.address()),
             problems,
             standbys,
         }

@@ -91,7 +91,15 @@ fn names_public_port(check: &HealthCheck, ports: &[Port]) -> bool {
 
     // A port follows a colon in a URL, and a space in the arguments of a program.
     let words = text.split([':', ' ', '=', '/', '"', '\'']);
-    words.filter_map(|word| word.parse().ok()).any(is_only_public)
+    words.filter_map(|word| word.parse().ok()).chain(implied_port(text)).any(is_only_public)
+}
+
+/// The port of a URL in this command line that names none.
+fn implied_port(line: &str) -> Option<u16> {
+    let (before, after) = line.split_once("://")?;
+    let authority = after.split(['/', ' ', '"', '\'']).next()?;
+    let port = if before.ends_with("https") { 443 } else { 80 };
+    (!authority.contains(':')).then_some(port)
 }
 
 #[cfg(test)]
@@ -105,6 +113,7 @@ mod tests {
         let is_public = |line: &str| names_public_port(&HealthCheck::Command(line.into()), &ports);
 
         assert!(is_public("curl -f http://127.0.0.1:80/health"));
+        assert!(is_public("curl -f http://localhost/health"));
         assert!(is_public("nc -z localhost 80"));
         assert!(!is_public("curl -f http://10.0.0.80:8080/health"));
     }

@@ -22,4 +22,5 @@ mod pause;
 mod services;
 mod sick_machines;
 mod starting;
+mod status;
 mod stores;

@@ -20,7 +20,7 @@ use crate::lease::{Failover, Timing, Unsafe};
 
 use super::cas_store::{CasSession, CasStore, LeaseRecord, StoredState, WriteMode, millis};
 use super::register::{Reconnecting, Register, RegisterStore, Versioned};
-use super::{Id, Listener, Lock, LockFuture, Session};
+use super::{Id, Listener, Lock, LockFuture, Member, Session};
 
 /// etcd's minimum lease TTL with its default election timeout.
 const SHORTEST: Duration = Duration::from_secs(2);
@@ -120,6 +120,22 @@ impl Lock for EtcdLock {
         let (lock, id) = (self.clone(), id.clone());
         Some(Reconnecting::boxed(self.address(), timeout, move || {
             std::future::ready(lock.store(&id, "", timeout))
+        }))
+    }
+
+    fn members<'a>(&'a self, id: &'a Id, timeout: Duration) -> Option<LockFuture<'a, Vec<Member>>> {
+        Some(Box::pin(async move {
+            let store = self.store(id, "", timeout)?;
+            let members =
+                store.etcd.members(&store.record_key()).await.map_err(|error| store.failed(&error))?;
+
+            let convert = |etcd_gateway::Member { name, host, is_healthy, is_endpoint }| Member {
+                name,
+                host,
+                is_healthy,
+                is_in_address: is_endpoint,
+            };
+            Ok(members.into_iter().map(convert).collect())
         }))
     }
 

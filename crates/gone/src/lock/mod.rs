@@ -103,6 +103,25 @@ pub trait Lock: fmt::Debug + Send + Sync + 'static {
     fn register(&self, _id: &Id, _timeout: Duration) -> Option<Box<dyn Register>> {
         None
     }
+
+    /// The servers whose majority the store needs, and how they are. `timeout` bounds each of a few requests.
+    /// `None` if the driver cannot tell.
+    fn members<'a>(&'a self, _id: &'a Id, _timeout: Duration) -> Option<LockFuture<'a, Vec<Member>>> {
+        None
+    }
+}
+
+/// A voting member of a store.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct Member {
+    /// What the store calls it.
+    pub name: String,
+    /// The host that it runs on.
+    pub host: String,
+    /// It responds, and is part of a majority.
+    pub is_healthy: bool,
+    /// The lock's address names its host.
+    pub is_in_address: bool,
 }
 
 /// A session with the store, for one id and one contender. After an error it is dropped.

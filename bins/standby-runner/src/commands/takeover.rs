@@ -1,0 +1,35 @@
+//! Judges from what a standby reports whether it could start the service.
+
+use super::group::{Survey, share_host};
+use crate::protocol::Details;
+
+/// Why a standby could not start the service, and what to do. One of version 0.3 reports nothing to go by.
+pub(super) fn obstacle(survey: &Survey, standby: &Details) -> Option<String> {
+    if survey.is_primary(standby) {
+        return None;
+    }
+    let own_finding = standby.service.as_ref()?.obstacle.clone();
+    own_finding.or_else(|| taken_address(survey, standby)).or_else(|| other_user(survey.primary()?, standby))
+}
+
+fn taken_address(survey: &Survey, standby: &Details) -> Option<String> {
+    // Where runners share a host, the listener may be the service itself, which ends before it moves.
+    let neighbour = survey.primary().filter(|primary| share_host(&primary.address, &standby.address));
+    let is_the_service = |address: &String| {
+        neighbour
+            .is_some_and(|primary| primary.service.as_ref().is_none_or(|its| its.addresses.contains(address)))
+    };
+
+    let address =
+        standby.service.as_ref()?.taken_addresses.iter().find(|address| !is_the_service(address))?;
+    Some(format!("another program listens on {address} there: stop and disable it"))
+}
+
+/// Files keep their numeric owners, so under another id the service could not use its own.
+fn other_user(primary: &Details, standby: &Details) -> Option<String> {
+    let owner = primary.service.as_ref()?.uid?;
+    let user = standby.service.as_ref()?.uid?;
+    (user != owner && user != 0).then(|| {
+        format!("it would run as user {user} there, and runs as {owner} on the primary: give it the same id on all")
+    })
+}
