@@ -202,11 +202,23 @@ groups:
   - name: standby-runner
     rules:
       - alert: StandbyNoService
-        expr: sum by (job) (standby_runner_service_running) == 0
+        expr: sum by (job) (standby_runner_service_running) == 0 unless max by (job) (standby_runner_paused) == 1
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "no machine runs the service of {{ $labels.job }}: standby-runner status says why"
+      - alert: StandbyStillPaused
+        expr: max by (job) (standby_runner_paused) == 1
+        for: 30m
+        labels: {severity: page}
+        annotations:
+          summary: "the service of {{ $labels.job }} is still paused: standby-runner resume starts it"
+      - alert: StandbyCannotLoseMachine
+        expr: standby_runner_can_lose_machine == 0 and standby_runner_primary == 1 and standby_runner_paused == 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.job }} might not outlast the loss of a machine: standby-runner status says why"
       - alert: StandbyTooFewCopies
         expr: standby_runner_standbys_in_sync + 1 < standby_runner_min_copies and standby_runner_primary == 1
         for: 1m

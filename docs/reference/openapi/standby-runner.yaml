@@ -214,8 +214,39 @@ components:
           type: boolean
         service_runs:
           type: boolean
+        service:
+          type: object
+          properties:
+            state:
+              type: string
+              enum:
+                - starting
+                - not_listening
+                - working
+                - unhealthy
+                - paused
+                - stopped
+            failure:
+              type: string
+              nullable: true
+            obstacle:
+              type: string
+              nullable: true
+            addresses:
+              type: array
+              items:
+                type: string
+            taken_addresses:
+              type: array
+              items:
+                type: string
+            uid:
+              type: integer
+              format: int64
         reaches_store:
           type: boolean
+        store:
+          type: string
         problems:
           type: array
           items:

@@ -108,6 +108,36 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: git, instance: c}
             exp_annotations: {summary: "git cannot lose another machine"}
+  - name: one group is well, one is paused, and one has a standby that could not take over
+    interval: 1m
+    input_series:
+      - {series: 'standby_runner_primary{job="wiki", instance="a"}', values: 1+0x40}
+      - {series: 'standby_runner_paused{job="wiki", instance="a"}', values: 0+0x40}
+      - {series: 'standby_runner_can_lose_machine{job="wiki", instance="a"}', values: 1+0x40}
+      - {series: 'standby_runner_primary{job="wiki", instance="b"}', values: 0+0x40}
+      - {series: 'standby_runner_paused{job="wiki", instance="b"}', values: 0+0x40}
+      - {series: 'standby_runner_can_lose_machine{job="wiki", instance="b"}', values: 0+0x40}
+      - {series: 'standby_runner_primary{job="git", instance="c"}', values: 1+0x40}
+      - {series: 'standby_runner_paused{job="git", instance="c"}', values: 1+0x40}
+      - {series: 'standby_runner_can_lose_machine{job="git", instance="c"}', values: 0+0x40}
+      - {series: 'standby_runner_service_running{job="git", instance="c"}', values: 0+0x40}
+      - {series: 'standby_runner_primary{job="mail", instance="d"}', values: 1+0x40}
+      - {series: 'standby_runner_paused{job="mail", instance="d"}', values: 0+0x40}
+      - {series: 'standby_runner_can_lose_machine{job="mail", instance="d"}', values: 0+0x40}
+    alert_rule_test:
+      - alertname: StandbyNoService
+        eval_time: 35m
+        exp_alerts: []
+      - alertname: StandbyStillPaused
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: page, job: git}
+            exp_annotations: {summary: "the service of git is still paused: standby-runner resume starts it"}
+      - alertname: StandbyCannotLoseMachine
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: mail, instance: d}
+            exp_annotations: {summary: "mail might not outlast the loss of a machine: standby-runner status says why"}
   - name: one group of standby-runners is well, and another has every fault
     interval: 1m
     input_series:
