@@ -1,6 +1,6 @@
 //! Answers "can I lose a machine now?", and if not, says in one sentence what to do.
 
-use standby::Integrity;
+use standby::{Integrity, Local};
 
 use super::group::Survey;
 use super::store_members::StoreMembers;
@@ -26,7 +26,12 @@ pub(super) fn advice(survey: &Survey, store: &StoreMembers) -> Result<String, St
         })
         .collect();
     let step = hindrances.first().map_or("start `standby-runner run` on one more machine", String::as_str);
-    if in_sync < needed {
+    if primary.report.disk_stalls {
+        Err(format!(
+            "The service cannot write, because the disk of {} does not respond: check it; a standby takes over if that lasts.",
+            primary.address
+        ))
+    } else if in_sync < needed {
         Err(format!("Clients wait, because {needed} machines must be in sync: {step}."))
     } else if survey.record.paused {
         Err(format!(
@@ -101,6 +106,8 @@ fn hindrance(survey: &Survey, machine: &Details) -> Option<String> {
     let address = &machine.address;
     if !machine.report.local.has_room {
         Some(format!("make room on the disk of {address}"))
+    } else if machine.report.disk_stalls {
+        Some(format!("check the disk of {address}, which does not respond"))
     } else if survey.is_in_sync(machine)
         && machine.reaches_store
         && (machine.report.contends || machine.report.leads)
@@ -109,9 +116,9 @@ fn hindrance(survey: &Survey, machine: &Details) -> Option<String> {
     } else if !machine.reaches_store {
         Some(format!("let {address} reach the store"))
     } else if machine.problems.is_empty() {
-        Some(format!("wait until {address} has caught up"))
+        Some(format!("wait until {address} is ready to take over"))
     } else {
-        Some(format!("see to what {address} reports"))
+        Some(format!("see to what {address} reports ({})", machine.problems.join("; ")))
     }
 }
 
@@ -148,6 +155,12 @@ fn without_primary(survey: &Survey) -> String {
             "No machine leads, but {} can: wait for the failover, and read its log if none comes.",
             machine.address
         )
+    } else if let Some(last) = answers(record.primary).filter(|last| resumes_soon(survey, last)) {
+        format!(
+            "No machine leads yet: {} resumes from its own disk within a minute, unless {} returns with more.",
+            last.address,
+            missing.join(" or ")
+        )
     } else if missing.is_empty() {
         format!("No machine leads, because no copy is intact: {last_resort}.")
     } else {
@@ -156,6 +169,21 @@ fn without_primary(survey: &Survey) -> String {
             missing.join(" and ")
         )
     }
+}
+
+/// Whether the last primary only waits for absent members, as after a power cut. One that was rolled back still has a
+/// position, and waits for good.
+fn resumes_soon(survey: &Survey, last_primary: &Details) -> bool {
+    let Local { integrity, position, .. } = last_primary.report.local;
+    let is_hit = |machine: &&Details| {
+        survey.record.copies.contains_key(&machine.report.copy)
+            && machine.report.local.integrity != Integrity::Intact
+    };
+
+    integrity == Integrity::Doubtful
+        && position.is_none()
+        && survey.answering().count() < survey.machines.len()
+        && survey.answering().filter(is_hit).count() * 2 > survey.record.copies.len()
 }
 
 /// A machine that can lead without a person.
@@ -199,6 +227,12 @@ mod tests {
         );
         assert!(advice_after(|all| all[1].report.local.has_room = false).unwrap_err().contains("disk of m1"));
         assert!(advice_after(|all| all[1].reaches_store = false).is_err());
+    }
+
+    #[test]
+    fn a_disk_that_does_not_respond_is_named() {
+        assert!(advice_after(|all| all[0].report.disk_stalls = true).unwrap_err().contains("disk of m0:1"));
+        assert!(advice_after(|all| all[2].report.disk_stalls = true).unwrap_err().contains("disk of m2:1"));
     }
 
     fn service(machine: &mut Details) -> &mut ServiceDetails {

@@ -63,12 +63,11 @@ async fn set_paused(group: &mut Group, paused: bool) -> anyhow::Result<()> {
             bail!("the service was not paused, because {why}");
         }
 
-        let record = Record { paused, ..group.record.next() };
-        if group.store.write(&record).await? {
-            group.record = record;
+        let is_written = group.store.change(&Record { paused, ..group.record.clone() }).await?;
+        group.record = group.store.existing().await?;
+        if is_written {
             return Ok(());
         }
-        group.record = group.store.existing().await?;
     }
     bail!("the group keeps changing, and nothing was done: try again")
 }

@@ -75,8 +75,8 @@ pub(crate) async fn promote(config: &Config, values: &Values) -> anyhow::Result<
     {
         bail!("{} has the latest data and needs no promotion: see `standby-runner status`", machine.address);
     }
-    let warning = "all other copies will be overwritten with this one, and what only they have is lost: save \
-                   their `data` directories if you can, and add --accept-loss";
+    let warning = "all other copies will be overwritten with this one, and what only they have is lost: make sure \
+                   that their runners are stopped, save their `data` directories if you can, and add --accept-loss";
     ensure!(values.switch(key!("accept-loss")), Failure::usage(warning));
     let old = stored.unwrap_or(Record::new(group, marks.copy, 2));
     // Other copies may have seen later records than this one has. The clock is ahead of them all.
