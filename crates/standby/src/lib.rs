@@ -8,9 +8,9 @@
 
 mod copy;
 mod machine;
-mod pace;
 mod record;
 mod ring;
+mod slow;
 mod term;
 
 pub use copy::{Halt, Integrity, Local, Marks};

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::pace::{Pace, Probation};
 use crate::record::{Id, Record};
 use crate::ring::Position;
+use crate::slow::{Lateness, Probation};
 
 /// A standby that says nothing for this long is given up.
 pub const SILENCE: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ pub(crate) struct Link {
     owed: Option<(u64, Duration)>,
     /// It has been close behind the primary, so the gate waits for it.
     caught_up: bool,
-    pace: Pace,
+    lateness: Lateness,
 }
 
 #[derive(Debug)]
@@ -108,7 +108,7 @@ impl Term {
             fetched: false,
             owed: None,
             caught_up: false,
-            pace: Pace::default(),
+            lateness: Lateness::default(),
         };
         self.links.insert(id, link);
         Ok(())
@@ -189,13 +189,13 @@ impl Term {
     fn begin_waits(&mut self, now: Duration, number: u64) {
         for link in self.links.values_mut().filter(|link| link.caught_up) {
             if self.confirmed.get(&link.hello.copy) < Some(&number) {
-                link.pace.awaited(now, number);
+                link.lateness.awaited(now, number);
             }
         }
     }
 
     /// Notes how far each standby is, and how far the gate could go without it.
-    pub(crate) fn compare_paces(&mut self, now: Duration, min_copies: usize) {
+    pub(crate) fn compare_standbys(&mut self, now: Duration, min_copies: usize) {
         let mut standbys: Vec<_> = self.gated().collect();
         standbys.sort_by_key(|(_, confirmed)| Reverse(*confirmed));
 
@@ -206,14 +206,16 @@ impl Term {
                 others.nth(min_copies.saturating_sub(2)).and_then(|(_, number)| *number);
 
             if let Some(link) = self.links.get_mut(id) {
-                link.pace.observe(now, *confirmed, confirmed_by_others);
+                link.lateness.observe(now, *confirmed, confirmed_by_others);
             }
         }
     }
 
     /// Rule 3: drops a standby that holds the gate much longer than the others, if enough members remain.
     pub(crate) fn drop_slow_standby(&mut self, now: Duration, min_copies: usize) {
-        let Some((&id, slow)) = self.links.iter().find(|(_, link)| link.pace.is_slow(now)) else { return };
+        let Some((&id, slow)) = self.links.iter().find(|(_, link)| link.lateness.is_slow(now)) else {
+            return;
+        };
         let copy = slow.hello.copy;
 
         let is_other_member =

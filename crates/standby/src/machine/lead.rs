@@ -155,7 +155,7 @@ impl Machine {
         term.links.entry(link).and_modify(|link| link.heard = now);
         if let Some(number) = applied {
             term.acknowledged(link, number);
-            term.compare_paces(now, min_copies);
+            term.compare_standbys(now, min_copies);
         }
     }
 
@@ -197,7 +197,7 @@ impl Machine {
             return;
         };
         term.watch(self.now, head.number, self.expiry);
-        term.compare_paces(self.now, min_copies);
+        term.compare_standbys(self.now, min_copies);
         term.drop_slow_standby(self.now, min_copies);
         term.gather(self.now, head, |copy| self.peers.contains_key(&copy));
         if term.gathering.is_none() && !term.is_behind_a_member(head) {

@@ -15,7 +15,7 @@ const PROBATION: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_
 
 /// How long the gate waits for one standby alone. It follows one change at a time.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct Lateness {
     wait: Option<Wait>,
     /// The delays so far, less what was forgiven until `counted_at`.
     delay: Duration,
@@ -42,7 +42,7 @@ impl Wait {
     }
 }
 
-impl Pace {
+impl Lateness {
     /// The gate waits for this change.
     pub(crate) fn awaited(&mut self, now: Duration, number: u64) {
         self.wait.get_or_insert(Wait { number, began: now, others_done: None });
