@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use mirror::{Checksum, RelativePath};
 use serde::{Deserialize, Serialize};
-use standby::{Hello, Id, Position, Report};
+use standby::{Hello, Id, Position, Report, Room};
 
 pub use crate::service_details::{ServiceDetails, ServiceState};
 pub use crate::setup::Setup;
@@ -60,6 +60,9 @@ pub struct Client {
     pub service: String,
 }
 
+/// What this version sends as [`Hello::revision`]. It knows the orders from [`Order::Measure`] on.
+pub const REVISION: u32 = 1;
+
 /// From the primary to a standby.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Order<'a> {
@@ -83,6 +86,8 @@ pub enum Order<'a> {
     Tail(Position),
     /// The copy differs from the others at this path.
     Discard(RelativePath),
+    /// Answered with `Room`. This order and those below are only for a standby of [`REVISION`] 1 or later.
+    Measure,
 }
 
 /// From a standby to the primary.
@@ -99,6 +104,8 @@ pub enum Reply {
         #[serde(with = "serde_bytes")]
         change: Vec<u8>,
     },
+    /// What it can take before its disk counts as full.
+    Room(Room),
 }
 
 /// What a runner shows of itself. Only the primary has a service and standbys.

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
+use std::fs::Metadata;
 use std::io;
 use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -14,7 +15,7 @@ use rustix::io::Errno;
 
 use crate::change::{Attributes, Change, Edit, Operation, Time};
 use crate::path::RelativePath;
-use crate::tree::{Inode, Tree};
+use crate::tree::{Inode, Tree, is_full};
 
 /// How many inodes are kept open.
 const OPEN_INODES: usize = 128;
@@ -46,6 +47,15 @@ impl Failure {
     }
 }
 
+/// See [`Applier::apply_if_room`].
+#[derive(Debug)]
+pub enum Applied {
+    /// The change was made.
+    Done,
+    /// The disk is full, and the files are as they were before.
+    NoRoom(io::Error),
+}
+
 /// The only writer of a directory.
 #[derive(Debug)]
 pub struct Applier {
@@ -61,7 +71,28 @@ impl Applier {
 
     /// Applies a change that was made elsewhere. After an error, a part of it may have happened.
     pub fn apply(&mut self, change: &Change<'_>) -> io::Result<()> {
-        self.attempt(change).map_err(|failure| change.path.blame(failure.cause()))?;
+        match self.apply_if_room(change)? {
+            Applied::Done => Ok(()),
+            Applied::NoRoom(error) => Err(error),
+        }
+    }
+
+    /// Like [`Self::apply`], but tells when a change can be tried again once there is room.
+    pub fn apply_if_room(&mut self, change: &Change<'_>) -> io::Result<Applied> {
+        let blame = |error| change.path.blame(error);
+        let before = match change.operation {
+            Operation::Edit(Edit::Write { .. }) => {
+                Some(self.inode(&change.path).and_then(|inode| inode.metadata()).map_err(blame)?)
+            }
+            _ => None,
+        };
+
+        if let Err(failure) = self.attempt(change) {
+            let is_unchanged = self.take_back(change, &failure, before.as_ref()).unwrap_or(false);
+            let error = blame(failure.cause());
+            return if is_unchanged && is_full(&error) { Ok(Applied::NoRoom(error)) } else { Err(error) };
+        }
+
         if let Operation::Edit(Edit::Write { offset, data }) = change.operation
             && let Some(length) = NonZeroU64::new(data.len() as u64).filter(|n| n.get() >= LARGE_WRITE)
         {
@@ -69,7 +100,31 @@ impl Applier {
             // write the whole stream, and every answer would wait behind that.
             let _ = fs::fadvise(self.inode(&change.path)?.file()?, offset, Some(length), Advice::DontNeed);
         }
-        Ok(())
+        Ok(Applied::Done)
+    }
+
+    /// Undoes what a failed change has done, if it can. Returns whether the files are as before.
+    fn take_back(
+        &mut self,
+        change: &Change<'_>,
+        failure: &Failure,
+        before: Option<&Metadata>,
+    ) -> io::Result<bool> {
+        match (failure, &change.operation, before) {
+            // A failed sync may have lost earlier changes, and a purge consists of many.
+            (_, Operation::Sync { .. } | Operation::Purge, _) => Ok(false),
+            (Failure::Refused(_), ..) => Ok(true),
+            // Bytes that were overwritten are gone, but appended ones can be cut off.
+            (Failure::Short(written, _), Operation::Edit(Edit::Write { offset, .. }), Some(before))
+                if *written == 0 || *offset >= before.len() =>
+            {
+                let inode = self.inode(&change.path)?;
+                inode.file()?.set_len(before.len())?;
+                set_times(&inode, None, Some(Time(before.mtime(), before.mtime_nsec())))?;
+                Ok(true)
+            }
+            _ => Ok(false),
+        }
     }
 
     pub(crate) fn inode(&mut self, path: &RelativePath) -> io::Result<Arc<Inode>> {

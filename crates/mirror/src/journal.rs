@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
-use standby::{Entry, Position, Ring};
+use standby::{Entry, Position, Ring, Room, may_grow};
 use tokio::sync::Notify;
 
 const RING_BYTES: u64 = 8 << 20;
@@ -19,6 +19,9 @@ const LONGEST_WAIT: Duration = Duration::from_millis(500);
 const BATCH: u64 = 256 << 10;
 const LINGER: Duration = Duration::from_millis(4);
 
+/// With less room than this on the standbys, a writer does not rely on an estimate.
+const LOW_ROOM: Room = Room { bytes: 1 << 20, files: 16 };
+
 /// A [`Ring`] with readers.
 #[derive(Debug)]
 pub struct Journal {
@@ -26,6 +29,7 @@ pub struct Journal {
     acknowledged: Condvar,
     appended: Notify,
     hurried: Notify,
+    low_on_room: Notify,
 }
 
 #[derive(Debug)]
@@ -33,19 +37,68 @@ struct State {
     ring: Ring,
     /// Changes up to this number are sent without delay.
     urgent: u64,
-    /// What each reader's copy has acknowledged.
-    readers: BTreeMap<u64, u64>,
+    readers: BTreeMap<u64, Follower>,
+    /// The sum of what the service's changes may have taken of each disk.
+    spent: Room,
+    min_copies: usize,
+}
+
+/// What is known of a reader's copy.
+#[derive(Debug)]
+struct Follower {
+    acknowledged: u64,
+    /// Responses wait for it.
+    is_needed: bool,
+    /// Its room, measured after it had applied these changes.
+    measured: Option<(Room, Spent)>,
+}
+
+/// The changes up to one moment, and the most that they take of a disk.
+#[derive(Clone, Copy, Debug)]
+pub struct Spent {
+    /// The number of the last one.
+    pub number: u64,
+    room: Room,
+}
+
+impl State {
+    fn needed(&self) -> impl Iterator<Item = &Follower> {
+        self.readers.values().filter(|follower| follower.is_needed)
+    }
+
+    /// The least that a copy has left once it has applied every change.
+    fn room_of(&self, follower: &Follower) -> Room {
+        follower.measured.map_or(Room::UNLIMITED, |(room, then)| room.less(self.spent.less(then.room)))
+    }
+
+    fn has_room_for(&self, cost: Room) -> bool {
+        may_grow(cost, self.needed().map(|follower| self.room_of(follower)), self.min_copies)
+    }
+
+    /// Whether room seems short, by a measurement that does not include the change with this number.
+    fn is_room_in_doubt(&self, number: u64) -> bool {
+        let is_outdated =
+            |follower: &Follower| follower.measured.is_some_and(|(_, then)| then.number < number);
+        !self.has_room_for(LOW_ROOM) && self.needed().any(is_outdated)
+    }
 }
 
 impl Journal {
     /// An empty journal of a copy at this position.
     pub fn new(position: Position) -> Arc<Self> {
-        let state = State { ring: Ring::new(position, RING_BYTES), urgent: 0, readers: BTreeMap::new() };
+        let state = State {
+            ring: Ring::new(position, RING_BYTES),
+            urgent: 0,
+            readers: BTreeMap::new(),
+            spent: Room::default(),
+            min_copies: 1,
+        };
         Arc::new(Self {
             state: Mutex::new(state),
             acknowledged: Condvar::new(),
             appended: Notify::new(),
             hurried: Notify::new(),
+            low_on_room: Notify::new(),
         })
     }
 
@@ -91,14 +144,49 @@ impl Journal {
     pub fn reader(self: &Arc<Self>, position: Position) -> Reader {
         let mut state = self.state.lock();
         let id = state.readers.last_key_value().map_or(0, |(last, _)| last + 1);
-        state.readers.insert(id, position.number);
+        state.readers.insert(id, Follower { acknowledged: position.number, is_needed: true, measured: None });
         Reader { journal: self.clone(), id, sent: Mutex::new(position) }
     }
 
     pub(crate) fn wait_for_readers(&self) {
-        let is_behind =
-            |state: &mut State| state.readers.values().any(|at| state.ring.bytes_after(*at) > WINDOW);
+        let is_behind = |state: &mut State| {
+            state.readers.values().any(|follower| state.ring.bytes_after(follower.acknowledged) > WINDOW)
+        };
         self.acknowledged.wait_while_for(&mut self.state.lock(), is_behind, LONGEST_WAIT);
+    }
+
+    /// Sets how many copies, with this one, must have room for a change.
+    pub fn set_min_copies(&self, min_copies: usize) {
+        self.state.lock().min_copies = min_copies;
+    }
+
+    /// Whether the service's writes fail, or are about to, because the standbys are full.
+    pub fn are_standbys_full(&self) -> bool {
+        let state = self.state.lock();
+        let measured =
+            state.needed().map(|follower| follower.measured.map_or(Room::UNLIMITED, |(room, _)| room));
+        !may_grow(LOW_ROOM, measured, state.min_copies)
+    }
+
+    pub(crate) fn has_room_for(&self, cost: Room) -> bool {
+        self.state.lock().has_room_for(cost)
+    }
+
+    /// Call it after the change is appended, so that no measurement can claim to include it too early.
+    pub(crate) fn spend(&self, cost: Room) {
+        let mut state = self.state.lock();
+        state.spent = state.spent.plus(cost);
+    }
+
+    /// The estimate of the standbys' room knows nothing of overwrites and deletions. So before it can make a write
+    /// fail, they are asked again.
+    pub(crate) fn wait_for_measurement(&self) {
+        let mut state = self.state.lock();
+        let head = state.ring.head().number;
+        if state.is_room_in_doubt(head) {
+            self.low_on_room.notify_waiters();
+            self.acknowledged.wait_while_for(&mut state, |state| state.is_room_in_doubt(head), LONGEST_WAIT);
+        }
     }
 }
 
@@ -140,7 +228,41 @@ impl Reader {
 
     /// Notes that the copy has applied the changes up to this number.
     pub fn acknowledge(&self, number: u64) {
-        self.journal.state.lock().readers.insert(self.id, number);
+        self.update(|follower| follower.acknowledged = number);
+    }
+
+    /// Notes whether responses wait for the copy. A new reader counts as needed.
+    pub fn set_needed(&self, is_needed: bool) {
+        self.update(|follower| follower.is_needed = is_needed);
+    }
+
+    /// Has all changes so far sent. Once the copy has applied them, its room can be [noted](Self::measured).
+    pub fn begin_measurement(&self) -> Spent {
+        let room = self.journal.state.lock().spent;
+        Spent { number: self.journal.hurry(), room }
+    }
+
+    /// Notes the room that the copy had after these changes.
+    pub fn measured(&self, room: Room, after: Spent) {
+        self.update(|follower| follower.measured = Some((room, after)));
+    }
+
+    /// Resolves when the copy should be measured without delay.
+    pub async fn measurement_wanted(&self) {
+        let wanted = self.journal.low_on_room.notified();
+        let head = self.journal.head().number;
+        let is_wanted_now = {
+            let state = self.journal.state.lock();
+            let measured = state.readers.get(&self.id).and_then(|follower| follower.measured);
+            state.is_room_in_doubt(head) && measured.is_some_and(|(_, then)| then.number < head)
+        };
+        if !is_wanted_now {
+            wanted.await;
+        }
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Follower)) {
+        self.journal.state.lock().readers.entry(self.id).and_modify(change);
         self.journal.acknowledged.notify_all();
     }
 }

@@ -20,14 +20,15 @@ mod path;
 mod refill;
 mod scan;
 mod source;
+mod space;
 mod tree;
 
-pub use apply::Applier;
+pub use apply::{Applied, Applier};
 pub use change::{Attributes, Change, Edit, Operation, Time};
 pub use compare::verify;
 pub use copy::copy_tree;
 pub use fuse::{Mount, MountWatch, mounts, remove_stale_mount};
-pub use journal::{Journal, Reader};
+pub use journal::{Journal, Reader, Spent};
 pub use path::RelativePath;
 pub use refill::{Target, refill};
 pub use scan::{Checksum, Checksums, Scan};

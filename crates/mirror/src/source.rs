@@ -14,6 +14,7 @@ use crate::change::{Attributes, Change, Edit, Operation};
 use crate::dirty::Dirty;
 use crate::journal::Journal;
 use crate::path::RelativePath;
+use crate::space;
 use crate::tree::{Inode, Tree};
 
 /// Why a source takes no more changes.
@@ -90,6 +91,7 @@ impl Source {
     /// Delays a writer that is ahead of the other copies. Call it without locks, so that reads go on.
     pub(crate) fn pace(&self) {
         self.journal.wait_for_readers();
+        self.journal.wait_for_measurement();
         std::thread::sleep(Duration::from_micros(self.brake.load(Ordering::Relaxed)));
     }
 
@@ -98,6 +100,12 @@ impl Source {
         let Writer { applier: open, trackers } = &mut *self.writer.lock();
         let applier = open.as_mut().ok_or(Errno::NOTCONN)?;
         let mut change = Change { path, time: Some(SystemTime::now().into()), operation };
+
+        let cost = space::cost(&change.operation);
+        if !self.journal.has_room_for(cost) && !space::is_in_place(&change, applier)? {
+            return Err(Errno::NOSPC.into());
+        }
+
         let result = applier.attempt(&change);
         let fault = match (&result, &mut change.operation) {
             (Err(Failure::Refused(error) | Failure::Short(_, error)), _) if is_disk_fault(error) => {
@@ -120,6 +128,7 @@ impl Source {
             dirty.note(&change, applier);
         }
         self.journal.append(self.epoch, change.encode());
+        self.journal.spend(cost);
         result
     }
 

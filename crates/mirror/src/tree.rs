@@ -14,6 +14,7 @@ use parking_lot::ReentrantMutex;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{self, FileType, Mode, OFlags, ResolveFlags, SeekFrom};
 use rustix::io::Errno;
+use standby::Room;
 
 use crate::change::Time;
 use crate::path::RelativePath;
@@ -50,10 +51,17 @@ impl Tree {
 
     /// Whether its file system has space and inodes left.
     pub fn has_room(&self) -> bool {
-        self.space().is_ok_and(|disk| {
-            let reserve = (RESERVE / disk.f_frsize.max(1)).min(disk.f_blocks / 50);
-            disk.f_bavail >= reserve && (disk.f_files == 0 || disk.f_favail > 0)
-        })
+        self.space()
+            .is_ok_and(|disk| disk.f_bavail >= reserve(&disk) && (disk.f_files == 0 || disk.f_favail > 0))
+    }
+
+    /// How much can be added before its file system counts as full.
+    pub fn room(&self) -> io::Result<Room> {
+        let disk = self.space()?;
+        let bytes = disk.f_bavail.saturating_sub(reserve(&disk)).saturating_mul(disk.f_frsize);
+        // Btrfs has no fixed number of inodes, and reports none.
+        let files = if disk.f_files == 0 { u64::MAX } else { disk.f_favail.saturating_sub(1) };
+        Ok(Room { bytes, files })
     }
 
     /// The ctime of the directory itself, which no program can set.
@@ -98,6 +106,11 @@ impl Tree {
     pub(crate) fn walk(&self, top: RelativePath) -> Walk {
         Walk { tree: self.clone(), pending: vec![top] }
     }
+}
+
+/// In blocks.
+fn reserve(disk: &fs::StatVfs) -> u64 {
+    (RESERVE / disk.f_frsize.max(1)).min(disk.f_blocks / 50)
 }
 
 pub(crate) fn ctime(found: &Metadata) -> SystemTime {

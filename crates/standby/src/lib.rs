@@ -9,7 +9,9 @@
 mod copy;
 mod machine;
 mod record;
+mod repair;
 mod ring;
+mod room;
 mod slow;
 mod term;
 
@@ -17,4 +19,5 @@ pub use copy::{Halt, Integrity, Local, Marks};
 pub use machine::{Gate, Machine, Plan, RAN_WELL, Report, Resignation};
 pub use record::{Id, Record};
 pub use ring::{Entry, Position, Ring};
+pub use room::{Room, may_grow};
 pub use term::{Duty, Hello, LinkId, SILENCE};

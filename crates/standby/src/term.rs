@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::copy::{Integrity, Local};
 use crate::record::{Id, Record};
+use crate::repair::{Risk, risk_for_member};
 use crate::ring::Position;
 use crate::slow::{Lateness, Probation};
 
@@ -28,6 +30,9 @@ pub struct Hello {
     pub address: String,
     /// Without one it needs a refill.
     pub position: Option<Position>,
+    /// How many additions to the orders of a mirror it knows. None in 0.3.
+    #[serde(default)]
+    pub revision: u32,
 }
 
 /// What the primary does on a link.
@@ -75,6 +80,8 @@ pub(crate) struct Term {
     pub(crate) recorded: BTreeSet<Id>,
     /// The standbys that were dropped as slow.
     probations: BTreeMap<Id, Probation>,
+    /// The copy that was refilled last, and until when.
+    last_refill: Option<(Id, Duration)>,
 }
 
 impl Term {
@@ -90,6 +97,7 @@ impl Term {
             shown: None,
             recorded: record.in_sync.clone(),
             probations: BTreeMap::new(),
+            last_refill: None,
         }
     }
 
@@ -246,17 +254,55 @@ impl Term {
         }
     }
 
-    /// Rule 6: a refill spoils a copy until it is done, so there is one at a time, and members come last.
-    pub(crate) fn assign(&mut self, reaches: &dyn Fn(Position) -> bool) {
-        let is_refilling = self.is_doing(Duty::Refill);
-        let waiting = self.links.values_mut().filter(|link| link.duty == Duty::Wait);
-        let (near, far): (Vec<_>, Vec<_>) =
-            waiting.partition(|link| link.hello.position.is_some_and(reaches));
-        near.into_iter().for_each(|link| link.duty = Duty::Stream);
-        let next = far.into_iter().min_by_key(|link| self.recorded.contains(&link.hello.copy));
-        if let Some(link) = next.filter(|_| !is_refilling) {
-            link.duty = Duty::Refill;
+    /// Rule 6: a refill spoils a copy until it is done, so there is one at a time, and intact members come last.
+    ///
+    /// `reported` gives what a machine last said of its copy, and when.
+    pub(crate) fn assign(
+        &mut self,
+        now: Duration,
+        reaches: &dyn Fn(Position) -> bool,
+        reported: impl Fn(Id) -> Option<(Local, Duration)>,
+    ) {
+        for link in self.links.values_mut() {
+            if link.duty == Duty::Wait && link.hello.position.is_some_and(reaches) {
+                link.duty = Duty::Stream;
+            }
         }
+
+        if !self.is_doing(Duty::Refill) {
+            let waiting = self.links.iter().filter(|(_, link)| link.duty == Duty::Wait);
+            let risks = waiting.filter_map(|(id, link)| Some((self.risk(link.hello.copy, &reported)?, *id)));
+            if let Some((_, id)) = risks.min() {
+                self.links.entry(id).and_modify(|link| link.duty = Duty::Refill);
+            }
+        }
+
+        if let Some(link) = self.links.values().find(|link| link.duty == Duty::Refill) {
+            self.last_refill = Some((link.hello.copy, now));
+        }
+    }
+
+    /// `None` if this copy must not be refilled now.
+    fn risk(&self, copy: Id, reported: impl Fn(Id) -> Option<(Local, Duration)>) -> Option<Risk> {
+        if !self.recorded.contains(&copy) {
+            return Some(Risk::Outsider);
+        }
+
+        // A member that no longer reports does not count, or its loss would keep the gate closed for good.
+        let may_be_partial = |other: Id| {
+            reported(other).is_some_and(|(local, heard)| {
+                let is_outdated =
+                    self.last_refill.is_some_and(|(last, until)| last == other && heard <= until);
+                local.integrity == Integrity::Partial || is_outdated
+            })
+        };
+        let is_another_partial = self.recorded.iter().any(|other| *other != copy && may_be_partial(*other));
+        risk_for_member(reported(copy).map(|(local, _)| local), is_another_partial)
+    }
+
+    /// Whether the gate waits for the standby on this link.
+    pub(crate) fn waits_for(&self, id: LinkId) -> bool {
+        self.links.get(&id).is_some_and(|link| link.caught_up || self.recorded.contains(&link.hello.copy))
     }
 
     pub(crate) fn is_doing(&self, duty: Duty) -> bool {

@@ -52,7 +52,7 @@ fn receive(mut replica: Replica) -> io::Result<()> {
             Order::Change { change, .. } => replica.applier.apply(&Change::decode(change)?)?,
             Order::Flush => replica.reply(&Reply::Done)?,
             Order::Follow(_) => return Ok(()),
-            Order::Tail(_) | Order::Discard(_) => return Err(unexpected()),
+            _ => return Err(unexpected()),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The primary's work for one standby or one backup.
 
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +10,14 @@ use standby::{Duty, Hello, LinkId, SILENCE};
 use tokio::time::{sleep, timeout};
 
 use super::link::Link;
-use super::node::Node;
+use super::node::{Node, Topic};
 use super::term::Term;
 use crate::peer::{Stream, within};
 use crate::protocol::{Comparison, Order, Progress, Reply, unix_time};
 use crate::replica::unexpected;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+const REVIEW_EVERY: Duration = Duration::from_millis(200);
 
 pub(super) async fn standby(node: &Arc<Node>, hello: Hello, mut stream: Stream) -> io::Result<()> {
     // A standby can read the record before the primary that wrote it is ready.
@@ -33,6 +35,7 @@ pub(super) async fn standby(node: &Arc<Node>, hello: Hello, mut stream: Stream) 
     };
     let ended = node.unless(|plan| !plan.links.contains_key(&id), serve).await;
     term.standbys.lock().remove(&id);
+    report_room(node, &term);
     if node.plan().links.get(&id) == Some(&Duty::Fetch) {
         drop(node.copy.applying.lock().await);
     }
@@ -64,7 +67,55 @@ async fn do_duties(
             _ => break refill(node, term, &hello.address, link).await?,
         }
     };
-    link.stream(reader).await
+    tokio::select! {
+        biased;
+        never = review_need(node, term, id, &reader) => match never {},
+        failed = link.stream(&reader) => failed,
+        failed = measure_room(node, term, link, &reader), if hello.revision >= 1 => failed,
+    }
+}
+
+/// Tells the journal whether the service has to mind this standby.
+async fn review_need(node: &Node, term: &Term, id: LinkId, reader: &Reader) -> Infallible {
+    loop {
+        reader.set_needed(node.ask(|machine| machine.needs(id)));
+        if let Some(min_copies) = node.ask(|machine| Some(machine.record()?.min_copies)) {
+            term.journal.set_min_copies(min_copies);
+        }
+        sleep(REVIEW_EVERY).await;
+    }
+}
+
+/// Tells the journal how much this standby can still take.
+async fn measure_room(node: &Node, term: &Term, link: &Link, reader: &Reader) -> io::Result<()> {
+    loop {
+        let spent = reader.begin_measurement();
+        link.has_applied(spent.number).await?;
+        let Reply::Room(room) = link.ask(&Order::Measure).await? else { return Err(unexpected()) };
+        reader.measured(room, spent);
+        report_room(node, term);
+
+        let _ = timeout(REVIEW_EVERY, reader.measurement_wanted()).await;
+    }
+}
+
+fn report_room(node: &Node, term: &Term) {
+    if !term.journal.are_standbys_full() {
+        node.solved(Topic::Room);
+        return;
+    }
+
+    let mut standbys: Vec<_> =
+        term.standbys.lock().values().map(|(hello, _)| hello.address.clone()).collect();
+    standbys.sort();
+    let standbys = standbys.join(" or ");
+    node.problem(
+        Topic::Room,
+        format!(
+            "the service's writes fail, because too few standbys have room for them: delete data through the \
+             service, or make room on the disk of {standbys}"
+        ),
+    );
 }
 
 /// Applies the changes of the last primary that reached this standby and not us.

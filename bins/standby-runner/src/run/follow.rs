@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mirror::{Change, Journal};
+use mirror::{Applied, Change, Journal};
 use standby::{Hello, Integrity, Machine, Position, Record};
 
 use super::node::{Node, Topic};
@@ -55,7 +55,8 @@ async fn session(node: &Arc<Node>, record: &Record, primary: &str) -> io::Result
     })
     .await?;
     let (address, position) = (node.run.address.clone(), node.copy.local().position);
-    let hello = Hello { epoch: record.epoch, copy: node.copy.id, address, position };
+    let hello =
+        Hello { epoch: record.epoch, copy: node.copy.id, address, position, revision: protocol::REVISION };
     let setup = Some(node.setup());
     let ((), stream) = peer.call(&Call::Follow { group: record.group, hello, setup }).await?;
     tracing::info!(primary, epoch = record.epoch, "this machine is a standby");
@@ -73,6 +74,8 @@ async fn session(node: &Arc<Node>, record: &Record, primary: &str) -> io::Result
 
 enum Stage {
     Waiting,
+    /// A refill has begun, and has only read so far.
+    Comparing,
     Refilling,
     Following(Arc<Journal>),
 }
@@ -122,9 +125,7 @@ impl Standby<'_> {
             Order::Follow(position) => self.begin_following(position)?,
             Order::Refill => {
                 tracing::info!("this copy is being refilled");
-                copy.forget_position();
-                self.written(copy.mark(|marks| marks.integrity = Integrity::Partial))?;
-                self.stage = Stage::Refilling;
+                self.stage = Stage::Comparing;
             }
             Order::Flush => self.written(copy.sync()).and_then(|()| self.replica.reply(&Reply::Done))?,
             Order::Scan(after) => self.replica.begin_scan(after),
@@ -135,6 +136,7 @@ impl Standby<'_> {
                 }
                 self.replica.reply(&Reply::Done)?;
             }
+            Order::Measure => self.replica.reply(&Reply::Room(copy.tree.room()?))?,
             Order::Discard(path) => {
                 copy.doubt();
                 return Err(io::Error::other(format!("this copy differs from the others at {path}")));
@@ -144,21 +146,37 @@ impl Standby<'_> {
     }
 
     fn apply(&mut self, epoch: u64, encoded: Bytes) -> io::Result<()> {
-        if matches!(self.stage, Stage::Waiting) {
-            return Err(unexpected());
-        }
         let change = Change::decode(&encoded)?;
-        let applied = self.replica.applier.apply(&change);
-        self.written(applied.inspect_err(|error| self.node.copy.failed(&change, error)))?;
+        match self.stage {
+            Stage::Waiting => return Err(unexpected()),
+            Stage::Comparing => self.become_partial()?,
+            Stage::Refilling | Stage::Following(_) => {}
+        }
+
+        let applied = self.replica.applier.apply_if_room(&change);
+        let applied = self.written(applied.inspect_err(|error| self.node.copy.failed(&change, error)))?;
+        if let Applied::NoRoom(error) = applied {
+            // The copy keeps its position, so the next connection begins with this change again.
+            return self.written(Err(error));
+        }
+
         if let Stage::Following(journal) = &self.stage {
             journal.append(epoch, encoded);
         }
         Ok(())
     }
 
+    /// Rule 6. It comes as late as it can, so that a refill that fails in its comparison costs no copy.
+    fn become_partial(&mut self) -> io::Result<()> {
+        self.node.copy.forget_position();
+        self.written(self.node.copy.mark(|marks| marks.integrity = Integrity::Partial))?;
+        self.stage = Stage::Refilling;
+        Ok(())
+    }
+
     fn begin_following(&mut self, position: Position) -> io::Result<()> {
         let copy = &self.node.copy;
-        if matches!(self.stage, Stage::Refilling) {
+        if matches!(self.stage, Stage::Comparing | Stage::Refilling) {
             self.written(copy.complete(position))?;
             tracing::info!("this copy is refilled");
         }
@@ -179,7 +197,7 @@ impl Standby<'_> {
             let dir = self.node.copy.path().display();
             self.node.problem(
                 Topic::Disk,
-                format!("a change failed ({error}): {advice} of {dir}; this copy is then refilled"),
+                format!("a change failed ({error}): {advice} of {dir}; this copy then catches up"),
             );
             self.node.update(Machine::write_failed);
         })

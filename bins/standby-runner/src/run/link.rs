@@ -22,6 +22,8 @@ const BATCH: usize = 128 << 10;
 pub(super) struct Link {
     sender: tokio::sync::Mutex<Sender>,
     replies: tokio::sync::Mutex<mpsc::Receiver<Reply>>,
+    /// Answers to [`Self::ask`], which may come while a comparison waits for its `replies`.
+    answers: tokio::sync::Mutex<mpsc::Receiver<Reply>>,
     /// The last change that it has acknowledged.
     pub(super) applied: watch::Sender<Option<u64>>,
     pub(super) refill: Mutex<Option<Progress>>,
@@ -37,21 +39,24 @@ impl Link {
         heard: impl Fn(Option<u64>),
     ) -> (Arc<Self>, impl Future<Output = io::Result<()>>) {
         let (pass, replies) = mpsc::channel(4);
+        let (pass_answer, answers) = mpsc::channel(1);
         let link = Arc::new(Self {
             sender: stream.sender.into(),
             replies: replies.into(),
+            answers: answers.into(),
             applied: watch::Sender::default(),
             refill: Mutex::default(),
             comparison: Mutex::default(),
             ended: CancellationToken::new(),
         });
-        (link.clone(), link.listen(stream.receiver, pass, heard))
+        (link.clone(), link.listen(stream.receiver, pass, pass_answer, heard))
     }
 
     async fn listen(
         self: Arc<Self>,
         mut receiver: Receiver,
         pass: mpsc::Sender<Reply>,
+        pass_answer: mpsc::Sender<Reply>,
         heard: impl Fn(Option<u64>),
     ) -> io::Result<()> {
         let _end = self.ended.clone().drop_guard();
@@ -62,6 +67,7 @@ impl Link {
                     self.applied.send_replace(Some(number));
                     heard(Some(number));
                 }
+                answer @ Reply::Room(_) => pass_answer.send(answer).await.map_err(io::Error::other)?,
                 reply => pass.send(reply).await.map_err(io::Error::other)?,
             }
         }
@@ -76,8 +82,15 @@ impl Link {
         self.replies.lock().await.recv().await.ok_or(io::ErrorKind::ConnectionAborted.into())
     }
 
+    /// Gives an order that any task may give at any time, and waits for its answer.
+    pub(super) async fn ask(&self, order: &Order<'_>) -> io::Result<Reply> {
+        let mut answers = self.answers.lock().await;
+        self.order(order).await?;
+        answers.recv().await.ok_or(io::ErrorKind::ConnectionAborted.into())
+    }
+
     /// Sends the journal's changes, until that fails.
-    pub(super) async fn stream(&self, reader: Reader) -> io::Result<()> {
+    pub(super) async fn stream(&self, reader: &Reader) -> io::Result<()> {
         self.order(&Order::Follow(reader.position())).await?;
         let send = async {
             loop {

@@ -34,6 +34,8 @@ pub(super) enum Topic {
     Quorum,
     Ports,
     Mount,
+    /// The service cannot write, because standbys are full.
+    Room,
 }
 
 #[derive(Default)]

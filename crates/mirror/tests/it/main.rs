@@ -8,4 +8,5 @@ mod mount;
 mod random;
 mod refill;
 mod rig;
+mod space;
 mod workload;

@@ -24,7 +24,7 @@ pub(crate) struct Primary {
     pub(crate) mount: Option<Mount>,
     _watchdog: Watchdog,
     pub(crate) source: Arc<Source>,
-    journal: Arc<Journal>,
+    pub(crate) journal: Arc<Journal>,
     pub(crate) at: PathBuf,
     pub(crate) data: PathBuf,
     _dir: TempDir,

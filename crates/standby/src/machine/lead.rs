@@ -201,11 +201,12 @@ impl Machine {
         term.drop_slow_standby(self.now, min_copies);
         term.gather(self.now, head, |copy| self.peers.contains_key(&copy));
         if term.gathering.is_none() && !term.is_behind_a_member(head) {
-            term.assign(reaches);
+            let reported = |copy| self.peers.get(&copy).map(|(report, heard)| (report.local, *heard));
+            term.assign(self.now, reaches, reported);
         }
     }
 
-    fn has_quorum(&self) -> bool {
+    pub(super) fn has_quorum(&self) -> bool {
         self.record.as_ref().is_some_and(|record| self.in_sync().count() + 1 >= record.min_copies)
     }
 

@@ -8,6 +8,7 @@ mod disk;
 mod eligibility;
 mod lead;
 mod promise;
+mod repair;
 mod service;
 
 use std::collections::BTreeMap;

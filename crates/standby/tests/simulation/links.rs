@@ -11,16 +11,17 @@ use crate::world::{Files, World};
 
 enum Order {
     Change(Entry),
-    Refill,
+    /// The first change of a refill.
+    Overwrite,
     /// With the files, if it ends a refill.
     Follow(Position, Option<Files>),
 }
 
 pub(crate) struct Link {
-    id: LinkId,
+    pub(crate) id: LinkId,
     hello: Hello,
-    primary: usize,
-    standby: usize,
+    pub(crate) primary: usize,
+    pub(crate) standby: usize,
     /// The process at each end, until it closes the connection.
     ends: [Option<u64>; 2],
     orders: VecDeque<Order>,
@@ -47,8 +48,13 @@ impl World {
         }
         self.hosts[standby].marks.accept(&record);
         let position = self.runner(standby).ring.as_ref().map(Ring::head);
-        let hello =
-            Hello { epoch, copy: self.hosts[standby].marks.copy, address: standby.to_string(), position };
+        let hello = Hello {
+            epoch,
+            copy: self.hosts[standby].marks.copy,
+            address: standby.to_string(),
+            position,
+            revision: 1,
+        };
         let Ok(id) = self.runner(primary).machine.attach(hello.clone()) else { return };
         self.step(primary);
         self.runner(standby).machine.following(true);
@@ -109,9 +115,11 @@ impl World {
                 tail.into_iter().flatten().for_each(|entry| self.hosts[at].apply(entry));
                 self.runner(at).machine.fetched(link.id);
             }
+            // The comparison takes a while, and only reads.
+            (Duty::Refill, None) if !link.refills && self.chance(50) => {}
             (Duty::Refill, None) if !link.refills => {
                 link.refills = true;
-                link.orders.push_back(Order::Refill);
+                link.orders.push_back(Order::Overwrite);
             }
             (Duty::Refill, None) if self.chance(80) => {}
             (_, None) => {
@@ -150,16 +158,16 @@ impl World {
     }
 
     fn obey(&mut self, at: usize, order: Order) -> Option<()> {
-        let (is_full, host) = (self.suffers(at, &[Fault::DiskFull]), &mut self.hosts[at]);
+        let is_full = self.is_full(at);
+        let host = &mut self.hosts[at];
         let runner = host.runner.as_mut()?;
         match order {
-            Order::Refill => {
+            Order::Overwrite => {
                 (host.marks.integrity, host.files, host.synced, runner.ring) =
                     (Integrity::Partial, vec![], 0, None)
             }
             Order::Follow(_, None) => {}
             _ if is_full => {
-                runner.ring = None;
                 runner.machine.write_failed();
                 return None;
             }

@@ -32,7 +32,9 @@ pub(crate) fn primary(members: &[u64]) -> Machine {
 
 pub(crate) fn attach(machine: &mut Machine, copy: u64, number: Option<u64>) -> LinkId {
     let position = number.map(|number| Position { epoch: 1, number });
-    machine.attach(Hello { epoch: EPOCH, copy: Id(copy), address: copy.to_string(), position }).expect("room")
+    machine
+        .attach(Hello { epoch: EPOCH, copy: Id(copy), address: copy.to_string(), position, revision: 1 })
+        .expect("room")
 }
 
 pub(crate) fn step(machine: &mut Machine, head: u64) -> Plan {

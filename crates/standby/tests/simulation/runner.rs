@@ -245,7 +245,7 @@ impl World {
     }
 
     fn handle_request(&mut self, at: usize, epoch: u64) {
-        if self.chance(80) && !self.suffers(at, &[Fault::DiskFull]) {
+        if self.chance(80) && self.takes_a_write(at) {
             self.writes += 1;
             self.hosts[at].apply(Entry { epoch, change: self.writes.to_le_bytes().to_vec().into() });
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use standby::{Id, Integrity, Marks, Position, Record};
 
+use crate::disks::Disk;
 use crate::faults::Fault;
 use crate::links::Link;
 use crate::runner::Runner;
@@ -18,6 +19,7 @@ pub(crate) type Files = Vec<u64>;
 
 pub(crate) struct Host {
     pub(crate) marks: Marks,
+    pub(crate) disk: Disk,
     pub(crate) boot: u64,
     pub(crate) files: Files,
     /// How many of them a power cut would leave at least.
@@ -62,6 +64,7 @@ impl World {
     pub(crate) fn new(seed: u64, trace: bool) -> Self {
         let host = |n| Host {
             marks: Marks::new(Id(n)),
+            disk: Disk::default(),
             boot: 0,
             files: vec![],
             synced: 0,
