@@ -13,6 +13,10 @@ use tokio_util::sync::CancellationToken;
 use crate::peer::{Receiver, Sender, Stream};
 use crate::protocol::Reply;
 
+/// Both ends of a backup say this.
+pub(crate) const BACKUP_TOO_SLOW: &str = "the service changes its files faster than the backup receives them: run \
+    `standby-runner backup` on the primary, over a faster link or at a quieter time";
+
 const HEARTBEAT: Duration = Duration::from_millis(200);
 const CHECKSUMS_AT_ONCE: usize = 128;
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
-use standby::{Entry, Position, Ring, Room, may_grow};
+use standby::{Allowance, Entry, Position, Ring, Room, Urgency, may_grow};
 use tokio::sync::Notify;
 
 const RING_BYTES: u64 = 8 << 20;
@@ -30,6 +30,7 @@ pub struct Journal {
     appended: Notify,
     hurried: Notify,
     low_on_room: Notify,
+    created: Instant,
 }
 
 #[derive(Debug)]
@@ -41,6 +42,8 @@ struct State {
     /// The sum of what the service's changes may have taken of each disk.
     spent: Room,
     min_copies: usize,
+    /// For readers that have just been refilled.
+    allowance: Allowance,
 }
 
 /// What is known of a reader's copy.
@@ -49,6 +52,8 @@ struct Follower {
     acknowledged: u64,
     /// Responses wait for it.
     is_needed: bool,
+    /// It has just been refilled, which would be in vain if the ring dropped a change before it has caught up.
+    is_joining: bool,
     /// Its room, measured after it had applied these changes.
     measured: Option<(Room, Spent)>,
 }
@@ -64,6 +69,10 @@ pub struct Spent {
 impl State {
     fn needed(&self) -> impl Iterator<Item = &Follower> {
         self.readers.values().filter(|follower| follower.is_needed)
+    }
+
+    fn is_behind(&self, follower: &Follower) -> bool {
+        self.ring.bytes_after(follower.acknowledged) > WINDOW
     }
 
     /// The least that a copy has left once it has applied every change.
@@ -92,6 +101,7 @@ impl Journal {
             readers: BTreeMap::new(),
             spent: Room::default(),
             min_copies: 1,
+            allowance: Allowance::default(),
         };
         Arc::new(Self {
             state: Mutex::new(state),
@@ -99,6 +109,7 @@ impl Journal {
             appended: Notify::new(),
             hurried: Notify::new(),
             low_on_room: Notify::new(),
+            created: Instant::now(),
         })
     }
 
@@ -140,19 +151,38 @@ impl Journal {
         head
     }
 
-    /// A reader of the changes after `position`. Writers are slowed to its pace until it is dropped.
+    /// A reader of the changes after `position`. Writers keep to its pace while it is [needed](Reader::set_needed).
     pub fn reader(self: &Arc<Self>, position: Position) -> Reader {
+        self.add_reader(position, true, false)
+    }
+
+    /// The reader that takes over from a refill, at the head.
+    pub(crate) fn reader_after_refill(self: &Arc<Self>, urgency: Urgency) -> Reader {
+        self.add_reader(self.head(), urgency == Urgency::Needed, urgency != Urgency::Backup)
+    }
+
+    fn add_reader(self: &Arc<Self>, position: Position, is_needed: bool, is_joining: bool) -> Reader {
         let mut state = self.state.lock();
         let id = state.readers.last_key_value().map_or(0, |(last, _)| last + 1);
-        state.readers.insert(id, Follower { acknowledged: position.number, is_needed: true, measured: None });
+        state
+            .readers
+            .insert(id, Follower { acknowledged: position.number, is_needed, is_joining, measured: None });
         Reader { journal: self.clone(), id, sent: Mutex::new(position) }
     }
 
     pub(crate) fn wait_for_readers(&self) {
-        let is_behind = |state: &mut State| {
-            state.readers.values().any(|follower| state.ring.bytes_after(follower.acknowledged) > WINDOW)
+        let is_needed_behind = |state: &mut State| state.needed().any(|follower| state.is_behind(follower));
+        let is_joining_behind = |state: &mut State| {
+            state.readers.values().any(|follower| follower.is_joining && state.is_behind(follower))
         };
-        self.acknowledged.wait_while_for(&mut self.state.lock(), is_behind, LONGEST_WAIT);
+
+        let mut state = self.state.lock();
+        if is_needed_behind(&mut state) {
+            self.acknowledged.wait_while_for(&mut state, is_needed_behind, LONGEST_WAIT);
+        } else if is_joining_behind(&mut state) {
+            let allowed = state.allowance.take(self.created.elapsed());
+            self.acknowledged.wait_while_for(&mut state, is_joining_behind, allowed.min(LONGEST_WAIT));
+        }
     }
 
     /// Sets how many copies, with this one, must have room for a change.

@@ -7,17 +7,21 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use standby::{Pace, Urgency};
 
+use crate::change::Change;
 use crate::compare::{Difference, compare};
 use crate::copy::Copier;
 use crate::dirty::Dirty;
 use crate::journal::Reader;
 use crate::scan::{Checksums, Links, Scan};
-use crate::source::{Frozen, Source};
+use crate::source::{Frozen, Source, Tracker};
 
 /// A round is the last one if it stays within these.
 const LAST_ROUND_BYTES: usize = 8 << 20;
 const LAST_ROUND_TIME: Duration = Duration::from_millis(100);
+/// The pause between rounds that must not try to be the last one.
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 /// The copy that is refilled.
 pub trait Target {
@@ -29,40 +33,129 @@ pub trait Target {
     fn flush(&mut self) -> io::Result<()>;
     /// Reports progress.
     fn compared(&mut self, bytes: u64);
+    /// Decides whether the service is slowed down for it. Asked again for each round.
+    fn urgency(&self) -> Urgency {
+        Urgency::Needed
+    }
+    /// The service changes its files faster than the target takes them. An error ends the refill.
+    fn falls_behind(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Refills the target. Once it has applied what was sent, it is at the position of the reader.
 pub fn refill(source: &Source, target: &mut impl Target) -> io::Result<Reader> {
-    let mut tracker = source.track();
+    let mut refill =
+        Refill { source, target, tracker: source.track(), pace: Pace::default(), began: Instant::now() };
     loop {
-        *tracker.freeze()? = Dirty::default();
-        let (differences, mut links) = differences(source, target)?;
+        if let Some(mut links) = refill.first_round()?
+            && let Some(reader) = refill.further_rounds(&mut links)?
+        {
+            return Ok(reader);
+        }
+
+        if !refill.tracker.freeze()?.is_complete() {
+            refill.pace.restarted();
+            refill.adjust_brake()?;
+        }
+    }
+}
+
+struct Refill<'a, T> {
+    source: &'a Source,
+    target: &'a mut T,
+    tracker: Tracker<'a>,
+    pace: Pace,
+    began: Instant,
+}
+
+/// How a round has ended.
+enum Round {
+    Last(Reader),
+    /// It has blocked changes for this long.
+    TooLarge(Duration),
+}
+
+impl<T: Target> Refill<'_, T> {
+    /// Compares, and copies what differs. `None` if that was more than can be noted, so that some is left.
+    fn first_round(&mut self) -> io::Result<Option<Links>> {
+        *self.tracker.freeze()? = Dirty::default();
+        let (differences, mut links) = differences(self.source, self.target)?;
         let found_all = differences.is_complete();
-        Copier { tree: &source.tree, links: &mut links, send: &mut |change| target.send(change.encode()) }
-            .copy(differences)?;
-        target.flush()?;
-        if !found_all {
-            // The service may make differences faster than these passes remove them.
-            if !tracker.freeze()?.is_complete() {
-                tracker.slow_writers();
+
+        let send = &mut |change: &Change<'_>| self.target.send(change.encode());
+        Copier { tree: &self.source.tree, links: &mut links, send }.copy(differences)?;
+        self.target.flush()?;
+        Ok(found_all.then_some(links))
+    }
+
+    /// Copies what changes meanwhile, until a round is the last. `None` if more has changed than can be noted.
+    fn further_rounds(&mut self, links: &mut Links) -> io::Result<Option<Reader>> {
+        loop {
+            let urgency = self.target.urgency();
+            let until_attempt = self.pace.until_attempt(self.began.elapsed(), urgency);
+            std::thread::sleep(until_attempt.min(LONGEST_PAUSE));
+            let is_attempt = until_attempt <= LONGEST_PAUSE;
+
+            let mut changed = self.tracker.freeze()?;
+            if !changed.is_complete() {
+                return Ok(None);
             }
-            continue;
+            let dirty = std::mem::take(&mut *changed);
+            let frozen = is_attempt.then_some(changed);
+
+            let round_began = Instant::now();
+            let blocked = match self.round(dirty, frozen, links, urgency)? {
+                Round::Last(reader) => return Ok(Some(reader)),
+                Round::TooLarge(blocked) => blocked,
+            };
+            self.target.flush()?;
+
+            if is_attempt {
+                self.pace.attempt_failed(self.began.elapsed(), round_began.elapsed(), blocked);
+                self.adjust_brake()?;
+            }
         }
-        let mut previous = Duration::MAX;
-        while let Some(changed) = Some(tracker.freeze()?).filter(|changed| changed.is_complete()) {
-            let began = Instant::now();
-            if let Some(reader) = round(source, changed, &mut links, target)? {
-                return Ok(reader);
+    }
+
+    /// Copies what has changed. If the source is `frozen`, the round begins as if it were the last, and lets the
+    /// service go on as soon as it turns out too large for that.
+    fn round(
+        &mut self,
+        dirty: Dirty,
+        mut frozen: Option<Frozen<'_>>,
+        links: &mut Links,
+        urgency: Urgency,
+    ) -> io::Result<Round> {
+        let mut held = Vec::new();
+        let mut bytes = 0;
+        let mut began = None;
+        let mut blocked = Duration::ZERO;
+        let send = &mut |change: &Change<'_>| {
+            let change = change.encode();
+            bytes += change.len();
+            held.push(change);
+
+            let elapsed = began.get_or_insert_with(Instant::now).elapsed();
+            if frozen.is_some() && (bytes > LAST_ROUND_BYTES || elapsed > LAST_ROUND_TIME) {
+                frozen = None;
+                blocked = elapsed;
             }
-            target.flush()?;
-            // Rounds that do not shrink would never end.
-            if began.elapsed() > previous / 2 {
-                tracker.slow_writers();
+            if frozen.is_none() {
+                held.drain(..).try_for_each(|change| self.target.send(change))?;
             }
-            previous = began.elapsed();
-        }
-        // More changed than can be noted. Another comparison is dear, so it should be the last.
-        (0..4).for_each(|_| tracker.slow_writers());
+            Ok(())
+        };
+        Copier { tree: &self.source.tree, links, send }.copy(dirty)?;
+
+        let reader = frozen.map(|_frozen| self.source.journal.reader_after_refill(urgency));
+        held.into_iter().try_for_each(|change| self.target.send(change))?;
+        Ok(reader.map_or(Round::TooLarge(blocked), Round::Last))
+    }
+
+    fn adjust_brake(&mut self) -> io::Result<()> {
+        self.tracker.set_brake(self.pace.brake(self.target.urgency()));
+        if self.pace.is_losing(self.began.elapsed()) { self.target.falls_behind() } else { Ok(()) }
     }
 }
 
@@ -78,30 +171,4 @@ fn differences(source: &Source, target: &mut impl Target) -> io::Result<(Dirty, 
         Ok(dirty.is_complete())
     })?;
     Ok((dirty, ours.links))
-}
-
-/// Copies what has changed. Each round begins as if it were the last, and lets the service go on as soon as it
-/// turns out too large for that.
-fn round(
-    source: &Source,
-    mut changed: Frozen<'_>,
-    links: &mut Links,
-    target: &mut impl Target,
-) -> io::Result<Option<Reader>> {
-    let dirty = std::mem::take(&mut *changed);
-    let (mut frozen, mut held, mut bytes, mut began) = (Some(changed), Vec::new(), 0, None);
-    let send = &mut |change: &crate::change::Change<'_>| {
-        let change = change.encode();
-        bytes += change.len();
-        held.push(change);
-        if bytes > LAST_ROUND_BYTES || began.get_or_insert_with(Instant::now).elapsed() > LAST_ROUND_TIME {
-            frozen = None;
-            held.drain(..).try_for_each(|change| target.send(change))?;
-        }
-        Ok(())
-    };
-    Copier { tree: &source.tree, links, send }.copy(dirty)?;
-    let reader = frozen.map(|_frozen| source.journal.reader(source.journal.head()));
-    held.into_iter().try_for_each(|change| target.send(change))?;
-    Ok(reader)
 }

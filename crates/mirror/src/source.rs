@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
+use standby::{Allowance, Brake};
 
 use crate::apply::{self, Applier, Failure};
 use crate::change::{Attributes, Change, Edit, Operation};
@@ -32,9 +32,28 @@ pub struct Source {
     pub(crate) journal: Arc<Journal>,
     epoch: u64,
     writer: Mutex<Writer>,
-    /// Microseconds by which each change is delayed, so that a refill can catch up.
-    brake: AtomicU64,
+    brakes: Mutex<Brakes>,
     on_fault: Box<dyn Fn(Fault) + Send + Sync>,
+}
+
+/// Delays changes so that refills can catch up.
+struct Brakes {
+    /// By the id of each refill's [`Tracker`].
+    applied: BTreeMap<u64, Brake>,
+    allowance: Allowance,
+    created: Instant,
+}
+
+impl Brakes {
+    fn delay(&mut self) -> Duration {
+        let steady: Duration = self.applied.values().map(|brake| brake.steady).sum();
+        let rationed: Duration = self.applied.values().map(|brake| brake.rationed).sum();
+        if rationed.is_zero() {
+            return steady;
+        }
+
+        steady + rationed.min(self.allowance.take(self.created.elapsed()))
+    }
 }
 
 /// While this is locked, the files are exactly those of the journal's head.
@@ -60,7 +79,11 @@ impl Source {
             journal,
             epoch,
             writer,
-            brake: AtomicU64::new(0),
+            brakes: Mutex::new(Brakes {
+                applied: BTreeMap::new(),
+                allowance: Allowance::default(),
+                created: Instant::now(),
+            }),
             on_fault: Box::new(on_fault),
         })
     }
@@ -92,7 +115,8 @@ impl Source {
     pub(crate) fn pace(&self) {
         self.journal.wait_for_readers();
         self.journal.wait_for_measurement();
-        std::thread::sleep(Duration::from_micros(self.brake.load(Ordering::Relaxed)));
+        let delay = self.brakes.lock().delay();
+        std::thread::sleep(delay);
     }
 
     /// Applies a change, and records as much of it as took effect.
@@ -158,7 +182,7 @@ impl Source {
         let trackers = &mut self.writer.lock().trackers;
         let id = trackers.last_key_value().map_or(0, |(last, _)| last + 1);
         trackers.insert(id, Dirty::default());
-        Tracker { source: self, id, brake: 0 }
+        Tracker { source: self, id }
     }
 }
 
@@ -174,7 +198,6 @@ fn describe(path: &RelativePath, error: &io::Error) -> io::Error {
 pub(crate) struct Tracker<'a> {
     source: &'a Source,
     id: u64,
-    brake: u64,
 }
 
 /// What has changed. No further change happens while this is held.
@@ -188,19 +211,16 @@ impl<'a> Tracker<'a> {
             .map_err(|_| io::Error::other("this machine is no longer the primary"))
     }
 
-    /// Doubles the delay of each change, from 0.1 to about 100 ms.
-    pub(crate) fn slow_writers(&mut self) {
-        if self.brake < 100_000 {
-            let more = self.brake.max(100);
-            self.brake += more;
-            self.source.brake.fetch_add(more, Ordering::Relaxed);
-        }
+    /// Delays each change, until this is dropped or called again.
+    pub(crate) fn set_brake(&self, brake: Brake) {
+        self.source.brakes.lock().applied.insert(self.id, brake);
     }
 }
 
 impl Drop for Tracker<'_> {
     fn drop(&mut self) {
+        // The brake goes first, since the next tracker may get the same id.
+        self.source.brakes.lock().applied.remove(&self.id);
         self.source.writer.lock().trackers.remove(&self.id);
-        self.source.brake.fetch_sub(self.brake, Ordering::Relaxed);
     }
 }

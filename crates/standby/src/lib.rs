@@ -8,6 +8,7 @@
 
 mod copy;
 mod machine;
+mod pace;
 mod record;
 mod repair;
 mod ring;
@@ -17,6 +18,7 @@ mod term;
 
 pub use copy::{Halt, Integrity, Local, Marks};
 pub use machine::{Gate, Machine, Plan, RAN_WELL, Report, Resignation};
+pub use pace::{Allowance, Brake, Pace, Urgency};
 pub use record::{Id, Record};
 pub use ring::{Entry, Position, Ring};
 pub use room::{Room, may_grow};

@@ -9,7 +9,7 @@ use mirror::{Change, Tree};
 use super::group::{Group, say};
 use crate::config::Config;
 use crate::protocol::{self, Call, Order, Reply};
-use crate::replica::{Replica, unexpected};
+use crate::replica::{BACKUP_TOO_SLOW, Replica, unexpected};
 use crate::run::mount_name;
 
 pub(crate) async fn run(config: &Config, dir: &Path) -> anyhow::Result<()> {
@@ -44,15 +44,30 @@ pub(crate) async fn run(config: &Config, dir: &Path) -> anyhow::Result<()> {
 }
 
 fn receive(mut replica: Replica) -> io::Result<()> {
+    let mut rounds = 0;
     loop {
-        match protocol::decode(&replica.frame()?)? {
+        let frame = replica.frame().map_err(|error| explain_end(&error, rounds))?;
+        match protocol::decode(&frame)? {
             Order::Refill => {}
             Order::Scan(after) => replica.begin_scan(after),
             Order::Checksums => replica.send_checksums(),
             Order::Change { change, .. } => replica.applier.apply(&Change::decode(change)?)?,
-            Order::Flush => replica.reply(&Reply::Done)?,
+            Order::Flush => {
+                rounds += 1;
+                replica.reply(&Reply::Done).map_err(|error| explain_end(&error, rounds))?;
+            }
             Order::Follow(_) => return Ok(()),
             _ => return Err(unexpected()),
         }
     }
+}
+
+/// The primary just hangs up when it gives up, since it cannot tell whether this end knows any other way.
+fn explain_end(error: &io::Error, rounds: u32) -> io::Error {
+    let advice = if rounds > 1 {
+        format!("unless the primary has changed, {BACKUP_TOO_SLOW}")
+    } else {
+        "see `standby-runner status`, and try again".to_owned()
+    };
+    io::Error::new(error.kind(), format!("{error}; {advice}"))
 }

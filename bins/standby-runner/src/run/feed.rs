@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::{Applier, Change, Reader};
-use standby::{Duty, Hello, LinkId, SILENCE};
+use standby::{Duty, Hello, LinkId, SILENCE, Urgency};
 use tokio::time::{sleep, timeout};
 
-use super::link::Link;
+use super::link::{Link, Recipient};
 use super::node::{Node, Topic};
 use super::term::Term;
 use crate::peer::{Stream, within};
 use crate::protocol::{Comparison, Order, Progress, Reply, unix_time};
-use crate::replica::unexpected;
+use crate::replica::{BACKUP_TOO_SLOW, unexpected};
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 const REVIEW_EVERY: Duration = Duration::from_millis(200);
@@ -64,7 +64,7 @@ async fn do_duties(
                 node.update(|machine| machine.fetched(id));
             }
             (Duty::Stream, Some(position)) => break term.journal.reader(position),
-            _ => break refill(node, term, &hello.address, link).await?,
+            _ => break refill(node, term, id, hello, link).await?,
         }
     };
     tokio::select! {
@@ -145,7 +145,59 @@ async fn fetch(node: &Arc<Node>, term: &Term, link: &Link) -> io::Result<()> {
     .await
 }
 
-async fn refill(node: &Node, term: &Term, standby: &str, link: &Arc<Link>) -> io::Result<Reader> {
+/// A standby that is being refilled.
+struct Standby {
+    node: Arc<Node>,
+    id: LinkId,
+    hello: Hello,
+}
+
+impl Recipient for Standby {
+    fn urgency(&self) -> Urgency {
+        if self.node.ask(|machine| machine.needs(self.id)) { Urgency::Needed } else { Urgency::Spare }
+    }
+
+    fn falls_behind(&self) -> io::Result<()> {
+        let advice = "check its disk and its link, or wait for a quieter time";
+        let standby = &self.hello.address;
+        self.node.problem(
+            Topic::Refill,
+            format!(
+                "the service changes its files faster than the refill of {standby} copies them: {advice}"
+            ),
+        );
+        Ok(())
+    }
+}
+
+impl Drop for Standby {
+    fn drop(&mut self) {
+        self.node.solved(Topic::Refill);
+    }
+}
+
+struct Backup;
+
+impl Recipient for Backup {
+    fn urgency(&self) -> Urgency {
+        Urgency::Backup
+    }
+
+    fn falls_behind(&self) -> io::Result<()> {
+        tracing::warn!("gave up a backup, because {BACKUP_TOO_SLOW}");
+        Err(io::Error::other(BACKUP_TOO_SLOW))
+    }
+}
+
+async fn refill(
+    node: &Arc<Node>,
+    term: &Term,
+    id: LinkId,
+    hello: &Hello,
+    link: &Arc<Link>,
+) -> io::Result<Reader> {
+    let standby = hello.address.as_str();
+    let recipient = Standby { node: node.clone(), id, hello: hello.clone() };
     node.counters.refills.inc();
     let show_progress = async {
         loop {
@@ -155,7 +207,7 @@ async fn refill(node: &Node, term: &Term, standby: &str, link: &Arc<Link>) -> io
         }
     };
     let (reader, Progress { compared_bytes, sent_bytes }) = tokio::select! {
-        done = link.refill(term.source.clone()) => done?,
+        done = link.refill(term.source.clone(), recipient) => done?,
         never = show_progress => never,
     };
     tracing::info!(standby, compared_bytes, sent_bytes, "refilled a standby");
@@ -171,7 +223,7 @@ pub(super) async fn backup(node: &Node, term: &Term, mut stream: Stream) -> io::
     stream.sender.accept().await?;
     let (link, listening) = Link::new(stream, drop);
     let send = async {
-        let position = link.refill(term.source.clone()).await?.0.position();
+        let position = link.refill(term.source.clone(), Backup).await?.0.position();
         link.order(&Order::Follow(position)).await
     };
     tokio::try_join!(listening, send).map(drop)

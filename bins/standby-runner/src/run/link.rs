@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mirror::{Checksum, Checksums, Reader, RelativePath, Source, Target};
 use parking_lot::Mutex;
-use standby::Entry;
+use standby::{Entry, Urgency};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -131,9 +131,13 @@ impl Link {
             .map_err(io::Error::other)
     }
 
-    pub(super) async fn refill(self: &Arc<Self>, source: Arc<Source>) -> io::Result<(Reader, Progress)> {
+    pub(super) async fn refill(
+        self: &Arc<Self>,
+        source: Arc<Source>,
+        recipient: impl Recipient,
+    ) -> io::Result<(Reader, Progress)> {
         *self.refill.lock() = Some(Progress::default());
-        let mut target = Refill { link: self.clone(), frames: Vec::new() };
+        let mut target = Refill { link: self.clone(), recipient, frames: Vec::new() };
         protocol::put(&mut target.frames, &Order::Refill);
         let refill = move || {
             mirror::refill(&source, &mut target).and_then(|reader| target.send_frames().map(|()| reader))
@@ -187,12 +191,19 @@ impl Drop for RemoteScan {
     }
 }
 
-struct Refill {
+/// In what the refills of a standby and of a backup differ. The methods are those of [`Target`].
+pub(super) trait Recipient: Send + 'static {
+    fn urgency(&self) -> Urgency;
+    fn falls_behind(&self) -> io::Result<()>;
+}
+
+struct Refill<R> {
     link: Arc<Link>,
+    recipient: R,
     frames: Vec<u8>,
 }
 
-impl Refill {
+impl<R> Refill<R> {
     fn send_frames(&mut self) -> io::Result<()> {
         let frames = std::mem::take(&mut self.frames);
         self.link.refill.lock().get_or_insert_default().sent_bytes += frames.len() as u64;
@@ -200,7 +211,7 @@ impl Refill {
     }
 }
 
-impl Target for Refill {
+impl<R: Recipient> Target for Refill<R> {
     fn scan(&mut self) -> io::Result<Checksums> {
         self.send_frames()?;
         self.link.scan(None)
@@ -219,5 +230,13 @@ impl Target for Refill {
 
     fn compared(&mut self, bytes: u64) {
         self.link.refill.lock().get_or_insert_default().compared_bytes += bytes;
+    }
+
+    fn urgency(&self) -> Urgency {
+        self.recipient.urgency()
+    }
+
+    fn falls_behind(&mut self) -> io::Result<()> {
+        self.recipient.falls_behind()
     }
 }

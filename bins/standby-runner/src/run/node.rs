@@ -36,6 +36,7 @@ pub(super) enum Topic {
     Mount,
     /// The service cannot write, because standbys are full.
     Room,
+    Refill,
 }
 
 #[derive(Default)]

@@ -5,6 +5,7 @@
 mod changes;
 mod exercisers;
 mod mount;
+mod pace;
 mod random;
 mod refill;
 mod rig;

@@ -13,7 +13,7 @@ use mirror::{Applier, Change, Checksums, Journal, Mount, Reader, Scan, Source, T
 use parking_lot::Mutex;
 use rustix::mount::{MountFlags, UnmountFlags};
 use rustix::thread::{CapabilitySet, CapabilitySets};
-use standby::Position;
+use standby::{Position, Urgency};
 use testkit::{TempDir, snapshot};
 
 pub(crate) fn rounds() -> u64 {
@@ -108,7 +108,7 @@ pub(crate) enum Step {
     Flush,
 }
 
-struct Refilled<F>(Tree, Applier, F);
+struct Refilled<F>(Tree, Applier, F, Urgency);
 
 impl<F: FnMut(Step)> Target for Refilled<F> {
     fn scan(&mut self) -> io::Result<Checksums> {
@@ -129,6 +129,10 @@ impl<F: FnMut(Step)> Target for Refilled<F> {
     fn compared(&mut self, _: u64) {
         self.2(Step::Compared);
     }
+
+    fn urgency(&self) -> Urgency {
+        self.3
+    }
 }
 
 impl Standby {
@@ -147,9 +151,13 @@ impl Standby {
     }
 
     pub(crate) fn refill(&self, primary: &Primary, before: impl FnMut(Step)) {
+        self.refill_as(Urgency::Needed, primary, before);
+    }
+
+    pub(crate) fn refill_as(&self, urgency: Urgency, primary: &Primary, before: impl FnMut(Step)) {
         self.leave();
         let tree = Tree::open(&self.dir).unwrap();
-        let mut target = Refilled(tree.clone(), Applier::new(tree), before);
+        let mut target = Refilled(tree.clone(), Applier::new(tree), before, urgency);
         let reader = mirror::refill(&primary.source, &mut target).unwrap();
         *self.follower.lock() = Some((target.1, reader));
     }

@@ -5,6 +5,7 @@
 mod disks;
 mod faults;
 mod links;
+mod pace;
 mod promises;
 mod rules;
 mod runner;
