@@ -20,6 +20,8 @@ use crate::reached::{self, Reached};
 
 const FORMAT: u32 = 1;
 pub(crate) const DATA: &str = "data";
+/// Holds versions of files that a repair has overwritten.
+pub(crate) const OUTVOTED: &str = "outvoted";
 const MARKS: &str = "copy.json";
 /// The marks fill one sector and are overwritten in place, which works on a full disk too.
 const SECTOR: usize = 512;
@@ -79,7 +81,7 @@ impl LocalCopy {
         let (dir, data) = (StateDir::open(path)?, path.join(DATA));
         dir.check_format("standby-runner", FORMAT)?;
         // A service that found the plain files could change them behind the mirror's back.
-        dir.restrict(|name| [DATA, MARKS, reached::FILE_NAME].contains(&name));
+        dir.restrict(|name| [DATA, MARKS, OUTVOTED, reached::FILE_NAME].contains(&name));
         fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
         let (found, is_empty) = (data.metadata()?, is_empty(&data)?);
         let directory = (found.ino(), found.created().ok().map(Time::from));

@@ -88,6 +88,10 @@ pub enum Order<'a> {
     Discard(RelativePath),
     /// Answered with `Room`. This order and those below are only for a standby of [`REVISION`] 1 or later.
     Measure,
+    /// Send the checksums of these blocks of a file. Answered with `Blocks`.
+    Blocks { path: RelativePath, blocks: Vec<u64> },
+    /// Keep this file aside, or at least these blocks, which are about to be overwritten. Answered with `Kept`.
+    Keep { path: RelativePath, blocks: Vec<u64> },
 }
 
 /// From a standby to the primary.
@@ -106,6 +110,9 @@ pub enum Reply {
     },
     /// What it can take before its disk counts as full.
     Room(Room),
+    /// `None` for a block that it cannot read.
+    Blocks(Vec<Option<u128>>),
+    Kept(Answer<()>),
 }
 
 /// What a runner shows of itself. Only the primary has a service and standbys.

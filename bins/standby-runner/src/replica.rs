@@ -70,12 +70,25 @@ impl Replica {
         self.scan = Arc::new(Mutex::new(Scan::new(&self.tree, after)));
     }
 
-    /// Reads on another thread, so that changes do not wait for a comparison.
     pub(crate) fn send_checksums(&self) {
-        let (scan, sender, ended) = (self.scan.clone(), self.sender.clone(), self.ended.clone());
-        tokio::task::spawn_blocking(move || {
+        let scan = self.scan.clone();
+        self.reply_later(move || {
             let checksums = scan.lock().by_ref().take(CHECKSUMS_AT_ONCE).collect::<io::Result<_>>();
-            let reply = Reply::Checksums(checksums.map_err(|error| error.to_string()));
+            Reply::Checksums(checksums.map_err(|error| error.to_string()))
+        });
+    }
+
+    pub(crate) fn send_blocks(&self, path: RelativePath, blocks: Vec<u64>) {
+        let tree = self.tree.clone();
+        self.reply_later(move || Reply::Blocks(mirror::block_values(&tree, &path, &blocks)));
+    }
+
+    /// Reads on another thread, so that changes do not wait for a comparison.
+    fn reply_later(&self, read: impl FnOnce() -> Reply + Send + 'static) {
+        let sender = self.sender.clone();
+        let ended = self.ended.clone();
+        tokio::task::spawn_blocking(move || {
+            let reply = read();
             block_on(&ended, async { sender.lock().await.message(&reply).await })
         });
     }

@@ -1,11 +1,12 @@
 //! Compares the primary's files with another copy's checksums, while both change.
 
 use std::cmp::Ordering;
-use std::io;
 use std::ops::Range;
+use std::{fmt, io};
 
+use crate::damage::Damage;
 use crate::path::RelativePath;
-use crate::scan::{BLOCK, Checksum, Checksums, INODE_COST, Scan};
+use crate::scan::{BLOCK, Checksum, Checksums, INODE_COST, Scan, value_of};
 use crate::source::Source;
 use crate::tree::InodeId;
 
@@ -18,12 +19,40 @@ pub(crate) enum Difference {
     Edited(RelativePath, InodeId, Range<u64>),
 }
 
-/// Merges two scans. `visit` gets the bytes read and the difference, if any, of each step, and returns whether
-/// to go on.
+/// The first place at which a standby differs from the primary.
+#[derive(Clone, Debug)]
+pub struct Mismatch {
+    /// Of the file or directory.
+    pub path: RelativePath,
+    /// `None` if not its content differs, but its attributes or its existence.
+    pub block: Option<u64>,
+    theirs: Option<Checksum>,
+}
+
+impl PartialEq for Mismatch {
+    /// Whether two standbys have the same there. Failing to read it is no agreement.
+    fn eq(&self, other: &Self) -> bool {
+        // One may have a hole where the other has zeros.
+        let is_same_block =
+            self.block.is_some() && value_of(self.theirs.as_ref()) == value_of(other.theirs.as_ref());
+        (&self.path, self.block) == (&other.path, other.block)
+            && value_of(self.theirs.as_ref()).is_some()
+            && (is_same_block || self.theirs == other.theirs)
+    }
+}
+
+impl fmt::Display for Mismatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.path.fmt(f)
+    }
+}
+
+/// Merges two scans. For each step, `visit` gets the bytes read, the difference if there is one, and our and their
+/// checksum. It returns whether to go on.
 pub(crate) fn compare(
     ours: &mut Scan,
     mut theirs: Checksums,
-    mut visit: impl FnMut(u64, Option<Difference>) -> io::Result<bool>,
+    mut visit: impl FnMut(u64, Option<Difference>, [Option<&Checksum>; 2]) -> io::Result<bool>,
 ) -> io::Result<()> {
     let (mut our, mut their) = (ours.advance()?, theirs.next().transpose()?);
     // Our inode that was described last, to which the blocks of both sides belong.
@@ -40,16 +69,17 @@ pub(crate) fn compare(
         inode = id.or(inode);
         let both = [here.as_ref(), there.as_ref()];
         let [our_shape, their_shape] = both.map(|side| side.map(|side| (side.shape, &side.same_as)));
-        let [our_value, their_value] = both.map(|side| side.map_or(0, |side| side.value));
+        let [our_value, their_value] = both.map(value_of);
+        let is_equal = our_value.is_some() && our_value == their_value;
         let is_replaced = block.is_none() && our_shape != their_shape;
         let difference = if is_replaced {
             Some(Difference::Replaced(path.clone(), both.map(|side| side?.same_as.clone())))
         } else {
             let start = block.map(|block| block.saturating_mul(BLOCK));
             let range = start.map_or(0..0, |start| start..start.saturating_add(BLOCK));
-            inode.filter(|_| our_value != their_value).map(|id| Difference::Edited(path.clone(), id, range))
+            inode.filter(|_| !is_equal).map(|id| Difference::Edited(path.clone(), id, range))
         };
-        if !visit(if block.is_some() { BLOCK } else { INODE_COST }, difference)? {
+        if !visit(if block.is_some() { BLOCK } else { INODE_COST }, difference, both)? {
             return Ok(());
         }
         if here.is_some() {
@@ -65,23 +95,27 @@ pub(crate) fn compare(
     }
 }
 
-/// Returns the first path at which a copy that follows the journal differs. What the service changes meanwhile
+/// Returns the first place at which a copy that follows the journal differs. What the service changes meanwhile
 /// is not compared.
 ///
 /// `scan` waits until the copy has every change so far, and then starts its [`Scan`]. `pace` is told of the
-/// bytes read, and may sleep or fail.
+/// bytes read, and may sleep or fail. It also fails at a block that the primary cannot read.
 pub fn verify(
     source: &Source,
     mut scan: impl FnMut(Option<RelativePath>) -> io::Result<Checksums>,
     mut pace: impl FnMut(u64) -> io::Result<()>,
-) -> io::Result<Option<RelativePath>> {
+) -> io::Result<Option<Mismatch>> {
     let (mut after, mut differs) = (None, None);
     loop {
         let tracker = source.track();
         let mut ours = Scan::new(&source.tree, after.clone());
-        compare(&mut ours, scan(after.take())?, |bytes, difference| {
+        compare(&mut ours, scan(after.take())?, |bytes, difference, [here, there]| {
             pace(bytes)?;
             let Some(difference) = difference else { return Ok(true) };
+            if let Some(here) = here.filter(|_| value_of(here).is_none()) {
+                return Err(source.found(Damage::Unreadable(here.path.clone())));
+            }
+
             let changed = tracker.freeze()?;
             let (is_explained, path) = match difference {
                 Difference::Replaced(path, links) => {
@@ -92,8 +126,14 @@ pub fn verify(
             if is_explained || changed.covers(&path) {
                 return Ok(true);
             }
-            // If too much has changed to tell, go on behind this path with fresh notes.
-            *(if changed.is_complete() { &mut differs } else { &mut after }) = Some(path);
+
+            if changed.is_complete() {
+                let block = here.or(there).and_then(|checksum| checksum.block);
+                differs = Some(Mismatch { path, block, theirs: there.cloned() });
+            } else {
+                // Too much has changed to tell, so go on behind this path with fresh notes.
+                after = Some(path);
+            }
             Ok(false)
         })?;
         if after.is_none() {

@@ -12,7 +12,7 @@ use crate::change::{Attributes, Change, Edit, Operation};
 use crate::dirty::{Dirty, Edited};
 use crate::path::RelativePath;
 use crate::scan::Links;
-use crate::tree::{Inode, Tree, next_data, read_at};
+use crate::tree::{Inode, Tree, is_unreadable, next_data, read_at};
 
 const CHUNK: u64 = 256 << 10;
 
@@ -20,7 +20,8 @@ const CHUNK: u64 = 256 << 10;
 pub fn copy_tree(from: &Tree, to: &Tree) -> io::Result<()> {
     let (mut applier, mut all) = (Applier::new(to.clone()), Dirty::default());
     all.replace(&RelativePath::root());
-    Copier { tree: from, links: &mut Links::new(), send: &mut |change| applier.apply(change) }.copy(all)
+    let send = &mut |change: &Change<'_>| applier.apply(change);
+    Copier { tree: from, links: &mut Links::new(), send, on_unreadable: &|_| {} }.copy(all)
 }
 
 /// Reads files that may change meanwhile. What does change is dirty in the next round, so it is enough that the
@@ -30,6 +31,7 @@ pub(crate) struct Copier<'a> {
     /// The names that the other copy has for our files with several.
     pub(crate) links: &'a mut Links,
     pub(crate) send: &'a mut dyn FnMut(&Change<'_>) -> io::Result<()>,
+    pub(crate) on_unreadable: &'a dyn Fn(&RelativePath),
 }
 
 impl Copier<'_> {
@@ -117,8 +119,11 @@ impl Copier<'_> {
                 )?;
             }
             for offset in data.clone().step_by(CHUNK as usize) {
-                let data = &read_at(file, offset, CHUNK.min(data.end - offset) as usize)?;
-                self.edit(path, Edit::Write { offset, data })?;
+                let read = read_at(file, offset, CHUNK.min(data.end - offset) as usize);
+                if read.as_ref().is_err_and(is_unreadable) {
+                    (self.on_unreadable)(path);
+                }
+                self.edit(path, Edit::Write { offset, data: &read? })?;
             }
             range.start = data.end;
         }

@@ -10,9 +10,11 @@
 #![forbid(unsafe_code)]
 
 mod apply;
+mod aside;
 mod change;
 mod compare;
 mod copy;
+mod damage;
 mod dirty;
 mod fuse;
 mod journal;
@@ -24,13 +26,15 @@ mod space;
 mod tree;
 
 pub use apply::{Applied, Applier};
+pub use aside::keep_aside;
 pub use change::{Attributes, Change, Edit, Operation, Time};
-pub use compare::verify;
+pub use compare::{Mismatch, verify};
 pub use copy::copy_tree;
+pub use damage::Damage;
 pub use fuse::{Mount, MountWatch, mounts, remove_stale_mount};
 pub use journal::{Journal, Reader, Spent};
 pub use path::RelativePath;
 pub use refill::{Target, refill};
-pub use scan::{Checksum, Checksums, Scan};
+pub use scan::{Checksum, Checksums, Scan, block_values};
 pub use source::{Fault, Source};
 pub use tree::{Tree, is_full};

@@ -10,11 +10,12 @@ use bytes::Bytes;
 use standby::{Pace, Urgency};
 
 use crate::change::Change;
-use crate::compare::{Difference, compare};
 use crate::copy::Copier;
+use crate::damage::{Damage, differences};
 use crate::dirty::Dirty;
 use crate::journal::Reader;
-use crate::scan::{Checksums, Links, Scan};
+use crate::path::RelativePath;
+use crate::scan::{Checksums, Links};
 use crate::source::{Frozen, Source, Tracker};
 
 /// A round is the last one if it stays within these.
@@ -25,7 +26,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 /// The copy that is refilled.
 pub trait Target {
-    /// Starts a [`Scan`] of it.
+    /// Starts a [`Scan`](crate::Scan) of it.
     fn scan(&mut self) -> io::Result<Checksums>;
     /// Has it apply an encoded change.
     fn send(&mut self, change: Bytes) -> io::Result<()>;
@@ -33,6 +34,11 @@ pub trait Target {
     fn flush(&mut self) -> io::Result<()>;
     /// Reports progress.
     fn compared(&mut self, bytes: u64);
+    /// The [`block_values`](crate::block_values) of a third copy, once it has every change so far. Empty if there
+    /// is none.
+    fn ask_witness(&mut self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>>;
+    /// Has it [keep a file aside](crate::keep_aside). The inner error says why it could not.
+    fn keep_aside(&mut self, path: &RelativePath, blocks: Vec<u64>) -> io::Result<Result<(), String>>;
     /// Decides whether the service is slowed down for it. Asked again for each round.
     fn urgency(&self) -> Urgency {
         Urgency::Needed
@@ -80,11 +86,11 @@ impl<T: Target> Refill<'_, T> {
     /// Compares, and copies what differs. `None` if that was more than can be noted, so that some is left.
     fn first_round(&mut self) -> io::Result<Option<Links>> {
         *self.tracker.freeze()? = Dirty::default();
-        let (differences, mut links) = differences(self.source, self.target)?;
+        let (differences, mut links) = differences(self.source, &self.tracker, self.target)?;
         let found_all = differences.is_complete();
 
         let send = &mut |change: &Change<'_>| self.target.send(change.encode());
-        Copier { tree: &self.source.tree, links: &mut links, send }.copy(differences)?;
+        copy(self.source, differences, &mut links, send)?;
         self.target.flush()?;
         Ok(found_all.then_some(links))
     }
@@ -146,7 +152,7 @@ impl<T: Target> Refill<'_, T> {
             }
             Ok(())
         };
-        Copier { tree: &self.source.tree, links, send }.copy(dirty)?;
+        copy(self.source, dirty, links, send)?;
 
         let reader = frozen.map(|_frozen| self.source.journal.reader_after_refill(urgency));
         held.into_iter().try_for_each(|change| self.target.send(change))?;
@@ -159,16 +165,12 @@ impl<T: Target> Refill<'_, T> {
     }
 }
 
-fn differences(source: &Source, target: &mut impl Target) -> io::Result<(Dirty, Links)> {
-    let (mut ours, mut dirty) = (Scan::new(&source.tree, None), Dirty::default());
-    compare(&mut ours, target.scan()?, |bytes, difference| {
-        target.compared(bytes);
-        match difference {
-            Some(Difference::Replaced(path, _)) => dirty.replace(&path),
-            Some(Difference::Edited(path, id, range)) => _ = dirty.edit(id, &path, range),
-            None => {}
-        }
-        Ok(dirty.is_complete())
-    })?;
-    Ok((dirty, ours.links))
+fn copy(
+    source: &Source,
+    dirty: Dirty,
+    links: &mut Links,
+    send: &mut dyn FnMut(&Change<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let on_unreadable = &|path: &RelativePath| drop(source.found(Damage::Unreadable(path.clone())));
+    Copier { tree: &source.tree, links, send, on_unreadable }.copy(dirty)
 }

@@ -10,12 +10,15 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_128;
 
 use crate::path::RelativePath;
-use crate::tree::{Inode, InodeId, Tree, Walk, next_data, read_at};
+use crate::tree::{Inode, InodeId, Tree, Walk, is_unreadable, next_data, read_at};
 
 /// The unit in which content is compared.
 pub(crate) const BLOCK: u64 = 64 << 10;
 /// What looking at an inode costs, in bytes read.
 pub(crate) const INODE_COST: u64 = 4 << 10;
+
+/// The checksum of a block that the disk cannot read.
+const UNREADABLE: u128 = u128::MAX;
 
 /// The known names of the files that have several.
 pub(crate) type Links = HashMap<InodeId, Vec<RelativePath>>;
@@ -114,10 +117,7 @@ impl Reading {
         }
         let block = self.unread.start / BLOCK;
         self.unread.start = (block + 1) * BLOCK;
-        let data = read_at(&self.file, block * BLOCK, BLOCK as usize)?;
-        // Without the zeros at its end, a block stays the same when the file grows past it.
-        let value =
-            data.iter().rposition(|byte| *byte != 0).map_or(0, |last| XxHash3_128::oneshot(&data[..=last]));
+        let value = block_value(&self.file, block)?.unwrap_or(UNREADABLE);
         Ok(Some(Checksum { path: self.path.clone(), block: Some(block), value, shape: 0, same_as: None }))
     }
 }
@@ -128,6 +128,28 @@ impl Iterator for Scan {
     fn next(&mut self) -> Option<Self::Item> {
         self.advance().map(|next| next.map(|(checksum, _)| checksum)).transpose()
     }
+}
+
+/// The checksums of some blocks of one file, as a [`Scan`] has them. `None` for those that cannot be read.
+pub fn block_values(tree: &Tree, path: &RelativePath, blocks: &[u64]) -> Vec<Option<u128>> {
+    let file = tree.inode(path).and_then(|inode| inode.open(false));
+    blocks.iter().map(|block| block_value(file.as_ref().ok()?, *block).ok()?).collect()
+}
+
+fn block_value(file: &File, block: u64) -> io::Result<Option<u128>> {
+    let data = match read_at(file, block.saturating_mul(BLOCK), BLOCK as usize) {
+        Err(error) if is_unreadable(&error) => return Ok(None),
+        read => read?,
+    };
+
+    // Without the zeros at its end, a block stays the same when the file grows past it.
+    let last = data.iter().rposition(|byte| *byte != 0);
+    Ok(Some(last.map_or(0, |last| XxHash3_128::oneshot(&data[..=last]))))
+}
+
+/// The value of a checksum, or zero where a scan has left out a hole. `None` if the block cannot be read.
+pub(crate) fn value_of(checksum: Option<&Checksum>) -> Option<u128> {
+    Some(checksum.map_or(0, |checksum| checksum.value)).filter(|value| *value != UNREADABLE)
 }
 
 fn hash(value: &impl Serialize) -> u128 {

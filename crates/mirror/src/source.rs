@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -11,6 +11,7 @@ use standby::{Allowance, Brake};
 
 use crate::apply::{self, Applier, Failure};
 use crate::change::{Attributes, Change, Edit, Operation};
+use crate::damage::Damage;
 use crate::dirty::Dirty;
 use crate::journal::Journal;
 use crate::path::RelativePath;
@@ -33,6 +34,7 @@ pub struct Source {
     epoch: u64,
     writer: Mutex<Writer>,
     brakes: Mutex<Brakes>,
+    damage: OnceLock<Damage>,
     on_fault: Box<dyn Fn(Fault) + Send + Sync>,
 }
 
@@ -84,6 +86,7 @@ impl Source {
                 allowance: Allowance::default(),
                 created: Instant::now(),
             }),
+            damage: OnceLock::new(),
             on_fault: Box::new(on_fault),
         })
     }
@@ -96,6 +99,18 @@ impl Source {
     /// Returns once the change that is being applied, if any, is done. A sync does not count, since it may take long.
     pub fn wait_for_current_change(&self) {
         drop(self.writer.lock());
+    }
+
+    /// The first damage that was found in this copy. Unlike a [`Fault`], it does not stop the source.
+    pub fn damage(&self) -> Option<&Damage> {
+        self.damage.get()
+    }
+
+    /// Notes damage, and returns it as an error for the work that has found it.
+    pub fn found(&self, damage: Damage) -> io::Error {
+        let error = io::Error::other(damage.to_string());
+        self.damage.get_or_init(|| damage);
+        error
     }
 
     /// Gives the directory to a user if it is empty, so that a new service can write to it.

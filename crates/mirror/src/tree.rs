@@ -34,6 +34,11 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Whether an error of a read means that the data is damaged on the disk.
+pub(crate) fn is_unreadable(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN))
+}
+
 /// An open directory. No path given to it follows a symbolic link or enters another mount.
 #[derive(Clone, Debug)]
 pub struct Tree(Arc<File>);
@@ -62,6 +67,11 @@ impl Tree {
         // Btrfs has no fixed number of inodes, and reports none.
         let files = if disk.f_files == 0 { u64::MAX } else { disk.f_favail.saturating_sub(1) };
         Ok(Room { bytes, files })
+    }
+
+    /// Whether there is a directory at this path.
+    pub fn is_directory(&self, path: &RelativePath) -> io::Result<bool> {
+        Ok(self.find(path)?.is_some_and(|inode| inode.kind().is_dir()))
     }
 
     /// The ctime of the directory itself, which no program can set.

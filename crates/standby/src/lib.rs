@@ -20,6 +20,7 @@ pub use copy::{Halt, Integrity, Local, Marks};
 pub use machine::{Gate, Machine, Plan, RAN_WELL, Report, Resignation};
 pub use pace::{Allowance, Brake, Pace, Urgency};
 pub use record::{Id, Record};
+pub use repair::{Dispute, Repair, Vote, vote};
 pub use ring::{Entry, Position, Ring};
 pub use room::{Room, may_grow};
 pub use term::{Duty, Hello, LinkId, SILENCE};

@@ -1,4 +1,4 @@
-//! No repair destroys the last good copy: which copy a refill may overwrite, and when.
+//! No repair destroys the last good copy: which copy a refill may overwrite, and whose version is damaged.
 
 use crate::copy::{Integrity, Local};
 
@@ -23,4 +23,75 @@ pub(crate) fn risk_for_member(reported: Option<Local>, is_another_partial: bool)
     // Without room the refill may never end. And what stopped the other member's refill may stop this one too,
     // which would leave the primary's copy as the only one.
     (local.has_room && !is_another_partial).then_some(Risk::IntactMember)
+}
+
+/// Whose version of a file the copies support.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Vote {
+    /// A standby has the same as the primary, so those that differ are repaired.
+    ForPrimary,
+    /// None has, and two agree with each other. The primary hands over, and is repaired.
+    AgainstPrimary,
+    /// No two agree, so all copies are kept.
+    Undecided,
+}
+
+/// Counts what the primary and its standbys have in one place.
+pub fn vote<T: PartialEq>(primary: &T, standbys: &[T]) -> Vote {
+    let has_second = |(index, version): (usize, &T)| standbys[index + 1..].contains(version);
+    if standbys.contains(primary) {
+        Vote::ForPrimary
+    } else if standbys.iter().enumerate().any(has_second) {
+        Vote::AgainstPrimary
+    } else {
+        Vote::Undecided
+    }
+}
+
+/// A block in which a refill has found its target to differ. `None` is a version that cannot be read.
+#[derive(Clone, Copy, Debug)]
+pub struct Dispute<T> {
+    /// The primary's version.
+    pub primary: Option<T>,
+    /// The version that would be overwritten.
+    pub target: Option<T>,
+    /// That of a standby which has every change. Also `None` if there is no such standby.
+    pub witness: Option<T>,
+    /// The target has missed a change to this file, so it may just be behind.
+    pub is_explained: bool,
+}
+
+/// What a refill does about a [`Dispute`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Repair {
+    /// The target loses nothing of value.
+    Overwrite,
+    /// The target is outvoted. A majority can be wrong, since a refill copies damage, so the target keeps its
+    /// version aside if it has room for it.
+    OverwriteOutvoted,
+    /// Either version may be the good one, so the refill goes on only once the target has kept its own aside.
+    OverwriteOnceKept,
+    /// The primary is damaged, and the target's version is the best there is. It stays, and the refill goes on.
+    Leave,
+    /// The primary is damaged, and must not refill this target.
+    Stop,
+}
+
+impl<T: Copy + PartialEq> Dispute<T> {
+    /// Tells damage from lag, and whose it is.
+    pub fn repair(self) -> Repair {
+        let Some(primary) = self.primary else {
+            // Without a witness there is no standby to hand over to, until a refill has made one.
+            let is_best = self.target.is_some() && !self.is_explained && self.witness.is_none();
+            return if is_best { Repair::Leave } else { Repair::Stop };
+        };
+        let Some(target) = self.target else { return Repair::Overwrite };
+
+        match self.witness.map_or(Vote::Undecided, |witness| vote(&primary, &[target, witness])) {
+            Vote::AgainstPrimary => Repair::Stop,
+            _ if self.is_explained => Repair::Overwrite,
+            Vote::ForPrimary => Repair::OverwriteOutvoted,
+            Vote::Undecided => Repair::OverwriteOnceKept,
+        }
+    }
 }

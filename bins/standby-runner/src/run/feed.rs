@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mirror::{Applier, Change, Reader};
+use mirror::{Applier, Change, Reader, RelativePath};
 use standby::{Duty, Hello, LinkId, SILENCE, Urgency};
 use tokio::time::{sleep, timeout};
 
@@ -168,6 +168,25 @@ impl Recipient for Standby {
         );
         Ok(())
     }
+
+    fn ask_witness(&self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>> {
+        let Some(term) = self.node.term() else { return Vec::new() };
+        let in_sync: Vec<_> = self.node.ask(|machine| machine.in_sync().collect());
+        let is_witness = |(hello, _): &&(Hello, _)| hello.revision >= 1 && in_sync.contains(&hello.copy);
+        let Some((_, witness)) = term.standbys.lock().values().find(is_witness).cloned() else {
+            return Vec::new();
+        };
+
+        let answer = witness.wait(async {
+            witness.has_applied(term.journal.hurry()).await?;
+            witness.ask(&Order::Blocks { path: path.clone(), blocks }).await
+        });
+        if let Ok(Reply::Blocks(values)) = answer { values } else { Vec::new() }
+    }
+
+    fn keeps_files(&self) -> bool {
+        self.hello.revision >= 1
+    }
 }
 
 impl Drop for Standby {
@@ -186,6 +205,14 @@ impl Recipient for Backup {
     fn falls_behind(&self) -> io::Result<()> {
         tracing::warn!("gave up a backup, because {BACKUP_TOO_SLOW}");
         Err(io::Error::other(BACKUP_TOO_SLOW))
+    }
+
+    fn ask_witness(&self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
+        Vec::new()
+    }
+
+    fn keeps_files(&self) -> bool {
+        false
     }
 }
 

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mirror::{Applied, Change, Journal};
+use mirror::{Applied, Change, Journal, RelativePath};
 use standby::{Hello, Integrity, Machine, Position, Record};
 
+use super::damage;
 use super::node::{Node, Topic};
 use crate::peer::{Peer, Purpose};
 use crate::protocol::{self, Call, Order, Reply};
@@ -65,8 +66,15 @@ async fn session(node: &Arc<Node>, record: &Record, primary: &str) -> io::Result
     Replica::run(node.copy.tree.clone(), stream, move |replica| {
         let _applying = applying;
         node.update(|machine| machine.following(true));
-        let ended = Standby { node: &node, replica, stage: Stage::Waiting, acknowledged: None }.run();
+        let mut standby =
+            Standby { node: &node, replica, stage: Stage::Waiting, acknowledged: None, outvoted: None };
+        let ended = standby.run();
         node.update(|machine| machine.following(false));
+        if let Some(path) = standby.outvoted {
+            let node = node.clone();
+            // In a task, so that the connection ends first and no response waits for this.
+            tokio::spawn(async move { damage::keep_before_refill(&node, path, None).await });
+        }
         ended
     })
     .await
@@ -85,10 +93,12 @@ struct Standby<'a> {
     replica: Replica,
     stage: Stage,
     acknowledged: Option<u64>,
+    /// The file for which the primary has discarded this copy.
+    outvoted: Option<RelativePath>,
 }
 
 impl Standby<'_> {
-    fn run(mut self) -> io::Result<()> {
+    fn run(&mut self) -> io::Result<()> {
         loop {
             let (before, frame) = (self.node.copy.tree.changed()?, self.replica.frame());
             // A cheap guard against `rm -r data/*`, also just before a takeover. The comparison finds the rest.
@@ -137,9 +147,15 @@ impl Standby<'_> {
                 self.replica.reply(&Reply::Done)?;
             }
             Order::Measure => self.replica.reply(&Reply::Room(copy.tree.room()?))?,
+            Order::Blocks { path, blocks } => self.replica.send_blocks(path, blocks),
+            Order::Keep { path, blocks } => {
+                self.replica.reply(&Reply::Kept(damage::keep_aside(copy, &path, &blocks)))?
+            }
             Order::Discard(path) => {
                 copy.doubt();
-                return Err(io::Error::other(format!("this copy differs from the others at {path}")));
+                let error = io::Error::other(format!("this copy differs from the others at {path}"));
+                self.outvoted = Some(path);
+                return Err(error);
             }
         }
         Ok(())
@@ -179,6 +195,7 @@ impl Standby<'_> {
         if matches!(self.stage, Stage::Comparing | Stage::Refilling) {
             self.written(copy.complete(position))?;
             tracing::info!("this copy is refilled");
+            self.node.solved(Topic::Damage);
         }
         self.stage = Stage::Following(
             copy.journal().filter(|journal| journal.head() == position).ok_or_else(unexpected)?,

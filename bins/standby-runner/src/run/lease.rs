@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::node::{Node, Topic};
 use super::service::{self, Fence};
 use super::term::{Term, VerifyRequest};
-use super::{deadline, follow, hazards, verify};
+use super::{damage, deadline, follow, hazards, verify};
 
 struct Won {
     keeper: Handle,
@@ -111,10 +111,16 @@ async fn lead(node: &Arc<Node>, fence: &Fence) {
         () = service::keep_running(node, &term, fence) => {}
         () = verify::keep_comparing(node, &term, requests) => {}
         () = report_quorum(node) => {}
+        never = damage::hand_over(node, &term) => match never {},
     }
     write_last_floor(node).await;
     node.term.send_replace(None);
+    let source = term.source.clone();
     threads::blocking(move || term.source.close()).await;
+    if source.damage().is_some() {
+        // So it is refilled, and other copies lead first.
+        node.copy.forget_position();
+    }
     tracing::info!(epoch, "this machine is no longer the primary: {}", node.plan().resign.map_or("", reason));
 }
 
@@ -195,5 +201,6 @@ fn reason(why: Resignation) -> &'static str {
         Resignation::DiskHangs => "its disk does not respond",
         Resignation::Behind => "another copy has later changes",
         Resignation::DiskFailed => "its disk or its mount failed",
+        Resignation::Damaged => "its copy is damaged",
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::peer::{Receiver, Sender, Stream, within};
-use crate::protocol::{self, Comparison, Order, Progress, Reply};
+use crate::protocol::{self, Answer, Comparison, Order, Progress, Reply};
 use crate::replica::{block_on, unexpected};
 
 /// How long a refill or a comparison waits for the other machine's disk.
@@ -67,7 +67,9 @@ impl Link {
                     self.applied.send_replace(Some(number));
                     heard(Some(number));
                 }
-                answer @ Reply::Room(_) => pass_answer.send(answer).await.map_err(io::Error::other)?,
+                answer @ (Reply::Room(_) | Reply::Blocks(_) | Reply::Kept(_)) => {
+                    pass_answer.send(answer).await.map_err(io::Error::other)?
+                }
                 reply => pass.send(reply).await.map_err(io::Error::other)?,
             }
         }
@@ -195,6 +197,9 @@ impl Drop for RemoteScan {
 pub(super) trait Recipient: Send + 'static {
     fn urgency(&self) -> Urgency;
     fn falls_behind(&self) -> io::Result<()>;
+    fn ask_witness(&self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>>;
+    /// Whether it knows [`Order::Keep`].
+    fn keeps_files(&self) -> bool;
 }
 
 struct Refill<R> {
@@ -230,6 +235,22 @@ impl<R: Recipient> Target for Refill<R> {
 
     fn compared(&mut self, bytes: u64) {
         self.link.refill.lock().get_or_insert_default().compared_bytes += bytes;
+    }
+
+    fn ask_witness(&mut self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>> {
+        self.recipient.ask_witness(path, blocks)
+    }
+
+    fn keep_aside(&mut self, path: &RelativePath, blocks: Vec<u64>) -> io::Result<Answer<()>> {
+        if !self.recipient.keeps_files() {
+            // A backup has nothing to keep. And a runner of 0.3 has to be refilled for the upgrade to go on.
+            return Ok(Ok(()));
+        }
+
+        match self.link.wait(self.link.ask(&Order::Keep { path: path.clone(), blocks }))? {
+            Reply::Kept(answer) => Ok(answer),
+            _ => Err(unexpected()),
+        }
     }
 
     fn urgency(&self) -> Urgency {

@@ -1,6 +1,7 @@
 //! `run`: the tasks around one [`Node`], from the start to a clean stop.
 
 mod calls;
+mod damage;
 mod deadline;
 mod feed;
 mod follow;
@@ -70,6 +71,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     tasks.spawn(probe::keep_probing(node.clone()));
     tasks.spawn(observe::keep_record(node.clone(), store));
     tasks.spawn(observe::exchange_reports(node.clone()));
+    tasks.spawn(damage::show_kept_files(node.clone()));
     tasks.spawn(lease::take_turns(node.clone()));
     tasks.spawn(calls::listen(node.clone(), peers));
     tasks.spawn(preflight::keep_inspecting(node.clone()));

@@ -37,6 +37,9 @@ pub(super) enum Topic {
     /// The service cannot write, because standbys are full.
     Room,
     Refill,
+    Damage,
+    /// Files that were kept aside.
+    Outvoted,
 }
 
 #[derive(Default)]

@@ -4,7 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mirror::RelativePath;
+use mirror::{Damage, Mismatch};
+use standby::{Vote, vote};
 use tokio::sync::mpsc;
 
 use super::link::Link;
@@ -40,34 +41,64 @@ pub(super) async fn keep_comparing(
 async fn compare_all(node: &Node, term: &Arc<Term>, rate: Option<u64>) -> Answer<Details> {
     let mut standbys: Vec<_> = term.standbys.lock().values().cloned().collect();
     standbys.retain(|(_, link)| link.applied.borrow().is_some());
-    let mut differing = Vec::new();
+    let mut findings = Vec::new();
     for (hello, link) in &standbys {
         let compared = threads::blocking({
             let (term, link) = (term.clone(), link.clone());
             move || compare(&term, &link, rate)
         });
-        let path = compared
+        let mismatch = compared
             .await
             .map_err(|error| format!("cannot compare the copy of {}: {error}", hello.address))?;
         *link.comparison.lock() =
-            Some(Comparison { time: unix_time(), differs_at: path.as_ref().map(ToString::to_string) });
-        differing.extend(path.map(|path| (&hello.address, link, path)));
+            Some(Comparison { time: unix_time(), differs_at: mismatch.as_ref().map(ToString::to_string) });
+        findings.push(mismatch);
     }
-    // It may be the primary's disk that is damaged. So a copy is overwritten only if two others agree.
-    let (is_confirmed, details) = (differing.len() < standbys.len(), node.details());
-    for (standby, link, path) in differing {
+
+    let details = node.details();
+    let verdict = judge(node, &findings).await;
+    for ((hello, link), mismatch) in standbys.iter().zip(&findings) {
+        let Some(Mismatch { path, block, .. }) = mismatch else { continue };
+        let standby = &hello.address;
         node.counters.differences.inc();
-        if is_confirmed {
-            tracing::error!(standby, %path, "a copy differs from the others: refilling it; check its disk");
-            let _ = link.order(&Order::Discard(path)).await;
-        } else {
-            tracing::error!(standby, %path, "no copy agrees with the primary: keeping all; see `standby-runner status`");
+        match verdict {
+            Vote::ForPrimary => {
+                tracing::error!(standby, %path, "a copy differs from the others: refilling it; check its disk");
+                let _ = link.order(&Order::Discard(path.clone())).await;
+            }
+            Vote::AgainstPrimary if is_shared(mismatch, &findings) => {
+                term.source.found(Damage::Outvoted(path.clone(), *block));
+            }
+            Vote::AgainstPrimary => {}
+            Vote::Undecided => {
+                tracing::error!(standby, %path, "no copy agrees with the primary: keeping all; see `standby-runner status`");
+            }
         }
     }
     Ok(details)
 }
 
-fn compare(term: &Term, link: &Arc<Link>, rate: Option<u64>) -> io::Result<Option<RelativePath>> {
+/// It may be the primary's disk that is damaged. So a copy is overwritten only if two others agree.
+async fn judge(node: &Node, findings: &[Option<Mismatch>]) -> Vote {
+    let verdict = vote(&None, findings);
+    if verdict != Vote::AgainstPrimary {
+        return verdict;
+    }
+
+    // Where a directory differs, the standbys may lack any number of files, as after the same `rm` on both. Those
+    // could not be kept aside, so a person decides.
+    let tree = node.copy.tree.clone();
+    let paths: Vec<_> = findings.iter().flatten().map(|mismatch| mismatch.path.clone()).collect();
+    let is_directory =
+        threads::blocking(move || paths.iter().any(|path| tree.is_directory(path).unwrap_or(true)));
+    if is_directory.await { Vote::Undecided } else { verdict }
+}
+
+fn is_shared(finding: &Option<Mismatch>, findings: &[Option<Mismatch>]) -> bool {
+    findings.iter().filter(|other| *other == finding).count() > 1
+}
+
+fn compare(term: &Term, link: &Arc<Link>, rate: Option<u64>) -> io::Result<Option<Mismatch>> {
     let scan = |after| link.wait(link.has_applied(term.journal.hurry())).and_then(|()| link.scan(after));
     let mut due = Instant::now();
     mirror::verify(&term.source, scan, |bytes| {

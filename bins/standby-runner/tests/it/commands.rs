@@ -79,7 +79,7 @@ async fn a_backup_under_load_is_of_one_moment_and_restores() {
 }
 
 /// Changes a file behind the runner's back, and keeps its size and time.
-fn damage(group: &Group, machine: usize) {
+pub(crate) fn damage(group: &Group, machine: usize) {
     let path = group.data(machine).join("a");
     let time = path.metadata().unwrap().modified().unwrap();
     fs::write(&path, "evil").unwrap();
@@ -96,12 +96,15 @@ async fn a_damaged_standby_is_refilled_and_a_damaged_primary_overwrites_nothing(
     group.says("verify", 1, "differed at ./a, and is being refilled").await;
     group.whole().await;
 
+    // No two copies agree.
     damage(&group, 0);
+    fs::write(group.data(1).join("a"), "other").unwrap();
     group.dir.write("settings.toml", "secret-file = 'secret'\nverify-every = '1s'\n");
     group.runner(0).hup();
     group.runner(0).logs("no copy agrees with the primary").await;
     assert_eq!(group.status("all copies are kept").await.0, 1);
-    (1..3).for_each(|standby| assert_eq!(fs::read(group.data(standby).join("a")).unwrap(), b"good"));
+    let versions = [0, 1, 2].map(|machine| fs::read_to_string(group.data(machine).join("a")).unwrap());
+    assert_eq!(versions, ["evil", "other", "good"]);
 }
 
 #[tokio::test]

@@ -13,6 +13,7 @@ macro_rules! needs_fuse {
 
 mod bad_input;
 mod commands;
+mod damage;
 mod faults;
 mod fuzz;
 mod gate;

@@ -20,7 +20,6 @@ use rustix::fs::{self, FallocateFlags, FileType, RawDir, SeekFrom};
 use super::passthrough::{ABSENT, Passthrough, kind};
 use crate::apply::Failure;
 use crate::change::{Attributes, Edit, Operation};
-use crate::tree::read_at;
 
 /// Nothing else writes to the directory, so what the kernel has cached stays right.
 const CACHED: Duration = Duration::from_secs(24 * 3600);
@@ -193,7 +192,7 @@ impl Filesystem for Passthrough {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        data(reply, self.inode(node).and_then(|inode| read_at(inode.file()?, offset, size as usize)));
+        data(reply, self.content(node, offset, size as usize));
     }
 
     fn write(

@@ -15,8 +15,9 @@ use super::nodes::{Name, Nodes, Place};
 use super::table::MountWatch;
 use crate::apply::{self, Failure, SET_GID};
 use crate::change::{Attributes, Edit, Operation};
+use crate::damage::Damage;
 use crate::source::Source;
-use crate::tree::{Inode, ctime};
+use crate::tree::{Inode, ctime, is_unreadable, read_at};
 
 const SET_UID: u32 = 0o4000;
 const GROUP_EXECUTES: u32 = 0o010;
@@ -49,6 +50,16 @@ impl Passthrough {
 
     pub(super) fn attributes(&self, node: INodeNo) -> io::Result<FileAttr> {
         attributes(node, &*self.inode(node)?)
+    }
+
+    pub(super) fn content(&self, node: INodeNo, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        let read = read_at(self.inode(node)?.file()?, offset, length);
+        if read.as_ref().is_err_and(is_unreadable)
+            && let Ok(Place::Path(path)) = self.nodes.lock().place(node)
+        {
+            self.source.found(Damage::Unreadable(path));
+        }
+        read
     }
 
     pub(super) fn find(&self, nodes: &mut Nodes, name: Name<'_>) -> io::Result<FileAttr> {

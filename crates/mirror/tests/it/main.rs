@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
 mod changes;
+mod damage;
 mod exercisers;
 mod mount;
 mod pace;

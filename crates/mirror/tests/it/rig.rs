@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use bytes::Bytes;
-use mirror::{Applier, Change, Checksums, Journal, Mount, Reader, Scan, Source, Target, Tree};
+use mirror::{Applier, Change, Checksums, Journal, Mount, Reader, RelativePath, Scan, Source, Target, Tree};
 use parking_lot::Mutex;
 use rustix::mount::{MountFlags, UnmountFlags};
 use rustix::thread::{CapabilitySet, CapabilitySets};
@@ -128,6 +128,14 @@ impl<F: FnMut(Step)> Target for Refilled<F> {
 
     fn compared(&mut self, _: u64) {
         self.2(Step::Compared);
+    }
+
+    fn ask_witness(&mut self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
+        Vec::new()
+    }
+
+    fn keep_aside(&mut self, _: &RelativePath, _: Vec<u64>) -> io::Result<Result<(), String>> {
+        Ok(Ok(()))
     }
 
     fn urgency(&self) -> Urgency {

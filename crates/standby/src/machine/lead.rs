@@ -41,6 +41,8 @@ pub enum Resignation {
     DiskFailed,
     /// Its disk does not respond, and that of another member does.
     DiskHangs,
+    /// A file of the copy cannot be read, or the standbys agree that it is wrong.
+    Damaged,
 }
 
 impl Machine {

@@ -2,6 +2,7 @@
 
 use standby::{Duty, Id, Integrity, Local, Machine, Report, Room, may_grow};
 
+use crate::damage::OldFile;
 use crate::faults::Fault;
 use crate::histories;
 use crate::rules::{attach, local, primary, step};
@@ -11,6 +12,7 @@ use crate::world::World;
 pub(crate) struct Disk {
     /// How many writes fit, if that is limited.
     capacity: Option<usize>,
+    pub(crate) file: OldFile,
 }
 
 impl World {
@@ -31,7 +33,7 @@ impl World {
         !self.is_full(at) && may_grow(Room { bytes: 1, files: 0 }, rooms, self.record.min_copies)
     }
 
-    fn standbys(&self) -> [usize; 2] {
+    pub(crate) fn standbys(&self) -> [usize; 2] {
         [1, 2].map(|n| (self.primary() + n) % 3)
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use standby::{Duty, Entry, Hello, Integrity, LinkId, Position, Ring};
 
+use crate::damage::Block;
 use crate::faults::Fault;
 use crate::runner::RING;
 use crate::world::{Files, World};
@@ -12,7 +13,7 @@ use crate::world::{Files, World};
 enum Order {
     Change(Entry),
     /// The first change of a refill.
-    Overwrite,
+    Overwrite(Block),
     /// With the files, if it ends a refill.
     Follow(Position, Option<Files>),
 }
@@ -76,6 +77,7 @@ impl World {
     }
 
     pub(crate) fn run_links(&mut self) {
+        self.mind_damage();
         let mut links = std::mem::take(&mut self.links);
         for link in &mut links {
             for (end, at) in link.ends.iter_mut().zip([link.primary, link.standby]) {
@@ -118,8 +120,9 @@ impl World {
             // The comparison takes a while, and only reads.
             (Duty::Refill, None) if !link.refills && self.chance(50) => {}
             (Duty::Refill, None) if !link.refills => {
+                let block = self.compare_before_refill(link)?;
                 link.refills = true;
-                link.orders.push_back(Order::Overwrite);
+                link.orders.push_back(Order::Overwrite(block));
             }
             (Duty::Refill, None) if self.chance(80) => {}
             (_, None) => {
@@ -162,7 +165,8 @@ impl World {
         let host = &mut self.hosts[at];
         let runner = host.runner.as_mut()?;
         match order {
-            Order::Overwrite => {
+            Order::Overwrite(block) => {
+                host.disk.file.block = block;
                 (host.marks.integrity, host.files, host.synced, runner.ring) =
                     (Integrity::Partial, vec![], 0, None)
             }

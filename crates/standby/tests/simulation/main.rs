@@ -2,6 +2,7 @@
 //!
 //! `MUSTER_HISTORIES` sets the number of histories of each test, and `SEED` runs one and prints it.
 
+mod damage;
 mod disks;
 mod faults;
 mod links;

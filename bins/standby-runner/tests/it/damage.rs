@@ -1,0 +1,72 @@
+//! Files that rot on one disk.
+
+use std::fs;
+
+use testkit::eventually;
+
+use crate::commands::damage;
+use crate::harness::{Group, SOON};
+
+async fn group_with_rotten_primary() -> Group {
+    let group = Group::new().up().await;
+    group.ask(0, "put a good").await;
+    damage(&group, 0);
+    group
+}
+
+fn kept(group: &Group, machine: usize) -> Vec<String> {
+    let files = group.dir.join(format!("state{machine}/outvoted")).read_dir().into_iter().flatten();
+    files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect()
+}
+
+async fn assert_repaired(group: &Group) {
+    let is_good = |machine| fs::read(group.data(machine).join("a")).is_ok_and(|content| content == b"good");
+    eventually("the repair", SOON, async || (0..3).all(is_good).then_some(())).await;
+    assert_ne!(group.whole().await, 0);
+    assert_eq!(group.ask(0, "get a").await, "good");
+    assert_eq!(kept(group, 0), ["evil"]);
+    group.status("state0/outvoted has versions of files").await;
+}
+
+#[tokio::test]
+async fn a_primary_that_both_standbys_outvote_hands_over_and_is_repaired() {
+    needs_fuse!();
+    let group = group_with_rotten_primary().await;
+    group.says("verify", 1, "differs at ./a").await;
+    assert_repaired(&group).await;
+}
+
+#[tokio::test]
+async fn a_refill_asks_the_third_copy_before_it_spreads_damage() {
+    needs_fuse!();
+    let mut group = group_with_rotten_primary().await;
+    group.runner(1).kill9();
+    group.start(1);
+    assert_repaired(&group).await;
+    assert!(kept(&group, 1).is_empty());
+}
+
+#[tokio::test]
+async fn without_a_third_copy_the_overwritten_version_is_kept() {
+    needs_fuse!();
+    let mut group = group_with_rotten_primary().await;
+    group.lose(2);
+    group.runner(1).kill9();
+    group.start(1).logs("this copy is refilled").await;
+    assert_eq!(kept(&group, 1), ["good"]);
+}
+
+#[tokio::test]
+async fn files_that_only_the_primary_has_are_not_voted_away() {
+    needs_fuse!();
+    let group = Group::new();
+    fs::create_dir(group.dir.join("seed/d")).unwrap();
+    group.dir.write("seed/d/a", "good");
+    let mut group = group.up().await;
+    for standby in 1..3 {
+        fs::remove_file(group.data(standby).join("d/a")).unwrap();
+        fs::File::open(group.data(standby).join("d")).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    }
+    group.says("verify", 1, "all copies are kept").await;
+    group.runner(0).logs("no copy agrees with the primary").await;
+}

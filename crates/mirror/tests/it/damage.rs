@@ -1,0 +1,131 @@
+//! A refill that meets a difference which no change explains.
+
+use std::path::Path;
+use std::{fs, io};
+
+use bytes::Bytes;
+use mirror::{Applier, Change, Checksums, Damage, RelativePath, Scan, Target, Tree, block_values};
+use testkit::TempDir;
+
+use crate::rig::{Primary, Standby, shell};
+
+struct Suspect {
+    tree: Tree,
+    witness: Option<Tree>,
+    /// `None` if it can keep nothing.
+    aside: Option<TempDir>,
+}
+
+impl Suspect {
+    fn new(standby: &Standby, witness: Option<&Standby>) -> Self {
+        let open = |standby: &Standby| Tree::open(&standby.dir).unwrap();
+        Self { tree: open(standby), witness: witness.map(open), aside: Some(TempDir::new()) }
+    }
+
+    fn kept(&self) -> Vec<Vec<u8>> {
+        let files = self.aside.as_ref().unwrap().read_dir().unwrap();
+        files.map(|file| fs::read(file.unwrap().path()).unwrap()).collect()
+    }
+}
+
+impl Target for Suspect {
+    fn scan(&mut self) -> io::Result<Checksums> {
+        Ok(Box::new(Scan::new(&self.tree, None)))
+    }
+
+    fn send(&mut self, change: Bytes) -> io::Result<()> {
+        Applier::new(self.tree.clone()).apply(&Change::decode(&change)?)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn compared(&mut self, _: u64) {}
+
+    fn ask_witness(&mut self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>> {
+        self.witness.as_ref().map(|witness| block_values(witness, path, &blocks)).unwrap_or_default()
+    }
+
+    fn keep_aside(&mut self, path: &RelativePath, blocks: Vec<u64>) -> io::Result<Result<(), String>> {
+        let Some(aside) = &self.aside else { return Ok(Err("it does not fit".into())) };
+        mirror::keep_aside(&self.tree, path, &blocks, aside).map(|_| Ok(()))
+    }
+}
+
+fn with_two_standbys() -> Option<(Primary, [Standby; 2])> {
+    let primary = Primary::new()?;
+    shell(&primary.at, "seq 50000 >f; touch -d @1 f");
+    let standbys = [Standby::of(&primary), Standby::of(&primary)];
+    Some((primary, standbys))
+}
+
+fn rot(dir: &Path) {
+    shell(dir, "echo x | dd of=f bs=1 seek=70000 conv=notrunc; touch -d @1 f");
+}
+
+fn content(dir: &Path) -> Vec<u8> {
+    fs::read(dir.join("f")).unwrap()
+}
+
+#[test]
+fn a_primary_that_is_outvoted_changes_nothing_even_in_a_file_that_is_behind() {
+    let Some((primary, [standby, witness])) = &with_two_standbys() else { return };
+    let good = content(&standby.dir);
+    rot(&primary.data);
+    shell(&primary.at, "echo more >>f");
+    witness.catch_up(primary);
+
+    assert!(mirror::refill(&primary.source, &mut Suspect::new(standby, Some(witness))).is_err());
+    assert_eq!(primary.source.damage(), Some(&Damage::Outvoted(RelativePath::new(b"f").unwrap(), Some(1))));
+    assert_eq!(content(&standby.dir), good);
+}
+
+#[test]
+fn an_outvoted_version_is_kept_and_one_that_is_only_behind_is_not() {
+    let Some((primary, [standby, witness])) = &with_two_standbys() else { return };
+    let target = &mut Suspect::new(standby, Some(witness));
+    shell(&primary.at, "echo y | dd of=f conv=notrunc");
+    witness.catch_up(primary);
+    mirror::refill(&primary.source, target).unwrap();
+    assert!(target.kept().is_empty());
+
+    shell(&primary.at, "touch -d @1 f");
+    rot(&standby.dir);
+    let outvoted = content(&standby.dir);
+    mirror::refill(&primary.source, target).unwrap();
+    assert_eq!(target.kept(), [outvoted]);
+    assert_eq!(content(&standby.dir), content(&primary.data));
+}
+
+#[test]
+fn without_a_witness_a_version_is_overwritten_only_once_it_is_kept() {
+    let Some((primary, [standby, _])) = &with_two_standbys() else { return };
+    let good = content(&standby.dir);
+    rot(&primary.data);
+
+    let unable = &mut Suspect { aside: None, ..Suspect::new(standby, None) };
+    assert!(mirror::refill(&primary.source, unable).unwrap_err().to_string().contains("no third copy"));
+    assert_eq!(content(&standby.dir), good);
+
+    let target = &mut Suspect::new(standby, None);
+    mirror::refill(&primary.source, target).unwrap();
+    assert_eq!(target.kept(), [good]);
+}
+
+#[test]
+fn of_a_large_file_only_the_blocks_are_kept_and_the_number_of_files_is_bounded() {
+    let [data, aside] = [TempDir::new(), TempDir::new()];
+    shell(&data, "mkdir d; seq 50000 >d/f; truncate -s 2G d/f");
+    let tree = Tree::open(&data).unwrap();
+    let keep = || mirror::keep_aside(&tree, &RelativePath::new(b"d/f").unwrap(), &[1], &aside);
+
+    let kept = keep().unwrap().unwrap();
+    let name = kept.file_name().unwrap().to_str().unwrap();
+    assert!(name.starts_with("d%f.") && name.ends_with(".blocks"), "{name}");
+    assert_eq!(kept.metadata().unwrap().len(), 128 << 10);
+    assert_eq!(keep().unwrap().unwrap(), kept);
+
+    shell(&aside, "touch {1..999}");
+    assert!(keep().is_err());
+}
