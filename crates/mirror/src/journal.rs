@@ -1,6 +1,6 @@
 //! The recent changes of a copy, shared between the thread that makes them and the tasks that send them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,6 +22,9 @@ const LINGER: Duration = Duration::from_millis(4);
 /// With less room than this on the standbys, a writer does not rely on an estimate.
 const LOW_ROOM: Room = Room { bytes: 1 << 20, files: 16 };
 
+/// About as many changes as the ring can hold.
+const MOST_DELETIONS: usize = 1 << 16;
+
 /// A [`Ring`] with readers.
 #[derive(Debug)]
 pub struct Journal {
@@ -41,6 +44,8 @@ struct State {
     readers: BTreeMap<u64, Follower>,
     /// The sum of what the service's changes may have taken of each disk.
     spent: Room,
+    /// The latest changes that have freed space: the number of each, and how many bytes.
+    deletions: VecDeque<(u64, u64)>,
     min_copies: usize,
     /// For readers that have just been refilled.
     allowance: Allowance,
@@ -100,6 +105,7 @@ impl Journal {
             urgent: 0,
             readers: BTreeMap::new(),
             spent: Room::default(),
+            deletions: VecDeque::new(),
             min_copies: 1,
             allowance: Allowance::default(),
         };
@@ -202,10 +208,26 @@ impl Journal {
         self.state.lock().has_room_for(cost)
     }
 
-    /// Call it after the change is appended, so that no measurement can claim to include it too early.
-    pub(crate) fn spend(&self, cost: Room) {
+    /// Notes what the last change has taken and freed. Call it after the change is appended, so that no
+    /// measurement can claim to include it too early.
+    pub(crate) fn account(&self, cost: Room, freed_bytes: u64) {
         let mut state = self.state.lock();
         state.spent = state.spent.plus(cost);
+
+        if freed_bytes > 0 {
+            if state.deletions.len() == MOST_DELETIONS {
+                state.deletions.pop_front();
+            }
+            let number = state.ring.head().number;
+            state.deletions.push_back((number, freed_bytes));
+        }
+    }
+
+    /// Whether the service has freed more than it has written after this position.
+    pub fn has_shrunk_after(&self, position: Position) -> bool {
+        let state = self.state.lock();
+        let later = state.deletions.iter().filter(|(number, _)| *number > position.number);
+        later.map(|(_, bytes)| bytes).sum::<u64>() > state.ring.bytes_after(position.number)
     }
 
     /// The estimate of the standbys' room knows nothing of overwrites and deletions. So before it can make a write
@@ -263,7 +285,10 @@ impl Reader {
 
     /// Notes whether responses wait for the copy. A new reader counts as needed.
     pub fn set_needed(&self, is_needed: bool) {
-        self.update(|follower| follower.is_needed = is_needed);
+        self.update(|follower| {
+            follower.is_needed = is_needed;
+            follower.is_joining &= !is_needed;
+        });
     }
 
     /// Has all changes so far sent. Once the copy has applied them, its room can be [noted](Self::measured).

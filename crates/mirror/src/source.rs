@@ -145,6 +145,7 @@ impl Source {
             return Err(Errno::NOSPC.into());
         }
 
+        let gain = space::gain(&change, applier).unwrap_or(0);
         let result = applier.attempt(&change);
         let fault = match (&result, &mut change.operation) {
             (Err(Failure::Refused(error) | Failure::Short(_, error)), _) if is_disk_fault(error) => {
@@ -167,7 +168,7 @@ impl Source {
             dirty.note(&change, applier);
         }
         self.journal.append(self.epoch, change.encode());
-        self.journal.spend(cost);
+        self.journal.account(cost, gain);
         result
     }
 

@@ -1,6 +1,7 @@
 //! What a change takes of a disk.
 
 use std::io;
+use std::os::unix::fs::MetadataExt;
 
 use rustix::fs::FallocateFlags;
 use standby::Room;
@@ -41,4 +42,19 @@ pub(crate) fn is_in_place(change: &Change<'_>, applier: &mut Applier) -> io::Res
     };
     let inode = applier.inode(&change.path)?;
     Ok(next_data(inode.file()?, range.clone())? == Some(range))
+}
+
+/// The bytes that a change is about to free.
+pub(crate) fn gain(change: &Change<'_>, applier: &mut Applier) -> io::Result<u64> {
+    if !matches!(change.operation, Operation::Remove | Operation::Edit(Edit::Resize(_))) {
+        return Ok(0);
+    }
+
+    let found = applier.inode(&change.path)?.metadata()?;
+    let allocated = found.blocks() * 512;
+    Ok(match change.operation {
+        Operation::Edit(Edit::Resize(size)) => allocated.saturating_sub(size),
+        _ if found.nlink() == 1 => allocated,
+        _ => 0,
+    })
 }

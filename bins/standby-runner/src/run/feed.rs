@@ -19,10 +19,16 @@ use crate::replica::{BACKUP_TOO_SLOW, unexpected};
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 const REVIEW_EVERY: Duration = Duration::from_millis(200);
 
-pub(super) async fn standby(node: &Arc<Node>, hello: Hello, mut stream: Stream) -> io::Result<()> {
+pub(super) async fn standby(node: &Arc<Node>, mut hello: Hello, mut stream: Stream) -> io::Result<()> {
     // A standby can read the record before the primary that wrote it is ready.
     let _ = timeout(SILENCE, node.term.subscribe().wait_for(Option::is_some)).await;
     let Some(term) = node.term() else { return stream.sender.refuse("it is not the primary").await };
+
+    let has_shrunk = hello.position.is_some_and(|position| term.journal.has_shrunk_after(position));
+    if node.ask(|machine| machine.is_stuck_before_deletions(hello.copy, has_shrunk)) {
+        hello.position = None;
+    }
+
     let id = match node.update(|machine| machine.attach(hello.clone())) {
         Ok(id) => id,
         Err(why) => return stream.sender.refuse(why).await,

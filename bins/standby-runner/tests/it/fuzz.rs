@@ -85,3 +85,20 @@ fn version_1_has_these_bytes() {
     ];
     assert_eq!(frame(&replies), [0, 0, 0, 10, 0, 1, 9, 2, 3, 0, 0, 4, 7, 0]);
 }
+
+#[test]
+fn revision_1_adds_these_bytes() {
+    let path = RelativePath::root;
+    let orders = [
+        Order::Measure,
+        Order::Blocks { path: path(), blocks: vec![5] },
+        Order::Keep { path: path(), blocks: vec![] },
+    ];
+    assert_eq!(frame(&orders), [0, 0, 0, 8, 8, 9, 0, 1, 5, 10, 0, 0]);
+    let replies = [
+        Reply::Room(standby::Room { bytes: 2, files: 3 }),
+        Reply::Blocks(vec![Some(4), None]),
+        Reply::Kept(Ok(())),
+    ];
+    assert_eq!(frame(&replies), [0, 0, 0, 10, 5, 2, 3, 6, 2, 1, 4, 0, 7, 0]);
+}

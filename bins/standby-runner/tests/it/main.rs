@@ -22,6 +22,7 @@ mod harness;
 mod pause;
 mod services;
 mod sick_machines;
+mod space;
 mod starting;
 mod status;
 mod stores;

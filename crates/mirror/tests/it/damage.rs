@@ -1,6 +1,8 @@
 //! A refill that meets a difference which no change explains.
 
+use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::process::Command;
 use std::{fs, io};
 
 use bytes::Bytes;
@@ -128,4 +130,68 @@ fn of_a_large_file_only_the_blocks_are_kept_and_the_number_of_files_is_bounded()
 
     shell(&aside, "touch {1..999}");
     assert!(keep().is_err());
+}
+
+/// A Btrfs in a file. It answers a read with EIO where the data does not match its checksum.
+struct Btrfs(TempDir);
+
+impl Btrfs {
+    /// `None` where the test must be skipped.
+    fn new() -> Option<Self> {
+        let is_known = fs::read_to_string("/proc/filesystems").unwrap().contains("btrfs");
+        let dir = (is_known && testkit::can_mount()).then(TempDir::new)?;
+        let make = "truncate -s 120M image && mkfs.btrfs -q image && losetup -f";
+        let made = Command::new("sh").args(["-c", make]).current_dir(&*dir).output().unwrap();
+        made.status.success().then_some(Self(dir))
+    }
+
+    fn mount(&self, at: &Path) {
+        shell(&self.0, &format!("mount -o loop image '{}'", at.display()));
+    }
+
+    /// Spoils the place at which the file `f` has this line.
+    fn spoil(&self, mounted: &Path, line: &str) {
+        shell(mounted, "sync -f .");
+        let found =
+            Command::new("grep").args(["-abxF", line, "image"]).current_dir(&*self.0).output().unwrap();
+        let image = fs::File::options().write(true).open(self.0.join("image")).unwrap();
+        for place in String::from_utf8(found.stdout).unwrap().lines() {
+            image.write_all_at(b"x", place.split(':').next().unwrap().parse().unwrap()).unwrap();
+        }
+        shell(mounted, "dd if=f iflag=nocache count=0; ! cat f >/dev/null");
+    }
+}
+
+#[test]
+fn a_standby_is_repaired_where_it_cannot_read() {
+    let Some(disk) = Btrfs::new() else { return };
+    let Some(primary) = &Primary::new() else { return };
+    shell(&primary.at, "seq -f 'line %g' 30000 >f");
+    let standby = Standby::empty();
+    disk.mount(&standby.dir);
+    standby.refill(primary, drop);
+
+    // The last line is in a part of a page.
+    for line in ["line 10000", "line 30000"] {
+        disk.spoil(&standby.dir, line);
+        assert_eq!(standby.verify(primary, || {}).as_deref(), Some("./f"));
+        standby.refill(primary, drop);
+        standby.assert_mirrors(primary);
+    }
+    assert_eq!(primary.source.damage(), None);
+}
+
+#[test]
+fn a_block_that_the_primary_cannot_read_is_noticed_and_left_on_the_standby() {
+    let Some(disk) = Btrfs::new() else { return };
+    let Some(primary) = &Primary::prepared(|data| disk.mount(data)) else { return };
+    shell(&primary.at, "seq -f 'line %g' 30000 >f; dd if=f iflag=nocache count=0");
+    let standby = Standby::of(primary);
+    let good = content(&standby.dir);
+    disk.spoil(&primary.data, "line 10000");
+
+    assert!(fs::read(primary.at.join("f")).is_err());
+    assert_eq!(primary.source.damage(), Some(&Damage::Unreadable(RelativePath::new(b"f").unwrap())));
+    standby.refill(primary, drop);
+    assert_eq!(content(&standby.dir), good);
 }

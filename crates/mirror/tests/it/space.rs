@@ -55,3 +55,14 @@ fn a_full_standby_that_is_needed_stops_growth_and_nothing_else() {
     standby.set_needed(false);
     table.write_all_at(b"x", 1 << 20).unwrap();
 }
+
+#[test]
+fn the_journal_tells_whether_the_files_have_shrunk() {
+    let Some(primary) = &Primary::new() else { return };
+    shell(&primary.at, "head -c 1M /dev/zero | tee a >b");
+    let before = primary.journal.head();
+    shell(&primary.at, "head -c 1500K /dev/zero >c; rm a");
+    assert!(!primary.journal.has_shrunk_after(before));
+    shell(&primary.at, "truncate -s 0 b");
+    assert!(primary.journal.has_shrunk_after(before));
+}

@@ -114,3 +114,14 @@ fn a_report_from_before_a_failed_refill_does_not_count_as_intact() {
     machine.detach(first);
     assert_eq!(step(machine, 0).links[&second], Duty::Wait);
 }
+
+#[test]
+fn only_a_full_copy_outside_the_set_is_refilled_to_get_to_deletions() {
+    let machine = &mut primary(&[0, 1]);
+    let full = Local { has_room: false, ..local(Integrity::Intact, 0) };
+    hear(machine, 1, full);
+    hear(machine, 2, full);
+    hear(machine, 3, local(Integrity::Intact, 0));
+    assert_eq!([1, 2, 3].map(|copy| machine.is_stuck_before_deletions(Id(copy), true)), [false, true, false]);
+    assert!(!machine.is_stuck_before_deletions(Id(2), false));
+}

@@ -1,0 +1,50 @@
+//! Disks that fill up.
+
+use std::fs;
+
+use rustix::mount::{MountFlags, UnmountFlags};
+
+use crate::harness::Group;
+
+/// A group whose primary has the largest disk.
+struct SmallDisks(Group);
+
+impl SmallDisks {
+    async fn up() -> Self {
+        let group = Group::new();
+        for (machine, size) in [c"size=16m", c"size=8m", c"size=6m"].into_iter().enumerate() {
+            let state = group.dir.join(format!("state{machine}"));
+            fs::create_dir(&state).unwrap();
+            rustix::mount::mount("small", &state, "tmpfs", MountFlags::empty(), size).unwrap();
+        }
+        Self(group.up().await)
+    }
+}
+
+impl Drop for SmallDisks {
+    fn drop(&mut self) {
+        for machine in 0..3 {
+            let _ = rustix::mount::unmount(self.0.dir.join(format!("state{machine}")), UnmountFlags::DETACH);
+        }
+    }
+}
+
+#[tokio::test]
+async fn when_the_data_outgrows_the_disks_reads_go_on_and_deleting_heals_the_group() {
+    needs_fuse!();
+    let disks = SmallDisks::up().await;
+    let group = &disks.0;
+    group.ask(0, "put a 1").await;
+    let file = |n: usize| group.mount(0).join(n.to_string());
+
+    let (count, error) = (0..100).find_map(|n| Some((n, fs::write(file(n), [1; 200_000]).err()?))).unwrap();
+    assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
+    assert!(count > 35, "the fullest standby is not needed, but only {count} files fit");
+    assert_eq!(group.ask(0, "get a").await, "1");
+    let (_, status) = group.status("too few standbys have room").await;
+    assert!(!status.contains("partial"), "{status}");
+
+    (0..count).for_each(|n| fs::remove_file(file(n)).unwrap());
+    fs::write(file(0), [1; 200_000]).unwrap();
+    assert_eq!(group.whole().await, 0);
+}
