@@ -37,8 +37,12 @@ pub fn keep_aside(
     let size = inode.metadata()?.len();
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
 
-    let room = room_in(directory, tree)?;
-    let is_whole = size < room.min(LARGEST_WHOLE_FILE);
+    // Half of the disk's room stays for the service.
+    let used = used_by(directory)?;
+    let room = MOST_BYTES.saturating_sub(used).min(tree.room()?.bytes / 2);
+
+    // A refill may depend on keeping some blocks, as after a power cut, so whole files must leave room for that.
+    let is_whole = size < room.min(LARGEST_WHOLE_FILE) && used + size <= MOST_BYTES / 2;
     let blocks = if is_whole { (0..size.div_ceil(BLOCK)).collect() } else { blocks.to_vec() };
     if !is_whole && (blocks.is_empty() || blocks.len() as u64 * BLOCK > room) {
         return Err(io::Error::new(io::ErrorKind::StorageFull, "it does not fit"));
@@ -56,17 +60,16 @@ pub fn keep_aside(
     Ok(Some(kept))
 }
 
-/// The bytes that may be added. Half of the disk's room stays for the service.
-fn room_in(directory: &Path, tree: &Tree) -> io::Result<u64> {
+/// Too many files count as all of the bytes.
+fn used_by(directory: &Path) -> io::Result<u64> {
     let mut used = 0;
     for (count, entry) in directory.read_dir()?.enumerate() {
         if count + 1 >= MOST_FILES {
-            return Ok(0);
+            return Ok(MOST_BYTES);
         }
         used += entry?.metadata()?.blocks() * 512;
     }
-
-    Ok(MOST_BYTES.saturating_sub(used).min(tree.room()?.bytes / 2))
+    Ok(used)
 }
 
 /// Leaves a hole for a block that cannot be read. Returns a checksum of what it has copied.

@@ -161,3 +161,18 @@ fn a_primary_that_cannot_read_a_block_does_not_pass_a_stale_one_as_current() {
     let behind = Dispute { primary: None, target: Some(1), witness: None, is_explained: true };
     assert_eq!(behind.repair(), Repair::Stop);
 }
+
+#[test]
+fn the_good_version_is_kept_when_the_majority_is_wrong() {
+    histories(|world| {
+        let [refilled, _] = world.standbys();
+        for at in [world.primary(), refilled] {
+            world.file(at).block = Block::Rotten;
+        }
+        world.verify();
+        world.require(
+            world.hosts.iter().all(|host| host.disk.file.block == Block::Rotten),
+            "the majority to win",
+        );
+    });
+}
