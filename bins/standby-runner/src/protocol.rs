@@ -128,6 +128,9 @@ pub struct Details {
     pub service: Option<ServiceDetails>,
     /// A client has found that the service does not listen, long after its start.
     pub service_refuses: bool,
+    /// The service's writes fail, because too few standbys have room for them.
+    #[serde(default)]
+    pub standbys_are_full: bool,
     pub reaches_store: bool,
     /// Its `--lock`, without secrets. Version 0.3 does not send it.
     #[serde(default)]

@@ -76,6 +76,10 @@ class Group:
         """The primary that the last `status` named, then the others."""
         return sorted(self.machines, key=lambda machine: f"{machine.address}:{RUNNERS}" != self.said["primary"])
 
+    def verify(self) -> None:
+        """Has the copies compared now. It is no error if they differ."""
+        self._call("verify", *self._secret)
+
     def switch_over(self) -> None:
         self._must("switchover", *self._secret)
 

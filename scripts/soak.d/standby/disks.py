@@ -78,6 +78,15 @@ def damage(data: Path, safe: dict[Path, os.stat_result], rng: random.Random) -> 
             os.utime(path, ns=(now.st_atime_ns, now.st_mtime_ns))
 
 
+def rot(path: Path, rng: random.Random) -> None:
+    """Zeroes one sector, and keeps the size and the mtime."""
+    facts = path.stat()
+    with path.open("r+b") as file:
+        file.seek(rng.randrange(facts.st_size // 512) * 512)
+        file.write(bytes(512))
+    os.utime(path, ns=(facts.st_atime_ns, facts.st_mtime_ns))
+
+
 def fill(ballast: Path) -> None:
     """Lets this file take all space that is free."""
     try:

@@ -1,5 +1,6 @@
 """The faults: losses of one machine, during which writes must resume, and disasters, after which they must."""
 
+import contextlib
 import itertools
 import random
 import signal
@@ -27,11 +28,28 @@ WAYS = [
 POWER_CUT, STORE_AWAY, SECOND_FAULT = DISASTERS = ["all lose power", "the store is away", "second fault during a refill"]
 # Each of these takes up to a minute, so a short run leaves them out.
 SLOW_LINK, ROLLED_BACK, ONE_STAYS_OFF = ["standby with a slow link", "rolled back, and first to start", "all lose power, one stays off"]
-SICKNESSES = ["primary with a hung disk", "standby with a hung disk", SLOW_LINK, ROLLED_BACK, ONE_STAYS_OFF]
+SICKNESSES = [f"{role} with a {way}" for role in ("primary", "standby") for way in ("hung disk", "rotten file")]
+SICKNESSES += [SLOW_LINK, ROLLED_BACK, ONE_STAYS_OFF]
 KINDS = [f"{role} {way}" for role in ("primary", "standby") for way in WAYS] + DISASTERS + SICKNESSES
 LOSSES_PER_ROUND_OF_DISASTERS = 70
 LOSSES_PER_ROUND_OF_SICKNESSES = 50
 SLOW_LINK_BYTES_PER_SECOND = 50_000
+
+
+def rot(cluster: Cluster, victim: Machine, rng: random.Random) -> None:
+    """Returns once the good file is back on all machines."""
+    files = [data / "bulk" for data in cluster.copies().values()]
+    good = files[0].read_bytes()
+
+    def not_repaired() -> str | None:
+        with contextlib.suppress(FileNotFoundError):
+            if all(file.read_bytes() == good for file in files):
+                return None
+        return f"the rotten file of {victim.name} is not repaired"
+
+    disks.rot(cluster.group.data(victim) / "bulk", rng)
+    cluster.group.verify()
+    cluster.wait(not_repaired, every=0.3)
 
 
 def lose(cluster: Cluster, victim: Machine, way: str, rng: random.Random) -> None:
@@ -61,6 +79,8 @@ def lose(cluster: Cluster, victim: Machine, way: str, rng: random.Random) -> Non
             cluster.wipe(victim)
         case "with a full disk":
             cluster.fill_disk(victim)
+        case "with a rotten file":
+            rot(cluster, victim, rng)
         case "with a hung disk":
             cluster.hang_disk(victim)
         case _:

@@ -43,6 +43,9 @@ pub(super) fn advice(survey: &Survey, store: &StoreMembers) -> Result<String, St
             "The service cannot write: make room on the disk of {}, and of the others.",
             primary.address
         ))
+    } else if primary.standbys_are_full {
+        let standbys: Vec<_> = primary.standbys.iter().map(|standby| standby.address.as_str()).collect();
+        Err(format!("The service cannot write: make room on the disk of {}.", standbys.join(" or ")))
     } else if let Some(sentence) = service_trouble(primary) {
         Err(sentence)
     } else if let Some(sentence) = failover_trouble(survey) {
@@ -131,8 +134,9 @@ pub(super) fn difference(primary: &Details) -> Option<String> {
         format!("The copy of {standby} differed at {path}, and is being refilled: check its disk.")
     } else {
         format!(
-            "No standby agrees with the primary, so all copies are kept: look at {path} on each machine, stop the \
-             runner where it is wrong, move its state directory away, and start it again."
+            "No standby agrees with the primary, so all copies are kept: unless two standbys agree and take over in a \
+             moment, look at {path} on each machine, stop the runner where it is wrong, move its state directory away, \
+             and start it again."
         )
     })
 }
@@ -226,6 +230,7 @@ mod tests {
             advice_after(|all| all[0].service_refuses = true).unwrap_err().contains("check --port on m0")
         );
         assert!(advice_after(|all| all[1].report.local.has_room = false).unwrap_err().contains("disk of m1"));
+        assert!(advice_after(|all| all[0].standbys_are_full = true).unwrap_err().contains("cannot write"));
         assert!(advice_after(|all| all[1].reaches_store = false).is_err());
     }
 

@@ -42,6 +42,7 @@ pub(super) async fn take_turns(node: Arc<Node>) {
 async fn forget_last_term(node: &Node) {
     node.solved(Topic::Quorum);
     node.solved(Topic::Ports);
+    node.solved(Topic::Room);
     tokio::time::sleep(Duration::from_secs(300)).await;
     node.solved(Topic::Service);
 }

@@ -277,6 +277,7 @@ impl Node {
             service: Some(self.service_details()),
             service_refuses: self.service().is_some_and(|service| *service.refuses.lock())
                 && self.has_problem(Topic::Service),
+            standbys_are_full: self.term().is_some_and(|term| term.journal.are_standbys_full()),
             reaches_store: !self.has_problem(Topic::Store),
             store: Some(self.config.lock.address()),
             problems,
