@@ -19,6 +19,7 @@ pub mod app;
 mod commands;
 mod config;
 mod copy;
+mod mount_name;
 mod peer;
 pub mod protocol;
 mod reached;

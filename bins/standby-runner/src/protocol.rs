@@ -139,6 +139,22 @@ pub struct Details {
     pub standbys: Vec<StandbyDetails>,
 }
 
+impl Details {
+    /// Version 0.3 says only whether the service has been started.
+    pub(crate) fn service_state(&self) -> ServiceState {
+        match &self.service {
+            Some(service) => service.state,
+            None if self.service_runs => ServiceState::Working,
+            None => ServiceState::Stopped,
+        }
+    }
+
+    /// The version that began to send [`ServiceDetails`] is the first that keeps a pause.
+    pub(crate) fn knows_pause(&self) -> bool {
+        self.service.is_some()
+    }
+}
+
 /// A standby as the primary sees it. The lag is a number of changes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StandbyDetails {

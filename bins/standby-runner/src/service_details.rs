@@ -2,8 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::Details;
-
 /// The service on one machine.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -40,20 +38,4 @@ pub enum ServiceState {
     #[default]
     #[serde(other)]
     Stopped,
-}
-
-impl Details {
-    /// Version 0.3 says only whether the service has been started.
-    pub(crate) fn service_state(&self) -> ServiceState {
-        match &self.service {
-            Some(service) => service.state,
-            None if self.service_runs => ServiceState::Working,
-            None => ServiceState::Stopped,
-        }
-    }
-
-    /// The version that began to send [`ServiceDetails`] is the first that keeps a pause.
-    pub(crate) fn knows_pause(&self) -> bool {
-        self.service.is_some()
-    }
 }

@@ -4,10 +4,9 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::{fmt, io};
 
-use crate::damage::Damage;
 use crate::path::RelativePath;
 use crate::scan::{BLOCK, Checksum, Checksums, INODE_COST, Scan, value_of};
-use crate::source::Source;
+use crate::source::{Damage, Source};
 use crate::tree::InodeId;
 
 /// A place where the copies differ.

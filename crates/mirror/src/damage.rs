@@ -1,40 +1,22 @@
 //! Tells damage from lag before a refill overwrites a block.
 
+use std::io;
 use std::ops::Range;
-use std::{fmt, io};
 
 use standby::{Dispute, Repair};
 
 use crate::compare::{Difference, compare};
 use crate::dirty::Dirty;
 use crate::path::RelativePath;
-use crate::refill::Target;
 use crate::scan::{BLOCK, Links, Scan, value_of};
-use crate::source::{Source, Tracker};
+use crate::source::{Damage, Source, Tracker};
+use crate::target::Target;
 use crate::tree::InodeId;
 
 /// The witness is asked about this many blocks at once.
 const BLOCKS_AT_ONCE: usize = 32;
 /// More blocks of one file are not named to the target, since they would not fit into what it keeps aside.
 const MOST_KEPT_BLOCKS: usize = (crate::aside::MOST_BYTES / BLOCK) as usize + 1;
-
-/// What is wrong with the primary's own copy.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Damage {
-    /// The disk cannot read a block of this file.
-    Unreadable(RelativePath),
-    /// Two other copies agree on another version of this file, and of this block if one is named.
-    Outvoted(RelativePath, Option<u64>),
-}
-
-impl fmt::Display for Damage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreadable(path) => write!(f, "the primary's disk cannot read a block of {path}"),
-            Self::Outvoted(path, _) => write!(f, "two copies agree against the primary at {path}"),
-        }
-    }
-}
 
 /// Finds what a refill has to copy. Nothing is changed, except that the target may keep files aside.
 pub(crate) fn differences(

@@ -6,48 +6,23 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use standby::{Pace, Urgency};
 
 use crate::change::Change;
 use crate::copy::Copier;
-use crate::damage::{Damage, differences};
+use crate::damage::differences;
 use crate::dirty::Dirty;
 use crate::journal::Reader;
 use crate::path::RelativePath;
-use crate::scan::{Checksums, Links};
-use crate::source::{Frozen, Source, Tracker};
+use crate::scan::Links;
+use crate::source::{Damage, Frozen, Source, Tracker};
+use crate::target::Target;
 
 /// A round is the last one if it stays within these.
 const LAST_ROUND_BYTES: usize = 8 << 20;
 const LAST_ROUND_TIME: Duration = Duration::from_millis(100);
 /// The pause between rounds that must not try to be the last one.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
-
-/// The copy that is refilled.
-pub trait Target {
-    /// Starts a [`Scan`](crate::Scan) of it.
-    fn scan(&mut self) -> io::Result<Checksums>;
-    /// Has it apply an encoded change.
-    fn send(&mut self, change: Bytes) -> io::Result<()>;
-    /// Waits until it has applied all changes, and written them to disk.
-    fn flush(&mut self) -> io::Result<()>;
-    /// Reports progress.
-    fn compared(&mut self, bytes: u64);
-    /// The [`block_values`](crate::block_values) of a third copy, once it has every change so far. Empty if there
-    /// is none.
-    fn ask_witness(&mut self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>>;
-    /// Has it [keep a file aside](crate::keep_aside). The inner error says why it could not.
-    fn keep_aside(&mut self, path: &RelativePath, blocks: Vec<u64>) -> io::Result<Result<(), String>>;
-    /// Decides whether the service is slowed down for it. Asked again for each round.
-    fn urgency(&self) -> Urgency {
-        Urgency::Needed
-    }
-    /// The service changes its files faster than the target takes them. An error ends the refill.
-    fn falls_behind(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
 
 /// Refills the target. Once it has applied what was sent, it is at the position of the reader.
 pub fn refill(source: &Source, target: &mut impl Target) -> io::Result<Reader> {

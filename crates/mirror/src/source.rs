@@ -1,9 +1,9 @@
 //! The primary's copy: each change is applied, numbered and queued as one step.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
+use std::{fmt, io};
 
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
@@ -11,7 +11,6 @@ use standby::{Allowance, Brake};
 
 use crate::apply::{self, Applier, Failure};
 use crate::change::{Attributes, Change, Edit, Operation};
-use crate::damage::Damage;
 use crate::dirty::Dirty;
 use crate::journal::Journal;
 use crate::path::RelativePath;
@@ -25,6 +24,24 @@ pub enum Fault {
     Untracked(io::Error),
     /// The disk failed, and may have lost earlier changes.
     Disk(io::Error),
+}
+
+/// What is wrong with the primary's own copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Damage {
+    /// The disk cannot read a block of this file.
+    Unreadable(RelativePath),
+    /// Two other copies agree on another version of this file, and of this block if one is named.
+    Outvoted(RelativePath, Option<u64>),
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreadable(path) => write!(f, "the primary's disk cannot read a block of {path}"),
+            Self::Outvoted(path, _) => write!(f, "two copies agree against the primary at {path}"),
+        }
+    }
 }
 
 /// The directory of a primary during one epoch.

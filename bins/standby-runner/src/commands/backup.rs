@@ -8,9 +8,9 @@ use mirror::{Change, Tree};
 
 use super::group::{Group, say};
 use crate::config::Config;
+use crate::mount_name::mount_name;
 use crate::protocol::{self, Call, Order, Reply};
 use crate::replica::{BACKUP_TOO_SLOW, Replica, unexpected};
-use crate::run::mount_name;
 
 pub(crate) async fn run(config: &Config, dir: &Path) -> anyhow::Result<()> {
     let (group, dir) = (Group::find(config).await?, crate::copy::real_path(dir)?);

@@ -9,8 +9,8 @@ use supervise::{Boottime, Io, Status};
 
 use super::group::{Group, say};
 use crate::config::{Config, LOCK_VARIABLE};
+use crate::mount_name::mount_name;
 use crate::protocol::Call;
-use crate::run::mount_name;
 
 /// `EX_TEMPFAIL` of sysexits.
 const NOT_PRIMARY: u8 = 75;

@@ -192,7 +192,7 @@ async fn admit(node: &Node, client: &Client) -> Option<Admitted> {
     loop {
         node.until(|plan| plan.serve).await;
         if let Some((term, service)) = node.term().zip(node.service())
-            && service.readiness.admits_clients(node)
+            && service.readiness.admits_clients(node.health.borrow().check.as_ref(), &node.run.ports)
         {
             let connection = service.traffic.open();
             let connected = connect(&port.service, &header).await;

@@ -6,20 +6,10 @@ use std::time::Duration;
 
 use standby::{Resignation, SILENCE};
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 
 use super::node::Node;
-use super::term::Term;
-use super::traffic::Traffic;
+use super::term::{Jobs, Term};
 use crate::peer::Stream;
-
-/// The commands that run on the mount of one term.
-#[derive(Default)]
-pub(super) struct Jobs {
-    running: Traffic,
-    /// Has their callers kill them.
-    over: CancellationToken,
-}
 
 impl Jobs {
     /// Waits for the commands that are running, for as long as the reason to resign allows.

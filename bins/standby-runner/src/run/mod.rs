@@ -40,7 +40,6 @@ use tokio::task::JoinSet;
 use crate::config::Config;
 use crate::copy::LocalCopy;
 use crate::store::Store;
-pub(crate) use mount_point::mount_name;
 use node::Node;
 
 /// How long the last sync may take before the shutdown is reported as late.

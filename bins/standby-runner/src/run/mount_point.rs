@@ -7,17 +7,11 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use daemon::Failure;
 use mirror::{Journal, Mount, Source, Tree};
-use standby::{Position, Record};
+use standby::Position;
 use supervise::User;
 
 use crate::copy::{is_empty, real_path};
-
-const NAME: &str = "standby-runner";
-
-/// The name of the present primary's mount, by which `exec` finds it.
-pub(crate) fn mount_name(record: &Record) -> String {
-    format!("{NAME}:{}:{}", record.group.0, record.epoch)
-}
+use crate::mount_name::PREFIX;
 
 /// Returns the real path. Every machine tries a mount at its start, so that none finds out in a failover that it
 /// cannot.
@@ -34,14 +28,14 @@ pub(super) fn prepare(path: &Path, state_dir: &Path) -> anyhow::Result<PathBuf> 
     ensure!(is_apart, refused("and the state directory lie inside one another: choose separate directories"));
     std::fs::create_dir_all(&path).with_context(|| format!("cannot create the directory {shown}"))?;
     let is_taken =
-        mirror::mounts()?.iter().any(|(name, at)| *at == path && name.to_string_lossy().starts_with(NAME));
+        mirror::mounts()?.iter().any(|(name, at)| *at == path && name.to_string_lossy().starts_with(PREFIX));
     ensure!(!is_taken, refused("is in use by another runner: stop that one, or choose another directory"));
     let hidden = "is not empty, and the mount would hide its files: move them away; if they are the service's \
                   data, `standby-runner init --from` copies them into the group";
     ensure!(is_empty(&path)?, refused(hidden));
     let nothing = Source::new(Tree::open(&path)?, Journal::new(Position { epoch: 0, number: 0 }), 0, drop);
     nothing.close();
-    mount(nothing, &path, NAME, None)?;
+    mount(nothing, &path, PREFIX, None)?;
     Ok(path)
 }
 

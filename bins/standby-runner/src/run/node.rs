@@ -13,7 +13,6 @@ use rustix::process::geteuid;
 use standby::{Gate, Id, LinkId, Machine, Plan, Record};
 use tokio::sync::{Notify, watch};
 
-use super::preflight::Findings;
 use super::term::{Service, Term};
 use super::traffic::Traffic;
 use crate::config::{Config, RunConfig, Tuning};
@@ -50,6 +49,13 @@ pub(super) struct Counters {
     pub(super) differences: Counter,
     pub(super) connections: Counter,
     pub(super) timeouts: Counter,
+}
+
+/// What a standby has found that would keep the service from starting.
+#[derive(Clone, Default)]
+pub(super) struct Findings {
+    pub(super) obstacle: Option<String>,
+    pub(super) taken_addresses: Vec<String>,
 }
 
 pub(super) struct Node {

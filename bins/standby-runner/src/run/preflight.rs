@@ -13,7 +13,7 @@ use supervise::User;
 use tokio::time::sleep;
 
 use super::hazards;
-use super::node::Node;
+use super::node::{Findings, Node};
 use crate::config::Port;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -21,13 +21,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LONGEST_SHEBANG: u64 = 256;
 /// The bits of `CAP_SETGID` and `CAP_SETUID`.
 const CHANGE_USER: u64 = (1 << 6) | (1 << 7);
-
-/// The result of the last look.
-#[derive(Clone, Default)]
-pub(super) struct Findings {
-    pub(super) obstacle: Option<String>,
-    pub(super) taken_addresses: Vec<String>,
-}
 
 pub(super) async fn keep_inspecting(node: Arc<Node>) {
     loop {

@@ -1,13 +1,8 @@
 //! Tells a service that works from one that has only been started.
 
-use std::convert::Infallible;
-
 use runner::health::HealthCheck;
-use standby::Machine;
 use tokio::sync::watch;
 
-use super::hazards;
-use super::node::{Node, Topic};
 use crate::config::Port;
 use crate::protocol::ServiceState;
 
@@ -48,34 +43,15 @@ impl Readiness {
         }
     }
 
-    /// Tells the state machine when the service has begun to work.
-    pub(super) async fn watch(&self, node: &Node) -> Infallible {
-        let mut signs = self.0.subscribe();
-        let looked = async {
-            hazards::until_listening(&node.run.ports).await;
-            self.listens();
-            std::future::pending().await
-        };
-        tokio::select! {
-            () = looked => {}
-            _ = signs.wait_for(|signs| signs.has_passed && signs.listens) => {}
-        }
-
-        node.update(Machine::service_works);
-        node.solved(Topic::Service);
-        std::future::pending().await
-    }
-
     /// New clients wait until the check has passed once. The exception is a check that is itself such a client,
     /// since it would wait for its own success.
-    pub(super) fn admits_clients(&self, node: &Node) -> bool {
-        self.has_passed()
-            || node
-                .health
-                .borrow()
-                .check
-                .as_ref()
-                .is_some_and(|check| names_public_port(check, &node.run.ports))
+    pub(super) fn admits_clients(&self, check: Option<&HealthCheck>, ports: &[Port]) -> bool {
+        self.has_passed() || check.is_some_and(|check| names_public_port(check, ports))
+    }
+
+    /// Returns once the service has passed its check and listens.
+    pub(super) async fn until_working(&self) {
+        let _ = self.0.subscribe().wait_for(|signs| signs.has_passed && signs.listens).await;
     }
 }
 

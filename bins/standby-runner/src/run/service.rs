@@ -1,5 +1,6 @@
 //! Mounts the files and runs the service, while this machine is the primary.
 
+use std::convert::Infallible;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use super::term::{Service, Term};
 use super::traffic::Traffic;
 use super::{hazards, mount_point};
 use crate::config::LOCK_VARIABLE;
+use crate::mount_name::mount_name;
 
 /// What ties the service to the lease.
 pub(super) struct Fence {
@@ -99,7 +101,7 @@ fn report(node: &Node, failure: Failure) {
 
 async fn mount(node: &Node, term: &Term) -> anyhow::Result<Mount> {
     let (source, path, user) = (term.source.clone(), node.run.mount.clone(), node.config.user.clone());
-    let name = mount_point::mount_name(&node.record().context("the record is unknown")?);
+    let name = mount_name(&node.record().context("the record is unknown")?);
     let mount = threads::blocking(move || mount_point::mount(source, &path, &name, user.as_ref())).await?;
     term.mount.get_or_init(|| mount.watch());
     Ok(mount)
@@ -191,9 +193,26 @@ async fn until_failure(node: &Node, term: &Term, service: &Service) -> Result<()
         }
         () = checks => Err(Failure::Other(anyhow!("the service failed its health check: the runner's log says how"))),
         error = until_unmounted(node, term) => Err(Failure::Other(error)),
-        never = service.readiness.watch(node) => match never {},
+        never = watch_start(node, &service.readiness) => match never {},
         never = hazards::watch(node) => match never {},
     }
+}
+
+/// Tells the state machine when the service has begun to work.
+async fn watch_start(node: &Node, readiness: &Readiness) -> Infallible {
+    let looked = async {
+        hazards::until_listening(&node.run.ports).await;
+        readiness.listens();
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = looked => {}
+        () = readiness.until_working() => {}
+    }
+
+    node.update(Machine::service_works);
+    node.solved(Topic::Service);
+    std::future::pending().await
 }
 
 /// Resigns when the mount is gone, and says so.

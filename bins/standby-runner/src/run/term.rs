@@ -10,7 +10,6 @@ use supervise::Child;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::jobs::Jobs;
 use super::link::Link;
 use super::readiness::Readiness;
 use super::traffic::Traffic;
@@ -31,6 +30,14 @@ pub(super) struct Term {
     pub(super) is_paused: Mutex<bool>,
     pub(super) jobs: Jobs,
     pub(super) verify: mpsc::Sender<VerifyRequest>,
+}
+
+/// The commands of `exec` that run on the mount of one term.
+#[derive(Default)]
+pub(super) struct Jobs {
+    pub(super) running: Traffic,
+    /// Has their callers kill them.
+    pub(super) over: CancellationToken,
 }
 
 /// One run of the service.

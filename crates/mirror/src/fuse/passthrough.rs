@@ -15,8 +15,7 @@ use super::nodes::{Name, Nodes, Place};
 use super::table::MountWatch;
 use crate::apply::{self, Failure, SET_GID};
 use crate::change::{Attributes, Edit, Operation};
-use crate::damage::Damage;
-use crate::source::Source;
+use crate::source::{Damage, Source};
 use crate::tree::{Inode, ctime, is_unreadable, read_at};
 
 const SET_UID: u32 = 0o4000;

@@ -1,0 +1,11 @@
+//! The names under which the mounts appear in the system's table.
+
+use standby::Record;
+
+/// How the names of all our mounts begin.
+pub(crate) const PREFIX: &str = "standby-runner";
+
+/// The name of the present primary's mount, by which `exec` finds it.
+pub(crate) fn mount_name(record: &Record) -> String {
+    format!("{PREFIX}:{}:{}", record.group.0, record.epoch)
+}

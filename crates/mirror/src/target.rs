@@ -1,0 +1,34 @@
+//! What a refill asks of the other machine.
+
+use std::io;
+
+use bytes::Bytes;
+use standby::Urgency;
+
+use crate::path::RelativePath;
+use crate::scan::Checksums;
+
+/// The copy that is refilled.
+pub trait Target {
+    /// Starts a [`Scan`](crate::Scan) of it.
+    fn scan(&mut self) -> io::Result<Checksums>;
+    /// Has it apply an encoded change.
+    fn send(&mut self, change: Bytes) -> io::Result<()>;
+    /// Waits until it has applied all changes, and written them to disk.
+    fn flush(&mut self) -> io::Result<()>;
+    /// Reports progress.
+    fn compared(&mut self, bytes: u64);
+    /// The [`block_values`](crate::block_values) of a third copy, once it has every change so far. Empty if there
+    /// is none.
+    fn ask_witness(&mut self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>>;
+    /// Has it [keep a file aside](crate::keep_aside). The inner error says why it could not.
+    fn keep_aside(&mut self, path: &RelativePath, blocks: Vec<u64>) -> io::Result<Result<(), String>>;
+    /// Decides whether the service is slowed down for it. Asked again for each round.
+    fn urgency(&self) -> Urgency {
+        Urgency::Needed
+    }
+    /// The service changes its files faster than the target takes them. An error ends the refill.
+    fn falls_behind(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
