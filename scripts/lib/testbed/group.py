@@ -60,6 +60,12 @@ class Group:
             own = ["--advertise", f"{machine.address}:{RUNNERS}", "--state-dir", str(self.state(machine))]
             machine.run("runner", str(self.program), "run", *common, *own, "--", *service)
 
+    def upgrade(self, machine: Machine, program: Path) -> None:
+        """Restarts a runner with another program, which also serves the commands from now on."""
+        machine.terminate("runner")
+        machine.run("runner", str(program), *machine.commands["runner"][1:])
+        self.program = program
+
     def trouble(self) -> str | None:
         """Asks `status`. Returns why no machine may be lost now."""
         done = self._call("status", *self._secret, "--json")

@@ -21,14 +21,14 @@ BULK_BYTES = 4 << 20
 
 
 class Cluster:
-    def __init__(self, run: Run, expiry: float) -> None:
+    def __init__(self, run: Run, expiry: float, first_program: Path) -> None:
         self.run, self.expiry, self.router, self.random = run, expiry, Router(), random.Random(run.seed)
         self.machines: list[Machine] = []
         for number in (1, 2, 3):
             # etcd reserves 128 MiB of it.
             disks.make(disk := run.data / f"disk{number}", "360M")
             self.machines.append(Machine(f"machine{number}", number, run.logs, disk))
-        self.group = Group("soak", run.program, self.machines, run.data)
+        self.group = Group("soak", first_program, self.machines, run.data)
         self._full: Machine | None = None
         self._hung: Machine | None = None
         self._safe: dict[Path, os.stat_result] = {}

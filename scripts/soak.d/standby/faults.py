@@ -31,6 +31,8 @@ SLOW_LINK, ROLLED_BACK, ONE_STAYS_OFF = ["standby with a slow link", "rolled bac
 SICKNESSES = [f"{role} with a {way}" for role in ("primary", "standby") for way in ("hung disk", "rotten file")]
 SICKNESSES += [SLOW_LINK, ROLLED_BACK, ONE_STAYS_OFF]
 KINDS = [f"{role} {way}" for role in ("primary", "standby") for way in WAYS] + DISASTERS + SICKNESSES
+UPGRADE = "a machine is upgraded"
+LOSSES_AFTER_EACH_UPGRADE = 3
 LOSSES_PER_ROUND_OF_DISASTERS = 70
 LOSSES_PER_ROUND_OF_SICKNESSES = 50
 SLOW_LINK_BYTES_PER_SECOND = 50_000
@@ -159,6 +161,10 @@ class Fault:
         elif self.kind == STORE_AWAY:
             take_store_away(cluster)
             return f"{primary.name} leads", cluster.machines
+        elif self.kind == UPGRADE:
+            machine = self.rng.choice([one for one in cluster.machines if one.commands["runner"][0] != str(cluster.run.program)])
+            cluster.group.upgrade(machine, cluster.run.program)
+            return machine.name, cluster.machines
         elif self.kind == ONE_STAYS_OFF:
             cluster.cut_power(*cluster.machines)
             primary.revive()
@@ -192,6 +198,14 @@ def losses(rng: random.Random) -> Iterator[str]:
         ways = rng.sample(WAYS, len(WAYS))
         for role, way in zip(itertools.cycle(["primary", "standby"]), ways + ways[1:] + ways[:1]):
             yield f"{role} {way}"
+
+
+def rolling_upgrade(seed: int) -> list[Fault]:
+    """Upgrades the three machines in turn, with losses while their versions differ."""
+    rng = random.Random(seed)
+    endless_losses = losses(rng)
+    kinds = [kind for _ in range(3) for kind in (UPGRADE, *itertools.islice(endless_losses, LOSSES_AFTER_EACH_UPGRADE))]
+    return [Fault(kind, random.Random(rng.random())) for kind in kinds]
 
 
 def schedule(seed: int, count: int, only: str) -> list[Fault]:

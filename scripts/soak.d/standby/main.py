@@ -8,11 +8,12 @@ import contextlib
 import os
 import sys
 import time
+from pathlib import Path
 
 import disks
 import history
 from cluster import Cluster
-from faults import KINDS, ONE_STAYS_OFF, POWER_CUT, Fault, schedule
+from faults import KINDS, ONE_STAYS_OFF, POWER_CUT, Fault, rolling_upgrade, schedule
 from load import Connection, Load, Request, longest_pause, unserved
 from service import LEDGERS, UNSYNCED
 from testbed import namespaces
@@ -101,6 +102,7 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/soak --standby", description=__doc__)
     parser.add_argument("--expiry", type=seconds, default="2s", help="of the runners' lease (2s)")
     parser.add_argument("--without-gate", action="store_true", help="the control: clients reach the service directly, so it must fail")
+    parser.add_argument("--upgrade-from", type=Path, metavar="PROGRAM", help="begin with this older standby-runner, and upgrade it first")
     parser.add_argument("--keep-going", action="store_true", help="do not stop at the first broken promise")
     return parse(parser, "standby-runner", KINDS)
 
@@ -113,8 +115,10 @@ def main() -> int:
         return int(required)
     run = Run(options.bin / "standby-runner", options.seed)
     faults = schedule(options.seed, options.faults, options.only)
+    if options.upgrade_from:
+        faults = rolling_upgrade(options.seed) + faults
     print(f"seed {options.seed}, {len(faults)} faults, expiry {options.expiry:g} s, logs in {run.logs}")
-    cluster = Cluster(run, options.expiry)
+    cluster = Cluster(run, options.expiry, options.upgrade_from.resolve() if options.upgrade_from else run.program)
     soak = Soak(run, cluster, gated=not options.without_gate)
     try:
         cluster.start("127.0.0.1" if soak.gated else "0.0.0.0")
