@@ -7,10 +7,16 @@ use super::Step;
 use super::outcome::{Outcome, reference};
 use crate::event::Decision;
 use crate::probe::may_show_loss;
+use crate::replica::may_have_changed_data;
 
 /// Whether a service that responds with this status has, as a rule, changed nothing. Other 4xx may have used up an id.
 pub fn is_denial(status: u16) -> bool {
     matches!(status, 401 | 403 | 404 | 405)
+}
+
+/// Whether a node that skipped this write could differ afterwards. A write that fails late may still use up an id.
+fn may_have_effect(finished: &Outcome) -> bool {
+    finished.is_accepted() || finished.status().is_some_and(may_have_changed_data)
 }
 
 impl Step<'_> {
@@ -23,7 +29,7 @@ impl Step<'_> {
         outcomes: &[Outcome],
     ) -> Option<Decision> {
         let has_failed = match reference(outcomes) {
-            Some(reference) => reference.is_accepted() && self.gets_another_try(sequence, status, denied),
+            Some(reference) => may_have_effect(reference) && self.gets_another_try(sequence, status, denied),
             None => match self.group.leader(self.now, sequence, outcomes) {
                 // The role has moved while the write was in flight, so the new primary's response decides.
                 Some(leader) if leader != denied.node => return Some(Decision::Wait),

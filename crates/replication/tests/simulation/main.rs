@@ -29,8 +29,10 @@ use world::World;
 const BUSY: u64 = 30_000;
 
 /// Seeds of rare histories. In the first six, the last node that was up lacked the write that it seemed to have twice.
-/// In the others, a new primary denied a write that a read had shown at its predecessor.
-const ONCE_FAILED: [u64; 10] = [9789, 56_906, 67_619, 95_072, 121_236, 137_647, 8758, 30_991, 34_704, 64_311];
+/// In the next four, a new primary denied a write that a read had shown at its predecessor. In the rest, a node
+/// denied a write that used up an id on the others as it failed.
+const ONCE_FAILED: [u64; 13] =
+    [9789, 56_906, 67_619, 95_072, 121_236, 137_647, 8758, 30_991, 34_704, 64_311, 3423, 4418, 6819];
 
 fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
     let mut rng = SmallRng::seed_from_u64(seed);
