@@ -210,6 +210,14 @@ components:
           type: boolean
         stranded:
           type: boolean
+        advertises:
+          type: string
+        disk_stalls:
+          type: boolean
+          description: The disk has completed no write for 5 s.
+        standbys_are_full:
+          type: boolean
+          description: The service's writes fail, because too few standbys have room for them.
         service_refuses:
           type: boolean
         service_runs:
