@@ -34,7 +34,7 @@ fn histories(run: fn(&mut World)) {
 #[test]
 fn the_service_outlives_the_loss_of_any_one_machine() {
     histories(|world| {
-        for _ in 0..4 {
+        for earlier_faults in 0..4 {
             world.run_for_up_to(3);
             let (machine, fault) = (world.any_machine(), world.pick(&Fault::OF_ONE_MACHINE));
             world.inject(machine, fault);
@@ -42,7 +42,11 @@ fn the_service_outlives_the_loss_of_any_one_machine() {
             world.expect_answer(time_to_notice + 6);
             world.run_for_up_to(8);
             world.repair(machine);
-            world.expect("three copies again", 60, World::is_whole);
+
+            // A standby that made clients wait is kept out for 15 s, and for twice as long each further time.
+            let probation =
+                if matches!(fault, Fault::Slow | Fault::DiskHangs) { 15 << earlier_faults } else { 0 };
+            world.expect("three copies again", 60 + probation, World::is_whole);
         }
         assert_eq!(world.resumptions, 0);
     });
