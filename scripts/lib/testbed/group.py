@@ -67,10 +67,10 @@ class Group:
         self.program = program
 
     def trouble(self) -> str | None:
-        """Asks `status`. Returns why no machine may be lost now."""
+        """Asks `status`. Returns why no machine may be lost now. The exit code alone decides, as it does in a user's script."""
         done = self._call("status", *self._secret, "--json")
         self.said = json.loads(done.stdout or "{}")
-        if done.returncode == 0 and all(self.row(machine).get("in_sync") for machine in self.machines):
+        if done.returncode == 0:
             return None
         return f"`status` exits with {done.returncode}: {json.dumps(self.said)} {done.stderr.strip()}"
 

@@ -37,6 +37,13 @@ def clock(moment: float) -> str:
     return time.strftime("%H:%M:%S", time.gmtime(wall)) + f".{int(wall % 1 * 1000):03}"
 
 
+def print_times(title: str, rows: dict[str, list[float]]) -> None:
+    width = max(map(len, [title, *rows])) + 2
+    print(f"\n{title:{width}}{'faults':>7}{'median':>9}{'longest':>9}")
+    for name, times in sorted(rows.items()):
+        print(f"{name:{width}}{len(times):7}{statistics.median(times):7.1f} s{max(times):7.1f} s")
+
+
 class Run:
     def __init__(self, program: Path, seed: int) -> None:
         self.seed, self.started = seed, time.monotonic()
@@ -50,6 +57,8 @@ class Run:
         self.counts: Counter[str] = Counter()
         # The pauses of writes for each kind of fault.
         self.pauses: defaultdict[str, list[float]] = defaultdict(list)
+        # Other times, in seconds, which are only reported.
+        self.measurements: defaultdict[str, list[float]] = defaultdict(list)
 
     def report(self, violations: Iterable[tuple[str, str]]) -> None:
         """Counts broken promises, each a kind and a description, and prints the first of each kind."""
@@ -59,11 +68,11 @@ class Run:
             print(f"    VIOLATION, {kind} ({count}): {next(text for other, text in found if other == kind)}")
 
     def finish(self, title: str) -> int:
-        """Prints the table of pauses and the verdict, and removes the logs of a run that passed. Returns the exit code."""
-        width = max(map(len, [title, *self.pauses])) + 2
-        print(f"\n{title:{width}}{'faults':>7}{'median':>9}{'longest':>9}")
-        for kind, pauses in sorted(self.pauses.items()):
-            print(f"{kind:{width}}{len(pauses):7}{statistics.median(pauses):7.1f} s{max(pauses):7.1f} s")
+        """Prints the tables of times and the verdict, and removes the logs of a run that passed. Returns the exit code."""
+        print_times(title, self.pauses)
+        if self.measurements:
+            print_times("other times", self.measurements)
+
         print(", ".join(f"{what}: {count}" for what, count in sorted(self.counts.items())))
         faults = sum(map(len, self.pauses.values()))
         verdict = f"FAILED with {dict(self.violations)}; see {self.logs}" if self.violations else "passed"

@@ -10,36 +10,45 @@ import time
 from pathlib import Path
 
 import disks
-from testbed.group import SERVICE, Group, etcd_trouble, start_etcd
+from testbed.group import SERVICE, Group, start_etcd
 from testbed.machine import Machine
 from testbed.network import Router
 from testbed.soak import Run
-from testbed.waiting import Trouble, wait
+from testbed.waiting import Stuck, Trouble, wait
 
 # A file that only gives a refill something to do.
 BULK_BYTES = 4 << 20
+# Listens, never answers, and ends with its input.
+SQUATTER = f"import socket, sys; port = socket.create_server(('127.0.0.1', {SERVICE})); print(flush=True); sys.stdin.read()"
 
 
 class Cluster:
-    def __init__(self, run: Run, expiry: float, first_program: Path) -> None:
+    def __init__(self, run: Run, expiry: float, first_program: Path, gated: bool) -> None:
         self.run, self.expiry, self.router, self.random = run, expiry, Router(), random.Random(run.seed)
+        self.gated = gated
         self.machines: list[Machine] = []
         for number in (1, 2, 3):
             # etcd reserves 128 MiB of it.
             disks.make(disk := run.data / f"disk{number}", "360M")
             self.machines.append(Machine(f"machine{number}", number, run.logs, disk))
         self.group = Group("soak", first_program, self.machines, run.data)
-        self._full: Machine | None = None
+        self._full: list[Machine] = []
+        self._squatter: subprocess.Popen[bytes] | None = None
         self._hung: Machine | None = None
         self._safe: dict[Path, os.stat_result] = {}
 
-    def start(self, service_address: str) -> None:
+    def start(self) -> None:
         start_etcd(self.machines, [machine.disk / "etcd" for machine in self.machines], "--heartbeat-interval=50", "--election-timeout=300")
         (seed := self.run.data / "seed").mkdir()
         (seed / "bulk").write_bytes(self.random.randbytes(BULK_BYTES))
         script = Path(__file__).resolve().with_name("service.py")
+        service_address = "127.0.0.1" if self.gated else "0.0.0.0"
         service = [sys.executable, "-S", str(script), str(self.group.mount), service_address, str(SERVICE)]
         self.group.start(service, "--expiry", f"{self.expiry * 1000:.0f}ms", seed=seed)
+
+    def doors(self, machines: list[Machine]) -> list[list[Machine]]:
+        """The sets of machines that must each serve clients. Without the gate, only the primary can."""
+        return [[machine] for machine in machines] if self.gated else [machines]
 
     def copies(self) -> dict[str, Path]:
         return {machine.name: self.group.data(machine) for machine in self.machines}
@@ -61,8 +70,32 @@ class Cluster:
         shutil.rmtree(self.group.state(machine))
 
     def fill_disk(self, machine: Machine) -> None:
-        self._full = machine
+        self._full.append(machine)
         disks.fill(machine.disk / "ballast")
+
+    def _free_disks(self) -> None:
+        for machine in self._full:
+            (machine.disk / "ballast").unlink()
+
+        for machine in self._full:
+            # It may have ended for lack of space, or be about to.
+            if "etcd" in machine.running and "no space left" in (self.run.logs / f"{machine.name}-etcd.log").read_text()[-10_000:]:
+                machine.kill("etcd")
+        self._full = []
+
+    def take_service_port(self, machine: Machine) -> None:
+        """Returns once another program listens where the service would."""
+        command = [*machine.inside, sys.executable, "-S", "-c", SQUATTER]
+        self._squatter = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+
+        assert self._squatter.stdout
+        if not self._squatter.stdout.readline():
+            raise Stuck(f"the service's port on {machine.name} cannot be taken")
+
+    def _free_service_port(self) -> None:
+        if self._squatter:
+            self._squatter.communicate()
+        self._squatter = None
 
     def hang_disk(self, machine: Machine) -> None:
         self._hung = machine
@@ -73,13 +106,18 @@ class Cluster:
             disks.thaw(self._hung.disk)
         self._hung = None
 
-    def take_snapshot(self, machine: Machine) -> Path:
-        """Copies the state directory while the runner is stopped."""
+    def copy_state(self, machine: Machine) -> Path:
+        """Copies the state directory, whether or not a runner is changing it."""
         snapshot = self.run.data / "snapshot"
         shutil.rmtree(snapshot, ignore_errors=True)
 
+        disks.copy_over(self.group.state(machine), snapshot)
+        return snapshot
+
+    def take_snapshot(self, machine: Machine) -> Path:
+        """Copies the state directory while the runner is stopped."""
         machine.terminate("runner")
-        subprocess.run(["cp", "-a", self.group.state(machine), snapshot], check=True)
+        snapshot = self.copy_state(machine)
         machine.revive("runner")
         return snapshot
 
@@ -90,27 +128,24 @@ class Cluster:
     def restore(self) -> None:
         self.thaw()
         self.router.restore()
-        if self._full:
-            (self._full.disk / "ballast").unlink()
-            # It may have ended for lack of space, or be about to.
-            if "no space left" in (self.run.logs / f"{self._full.name}-etcd.log").read_text()[-10_000:]:
-                self._full.kill("etcd")
-        self._full = None
+        self._free_disks()
+        self._free_service_port()
+
         for machine in self.machines:
             machine.wake()
             machine.revive()
 
     def _tend(self) -> list[str]:
         """Keeps a full disk full, and restarts runners that their guard killed. Returns all other exits."""
-        if self._full:
-            self.fill_disk(self._full)
+        for machine in self._full:
+            disks.fill(machine.disk / "ballast")
         for machine in self.machines:
             if "runner" in machine.running and machine.running["runner"].poll() == -signal.SIGKILL:
                 self.run.counts["runners restarted after SIGKILL"] += 1
                 machine.kill("runner")
                 machine.revive("runner")
         crashes = [(machine, crash) for machine in self.machines for crash in machine.crashed()]
-        return [crash for machine, crash in crashes if not (machine is self._full and crash.startswith("etcd"))]
+        return [crash for machine, crash in crashes if not (machine in self._full and crash.startswith("etcd"))]
 
     def wait(self, trouble: Trouble, every: float = 0.05) -> None:
         wait(trouble, self._tend, 40 + 5 * self.expiry, every)
@@ -120,8 +155,7 @@ class Cluster:
         self.wait(lambda: "time is left" if time.monotonic() < end else None)
 
     def settle(self) -> None:
-        """Waits until any one machine can be lost."""
-        self.wait(lambda: etcd_trouble(self.machines))
+        """Waits until `status` exits with 0. A wait for anything else would hide that it does so too early."""
         self.wait(self.group.trouble, every=0.15)
 
     def keep_states(self, folder: Path) -> None:

@@ -1,15 +1,18 @@
-"""What the soak does on the machines' disks behind the runners' backs: it makes, compares, damages, fills and freezes them."""
+"""What the soak does on the machines' disks behind the runners' backs: it makes, copies, compares, damages, fills and freezes them."""
 
 import errno
 import hashlib
 import os
 import random
+import shutil
 import stat
 import subprocess
 import time
 from pathlib import Path
 
 from service import UNSYNCED, WIDTH
+
+RSYNC_SAW_FILES_VANISH = 24
 
 
 def make(folder: Path, size: str) -> None:
@@ -30,9 +33,23 @@ def thaw(disk: Path) -> None:
     subprocess.run(["fsfreeze", "--unfreeze", disk], check=True)
 
 
+def copy_over(source: Path, target: Path) -> None:
+    """Makes the target equal to the source, which may be in use. Directories that exist stay the same ones."""
+    command = ["rsync", "--archive", "--checksum", "--delete", f"{source}/", str(target)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    if done.returncode not in (0, RSYNC_SAW_FILES_VANISH):
+        raise OSError(f"rsync exits with {done.returncode}: {done.stderr}")
+
+
+def copy_anew(source: Path, target: Path) -> None:
+    shutil.rmtree(target)
+    subprocess.run(["cp", "-a", source, target], check=True)
+
+
 def roll_back(state: Path, snapshot: Path) -> None:
     """Puts a copy back in place. As with a snapshot of the disk, `data` stays the same directory, and the marks are newest."""
-    subprocess.run(["rsync", "--archive", "--checksum", "--delete", f"{snapshot}/", state], check=True)
+    copy_over(snapshot, state)
     time.sleep(0.05)
     (state / "copy.json").touch()
 

@@ -8,7 +8,7 @@ import select
 import socket
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any
@@ -84,12 +84,12 @@ class Load:
         requests: list[Request] = []
         stop = threading.Event()
 
-        def client(machine: Machine, writes: bool, keeps: bool) -> None:
+        def client(machine: Machine, is_writer: bool, keeps: bool) -> None:
             ledgers = itertools.cycle(LEDGERS if keeps else reversed(LEDGERS))
             with contextlib.closing(Connection(machine, self._port, stop)) as connection:
                 while not stop.wait(self._random.uniform(0.02, 0.15)):
-                    ledger, value, began = next(ledgers), next(self._values) if writes else None, time.monotonic()
-                    answer = connection.ask(f"add {ledger} {value}" if writes else f"last {ledger}")
+                    ledger, value, began = next(ledgers), next(self._values) if is_writer else None, time.monotonic()
+                    answer = connection.ask(f"add {ledger} {value}" if is_writer else f"last {ledger}")
                     requests.append(Request(machine, ledger, value, began, time.monotonic(), answer))
                     if not keeps:
                         connection.close()
@@ -105,17 +105,30 @@ class Load:
             ended.result()
 
 
-def unserved(requests: list[Request], machines: list[Machine], since: float) -> str | None:
-    """Names a ledger to which none of these machines has acknowledged a write that began after `since`."""
-    for ledger in LEDGERS:
-        writes = [r for r in list(requests) if r.value and r.ledger == ledger and r.machine in machines and r.began > since]
-        if not any(write.served for write in writes):
-            last = f"; the last was {writes[-1]}" if writes else ""
-            return f"no write to '{ledger}' works at {' or '.join(machine.name for machine in machines)}{last}"
+def writes(requests: list[Request]) -> list[Request]:
+    return [request for request in requests if request.value]
+
+
+def reads(requests: list[Request]) -> list[Request]:
+    return [request for request in requests if not request.value]
+
+
+def unserved(requests: list[Request], machines: list[Machine], since: float, ledgers: Sequence[str] = LEDGERS) -> str | None:
+    """Names a ledger for which none of these machines has served a request that began after `since`."""
+    for ledger in ledgers:
+        tried = [r for r in requests if r.ledger == ledger and r.machine in machines and r.began > since]
+        if not any(request.served for request in tried):
+            last = f"; the last was {tried[-1]}" if tried else ""
+            return f"'{ledger}' is not served at {' or '.join(machine.name for machine in machines)}{last}"
     return None
 
 
 def longest_pause(requests: list[Request], machines: list[Machine], since: float) -> float:
-    """The longest time in which none of these machines acknowledged a write."""
-    ends = sorted(r.ended for r in requests if r.value and r.served and r.machine in machines and r.ended > since)
-    return max(later - earlier for earlier, later in itertools.pairwise([since, *ends]))
+    """The longest time up to now in which none of these machines served one of these requests."""
+    ends = sorted(r.ended for r in requests if r.served and r.machine in machines and r.ended > since)
+    return max(later - earlier for earlier, later in itertools.pairwise([since, *ends, time.monotonic()]))
+
+
+def rate(requests: list[Request], until: float, seconds: float) -> float:
+    """How many were served in a second, during so many seconds before `until`."""
+    return sum(request.served and until - seconds < request.ended <= until for request in requests) / seconds

@@ -1,10 +1,12 @@
 """Losses of one machine among three standby-runners under load. Called by scripts/soak --standby.
 
-After each fault the clients pause. What they were told is compared with the service's data, and the copies with each other.
+A fault strikes when `status` exits with 0. After a series of one or more, the clients pause.
+What they were told is compared with the service's data, and the copies with each other.
 """
 
 import argparse
 import contextlib
+import itertools
 import os
 import sys
 import time
@@ -13,8 +15,9 @@ from pathlib import Path
 import disks
 import history
 from cluster import Cluster
-from faults import KINDS, ONE_STAYS_OFF, POWER_CUT, Fault, rolling_upgrade, schedule
-from load import Connection, Load, Request, longest_pause, unserved
+from faults import KINDS, POWER_CUTS, Fault
+from load import Connection, Load, Request, longest_pause, unserved, writes
+from schedule import in_series, rolling_upgrade, schedule
 from service import LEDGERS, UNSYNCED
 from testbed import namespaces
 from testbed.group import FUSE_PROBE, PUBLIC, SERVICE
@@ -24,43 +27,62 @@ from testbed.waiting import Stuck, wait
 
 
 class Soak:
-    def __init__(self, run: Run, cluster: Cluster, gated: bool) -> None:
-        self.run, self.cluster, self.gated = run, cluster, gated
-        self.port = PUBLIC if gated else SERVICE
+    def __init__(self, run: Run, cluster: Cluster) -> None:
+        self.run, self.cluster = run, cluster
+        self.port = PUBLIC if cluster.gated else SERVICE
         self.load = Load(cluster.machines, self.port, run.seed)
         self.ledgers: dict[str, list[int]] = {name: [] for name in LEDGERS}
-
-    def doors(self, machines: list[Machine]) -> list[list[Machine]]:
-        """The sets of machines that must each take writes. Without the gate, only the primary can."""
-        return [[machine] for machine in machines] if self.gated else [machines]
+        self.fault_numbers = itertools.count(1)
 
     def await_writes(self, requests: list[Request], machines: list[Machine]) -> None:
-        since = time.monotonic()
-        self.cluster.wait(lambda: next(filter(None, (unserved(requests, door, since) for door in self.doors(machines))), None))
+        since, doors = time.monotonic(), self.cluster.doors(machines)
+        self.cluster.wait(lambda: next(filter(None, (unserved(writes(requests), door, since) for door in doors)), None))
 
-    def suffer(self, fault: Fault) -> None:
+    def suffer_series(self, series: list[Fault]) -> None:
         cluster = self.cluster
+        power_back = None
         cluster.write_back()
+
         with self.load.running() as requests:
             self.await_writes(requests, cluster.machines)
             cluster.settle()
-            struck = time.monotonic()
-            whom, spared = fault.strike(cluster)
-            power_back = time.monotonic() if fault.kind in (POWER_CUT, ONE_STAYS_OFF) else None
-            print(f"({whom}, {clock(struck)})", end=" ", flush=True)
-            if spared:
-                self.await_writes(requests, spared)
-            cluster.linger(fault.rng.uniform(0, 0.5))
-            restored = time.monotonic()
-            cluster.restore()
-            print(f"for {restored - struck:.1f} s:", end=" ", flush=True)
-            self.await_writes(requests, cluster.machines)
-            cluster.settle()
-        pause = max(longest_pause(requests, door, struck) for door in self.doors(spared or cluster.machines))
-        print(f"writes paused for {pause:.1f} s, three copies after {time.monotonic() - restored:.1f} s")
-        self.run.pauses[fault.kind].append(pause)
+
+            for fault in series:
+                done = self.suffer(fault, requests, is_first=fault is series[0], is_last=fault is series[-1])
+                if fault.kind in POWER_CUTS:
+                    power_back = done
+
+        self.run.counts["faults at the first green `status`"] += len(series) - 1
         self.check_ledgers(requests, power_back)
         self.check_copies()
+
+    def suffer(self, fault: Fault, requests: list[Request], is_first: bool, is_last: bool) -> float:
+        """Strikes at once, and returns as soon as `status` exits with 0 again. The result is when the strike was complete."""
+        cluster = self.cluster
+        print(f"{next(self.fault_numbers):3}{' ' if is_first else '+'}{fault.kind}", end=" ", flush=True)
+
+        struck = time.monotonic()
+        whom, spared = fault.strike(cluster, requests)
+        done = time.monotonic()
+        print(f"({whom}, {clock(struck)})", end=" ", flush=True)
+
+        if spared:
+            self.await_writes(requests, spared)
+        cluster.linger(fault.rng.uniform(0, 0.5))
+
+        restored = time.monotonic()
+        cluster.restore()
+        print(f"for {restored - struck:.1f} s:", end=" ", flush=True)
+
+        # Within a series, nothing but `status` may hold the next fault back.
+        if is_last:
+            self.await_writes(requests, cluster.machines)
+        cluster.settle()
+
+        pause = max(longest_pause(writes(requests), door, struck) for door in cluster.doors(spared or cluster.machines))
+        print(f"writes paused for {pause:.1f} s, green after {time.monotonic() - restored:.1f} s")
+        self.run.pauses[fault.kind].append(pause)
+        return done
 
     def read_ledgers(self) -> str | None:
         """Replaces `ledgers` by what the service has, or says why it cannot."""
@@ -118,14 +140,14 @@ def main() -> int:
     if options.upgrade_from:
         faults = rolling_upgrade(options.seed) + faults
     print(f"seed {options.seed}, {len(faults)} faults, expiry {options.expiry:g} s, logs in {run.logs}")
-    cluster = Cluster(run, options.expiry, options.upgrade_from.resolve() if options.upgrade_from else run.program)
-    soak = Soak(run, cluster, gated=not options.without_gate)
+    first_program = options.upgrade_from.resolve() if options.upgrade_from else run.program
+    cluster = Cluster(run, options.expiry, first_program, gated=not options.without_gate)
+    soak = Soak(run, cluster)
     try:
-        cluster.start("127.0.0.1" if soak.gated else "0.0.0.0")
+        cluster.start()
         cluster.settle()
-        for number, fault in enumerate(faults, 1):
-            print(f"{number:3}", fault.kind, end=" ", flush=True)
-            soak.suffer(fault)
+        for series in in_series(faults, options.seed):
+            soak.suffer_series(series)
             if run.violations and not options.keep_going:
                 break
     except Stuck as why:
