@@ -18,6 +18,7 @@ from testbed.waiting import Stuck, Trouble, wait
 
 # A file that only gives a refill something to do.
 BULK_BYTES = 4 << 20
+LONGEST_PROBATION_SECONDS = 600
 # Listens, never answers, and ends with its input.
 SQUATTER = f"import socket, sys; port = socket.create_server(('127.0.0.1', {SERVICE})); print(flush=True); sys.stdin.read()"
 
@@ -156,7 +157,17 @@ class Cluster:
 
     def settle(self) -> None:
         """Waits until `status` exits with 0. A wait for anything else would hide that it does so too early."""
-        self.wait(self.group.trouble, every=0.15)
+        try:
+            self.wait(self.group.trouble, every=0.15)
+        except Stuck:
+            if not any(self._is_on_probation(machine) for machine in self.machines):
+                raise
+            self.run.counts["long probations waited for"] += 1
+            wait(self.group.trouble, self._tend, LONGEST_PROBATION_SECONDS, every=0.15)
+
+    def _is_on_probation(self, machine: Machine) -> bool:
+        """A standby that is slow again and again is meant to stay out for longer than the soak usually waits."""
+        return any("is kept out for a while" in problem for problem in self.group.row(machine).get("problems", []))
 
     def keep_states(self, folder: Path) -> None:
         """Copies the runners' directories, which would vanish with the namespaces."""
