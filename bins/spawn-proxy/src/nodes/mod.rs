@@ -7,6 +7,7 @@ mod absent;
 pub mod addresses;
 pub mod clone;
 pub mod clone_command;
+mod configured;
 pub mod drain;
 pub mod health_check;
 mod idle;
@@ -71,18 +72,6 @@ struct Editor {
 }
 
 impl Editor {
-    /// Whether this node left the configuration and is being drained.
-    fn leaves(&self, id: &NodeId) -> bool {
-        self.stored.draining.iter().any(|draining| draining.leaves && draining.id == *id)
-    }
-
-    /// The configured nodes that were being drained because they had left, perhaps under their old address.
-    fn returning(&self, configured: &[Node], moves: &[Move]) -> Vec<NodeId> {
-        let same_address = configured.iter().map(|node| &node.id).filter(|id| self.leaves(id));
-        let new_address = moves.iter().filter(|(old, _)| self.leaves(old)).map(|(_, new)| new);
-        same_address.chain(new_address).cloned().collect()
-    }
-
     /// Stores the nodes durably.
     async fn publish(&mut self, stored: StoredNodes) -> std::io::Result<()> {
         if let Err(error) = self.store.write(&stored).await {
@@ -182,102 +171,6 @@ impl Nodes {
         self.upstream_tls.store(upstream_tls.clone());
         let table = self.shared.table.load();
         table.entries().iter().for_each(|entry| entry.node_state.set_tls(upstream_tls.of(&entry.node)));
-    }
-
-    /// Merges the configured nodes into the current ones, at start and at each reload. Changes through the
-    /// API win over the configuration. A node that left the configuration while it has pending writes is
-    /// [drained](drain). `moves` has the old and the new address of nodes that have moved.
-    ///
-    /// # Errors
-    /// If the addresses, the log or the disk prevent it; the nodes stay as they were.
-    pub async fn load(
-        &self,
-        configured: &[Node],
-        moves: &[Move],
-    ) -> Result<(), ChangeError<std::convert::Infallible>> {
-        self.merge(&mut *self.editor.lock().await, configured, moves).await
-    }
-
-    /// The same for one of several proxies, each with a configuration of its own. `before` is what that proxy stored
-    /// when it last did this. Returns the new list.
-    ///
-    /// # Errors
-    /// As [`load`](Self::load).
-    pub async fn adopt(
-        &self,
-        before: Option<StoredNodes>,
-        configured: &[Node],
-        moves: &[Move],
-    ) -> Result<StoredNodes, ChangeError<std::convert::Infallible>> {
-        let mut editor = self.editor.lock().await;
-        if editor.has_list {
-            // A proxy that joins must not override the shared list with its own configuration.
-            editor.stored.configured = before.map_or_else(|| configured.to_vec(), |before| before.configured);
-        } else {
-            editor.stored = before.unwrap_or_default();
-        }
-        self.merge(&mut editor, configured, moves).await.map(|()| editor.stored.clone())
-    }
-
-    async fn merge(
-        &self,
-        editor: &mut Editor,
-        configured: &[Node],
-        moves: &[Move],
-    ) -> Result<(), ChangeError<std::convert::Infallible>> {
-        let moves = self.due_moves(configured, moves)?;
-        let merged = addresses::after_moves(&editor.stored, &moves).merge(configured);
-        // A crash may have left renames that are stored, and that the log has not made yet.
-        let mut renamed = editor.stored.renamed.clone();
-        renamed.retain(|stored| !moves.contains(stored));
-        renamed.extend(moves.iter().cloned());
-        // A new leader loads the stored list without a configuration, and must always be able to.
-        if !configured.is_empty() {
-            self.check_some_node_is_known(editor, &merged, &renamed)?;
-        }
-
-        // If the log was recreated, it may never reach the last write of a drain.
-        let last = self.last();
-        editor.stored.draining.iter_mut().for_each(|draining| draining.last = draining.last.min(last));
-        // Removed nodes with pending writes. Clients keep writing, so each try may find another one.
-        let mut waited_for: Vec<NodeId> = Vec::new();
-        loop {
-            let mut change = NodeChange {
-                nodes: merged.clone(),
-                renamed: renamed.clone(),
-                undrained: editor.returning(configured, &moves),
-                filled: true,
-                ..NodeChange::default()
-            };
-            self.keep_clones_inactive(editor, &mut change.nodes);
-            for id in &waited_for {
-                // A node that moves and becomes inactive at once keeps its queue too, at its new address.
-                let id = moves.iter().find(|(old, _)| old == id).map_or(id, |(_, new)| new);
-                let (node, leaving) = self.start_leaving(editor, id);
-                change.nodes.retain(|node| node.id != *id);
-                change.nodes.push(node);
-                change.leaving.extend(leaving);
-            }
-
-            match self.apply(editor, change, configured.to_vec()).await {
-                Err(ChangeError::WouldDiscard(waiting))
-                    if waiting.iter().any(|(id, _)| !waited_for.contains(id)) =>
-                {
-                    waited_for.extend(waiting.into_iter().map(|(id, _)| id));
-                }
-                Ok(_) => {
-                    for (old, new) in &moves {
-                        tracing::info!(node = %new, %old, "the node has moved, and keeps its queue and its translation table");
-                    }
-                    waited_for.iter().for_each(|id| drain::log_left(id, editor.leaves(id)));
-                    editor.stored.removed().for_each(|node| {
-                        tracing::warn!(%node, "node is configured, but the stored list lacks it, after a change through the API or at another proxy: PUT it to use it");
-                    });
-                    return Ok(());
-                }
-                Err(error) => return Err(error),
-            }
-        }
     }
 
     /// Makes the change that `plan` derives from the current nodes. The change is stored and in use when this
