@@ -202,14 +202,17 @@ struct Idle {
 }
 
 impl Idle {
-    /// A connection that still works.
-    fn take(&self, node_state: &NodeState, now: Instant, idle_for: Duration) -> Option<Box<Upstream>> {
+    /// A connection that still works. `may_resend` is false for a write, which a closed connection would leave in
+    /// doubt. So its connection is checked more closely.
+    fn take(&self, node_state: &NodeState, now: Instant, may_resend: bool) -> Option<Box<Upstream>> {
+        let idle_for = if may_resend { IDLE_FOR } else { IDLE_FOR_WRITES };
         let mut waiting = self.waiting.borrow_mut();
         let (tls, addresses) = (node_state.tls(), node_state.addresses.load());
         while let Some(mut upstream) = waiting.pop() {
             if upstream.is_current(tls.as_ref(), addresses.as_ref())
                 && now < upstream.idle_since + idle_for
                 && (stream::is_silent(upstream.client.stream()) || upstream.client.is_free())
+                && (may_resend || !stream::is_closed(upstream.client.stream()))
             {
                 upstream.reused = true;
                 return Some(upstream);
@@ -329,12 +332,11 @@ impl Pool {
         let upgrade = request.fields.has("upgrade");
         let logs_in = headers::logs_in_connection(&request.fields);
         let idle = self.idle(&node_state.id);
-        let idle_for = if request.again { IDLE_FOR } else { IDLE_FOR_WRITES };
         // Neither an upgraded connection nor one with a login returns to a shared pool, so open a new one.
         let mut taken = if upgrade || logs_in && !self.0.of_one_client {
             None
         } else {
-            idle.take(node_state, now, idle_for)
+            idle.take(node_state, now, request.again)
         };
         loop {
             let mut upstream = match (taken.take(), deadline) {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::node::NodeId;
-use rustix::net::sockopt;
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, sockopt};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -33,14 +34,23 @@ pub fn is_silent(stream: &NodeStream) -> bool {
     matches!(stream, Either::Left(plain) if plain.try_io(Interest::READABLE, || Ok(())).is_err())
 }
 
+/// Whether the kernel knows that the node has closed the connection. A busy event loop learns of that later.
+pub fn is_closed(stream: &NodeStream) -> bool {
+    let peeked = rustix::net::recv(socket(stream), &mut [0], RecvFlags::PEEK | RecvFlags::DONTWAIT);
+    !matches!(peeked, Ok((1, _)) | Err(Errno::AGAIN))
+}
+
 /// Sets whether closing the connection drops what the kernel has yet to send.
 pub fn drop_unsent_on_close(stream: &NodeStream, drops: bool) {
-    let socket = match stream {
+    // It fails only for a connection that is gone.
+    let _ = sockopt::set_socket_linger(socket(stream), drops.then_some(Duration::ZERO));
+}
+
+fn socket(stream: &NodeStream) -> &TcpStream {
+    match stream {
         Either::Left(plain) => plain,
         Either::Right(tls) => tls.get_ref().0,
-    };
-    // It fails only for a connection that is gone.
-    let _ = rustix::net::sockopt::set_socket_linger(socket, drops.then_some(std::time::Duration::ZERO));
+    }
 }
 
 /// An established connection.
@@ -144,5 +154,20 @@ mod tests {
         let stream = connect_tcp(&node.local_addr().unwrap().to_string().parse().unwrap()).await.unwrap();
         assert!(sockopt::socket_keepalive(&stream).unwrap());
         assert_eq!(sockopt::tcp_keepidle(&stream).unwrap(), KEEPALIVE_INTERVAL);
+    }
+
+    #[tokio::test]
+    async fn a_close_is_seen_before_the_event_loop_has_turned() {
+        let node = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = node.local_addr().unwrap().to_string().parse().unwrap();
+        let stream = Either::Left(connect_tcp(&address).await.unwrap());
+        let accepted = node.accept().unwrap();
+        assert!(!is_closed(&stream));
+
+        drop(accepted);
+        // This blocks the event loop, as a busy machine does.
+        std::thread::sleep(testkit::scaled(Duration::from_millis(100)));
+
+        assert!(is_silent(&stream) && is_closed(&stream));
     }
 }

@@ -93,6 +93,16 @@ fn no_spelling_takes_a_write_around_the_log() {
 }
 
 #[test]
+fn every_step_of_an_upload_to_a_registry_may_be_repeated() {
+    let config = load("profile = 'registry'").unwrap();
+    let may_repeat = |method, target| config.reloadable.rules.is_idempotent(&method, target);
+
+    assert!(may_repeat(Method::POST, "/v2/team/app/blobs/uploads/"));
+    assert!(may_repeat(Method::PATCH, "/v2/team/app/blobs/uploads/17d88a63?_state=OCO1"));
+    assert!(!may_repeat(Method::PATCH, "/v2/team/app/manifests/1"));
+}
+
+#[test]
 fn the_settings_of_the_user_win() {
     let own = "profile = 'git'\nmax-body = '1MiB'\n[[updates.match]]\npath = '/special'";
     assert_eq!(load(own).unwrap().reloadable.max_body, 1 << 20);
