@@ -32,14 +32,22 @@ impl Drop for SmallDisks {
 #[tokio::test]
 async fn when_the_data_outgrows_the_disks_reads_go_on_and_deleting_heals_the_group() {
     needs_fuse!();
-    let disks = SmallDisks::up().await;
-    let group = &disks.0;
+    let mut disks = SmallDisks::up().await;
+    let group = &mut disks.0;
     group.ask(0, "put a 1").await;
-    let file = |n: usize| group.mount(0).join(n.to_string());
+    let mount = group.mount(0);
+    let file = |n: usize| mount.join(n.to_string());
 
     let (count, error) = (0..100).find_map(|n| Some((n, fs::write(file(n), [1; 200_000]).err()?))).unwrap();
     assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
-    assert!(count > 35, "the fullest standby is not needed, but only {count} files fit");
+
+    // The smallest disk holds 30 files, and the next one 40. The smallest is needed only while the other standby
+    // is away, which it is after a stall of a second.
+    let roomier = group.machines[1].address.clone();
+    let is_loss = |line: &String| line.contains("lost a standby") && line.contains(&roomier);
+    let least = if group.runner(0).log().iter().any(is_loss) { 28 } else { 36 };
+    assert!(count >= least, "only {count} files fit");
+
     assert_eq!(group.ask(0, "get a").await, "1");
     let (_, status) = group.status("too few standbys have room").await;
     assert!(!status.contains("partial"), "{status}");

@@ -44,9 +44,11 @@ async fn kubernetes() {
 }
 
 /// Takes the store away until the lease has long run out, and brings it back.
-async fn rides_out_an_outage(link: FaultLink, lock: String) {
+async fn rides_out_an_outage(store: Store) {
+    let store = store.share().await;
+    let link = FaultLink::to(store.addr());
     let mut group = Group::new();
-    group.lock = lock;
+    group.lock = store.url_at(link.addr());
     let mut group = group.up().await;
 
     link.blackhole();
@@ -69,19 +71,13 @@ async fn rides_out_an_outage(link: FaultLink, lock: String) {
 #[tokio::test]
 async fn the_service_runs_on_while_etcd_is_away() {
     needs_fuse!();
-    let store = Store::Etcd.share().await;
-    let link = FaultLink::to(store.addr());
-    let lock = store.url_at(link.addr());
-    rides_out_an_outage(link, lock).await;
+    rides_out_an_outage(Store::Etcd).await;
 }
 
 #[tokio::test]
 async fn the_service_runs_on_while_consul_is_away() {
     needs_fuse!();
-    let store = Store::Consul.share().await;
-    let link = FaultLink::to(store.addr());
-    let lock = store.url_at(link.addr());
-    rides_out_an_outage(link, lock).await;
+    rides_out_an_outage(Store::Consul).await;
 }
 
 #[tokio::test]
