@@ -1,14 +1,18 @@
-//! Tells a disk that hangs from one that is only busy, by how long a small synced write takes (rule 10).
+//! When a primary leaves its disk: when it is full (rule 7), and when it hangs (rule 10). How long a small synced write
+//! takes tells a disk that hangs from one that is only busy.
 
 use std::time::Duration;
 
 use super::{Machine, Report, Resignation};
 use crate::copy::Integrity;
+use crate::record::Id;
 
 /// From here on the disk is reported, and nobody hands over to it.
 const STALL: Duration = Duration::from_secs(5);
 /// From here on a primary gives up. A busy disk takes seconds for such a write, but not this many.
 const HANG: Duration = Duration::from_secs(15);
+/// Disks of one size fill up together, and each machine needs a moment to notice.
+const FILLING_TOGETHER: Duration = Duration::from_secs(1);
 
 impl Machine {
     /// A probe of the disk begins. If it fails, the time counts on through the next ones.
@@ -24,6 +28,21 @@ impl Machine {
     /// Whether the disk has not completed a write for some seconds.
     pub fn disk_stalls(&self) -> bool {
         self.probing_since.is_some_and(|since| self.now >= since + STALL)
+    }
+
+    pub(super) fn watch_room(&mut self) {
+        if self.local.has_room {
+            self.last_with_room = self.now;
+        }
+    }
+
+    /// Whether this disk is full, and enough standbys have said well after that that they can take over. If all
+    /// disks are full, the service stays, because only it can delete something.
+    pub(super) fn is_full_alone(&self, min_copies: usize) -> bool {
+        let has_reported_since = |copy: &Id| {
+            self.peers.get(copy).is_some_and(|(_, heard)| *heard >= self.last_with_room + FILLING_TOGETHER)
+        };
+        !self.local.has_room && self.successors().filter(has_reported_since).count() >= min_copies
     }
 
     pub(super) fn disk_hangs(&self) -> bool {

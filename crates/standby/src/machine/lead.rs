@@ -239,9 +239,7 @@ impl Machine {
         } else if record.successor.is_some() && !self.has_quorum() {
             Some(Resignation::Isolated)
         } else {
-            // If all disks are full, the service stays: only it can delete something.
-            let others_can = !self.local.has_room && self.successors().count() >= record.min_copies;
-            others_can.then_some(Resignation::DiskFull)
+            self.is_full_alone(record.min_copies).then_some(Resignation::DiskFull)
         }
     }
 

@@ -128,6 +128,8 @@ pub struct Machine {
     probing_since: Option<Duration>,
     /// When it last knew of no other member with a working disk.
     last_without_successor: Duration,
+    /// When its own disk last had room.
+    last_with_room: Duration,
     /// See [`Machine::original`].
     original: Option<String>,
     service: Retry,
@@ -170,6 +172,7 @@ impl Machine {
             bound_until: Duration::ZERO,
             probing_since: None,
             last_without_successor: now,
+            last_with_room: now,
             original: None,
             service: retry(),
             restarts: service::Restarts::default(),
@@ -182,6 +185,7 @@ impl Machine {
         (self.now, self.local) = (now, local);
         self.peers.retain(|_, (_, heard)| now < *heard + REPORT_AGE);
         self.watch_for_intact_members();
+        self.watch_room();
         self.leave_hung_disk();
         self.forget_failures_while_paused();
         self.direct(reaches);

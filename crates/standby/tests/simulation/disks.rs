@@ -81,6 +81,21 @@ fn members_without_room_are_not_refilled() {
     });
 }
 
+#[test]
+fn a_primary_stays_when_all_disks_fill_up_at_once() {
+    histories(|world| {
+        let epoch = world.record.epoch;
+        let primary = world.primary();
+
+        // The primary notices first.
+        world.inject(primary, Fault::DiskFull);
+        world.step(primary);
+        world.standbys().into_iter().for_each(|at| world.inject(at, Fault::DiskFull));
+        world.run_for(10);
+        world.require(world.record.epoch == epoch, "the primary to stay");
+    });
+}
+
 fn hear(machine: &mut Machine, copy: u64, local: Local) {
     machine.heard(Report { copy: Id(copy), local, ..machine.report() });
 }
