@@ -77,17 +77,24 @@ CapabilityBoundingSet=CAP_CHOWN CAP_DAC_OVERRIDE CAP_FOWNER CAP_FSETID
 CapabilityBoundingSet=CAP_SETUID CAP_SETGID CAP_KILL
 CapabilityBoundingSet=CAP_NET_BIND_SERVICE
 CapabilityBoundingSet=CAP_SYS_PTRACE
+# The data may have device files and file capabilities, which each copy must be able to create.
+CapabilityBoundingSet=CAP_MKNOD CAP_SETFCAP
+# sshd, Postfix and Dovecot confine their own processes, and sshd records each login.
+CapabilityBoundingSet=CAP_SYS_CHROOT CAP_AUDIT_WRITE
 # Add no option that makes a mount namespace, such as ProtectSystem, PrivateTmp or ReadWritePaths: it would hide the
 # mount from the host. Nor add RestrictSUIDSGID, which blocks openat2.
 NoNewPrivileges=yes
 DevicePolicy=closed
 DeviceAllow=/dev/fuse rw
+# Any device file may be created, but not opened.
+DeviceAllow=char-* m
+DeviceAllow=block-* m
 RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK
 RestrictNamespaces=yes
 RestrictRealtime=yes
 LockPersonality=yes
 SystemCallArchitectures=native
-SystemCallFilter=@system-service mount umount2
+SystemCallFilter=@system-service mount umount2 open_tree move_mount chroot
 SystemCallErrorNumber=EPERM
 ";
 

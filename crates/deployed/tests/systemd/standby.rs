@@ -22,12 +22,15 @@ done"#;
 /// Changes to another user's files, for which the runners need their capabilities.
 const CHANGES: &str = "cd /srv/1 && mkdir -m 700 own && cd own && echo text >file && ln file link && \
                        ln -s file symlink && mkfifo pipe && chmod 2750 file && touch -d @1000 file";
+/// A device that the unit may not open, as a service has them for its `chroot`.
+const SEED: &str = "mkdir /tmp/seed && mknod /tmp/seed/kmsg c 1 11 && chown www-data /tmp/seed";
 const ALL_WELL: &str = "standby-runner status --config /etc/standby-runner/1.toml";
 
 /// Leaves the runners running, for the package's removal to stop them.
 pub(crate) async fn keeps_its_data_through_faults(host: &Host) {
     host.sh(SETTINGS);
-    host.sh("standby-runner init --config /etc/standby-runner/1.toml");
+    host.sh(SEED);
+    host.sh("standby-runner init --config /etc/standby-runner/1.toml --from /tmp/seed");
     host.sh("systemctl enable --now standby-runner@1 && systemctl start standby-runner@2");
     host.sh("standby-runner service install --name 3 --config /etc/standby-runner/3.toml --user www-data &&
         standby-runner service start --name 3");
