@@ -52,6 +52,7 @@ pub(crate) struct Tuning {
     pub(crate) drain_timeout: Duration,
     /// How long requests under way may keep new clients waiting before the service is stopped.
     pub(crate) request_wait: Duration,
+    pub(crate) fsync_waits_for_standbys: bool,
     pub(crate) verify_every: Duration,
     pub(crate) verify_rate: u64,
 }
@@ -178,6 +179,7 @@ impl Reader<'_> {
                 client_wait: values.opt_duration(key!("client-wait"))?,
                 drain_timeout: values.opt_duration(key!("drain-timeout"))?,
                 request_wait: request_wait(values, expiry)?,
+                fsync_waits_for_standbys: values.opt_choice(key!("fsync-waits-for"))? == "standbys",
                 verify_every: values.opt_duration(key!("verify-every"))?,
                 verify_rate: values.opt_size(key!("verify-rate"))?,
             },

@@ -11,6 +11,7 @@
 //! | `commands` | all other subcommands |
 //! | `copy`, `store` | the state directory; the group's record |
 //! | [`protocol`], `peer` | what machines say to each other; how it travels |
+//! | [`mount_watchdog`] | a helper process that lets a killed runner end |
 //! | `replica` | the receiving end of a mirror, for a standby or a backup |
 
 #![forbid(unsafe_code)]
@@ -20,6 +21,7 @@ mod commands;
 mod config;
 mod copy;
 mod mount_name;
+pub mod mount_watchdog;
 mod peer;
 pub mod protocol;
 mod reached;

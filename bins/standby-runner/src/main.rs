@@ -3,7 +3,8 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // The guard is a re-exec of this program. In the guard process, this call never returns.
+    // The guard and the watchdog are this program, started again. In their processes, these calls never return.
     supervise::enter();
+    standby_runner::mount_watchdog::enter();
     daemon::main(&standby_runner::settings::PROGRAM, standby_runner::app::run)
 }

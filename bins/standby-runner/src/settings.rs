@@ -151,6 +151,13 @@ const RUN: Subcommand = Subcommand {
         health::CHECK_FAILURES,
         // A recovery after a crash can take minutes, and a restart would only begin it again.
         health::CHECK_START.default("10m"),
+        setting(
+            "fsync-waits-for",
+            Kind::Choice(&["standbys", "disk"]),
+            GROUP,
+            "Whether the service's fsync also waits until the standbys have its changes, or only for the local disk",
+        )
+        .default("standbys"),
         setting("verify-every", Kind::WAIT, GROUP, "Pause between two comparisons of the copies")
             .default("1h"),
         setting(

@@ -2,19 +2,19 @@
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
-use std::fs::Metadata;
+use std::fs::{File, Metadata};
 use std::io;
 use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 
-use rustix::fs::{
-    self, Advice, AtFlags, FallocateFlags, FileType, Gid, Mode, RenameFlags, Timespec, Uid, XattrFlags,
-};
+use rustix::fs::{self, Advice, AtFlags, FallocateFlags, FileType, Gid, Mode, RenameFlags, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use crate::change::{Attributes, Change, Edit, Operation, Time};
+use crate::identity::as_user;
 use crate::path::RelativePath;
+use crate::stamp::{Stamp, set_times};
 use crate::tree::{Inode, Tree, is_full};
 
 /// How many inodes are kept open.
@@ -79,6 +79,11 @@ impl Applier {
 
     /// Like [`Self::apply`], but tells when a change can be tried again once there is room.
     pub fn apply_if_room(&mut self, change: &Change<'_>) -> io::Result<Applied> {
+        as_user(&change.operation, || self.apply_as_root(change))
+    }
+
+    /// Like [`Self::apply_if_room`], but may take the blocks that the file system reserves for root.
+    pub fn apply_as_root(&mut self, change: &Change<'_>) -> io::Result<Applied> {
         let blame = |error| change.path.blame(error);
         let before = match change.operation {
             Operation::Edit(Edit::Write { .. }) => {
@@ -87,7 +92,7 @@ impl Applier {
             _ => None,
         };
 
-        if let Err(failure) = self.attempt(change) {
+        if let Err(failure) = self.attempt(change, &mut Stamp::of_change(change.time)) {
             let is_unchanged = self.take_back(change, &failure, before.as_ref()).unwrap_or(false);
             let error = blame(failure.cause());
             return if is_unchanged && is_full(&error) { Ok(Applied::NoRoom(error)) } else { Err(error) };
@@ -118,9 +123,7 @@ impl Applier {
             (Failure::Short(written, _), Operation::Edit(Edit::Write { offset, .. }), Some(before))
                 if *written == 0 || *offset >= before.len() =>
             {
-                let inode = self.inode(&change.path)?;
-                inode.file()?.set_len(before.len())?;
-                set_times(&inode, None, Some(Time(before.mtime(), before.mtime_nsec())))?;
+                cut_back(&*self.inode(&change.path)?, before)?;
                 Ok(true)
             }
             _ => Ok(false),
@@ -139,22 +142,38 @@ impl Applier {
         Ok(inode)
     }
 
-    pub(crate) fn attempt(&mut self, change: &Change<'_>) -> Result<(), Failure> {
-        let (path, time) = (&change.path, change.time);
+    /// Makes a new change, and completes it with the times that the kernel has chosen.
+    pub(crate) fn originate(&mut self, change: &mut Change<'_>) -> Result<(), Failure> {
+        let mut stamp = Stamp::Kernel;
+        let result = as_user(&change.operation, || self.attempt(change, &mut stamp));
+        change.time = stamp.time();
+        result?;
+
+        if let Operation::Edit(Edit::Set(Attributes { atime, mtime, .. })) = &mut change.operation {
+            let found =
+                self.inode(&change.path).and_then(|inode| inode.metadata()).map_err(Failure::Halfway)?;
+            if *atime == Some(Time::NOW) {
+                *atime = Some(Time(found.atime(), found.atime_nsec()));
+            }
+            if *mtime == Some(Time::NOW) {
+                *mtime = Some(Time(found.mtime(), found.mtime_nsec()));
+            }
+        }
+        Ok(())
+    }
+
+    fn attempt(&mut self, change: &Change<'_>, stamp: &mut Stamp) -> Result<(), Failure> {
+        let path = &change.path;
         match &change.operation {
-            Operation::Edit(what) => edit(&*self.inode(path)?, *what, time),
+            Operation::Edit(what) => edit(&*self.inode(path)?, *what, stamp),
             Operation::Sync { data_only } => Ok(sync(&*self.inode(path)?, *data_only)?),
             &Operation::Create { mode, umask, uid, gid, device, target } => {
-                let parent = self.in_parent(path, time, |parent, name| {
-                    let (parent, rights) = (&parent.handle, Mode::from_raw_mode(mode));
-                    match FileType::from_raw_mode(mode) {
-                        FileType::Directory => fs::mkdirat(parent, name, rights),
-                        FileType::Symlink => fs::symlinkat(target, parent, name),
-                        kind => fs::mknodat(parent, name, kind, rights, device),
-                    }
-                })?;
+                let parent =
+                    self.in_parent(path, stamp, |parent, name| create(parent, name, mode, device, target))?;
+
+                let creator = Creator { uid, gid, umask };
                 let new = self.inode(path);
-                new.and_then(|new| adopt(&parent, &new, (mode, umask), (uid, gid), time))
+                new.and_then(|new| adopt(&parent, &new, mode, creator, stamp.time()))
                     .map_err(Failure::Halfway)
             }
             Operation::Link { existing } => {
@@ -163,114 +182,161 @@ impl Applier {
                 let link = |to: &Inode, new: &OsStr| {
                     fs::linkat(&from.handle, old, &to.handle, new, AtFlags::empty())
                 };
-                self.in_parent(path, time, link).map(drop)
+                self.in_parent(path, stamp, link).map(drop)
             }
             Operation::Rename { to, flags } => {
-                let (from, old) = path.split()?;
-                let (from, flags) = (self.inode(&from)?, RenameFlags::from_bits_retain(*flags));
-                let renamed = self.in_parent(to, time, |parent, new| {
-                    fs::renameat_with(&from.handle, old, &parent.handle, new, flags)
-                });
-                self.open.retain(|open, _| !open.is_within(path) && !open.is_within(to));
-                renamed?;
-                set_times(&from, None, time).map_err(Failure::Halfway)
+                self.rename(path, to, RenameFlags::from_bits_retain(*flags), stamp)
             }
-            Operation::Remove => self.remove(path, time),
-            Operation::Purge => {
-                let (mut walk, mut directories) = (self.tree.walk(path.clone()), Vec::new());
-                while let Some((path, inode)) = walk.next()? {
-                    if inode.kind().is_dir() { directories.push(path) } else { self.remove(&path, time)? }
-                }
-                directories.iter().rev().try_for_each(|path| self.remove(path, time))
-            }
+            Operation::Remove => self.remove(path, stamp),
+            Operation::Purge => self.purge(path, stamp),
         }
     }
 
-    fn remove(&mut self, path: &RelativePath, time: Option<Time>) -> Result<(), Failure> {
+    fn rename(
+        &mut self,
+        from: &RelativePath,
+        to: &RelativePath,
+        flags: RenameFlags,
+        stamp: &mut Stamp,
+    ) -> Result<(), Failure> {
+        let (old_parent, old_name) = from.split()?;
+        let old_parent = self.inode(&old_parent)?;
+        let renamed = self.in_parent(to, stamp, |new_parent, new_name| {
+            fs::renameat_with(&old_parent.handle, old_name, &new_parent.handle, new_name, flags)
+        });
+        self.open.retain(|open, _| !open.is_within(from) && !open.is_within(to));
+
+        if renamed?.id != old_parent.id {
+            set_times(&old_parent, None, stamp.time()).map_err(Failure::Halfway)?;
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, path: &RelativePath, stamp: &mut Stamp) -> Result<(), Failure> {
         let flags = if self.inode(path)?.kind().is_dir() { AtFlags::REMOVEDIR } else { AtFlags::empty() };
         self.open.remove(path);
-        self.in_parent(path, time, |parent, name| fs::unlinkat(&parent.handle, name, flags)).map(drop)
+        self.in_parent(path, stamp, |parent, name| fs::unlinkat(&parent.handle, name, flags)).map(drop)
+    }
+
+    fn purge(&mut self, top: &RelativePath, stamp: &mut Stamp) -> Result<(), Failure> {
+        let mut walk = self.tree.walk(top.clone());
+        let mut directories = Vec::new();
+        while let Some((path, inode)) = walk.next()? {
+            if inode.kind().is_dir() { directories.push(path) } else { self.remove(&path, stamp)? }
+        }
+        directories.iter().rev().try_for_each(|path| self.remove(path, stamp))
     }
 
     /// Makes a call that alters the directory of `path`, and returns that directory.
     fn in_parent(
         &mut self,
         path: &RelativePath,
-        time: Option<Time>,
+        stamp: &mut Stamp,
         call: impl Fn(&Inode, &OsStr) -> rustix::io::Result<()>,
     ) -> Result<Arc<Inode>, Failure> {
         let (parent, name) = path.split()?;
         let parent = self.inode(&parent)?;
-        stamped(&parent, time, || Ok(parent.as_owner(|| call(&parent, name))?))?;
+        stamped(&parent, stamp, || Ok(parent.as_owner(|| call(&parent, name))?))?;
         Ok(parent)
     }
 }
 
-/// Makes a call that modifies an inode, and replaces the mtime that this machine's clock gave it.
+/// Makes a call that modifies an inode, and sees to its mtime.
 fn stamped(
     inode: &Inode,
-    time: Option<Time>,
+    stamp: &mut Stamp,
     call: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let time = time.map_or_else(|| inode.mtime(), Ok)?;
+    let wanted = stamp.wanted(inode)?;
     let result = call();
     if matches!(result, Ok(()) | Err(Failure::Short(..))) {
-        set_times(inode, None, Some(time)).map_err(Failure::Halfway)?;
+        stamp.settle(inode, wanted).map_err(Failure::Halfway)?;
     }
     result
 }
 
-/// Gives a new inode the owner and mode that it would have if the service had created it, not this process.
-fn adopt(
-    parent: &Inode,
-    new: &Inode,
-    (mode, umask): (u32, u32),
-    (uid, gid): (u32, u32),
-    time: Option<Time>,
-) -> io::Result<()> {
-    let (above, found) = (parent.metadata()?, new.metadata()?);
-    let inherits_group = above.mode() & SET_GID != 0;
-    let gid = if inherits_group { above.gid() } else { gid };
-    // A default ACL takes the place of the umask, and the kernel has applied it.
-    let mode = if parent.xattr(b"system.posix_acl_default").is_ok() { found.mode() } else { mode & !umask };
-    let mode = if inherits_group && new.kind().is_dir() { mode | SET_GID } else { mode };
-    let other_owner = (uid, gid) != (found.uid(), found.gid());
-    let (uid, gid) = other_owner.then_some((uid, gid)).unzip();
-    let mode = (other_owner || mode != found.mode()).then_some(mode);
-    set(new, Attributes { mode, uid, gid, atime: time, mtime: time })
+fn create(parent: &Inode, name: &OsStr, mode: u32, device: u64, target: &[u8]) -> rustix::io::Result<()> {
+    let rights = Mode::from_raw_mode(mode);
+    match FileType::from_raw_mode(mode) {
+        FileType::Directory => fs::mkdirat(&parent.handle, name, rights),
+        FileType::Symlink => fs::symlinkat(target, &parent.handle, name),
+        kind => fs::mknodat(&parent.handle, name, kind, rights, device),
+    }
 }
 
-pub(crate) fn edit(inode: &Inode, edit: Edit<'_>, time: Option<Time>) -> Result<(), Failure> {
+struct Creator {
+    uid: u32,
+    gid: u32,
+    umask: u32,
+}
+
+/// Gives a new inode its times. It also corrects the owner and the mode, where this process could not
+/// [act](as_user) as the creator, or a refill asks for bits that `mkdir` ignores.
+fn adopt(parent: &Inode, new: &Inode, mode: u32, creator: Creator, time: Option<Time>) -> io::Result<()> {
+    let above = parent.metadata()?;
+    let found = new.metadata()?;
+    let inherits_group = above.mode() & SET_GID != 0;
+    let gid = if inherits_group { above.gid() } else { creator.gid };
+
+    // A default ACL takes the place of the umask, and the kernel has applied it.
+    let has_default_acl = parent.xattr(b"system.posix_acl_default").is_ok();
+    let mode = if has_default_acl { found.mode() } else { mode & !creator.umask };
+    let mode = if inherits_group && new.kind().is_dir() { mode | SET_GID } else { mode };
+
+    let has_other_owner = (creator.uid, gid) != (found.uid(), found.gid());
+    let time = time.filter(|time| *time != Time(found.mtime(), found.mtime_nsec()));
+    let corrections = Attributes {
+        mode: (has_other_owner || mode != found.mode()).then_some(mode),
+        uid: has_other_owner.then_some(creator.uid),
+        gid: has_other_owner.then_some(gid),
+        atime: time,
+        mtime: time,
+    };
+    set(new, corrections)
+}
+
+pub(crate) fn edit(inode: &Inode, edit: Edit<'_>, stamp: &mut Stamp) -> Result<(), Failure> {
     let remove_xattr = |name: &[u8]| inode.as_owner(|| fs::removexattr(inode.alias(), name));
     match edit {
-        Edit::Write { offset, data } => stamped(inode, time, || {
-            let (file, mut written) = (inode.file()?, 0);
-            while written < data.len() {
-                let more = file.write_at(&data[written..], offset + written as u64);
-                written += more.map_err(|error| Failure::Short(written, error))?;
-            }
-            Ok(())
-        }),
-        Edit::Resize(size) => stamped(inode, time, || Ok(inode.file()?.set_len(size)?)),
-        Edit::Allocate { offset, length, mode } => stamped(inode, time, || {
-            let (file, size, mtime) = (inode.file()?, inode.metadata()?.len(), inode.mtime()?);
-            let mode = FallocateFlags::from_bits_retain(mode);
-            let Err(error) = fs::fallocate(file, mode, offset, length) else { return Ok(()) };
-            if mode.contains(FallocateFlags::PUNCH_HOLE) && !matches!(error, Errno::NOTSUP | Errno::FBIG) {
-                return Err(Failure::Halfway(error.into()));
-            }
-            // A call that ran out of space keeps what it got.
-            file.set_len(size)
-                .and_then(|()| set_times(inode, None, Some(mtime)))
-                .map_err(Failure::Halfway)?;
-            Err(error.into())
-        }),
+        Edit::Write { offset, data } => stamped(inode, stamp, || write(inode.file()?, offset, data)),
+        Edit::Resize(size) => stamped(inode, stamp, || Ok(inode.file()?.set_len(size)?)),
+        Edit::Allocate { offset, length, mode } => {
+            stamped(inode, stamp, || allocate(inode, offset, length, FallocateFlags::from_bits_retain(mode)))
+        }
         Edit::Set(attributes) => Ok(set(inode, attributes)?),
         Edit::SetXattr { name, value, flags } => Ok(inode
             .as_owner(|| fs::setxattr(inode.alias(), name, value, XattrFlags::from_bits_retain(flags)))?),
         Edit::RemoveXattr { name } => Ok(remove_xattr(name)?),
         Edit::ClearXattrs => Ok(inode.xattrs()?.iter().try_for_each(|(name, _)| remove_xattr(name))?),
     }
+}
+
+fn write(file: &File, offset: u64, data: &[u8]) -> Result<(), Failure> {
+    let mut written = 0;
+    while written < data.len() {
+        let more = file.write_at(&data[written..], offset + written as u64);
+        written += more.map_err(|error| Failure::Short(written, error))?;
+    }
+    Ok(())
+}
+
+fn allocate(inode: &Inode, offset: u64, length: u64, mode: FallocateFlags) -> Result<(), Failure> {
+    let file = inode.file()?;
+    let before = inode.metadata()?;
+    let Err(error) = fs::fallocate(file, mode, offset, length) else { return Ok(()) };
+    if mode.contains(FallocateFlags::PUNCH_HOLE) && !matches!(error, Errno::NOTSUP | Errno::FBIG) {
+        return Err(Failure::Halfway(error.into()));
+    }
+
+    // A call that ran out of space keeps what it got.
+    cut_back(inode, &before).map_err(Failure::Halfway)?;
+    Err(error.into())
+}
+
+/// Restores the size and the mtime of a file.
+fn cut_back(inode: &Inode, before: &Metadata) -> io::Result<()> {
+    inode.file()?.set_len(before.len())?;
+    set_times(inode, None, Some(Time(before.mtime(), before.mtime_nsec())))
 }
 
 pub(crate) fn sync(inode: &Inode, data_only: bool) -> io::Result<()> {
@@ -287,17 +353,4 @@ fn set(inode: &Inode, Attributes { mode, uid, gid, atime, mtime }: Attributes) -
         inode.set_mode(mode)?;
     }
     set_times(inode, atime, mtime)
-}
-
-fn set_times(inode: &Inode, atime: Option<Time>, mtime: Option<Time>) -> io::Result<()> {
-    let [last_access, last_modification] = [atime, mtime].map(|time| {
-        let Time(tv_sec, tv_nsec) = time.unwrap_or(Time(0, fs::UTIME_OMIT));
-        Timespec { tv_sec, tv_nsec }
-    });
-    Ok(fs::utimensat(
-        &inode.handle,
-        "",
-        &fs::Timestamps { last_access, last_modification },
-        AtFlags::EMPTY_PATH,
-    )?)
 }

@@ -87,6 +87,11 @@ pub struct Attributes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Time(pub i64, pub i64);
 
+impl Time {
+    /// Asks the primary's kernel for its time. A change that is sent never has it.
+    pub(crate) const NOW: Self = Self(0, rustix::fs::UTIME_NOW);
+}
+
 impl<'a> Change<'a> {
     /// The bytes for the journal and the wire.
     pub fn encode(&self) -> Bytes {

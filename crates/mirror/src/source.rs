@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -82,6 +82,15 @@ pub(crate) struct Writer {
     trackers: BTreeMap<u64, Dirty>,
 }
 
+/// A sync that the other copies have been told of.
+pub(crate) struct BegunSync {
+    /// The number of the last change before it.
+    pub(crate) last_change: u64,
+    path: RelativePath,
+    inode: Arc<Inode>,
+    data_only: bool,
+}
+
 impl Source {
     /// `on_fault` is called before the service learns of the error, with the source locked: it must not use
     /// the source or drop its mount.
@@ -155,7 +164,7 @@ impl Source {
     pub(crate) fn change(&self, path: RelativePath, operation: Operation<'_>) -> Result<(), Failure> {
         let Writer { applier: open, trackers } = &mut *self.writer.lock();
         let applier = open.as_mut().ok_or(Errno::NOTCONN)?;
-        let mut change = Change { path, time: Some(SystemTime::now().into()), operation };
+        let mut change = Change { path, time: None, operation };
 
         let cost = space::cost(&change.operation);
         if !self.journal.has_room_for(cost) && !space::is_in_place(&change, applier)? {
@@ -163,7 +172,7 @@ impl Source {
         }
 
         let gain = space::gain(&change, applier).unwrap_or(0);
-        let result = applier.attempt(&change);
+        let result = applier.originate(&mut change);
         let fault = match (&result, &mut change.operation) {
             (Err(Failure::Refused(error) | Failure::Short(_, error)), _) if is_disk_fault(error) => {
                 Some(Fault::Disk(describe(&change.path, error)))
@@ -189,24 +198,28 @@ impl Source {
         result
     }
 
-    /// Tells the other copies to sync a file, and returns the call that syncs it here. So the disks work at the
-    /// same time, and the caller can drop its locks first.
-    pub(crate) fn sync(
-        &self,
-        path: RelativePath,
-        data_only: bool,
-    ) -> io::Result<impl FnOnce() -> io::Result<()>> {
+    /// Tells the other copies to sync a file. The caller can drop its locks before it
+    /// [syncs the file here](Self::finish_sync), so that the disks work at the same time.
+    pub(crate) fn begin_sync(&self, path: RelativePath, data_only: bool) -> io::Result<BegunSync> {
         let mut writer = self.writer.lock();
         let inode = writer.applier.as_mut().ok_or(Errno::NOTCONN)?.inode(&path)?;
         inode.file()?;
+
+        let last_change = self.journal.head().number;
         let change = Change { path, time: None, operation: Operation::Sync { data_only } };
         self.journal.append(self.epoch, change.encode());
         self.journal.hurry();
-        Ok(move || {
-            apply::sync(&inode, data_only).inspect_err(|error| {
-                self.close();
-                (self.on_fault)(Fault::Disk(describe(&change.path, error)));
-            })
+        Ok(BegunSync { last_change, path: change.path, inode, data_only })
+    }
+
+    /// With `whole_disk`, it also fails if the disk has lost a write to any other file.
+    pub(crate) fn finish_sync(&self, sync: &BegunSync, whole_disk: bool) -> io::Result<()> {
+        let synced = apply::sync(&sync.inode, sync.data_only);
+        let checked = synced.and_then(|()| if whole_disk { self.tree.sync() } else { Ok(()) });
+
+        checked.inspect_err(|error| {
+            self.close();
+            (self.on_fault)(Fault::Disk(describe(&sync.path, error)));
         })
     }
 

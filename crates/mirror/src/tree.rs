@@ -5,7 +5,7 @@ use std::fs::{File, Metadata, OpenOptions};
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{DirEntryExt, MetadataExt};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
@@ -110,6 +110,24 @@ impl Tree {
                 _ => Err(path.blame(error)),
             },
         }
+    }
+
+    /// A path of the file with this inode number. It reads every directory, and can miss a file that is moved meanwhile.
+    pub(crate) fn search(&self, is_it: impl Fn(u64) -> bool) -> io::Result<Option<RelativePath>> {
+        let mut pending = vec![RelativePath::root()];
+        while let Some(path) = pending.pop() {
+            let Some(directory) = self.find(&path)?.filter(|inode| inode.kind().is_dir()) else { continue };
+            for entry in directory.as_owner(|| std::fs::read_dir(directory.alias()))? {
+                let entry = entry?;
+                if is_it(entry.ino()) {
+                    return Ok(Some(path.join(&entry.file_name())));
+                }
+                if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                    pending.push(path.join(&entry.file_name()));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Visits `top` and everything below it, in the order of their paths.

@@ -19,6 +19,7 @@ mod probe;
 mod readiness;
 mod relay;
 mod service;
+mod syncs;
 mod term;
 mod traffic;
 mod verify;

@@ -3,26 +3,29 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use daemon::Failure;
-use mirror::{Journal, Mount, Source, Tree};
+use mirror::{Journal, Mount, PendingSync, Source, Tree};
 use standby::Position;
 use supervise::User;
 
 use crate::copy::{is_empty, real_path};
 use crate::mount_name::PREFIX;
 
+/// A mount that is silent for this long belongs to a runner that was killed and cannot end.
+const LONGEST_SILENCE: Duration = Duration::from_secs(5);
+/// The time that such a runner then gets to give up its ports and its state directory.
+const EXIT_TIME: Duration = Duration::from_millis(300);
+
 /// Returns the real path. Every machine tries a mount at its start, so that none finds out in a failover that it
 /// cannot.
 pub(super) fn prepare(path: &Path, state_dir: &Path) -> anyhow::Result<PathBuf> {
     let shown = path.display();
     let refused = |why: &str| Failure::configuration(format!("--mount {shown} {why}"));
-    if mirror::remove_stale_mount(path)
-        .with_context(|| format!("{shown} is a stale mount: run `umount -l {shown}`"))?
-    {
-        tracing::warn!("removed the stale mount that a killed runner left at {shown}");
-    }
+    clear_leftover(path)?;
+
     let (path, state_dir) = (real_path(path)?, real_path(state_dir)?);
     let is_apart = !path.starts_with(&state_dir) && !state_dir.starts_with(&path);
     ensure!(is_apart, refused("and the state directory lie inside one another: choose separate directories"));
@@ -35,8 +38,24 @@ pub(super) fn prepare(path: &Path, state_dir: &Path) -> anyhow::Result<PathBuf> 
     ensure!(is_empty(&path)?, refused(hidden));
     let nothing = Source::new(Tree::open(&path)?, Journal::new(Position { epoch: 0, number: 0 }), 0, drop);
     nothing.close();
-    mount(nothing, &path, PREFIX, None)?;
+    mount(nothing, &path, PREFIX, None, PendingSync::fail)?;
     Ok(path)
+}
+
+/// Removes the mount of a runner that was killed.
+fn clear_leftover(path: &Path) -> anyhow::Result<()> {
+    let shown = path.display();
+    let aborted = mirror::abort_silent_mount(path, PREFIX, LONGEST_SILENCE);
+    if aborted.with_context(|| format!("the mount at {shown} does not respond: run `umount -f {shown}`"))? {
+        tracing::warn!("aborted the mount at {shown}, because the earlier runner no longer responds to it");
+        std::thread::sleep(EXIT_TIME);
+    }
+
+    let removed = mirror::remove_stale_mount(path);
+    if removed.with_context(|| format!("{shown} is a stale mount: run `umount -l {shown}`"))? {
+        tracing::warn!("removed the stale mount that a killed runner left at {shown}");
+    }
+    Ok(())
 }
 
 pub(super) fn mount(
@@ -44,6 +63,7 @@ pub(super) fn mount(
     path: &Path,
     name: &str,
     user: Option<&User>,
+    on_sync: impl Fn(PendingSync) + Send + Sync + 'static,
 ) -> anyhow::Result<Mount> {
     if !is_empty(path)? {
         tracing::warn!(
@@ -54,7 +74,7 @@ pub(super) fn mount(
     if let Some(user) = user {
         source.give_if_empty(user.uid, user.gid).context("cannot give the empty data directory to --user")?;
     }
-    Mount::new(source, path, name).map_err(|error| {
+    Mount::new(source, path, name, on_sync).map_err(|error| {
         let advice = match std::fs::File::options().read(true).write(true).open("/dev/fuse") {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 "there is no /dev/fuse: run `modprobe fuse`, or give the container `--device /dev/fuse`"

@@ -178,20 +178,28 @@ impl Node {
     /// The gate: waits until the standbys have every change that was made so far.
     pub(super) async fn replicated(&self, term: &Term) -> io::Result<()> {
         let number = term.journal.hurry();
-        let opened = within(self.tuning().client_wait, async {
-            loop {
-                let stepped = self.stepped.notified();
-                let gate = self.machine.lock().gate(clock::now(), term.epoch, number);
-                match gate {
-                    Gate::Wait => stepped.await,
-                    Gate::Open if term.is_mounted() => return Ok(()),
-                    _ => return Err(io::Error::other("this machine is no longer the primary")),
-                }
+        let opened = within(self.tuning().client_wait, self.until_gate_opens(term, number)).await;
+
+        if opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
+            self.counters.timeouts.inc();
+        }
+        opened
+    }
+
+    /// Waits until others may learn of the changes up to this number. Fails if they never may.
+    pub(super) async fn until_gate_opens(&self, term: &Term, number: u64) -> io::Result<()> {
+        loop {
+            let stepped = self.stepped.notified();
+            match self.gate(term, number) {
+                Gate::Wait => stepped.await,
+                Gate::Open if term.is_mounted() => return Ok(()),
+                _ => return Err(io::Error::other("this machine is no longer the primary")),
             }
-        });
-        opened.await.inspect_err(|error| {
-            _ = self.counters.timeouts.inc_by((error.kind() == io::ErrorKind::TimedOut).into())
-        })
+        }
+    }
+
+    pub(super) fn gate(&self, term: &Term, number: u64) -> Gate {
+        self.machine.lock().gate(clock::now(), term.epoch, number)
     }
 
     pub(super) fn term(&self) -> Option<Arc<Term>> {

@@ -18,9 +18,10 @@ use super::node::{Node, Topic};
 use super::readiness::Readiness;
 use super::term::{Service, Term};
 use super::traffic::Traffic;
-use super::{hazards, mount_point};
+use super::{hazards, mount_point, syncs};
 use crate::config::LOCK_VARIABLE;
 use crate::mount_name::mount_name;
+use crate::mount_watchdog::MountWatchdog;
 
 /// What ties the service to the lease.
 pub(super) struct Fence {
@@ -99,12 +100,24 @@ fn report(node: &Node, failure: Failure) {
     }
 }
 
-async fn mount(node: &Node, term: &Term) -> anyhow::Result<Mount> {
-    let (source, path, user) = (term.source.clone(), node.run.mount.clone(), node.config.user.clone());
+/// The watchdog comes first, because it keeps the mount busy until it is dropped.
+async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<MountWatchdog>, Mount)> {
     let name = mount_name(&node.record().context("the record is unknown")?);
-    let mount = threads::blocking(move || mount_point::mount(source, &path, &name, user.as_ref())).await?;
-    term.mount.get_or_init(|| mount.watch());
-    Ok(mount)
+    let on_sync = syncs::holder(node.clone(), term.clone());
+    let node = node.clone();
+    let term = term.clone();
+
+    threads::blocking(move || {
+        let user = node.config.user.as_ref();
+        let mount = mount_point::mount(term.source.clone(), &node.run.mount, &name, user, on_sync)?;
+        term.mount.get_or_init(|| mount.watch());
+
+        let watchdog = MountWatchdog::start(&mount).inspect_err(|error| {
+            tracing::warn!(%error, "cannot start the mount's watchdog: if this runner is killed and does not end, run `umount -f`");
+        });
+        Ok((watchdog.ok(), mount))
+    })
+    .await
 }
 
 async fn run_once(node: &Node, term: &Term, fence: &Fence) -> Result<(), Failure> {

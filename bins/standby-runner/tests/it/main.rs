@@ -26,3 +26,4 @@ mod space;
 mod starting;
 mod status;
 mod stores;
+mod syncs;

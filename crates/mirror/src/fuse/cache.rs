@@ -1,4 +1,4 @@
-//! Corrects the kernel's caches in the two cases in which it does not keep them right by itself.
+//! Corrects the kernel's caches in the three cases in which it does not keep them right by itself.
 
 use std::ops::Range;
 use std::sync::{OnceLock, mpsc};
@@ -31,6 +31,14 @@ impl Cache {
         // Beyond the end of the file, a partial page is never valid.
         if last_page < size {
             self.evict(node, last_page..refused.end);
+        }
+    }
+
+    /// Has the kernel write back what the service has changed through a mapping of the file. FUSE has no other way to
+    /// ask for that than to evict all pages. It waits for calls, so no thread of the mount may do it.
+    pub(super) fn write_back(&self, node: INodeNo) {
+        if let Some(kernel) = self.0.get() {
+            let _ = kernel.inval_inode(node, 0, 0);
         }
     }
 

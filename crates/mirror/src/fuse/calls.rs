@@ -1,32 +1,70 @@
 //! The FUSE protocol: unpacks each call for the [`Passthrough`], and packs its answer.
 //!
-//! There are no file handles. Once `open` has been declined, the kernel opens and closes files by itself, so
+//! Only directories have handles. Once `open` has been declined, the kernel opens and closes files by itself, so
 //! reading what is cached never reaches this process. It also has its own way for each call that is missing
 //! here, except `O_TMPFILE`, which it refuses.
+//!
+//! `lseek` is missing on purpose. The disk does not know of pages that were written through a mapping, and would call
+//! them holes. The kernel says that all is data, which is always right.
 
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, Generation, INodeNo, InitFlags, KernelConfig,
-    LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
-    ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
+    KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyEmpty,
+    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
-use rustix::fs::{self, FallocateFlags, FileType, RawDir, SeekFrom};
+use rustix::fs::{self, FallocateFlags, FileType};
 
-use super::passthrough::{ABSENT, Passthrough, kind};
+use super::caller::Caller;
+use super::listing::Entry;
+use super::nodes::number;
+use super::passthrough::{ABSENT, AttributeChange, Passthrough, kind};
+use super::pending::{OnSync, PendingSync};
 use crate::apply::Failure;
-use crate::change::{Attributes, Edit, Operation};
+use crate::change::{Attributes, Edit, Operation, Time};
 
 /// Nothing else writes to the directory, so what the kernel has cached stays right.
 const CACHED: Duration = Duration::from_secs(24 * 3600);
 const LARGEST_WRITE: u32 = 512 << 10;
-const SEEK_DATA: i32 = 3;
 
-impl Filesystem for Passthrough {
+pub(super) struct Calls {
+    pub(super) passthrough: Arc<Passthrough>,
+    pub(super) on_sync: OnSync,
+}
+
+impl Calls {
+    fn sync(&self, request: &Request, node: INodeNo, data_only: bool, reply: ReplyEmpty) {
+        match self.passthrough.sync(node, data_only) {
+            Ok(Some(last_change)) => {
+                (self.on_sync)(PendingSync { last_change, caller: Caller::of(request), reply })
+            }
+            result => done(reply, result.map(drop)),
+        }
+    }
+
+    /// Pages that were changed through a mapping arrive late, and would overwrite the mtime. So they are fetched first.
+    fn set_mtime(&self, node: INodeNo, change: AttributeChange, reply: ReplyAttr) {
+        let has_pages = |found: FileAttr| found.kind == fuser::FileType::RegularFile && found.size > 0;
+        if !self.passthrough.attributes(node).is_ok_and(has_pages) {
+            return attributes(reply, self.passthrough.set_attributes(node, change));
+        }
+
+        // There is one such thread for each waiting caller. If none can be started, the dropped reply says EIO.
+        let passthrough = self.passthrough.clone();
+        let _ = std::thread::Builder::new().spawn(move || {
+            passthrough.cache.write_back(node);
+            attributes(reply, passthrough.set_attributes(node, change));
+        });
+    }
+}
+
+impl Filesystem for Calls {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         // No write-back cache: it would hide changes from the gate.
         let wanted = InitFlags::FUSE_PARALLEL_DIROPS
@@ -43,11 +81,18 @@ impl Filesystem for Passthrough {
     }
 
     fn destroy(&self) {
-        self.watch.ended();
+        self.passthrough.watch.ended();
     }
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let found = self.find(&mut self.nodes.lock(), (parent, name));
+        if self.passthrough.top_name.is((parent, name)) {
+            return match self.passthrough.attributes(parent) {
+                Ok(top) => reply.entry_with_ttls(&CACHED, &Duration::ZERO, &top, Generation(0)),
+                Err(error) => reply.error(error.into()),
+            };
+        }
+
+        let found = self.passthrough.find(&mut self.passthrough.nodes.lock(), (parent, name));
         match found {
             Err(error) if error.kind() == io::ErrorKind::NotFound => entry(reply, Ok(ABSENT)),
             found => entry(reply, found),
@@ -55,11 +100,11 @@ impl Filesystem for Passthrough {
     }
 
     fn forget(&self, _: &Request, node: INodeNo, lookups: u64) {
-        let _closed_without_the_lock = self.nodes.lock().forget(node, lookups);
+        self.passthrough.forget(node, lookups);
     }
 
     fn getattr(&self, _: &Request, node: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        attributes(reply, self.attributes(node));
+        attributes(reply, self.passthrough.attributes(node));
     }
 
     fn setattr(
@@ -81,29 +126,24 @@ impl Filesystem for Passthrough {
         clear_set_id: bool,
         reply: ReplyAttr,
     ) {
-        let now = SystemTime::now();
         let [atime, mtime] = [atime, mtime].map(|time| match time? {
             TimeOrNow::SpecificTime(time) => Some(time.into()),
-            TimeOrNow::Now => Some(now.into()),
+            TimeOrNow::Now => Some(Time::NOW),
         });
-        let new =
-            Some(Attributes { mode, uid, gid, atime, mtime }).filter(|new| *new != Attributes::default());
-        let set = || {
-            // For `fallocate` and `chown(-1, -1)`, the kernel asks for it by a call that sets nothing.
-            if clear_set_id || size.is_none() && new.is_none() {
-                self.clear_set_id(node)?;
-            }
-            size.map(Edit::Resize)
-                .into_iter()
-                .chain(new.map(Edit::Set))
-                .try_for_each(|edit| self.edit(node, edit))?;
-            self.attributes(node)
-        };
-        attributes(reply, set());
+        // A new size brings the present time along.
+        let mtime = mtime.filter(|time| size.is_none() || *time != Time::NOW);
+        let change = AttributeChange { size, new: Attributes { mode, uid, gid, atime, mtime }, clear_set_id };
+
+        // While the size changes, the kernel holds back all pages, so they cannot be waited for.
+        if size.is_none() && mtime.is_some_and(|time| time != Time::NOW) {
+            self.set_mtime(node, change, reply);
+        } else {
+            attributes(reply, self.passthrough.set_attributes(node, change));
+        }
     }
 
     fn readlink(&self, _: &Request, node: INodeNo, reply: ReplyData) {
-        data(reply, self.inode(node).and_then(|inode| inode.target()));
+        data(reply, self.passthrough.inode(node).and_then(|inode| inode.target()));
     }
 
     fn mknod(
@@ -117,7 +157,7 @@ impl Filesystem for Passthrough {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        entry(reply, self.add((parent, name), creation(mode, umask, owner, device, b"")));
+        entry(reply, self.passthrough.add((parent, name), creation(mode, umask, owner, device, b"")));
     }
 
     fn mkdir(
@@ -131,7 +171,7 @@ impl Filesystem for Passthrough {
         reply: ReplyEntry,
     ) {
         let mode = FileType::Directory.as_raw_mode() | mode;
-        entry(reply, self.add((parent, name), creation(mode, umask, owner, 0, b"")));
+        entry(reply, self.passthrough.add((parent, name), creation(mode, umask, owner, 0, b"")));
     }
 
     fn symlink(
@@ -144,19 +184,22 @@ impl Filesystem for Passthrough {
         reply: ReplyEntry,
     ) {
         let mode = FileType::Symlink.as_raw_mode() | 0o777;
-        entry(reply, self.add((parent, name), creation(mode, 0, owner, 0, target.as_os_str().as_bytes())));
+        entry(
+            reply,
+            self.passthrough.add((parent, name), creation(mode, 0, owner, 0, target.as_os_str().as_bytes())),
+        );
     }
 
     fn link(&self, _: &Request, node: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        entry(reply, self.add_link(node, (parent, name)));
+        entry(reply, self.passthrough.add_link(node, (parent, name)));
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(reply, self.remove((parent, name)));
+        done(reply, self.passthrough.remove((parent, name)));
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(reply, self.remove((parent, name)));
+        done(reply, self.passthrough.remove((parent, name)));
     }
 
     fn rename(
@@ -170,7 +213,14 @@ impl Filesystem for Passthrough {
         _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        done(reply, self.relocate((from, old), (to, new), fs::RenameFlags::from_bits_retain(flags.bits())));
+        done(
+            reply,
+            self.passthrough.relocate(
+                (from, old),
+                (to, new),
+                fs::RenameFlags::from_bits_retain(flags.bits()),
+            ),
+        );
     }
 
     fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
@@ -178,7 +228,12 @@ impl Filesystem for Passthrough {
     }
 
     fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        reply.error(Errno::ENOSYS);
+        reply.opened(self.passthrough.listings.new_handle(), FopenFlags::empty());
+    }
+
+    fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+        self.passthrough.listings.close(handle);
+        reply.ok();
     }
 
     fn read(
@@ -192,7 +247,7 @@ impl Filesystem for Passthrough {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        data(reply, self.content(node, offset, size as usize));
+        data(reply, self.passthrough.content(node, offset, size as usize));
     }
 
     fn write(
@@ -208,21 +263,23 @@ impl Filesystem for Passthrough {
         reply: ReplyWrite,
     ) {
         if flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID)
-            && let Err(error) = self.clear_set_id(node)
+            && let Err(error) = self.passthrough.clear_set_id(node)
         {
             return reply.error(error.into());
         }
-        match self.try_edit(node, Edit::Write { offset, data }) {
+        match self.passthrough.try_edit(node, Edit::Write { offset, data }) {
             Ok(()) => reply.written(data.len() as u32),
             // When the kernel writes back a mapping, it takes any count for success.
             Err(failure) if flags.contains(WriteFlags::FUSE_WRITE_CACHE) => {
                 reply.error(failure.cause().into())
             }
             Err(failure) => {
-                let size = self.attributes(node).map_or(0, |found| found.size);
-                self.cache.retract(node, offset..offset + data.len() as u64, size, || match failure {
-                    Failure::Short(written @ 1.., _) => reply.written(written as u32),
-                    failure => reply.error(failure.cause().into()),
+                let size = self.passthrough.attributes(node).map_or(0, |found| found.size);
+                self.passthrough.cache.retract(node, offset..offset + data.len() as u64, size, || {
+                    match failure {
+                        Failure::Short(written @ 1.., _) => reply.written(written as u32),
+                        failure => reply.error(failure.cause().into()),
+                    }
                 });
             }
         }
@@ -243,53 +300,40 @@ impl Filesystem for Passthrough {
         if mode & !(FallocateFlags::KEEP_SIZE | FallocateFlags::PUNCH_HOLE).bits() != 0 {
             return reply.error(Errno::EOPNOTSUPP);
         }
-        done(reply, self.edit(node, Edit::Allocate { offset, length, mode }));
+        done(reply, self.passthrough.edit(node, Edit::Allocate { offset, length, mode }));
     }
 
-    fn lseek(&self, _: &Request, node: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
-        let to = if whence == SEEK_DATA { SeekFrom::Data } else { SeekFrom::Hole };
-        match self.inode(node).and_then(|inode| Ok(fs::seek(inode.file()?, to(offset.cast_unsigned()))?)) {
-            Ok(offset) => reply.offset(offset.cast_signed()),
-            Err(error) => reply.error(error.into()),
-        }
+    fn fsync(&self, request: &Request, node: INodeNo, _: FileHandle, data_only: bool, reply: ReplyEmpty) {
+        self.sync(request, node, data_only, reply);
     }
 
-    fn fsync(&self, _: &Request, node: INodeNo, _: FileHandle, data_only: bool, reply: ReplyEmpty) {
-        done(reply, self.sync(node, data_only));
+    fn fsyncdir(&self, request: &Request, node: INodeNo, _: FileHandle, data_only: bool, reply: ReplyEmpty) {
+        self.sync(request, node, data_only, reply);
     }
 
-    fn fsyncdir(&self, _: &Request, node: INodeNo, _: FileHandle, data_only: bool, reply: ReplyEmpty) {
-        done(reply, self.sync(node, data_only));
-    }
-
-    fn readdir(&self, _: &Request, node: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        let mut list = || {
-            // The offsets are the disk's own, which stay valid while entries come and go.
-            let directory = self.inode(node)?.open(false)?;
-            fs::seek(&directory, SeekFrom::Start(offset))?;
-            let mut buffer = Vec::with_capacity(reply.remaining_capacity());
-            let mut entries = RawDir::new(directory, buffer.spare_capacity_mut());
-            while let Some(entry) = entries.next().transpose()? {
-                let (number, name) = (self.nodes.lock().number(entry.ino()), entry.file_name().to_bytes());
-                if reply.add(
-                    number,
-                    entry.next_entry_cookie(),
-                    kind(entry.file_type()),
-                    OsStr::from_bytes(name),
-                ) {
-                    break;
-                }
-            }
-            io::Result::Ok(())
+    fn readdir(
+        &self,
+        _: &Request,
+        node: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectory,
+    ) {
+        let open = || self.passthrough.inode(node)?.open(false);
+        let fits = |entry: &Entry| {
+            let is_full =
+                reply.add(number(entry.inode_number), entry.next_offset, kind(entry.kind), &entry.name);
+            !is_full
         };
-        match list() {
+
+        match self.passthrough.listings.read(handle, offset, open, fits) {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(error.into()),
         }
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        match self.source.tree.space() {
+        match self.passthrough.source.tree.space() {
             Ok(disk) => {
                 let [block, name, unit] =
                     [disk.f_bsize, disk.f_namemax, disk.f_frsize].map(|size| size as u32);
@@ -310,7 +354,7 @@ impl Filesystem for Passthrough {
 
     fn setxattr(
         &self,
-        _: &Request,
+        request: &Request,
         node: INodeNo,
         name: &OsStr,
         value: &[u8],
@@ -318,22 +362,20 @@ impl Filesystem for Passthrough {
         _: u32,
         reply: ReplyEmpty,
     ) {
-        done(
-            reply,
-            self.edit(node, Edit::SetXattr { name: name.as_bytes(), value, flags: flags.cast_unsigned() }),
-        );
+        let caller = Caller::of(request);
+        done(reply, self.passthrough.set_xattr(node, name.as_bytes(), value, flags.cast_unsigned(), caller));
     }
 
     fn removexattr(&self, _: &Request, node: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(reply, self.edit(node, Edit::RemoveXattr { name: name.as_bytes() }));
+        done(reply, self.passthrough.edit(node, Edit::RemoveXattr { name: name.as_bytes() }));
     }
 
     fn getxattr(&self, _: &Request, node: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
-        xattr(reply, room, self.inode(node).and_then(|inode| inode.xattr(name.as_bytes())));
+        xattr(reply, room, self.passthrough.inode(node).and_then(|inode| inode.xattr(name.as_bytes())));
     }
 
     fn listxattr(&self, _: &Request, node: INodeNo, room: u32, reply: ReplyXattr) {
-        let all = self.inode(node).and_then(|inode| inode.xattrs());
+        let all = self.passthrough.inode(node).and_then(|inode| inode.xattrs());
         xattr(
             reply,
             room,

@@ -1,61 +1,103 @@
 //! The mount on which the service works.
 
 mod cache;
+mod caller;
 mod calls;
+mod listing;
 mod nodes;
 mod passthrough;
+mod pending;
+mod stale;
 mod table;
+mod top;
+mod unsynced;
 
 use std::io;
-
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 
 use fuser::{BackgroundSession, Config, MountOption, SessionACL};
-use rustix::io::Errno;
 use rustix::mount::UnmountFlags;
 
 use crate::source::Source;
+use calls::Calls;
 use passthrough::Passthrough;
+use pending::OnSync;
+pub use pending::PendingSync;
+pub use stale::{abort_mount, abort_silent_mount, remove_stale_mount};
 pub use table::{MountWatch, mounts};
 
-/// Calls that can be served at once. A sync occupies one until the disk is done.
+/// Calls that can be served at once. A sync occupies one until the local disk is done.
 const THREADS: usize = 8;
 
 /// A mounted [`Source`]. Dropping it closes the source, and unmounts.
 pub struct Mount {
     source: Arc<Source>,
     path: PathBuf,
-    watch: Arc<MountWatch>,
-    _session: BackgroundSession,
+    session: Session,
+}
+
+struct Session {
+    passthrough: Arc<Passthrough>,
+    _threads: BackgroundSession,
 }
 
 impl Mount {
     /// Mounts at `path`, which is absolute and has no symbolic links. `name` is what [`mounts`] and `df` show.
-    pub fn new(source: Arc<Source>, path: &Path, name: &str) -> io::Result<Self> {
-        let watch = Arc::new(MountWatch::new(name, path)?);
-        let mount = |acl| {
-            let mut config = Config::default();
-            config.mount_options = vec![
-                MountOption::FSName(name.to_owned()),
-                MountOption::DefaultPermissions,
-                MountOption::NoAtime,
-            ];
-            (config.acl, config.n_threads) = (acl, Some(THREADS));
-            let passthrough = Passthrough::new(source.clone(), watch.clone())?;
-            let cache = passthrough.cache.clone();
-            fuser::spawn_mount(passthrough, path, &config)
-                .inspect(|session| _ = cache.0.set(session.notifier()))
-        };
+    /// `on_sync` decides when each sync returns, and must not block.
+    pub fn new(
+        source: Arc<Source>,
+        path: &Path,
+        name: &str,
+        on_sync: impl Fn(PendingSync) + Send + Sync + 'static,
+    ) -> io::Result<Self> {
+        let on_sync: OnSync = Arc::new(on_sync);
+        let start = |users| Session::start(&source, path, name, users, on_sync.clone());
         // Without privileges, only the own user may be let in.
-        let session = mount(SessionACL::All).or_else(|_| mount(SessionACL::Owner))?;
-        Ok(Self { source, path: path.to_owned(), watch, _session: session })
+        let start = || start(SessionACL::All).or_else(|_| start(SessionACL::Owner));
+
+        let mut session = start()?;
+        if session.passthrough.top_name.replace_root(path).is_err() {
+            // A security policy may allow FUSE and no other mounts. The root works too, only more slowly.
+            drop(session);
+            session = start()?;
+        }
+        Ok(Self { source, path: path.to_owned(), session })
     }
 
     /// Tells whether it is still there.
     pub fn watch(&self) -> Arc<MountWatch> {
-        self.watch.clone()
+        self.session.passthrough.watch.clone()
+    }
+
+    /// A descriptor for [`abort_mount`].
+    ///
+    /// Another process must make that call if this one is killed. A thread that corrects the kernel's cache may be
+    /// waiting for a call that nobody will answer, and then neither this process nor the service can end.
+    pub fn open_top(&self) -> io::Result<OwnedFd> {
+        stale::open_top(&self.path)
+    }
+}
+
+impl Session {
+    fn start(
+        source: &Arc<Source>,
+        path: &Path,
+        name: &str,
+        users: SessionACL,
+        on_sync: OnSync,
+    ) -> io::Result<Self> {
+        let mut config = Config::default();
+        config.mount_options =
+            vec![MountOption::FSName(name.to_owned()), MountOption::DefaultPermissions, MountOption::NoAtime];
+        config.acl = users;
+        config.n_threads = Some(THREADS);
+
+        let passthrough = Arc::new(Passthrough::new(source.clone(), MountWatch::new(name, path)?)?);
+        let threads = fuser::spawn_mount(Calls { passthrough: passthrough.clone(), on_sync }, path, &config)?;
+        passthrough.cache.0.get_or_init(|| threads.notifier());
+        Ok(Self { passthrough, _threads: threads })
     }
 }
 
@@ -64,21 +106,8 @@ impl Drop for Mount {
         self.source.close();
         // By force, or a shell that stands in the directory would delay the failover. Without privileges this
         // fails, and the session unmounts.
-        if self.watch.is_listed() {
+        if self.session.passthrough.watch.is_listed() {
             let _ = rustix::mount::unmount(&self.path, UnmountFlags::FORCE | UnmountFlags::DETACH);
         }
     }
-}
-
-/// Removes a mount whose process has died, and returns whether there was one.
-pub fn remove_stale_mount(path: &Path) -> io::Result<bool> {
-    // Unlike `stat`, this is never answered from the kernel's cache.
-    if !matches!(rustix::fs::statfs(path), Err(Errno::NOTCONN)) {
-        return Ok(false);
-    }
-    if let Err(error) = rustix::mount::unmount(path, UnmountFlags::DETACH) {
-        let helper = Command::new("fusermount3").args(["-u", "-z", "--"]).arg(path).output();
-        helper.ok().filter(|done| done.status.success()).ok_or(error)?;
-    }
-    Ok(true)
 }

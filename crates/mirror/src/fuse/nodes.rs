@@ -31,62 +31,70 @@ struct Node {
 
 pub(super) struct Nodes {
     tree: Tree,
-    root: u64,
+    /// The top directory, which FUSE also knows as its root.
+    top: INodeNo,
     known: BTreeMap<INodeNo, Node>,
-    /// Those that have lost every name that the kernel knew. Holding an unlinked one open also keeps its number
-    /// from being reused.
-    nameless: BTreeMap<INodeNo, Place>,
+    /// Those that have lost every name that the kernel knew. The kernel forgets them once the service has closed
+    /// them. Holding an unlinked one open also keeps its number from being reused.
+    nameless: BTreeMap<INodeNo, Arc<Inode>>,
+    /// Hard links that the kernel does not know, as a search has found them.
+    found: BTreeMap<INodeNo, RelativePath>,
+}
+
+/// The mount shows the disk's inode numbers, except for the one that FUSE reserves.
+pub(super) fn number(on_disk: u64) -> INodeNo {
+    if INodeNo(on_disk) == INodeNo::ROOT { INodeNo(u32::MAX.into()) } else { INodeNo(on_disk) }
 }
 
 impl Nodes {
     pub(super) fn new(tree: Tree) -> io::Result<Self> {
-        let root = tree.inode(&RelativePath::root())?.id.number;
-        Ok(Self { tree, root, known: BTreeMap::new(), nameless: BTreeMap::new() })
+        let top = number(tree.inode(&RelativePath::root())?.id.number);
+        Ok(Self { tree, top, known: BTreeMap::new(), nameless: BTreeMap::new(), found: BTreeMap::new() })
     }
 
-    /// The mount shows the disk's inode numbers, except that FUSE's root is number 1.
-    pub(super) fn number(&self, on_disk: u64) -> INodeNo {
-        match on_disk {
-            number if number == self.root => INodeNo::ROOT,
-            1 => INodeNo(self.root),
-            number => INodeNo(number),
-        }
-    }
-
-    pub(super) fn place(&mut self, node: INodeNo) -> io::Result<Place> {
+    /// `None` for a file that has only hard links which the kernel does not know.
+    pub(super) fn place(&self, node: INodeNo) -> io::Result<Option<Place>> {
         if let Some(path) = self.path(node) {
-            return Ok(Place::Path(path));
+            return Ok(Some(Place::Path(path)));
         }
-        let is_it = |inode: &Inode| self.number(inode.id.number) == node;
-        match self.nameless.get(&node) {
-            Some(Place::Path(path)) if !self.tree.find(path)?.as_ref().is_some_and(is_it) => {}
-            Some(place) => return Ok(place.clone()),
-            None => {}
+        if let Some(inode) = self.nameless.get(&node)
+            && inode.metadata()?.nlink() == 0
+        {
+            return Ok(Some(Place::Unlinked(inode.clone())));
         }
-        // An open file has lost its name, but has a hard link that was never looked up. That is rare enough to
-        // search for it.
-        let mut walk = self.tree.walk(RelativePath::root());
-        while let Some((path, inode)) = walk.next()? {
-            if is_it(&inode) {
-                self.nameless.insert(node, Place::Path(path.clone()));
-                return Ok(Place::Path(path));
-            }
+
+        let Some(path) = self.found.get(&node) else { return Ok(None) };
+        let is_still_there = self.tree.find(path)?.is_some_and(|inode| number(inode.id.number) == node);
+        Ok(is_still_there.then(|| Place::Path(path.clone())))
+    }
+
+    /// A file that has lost its known names. It can be read without one.
+    pub(super) fn nameless(&self, node: INodeNo) -> Option<Arc<Inode>> {
+        self.nameless.get(&node).cloned()
+    }
+
+    pub(super) fn note_found(&mut self, node: INodeNo, path: Option<RelativePath>) {
+        if let Some(path) = path {
+            self.found.insert(node, path);
         }
-        Err(Errno::STALE.into())
     }
 
     pub(super) fn child(&self, (parent, name): Name<'_>) -> io::Result<RelativePath> {
         Ok(self.path(parent).ok_or(Errno::NOENT)?.join(name))
     }
 
+    fn is_top(&self, node: INodeNo) -> bool {
+        node == self.top || node == INodeNo::ROOT
+    }
+
     fn path(&self, node: INodeNo) -> Option<RelativePath> {
-        if node == INodeNo::ROOT {
+        if self.is_top(node) {
             return Some(RelativePath::root());
         }
         // The kernel may have forgotten the directory of some hard links.
         self.known.get(&node)?.names.iter().find_map(|mut name| {
             let mut upwards = vec![&name.1];
-            while name.0 != INodeNo::ROOT {
+            while !self.is_top(name.0) {
                 name = self.known.get(&name.0)?.names.first()?;
                 upwards.push(&name.1);
             }
@@ -94,39 +102,44 @@ impl Nodes {
         })
     }
 
-    pub(super) fn looked_up(&mut self, inode: &Inode, name: Name<'_>) -> INodeNo {
-        let node = self.number(inode.id.number);
-        self.known.entry(node).or_default().lookups += 1;
+    pub(super) fn looked_up(&mut self, inode: &Inode, name: Name<'_>) {
+        self.known.entry(number(inode.id.number)).or_default().lookups += 1;
         self.add_name(inode, name);
-        node
+    }
+
+    /// Returns whether the kernel has now forgotten it entirely.
+    pub(super) fn count_down(&mut self, node: INodeNo, lookups: u64) -> bool {
+        self.known.get_mut(&node).is_some_and(|known| {
+            known.lookups = known.lookups.saturating_sub(lookups);
+            known.lookups == 0
+        })
     }
 
     /// Returns what was held for it, because closing a large unlinked file takes time.
-    pub(super) fn forget(&mut self, node: INodeNo, lookups: u64) -> Option<Place> {
-        let known = self.known.get_mut(&node)?;
-        known.lookups = known.lookups.saturating_sub(lookups);
-        if known.lookups > 0 {
-            return None;
-        }
+    pub(super) fn forget(&mut self, node: INodeNo) -> Option<Arc<Inode>> {
         self.known.remove(&node);
+        self.found.remove(&node);
         self.nameless.remove(&node)
     }
 
     pub(super) fn add_name(&mut self, inode: &Inode, name: Name<'_>) {
-        if let Some(Node { names, .. }) = self.known.get_mut(&self.number(inode.id.number))
+        let node = number(inode.id.number);
+        if let Some(Node { names, .. }) = self.known.get_mut(&node)
             && !names.iter().any(|known| (known.0, &*known.1) == name)
         {
             names.reserve_exact(1);
             names.push((name.0, name.1.into()));
+            self.nameless.remove(&node);
         }
     }
 
     pub(super) fn remove_name(&mut self, inode: &Arc<Inode>, name: Name<'_>) {
-        let node = self.number(inode.id.number);
+        let node = number(inode.id.number);
         let Some(Node { names, .. }) = self.known.get_mut(&node) else { return };
         names.retain(|known| (known.0, &*known.1) != name);
-        if inode.metadata().is_ok_and(|found| found.nlink() == 0) {
-            self.nameless.insert(node, Place::Unlinked(inode.clone()));
+
+        if self.path(node).is_none() {
+            self.nameless.insert(node, inode.clone());
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use fuser::{FileAttr, FileType, INodeNo};
 use parking_lot::{Mutex, MutexGuard};
@@ -11,27 +11,53 @@ use rustix::fs::RenameFlags;
 use rustix::io::Errno;
 
 use super::cache::Cache;
-use super::nodes::{Name, Nodes, Place};
+use super::caller::Caller;
+use super::listing::Listings;
+use super::nodes::{Name, Nodes, Place, number};
 use super::table::MountWatch;
+use super::top::TopName;
+use super::unsynced::Unsynced;
 use crate::apply::{self, Failure, SET_GID};
 use crate::change::{Attributes, Edit, Operation};
+use crate::identity::as_user;
 use crate::source::{Damage, Source};
+use crate::stamp::Stamp;
 use crate::tree::{Inode, ctime, is_unreadable, read_at};
 
 const SET_UID: u32 = 0o4000;
 const GROUP_EXECUTES: u32 = 0o010;
+const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 
 pub(super) struct Passthrough {
     pub(super) source: Arc<Source>,
     pub(super) watch: Arc<MountWatch>,
-    pub(super) cache: Arc<Cache>,
+    pub(super) cache: Cache,
+    pub(super) listings: Listings,
+    pub(super) top_name: TopName,
     /// Held from finding a path until its use, so that no rename comes between.
     pub(super) nodes: Mutex<Nodes>,
+    unsynced: Mutex<Unsynced>,
+}
+
+/// What one call of `chmod`, `chown`, `truncate` or `utimensat` asks for.
+#[derive(Clone, Copy)]
+pub(super) struct AttributeChange {
+    pub(super) size: Option<u64>,
+    pub(super) new: Attributes,
+    pub(super) clear_set_id: bool,
 }
 
 impl Passthrough {
-    pub(super) fn new(source: Arc<Source>, watch: Arc<MountWatch>) -> io::Result<Self> {
-        Ok(Self { nodes: Mutex::new(Nodes::new(source.tree.clone())?), source, watch, cache: Arc::default() })
+    pub(super) fn new(source: Arc<Source>, watch: MountWatch) -> io::Result<Self> {
+        Ok(Self {
+            nodes: Mutex::new(Nodes::new(source.tree.clone())?),
+            source,
+            watch: Arc::new(watch),
+            cache: Cache::default(),
+            listings: Listings::default(),
+            top_name: TopName::default(),
+            unsynced: Mutex::default(),
+        })
     }
 
     fn lock_for_change(&self) -> MutexGuard<'_, Nodes> {
@@ -39,22 +65,53 @@ impl Passthrough {
         self.nodes.lock()
     }
 
+    /// Where an inode is. It may drop the lock for a while.
+    fn locate(&self, nodes: &mut MutexGuard<'_, Nodes>, node: INodeNo) -> io::Result<Place> {
+        if let Some(place) = nodes.place(node)? {
+            return Ok(place);
+        }
+
+        // An open file has lost its name, but has a hard link that was never looked up. Other calls go on meanwhile.
+        let search = || self.source.tree.search(|on_disk| number(on_disk) == node);
+        let found = MutexGuard::unlocked(nodes, search)?;
+        nodes.note_found(node, found);
+        if let Some(place) = nodes.place(node)? {
+            return Ok(place);
+        }
+
+        // One of them has moved it.
+        nodes.note_found(node, search()?);
+        Ok(nodes.place(node)?.ok_or(Errno::STALE)?)
+    }
+
     pub(super) fn inode(&self, node: INodeNo) -> io::Result<Arc<Inode>> {
         let mut nodes = self.nodes.lock();
-        match nodes.place(node)? {
+        if let Some(inode) = nodes.nameless(node) {
+            return Ok(inode);
+        }
+        match self.locate(&mut nodes, node)? {
             Place::Path(path) => self.source.inode(&path),
             Place::Unlinked(inode) => Ok(inode),
         }
     }
 
+    pub(super) fn forget(&self, node: INodeNo, lookups: u64) {
+        let mut nodes = self.nodes.lock();
+        if nodes.count_down(node, lookups) {
+            let held = [nodes.forget(node), self.unsynced.lock().forget(node)];
+            drop(nodes);
+            drop(held);
+        }
+    }
+
     pub(super) fn attributes(&self, node: INodeNo) -> io::Result<FileAttr> {
-        attributes(node, &*self.inode(node)?)
+        attributes(&*self.inode(node)?)
     }
 
     pub(super) fn content(&self, node: INodeNo, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         let read = read_at(self.inode(node)?.file()?, offset, length);
         if read.as_ref().is_err_and(is_unreadable)
-            && let Ok(Place::Path(path)) = self.nodes.lock().place(node)
+            && let Ok(Some(Place::Path(path))) = self.nodes.lock().place(node)
         {
             self.source.found(Damage::Unreadable(path));
         }
@@ -63,7 +120,9 @@ impl Passthrough {
 
     pub(super) fn find(&self, nodes: &mut Nodes, name: Name<'_>) -> io::Result<FileAttr> {
         let inode = self.source.inode(&nodes.child(name)?)?;
-        attributes(nodes.looked_up(&inode, name), &inode)
+        let found = attributes(&inode)?;
+        nodes.looked_up(&inode, name);
+        Ok(found)
     }
 
     pub(super) fn add(&self, name: Name<'_>, create: Operation<'_>) -> io::Result<FileAttr> {
@@ -75,7 +134,7 @@ impl Passthrough {
 
     pub(super) fn add_link(&self, node: INodeNo, name: Name<'_>) -> io::Result<FileAttr> {
         let mut nodes = self.lock_for_change();
-        let Place::Path(existing) = nodes.place(node)? else { return Err(Errno::NOENT.into()) };
+        let Place::Path(existing) = self.locate(&mut nodes, node)? else { return Err(Errno::NOENT.into()) };
         self.source.change(nodes.child(name)?, Operation::Link { existing }).map_err(Failure::cause)?;
         self.cache.outdate(name.0);
         self.find(&mut nodes, name)
@@ -114,10 +173,18 @@ impl Passthrough {
 
     pub(super) fn try_edit(&self, node: INodeNo, edit: Edit<'_>) -> Result<(), Failure> {
         let mut nodes = self.lock_for_change();
-        match nodes.place(node)? {
-            Place::Path(path) => self.source.change(path, Operation::Edit(edit)),
-            Place::Unlinked(inode) => apply::edit(&inode, edit, Some(SystemTime::now().into())),
+        let path = match self.locate(&mut nodes, node)? {
+            Place::Path(path) => path,
+            Place::Unlinked(inode) => {
+                return as_user(&Operation::Edit(edit), || apply::edit(&inode, edit, &mut Stamp::Kernel));
+            }
+        };
+
+        if matches!(edit, Edit::Write { .. } | Edit::Resize(_) | Edit::Allocate { .. }) {
+            let inode = self.source.inode(&path)?;
+            self.unsynced.lock().written(node, inode);
         }
+        self.source.change(path, Operation::Edit(edit))
     }
 
     pub(super) fn edit(&self, node: INodeNo, edit: Edit<'_>) -> io::Result<()> {
@@ -126,6 +193,23 @@ impl Passthrough {
             self.cache.outdate(node);
         }
         Ok(())
+    }
+
+    pub(super) fn set_attributes(&self, node: INodeNo, change: AttributeChange) -> io::Result<FileAttr> {
+        let AttributeChange { size, new, clear_set_id } = change;
+        let has_new = new != Attributes::default();
+
+        // For `fallocate` and `chown(-1, -1)`, the kernel asks for it by a call that sets nothing.
+        if clear_set_id || size.is_none() && !has_new {
+            self.clear_set_id(node)?;
+        }
+        if let Some(size) = size {
+            self.edit(node, Edit::Resize(size))?;
+        }
+        if has_new {
+            self.edit(node, Edit::Set(new))?;
+        }
+        self.attributes(node)
     }
 
     /// Clears the set-id bits, as a write by an ordinary user does. The disk would keep them for this process.
@@ -138,12 +222,43 @@ impl Passthrough {
         self.edit(node, Edit::Set(Attributes { mode: Some(mode & !bits), ..Attributes::default() }))
     }
 
-    pub(super) fn sync(&self, node: INodeNo, data_only: bool) -> io::Result<()> {
+    /// Also clears the set-group-id bit where a new ACL does. The disk would keep it for this process.
+    pub(super) fn set_xattr(
+        &self,
+        node: INodeNo,
+        name: &[u8],
+        value: &[u8],
+        flags: u32,
+        caller: Caller,
+    ) -> io::Result<()> {
+        self.edit(node, Edit::SetXattr { name, value, flags })?;
+        if name != ACCESS_ACL {
+            return Ok(());
+        }
+
+        let found = self.inode(node)?.metadata()?;
+        if found.mode() & SET_GID == 0 || caller.may_keep_set_gid(found.gid()) {
+            return Ok(());
+        }
+        self.edit(
+            node,
+            Edit::Set(Attributes { mode: Some(found.mode() & !SET_GID), ..Attributes::default() }),
+        )
+    }
+
+    /// Syncs the local disk. Returns the last change that the other copies need, or `None` if they need none.
+    pub(super) fn sync(&self, node: INodeNo, data_only: bool) -> io::Result<Option<u64>> {
         let mut nodes = self.lock_for_change();
-        let Place::Path(path) = nodes.place(node)? else { return Ok(()) };
-        let sync_here = self.source.sync(path, data_only)?;
+        let Place::Path(path) = self.locate(&mut nodes, node)? else { return Ok(None) };
+        let sync = self.source.begin_sync(path, data_only)?;
+        let whole_disk = self.unsynced.lock().sync_begins(node);
         drop(nodes);
-        sync_here()
+
+        self.source.finish_sync(&sync, whole_disk.is_some())?;
+        if let Some(began) = whole_disk {
+            self.unsynced.lock().disk_synced(began);
+        }
+        Ok(Some(sync.last_change))
     }
 }
 
@@ -166,12 +281,15 @@ pub(super) const ABSENT: FileAttr = FileAttr {
     flags: 0,
 };
 
-fn attributes(ino: INodeNo, inode: &Inode) -> io::Result<FileAttr> {
+fn attributes(inode: &Inode) -> io::Result<FileAttr> {
     let found = inode.metadata()?;
+    // What was written through a mapping takes no block yet, and `tar --sparse` would not read a file that has none.
+    let least_blocks = u64::from(found.is_file() && found.size() > 0);
+
     Ok(FileAttr {
-        ino,
+        ino: number(inode.id.number),
         size: found.size(),
-        blocks: found.blocks(),
+        blocks: found.blocks().max(least_blocks),
         atime: found.accessed()?,
         mtime: found.modified()?,
         ctime: ctime(&found),

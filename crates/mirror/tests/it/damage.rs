@@ -9,6 +9,7 @@ use bytes::Bytes;
 use mirror::{Applier, Change, Checksums, Damage, RelativePath, Scan, Target, Tree, block_values};
 use testkit::TempDir;
 
+use crate::disk::Disk;
 use crate::rig::{Primary, Standby, shell};
 
 struct Suspect {
@@ -132,29 +133,18 @@ fn of_a_large_file_only_the_blocks_are_kept_and_the_number_of_files_is_bounded()
     assert!(keep().is_err());
 }
 
-/// A Btrfs in a file. It answers a read with EIO where the data does not match its checksum.
-struct Btrfs(TempDir);
+/// Btrfs answers a read with EIO where the data does not match its checksum.
+fn btrfs() -> Option<Disk> {
+    Disk::new("btrfs", "120M")
+}
 
-impl Btrfs {
-    /// `None` where the test must be skipped.
-    fn new() -> Option<Self> {
-        let is_known = fs::read_to_string("/proc/filesystems").unwrap().contains("btrfs");
-        let dir = (is_known && testkit::can_mount()).then(TempDir::new)?;
-        let make = "truncate -s 120M image && mkfs.btrfs -q image && losetup -f";
-        let made = Command::new("sh").args(["-c", make]).current_dir(&*dir).output().unwrap();
-        made.status.success().then_some(Self(dir))
-    }
-
-    fn mount(&self, at: &Path) {
-        shell(&self.0, &format!("mount -o loop image '{}'", at.display()));
-    }
-
+impl Disk {
     /// Spoils the place at which the file `f` has this line.
     fn spoil(&self, mounted: &Path, line: &str) {
         shell(mounted, "sync -f .");
         let found =
-            Command::new("grep").args(["-abxF", line, "image"]).current_dir(&*self.0).output().unwrap();
-        let image = fs::File::options().write(true).open(self.0.join("image")).unwrap();
+            Command::new("grep").args(["-abxF", line, "image"]).current_dir(&*self.dir).output().unwrap();
+        let image = fs::File::options().write(true).open(self.dir.join("image")).unwrap();
         for place in String::from_utf8(found.stdout).unwrap().lines() {
             image.write_all_at(b"x", place.split(':').next().unwrap().parse().unwrap()).unwrap();
         }
@@ -164,7 +154,7 @@ impl Btrfs {
 
 #[test]
 fn a_standby_is_repaired_where_it_cannot_read() {
-    let Some(disk) = Btrfs::new() else { return };
+    let Some(disk) = btrfs() else { return };
     let Some(primary) = &Primary::new() else { return };
     shell(&primary.at, "seq -f 'line %g' 30000 >f");
     let standby = Standby::empty();
@@ -183,7 +173,7 @@ fn a_standby_is_repaired_where_it_cannot_read() {
 
 #[test]
 fn a_block_that_the_primary_cannot_read_is_noticed_and_left_on_the_standby() {
-    let Some(disk) = Btrfs::new() else { return };
+    let Some(disk) = btrfs() else { return };
     let Some(primary) = &Primary::prepared(|data| disk.mount(data)) else { return };
     shell(&primary.at, "seq -f 'line %g' 30000 >f; dd if=f iflag=nocache count=0");
     let standby = Standby::of(primary);

@@ -4,11 +4,15 @@
 
 mod changes;
 mod damage;
+mod disk;
 mod exercisers;
+mod like_a_disk;
+mod listings;
 mod mount;
 mod pace;
 mod random;
 mod refill;
 mod rig;
 mod space;
+mod syncs;
 mod workload;

@@ -1,15 +1,17 @@
 //! The mount under bad luck, and its end.
 
+use std::ffi::CString;
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use mirror::{mounts, remove_stale_mount};
+use mirror::{abort_silent_mount, mounts, remove_stale_mount};
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
 use rustix::io::Errno;
-use rustix::mount::{UnmountFlags, unmount};
+use rustix::mount::{MountFlags, UnmountFlags, unmount};
 
 use crate::rig::{Primary, Standby, drop_privileges, repeating, rounds, shell, tmpfs};
 use crate::workload::Workload;
@@ -84,6 +86,24 @@ fn only_a_stale_mount_is_removed() {
 }
 
 #[test]
+fn only_a_silent_mount_of_ours_is_aborted() {
+    let Some(primary) = Primary::new() else { return };
+    let patience = testkit::scaled(Duration::from_secs(2));
+    assert!(!abort_silent_mount(&primary.at, "mirror", patience).unwrap());
+
+    // Nobody reads the calls to this one.
+    let silent = testkit::TempDir::new();
+    let device = File::options().read(true).write(true).open("/dev/fuse").unwrap();
+    let options =
+        CString::new(format!("fd={},rootmode=40000,user_id=0,group_id=0", device.as_raw_fd())).unwrap();
+    rustix::mount::mount("mirror-silent", &*silent, "fuse", MountFlags::empty(), &*options).unwrap();
+
+    assert!(!abort_silent_mount(&silent, "other", patience).unwrap());
+    assert!(abort_silent_mount(&silent, "mirror", patience).unwrap());
+    assert!(remove_stale_mount(&silent).unwrap());
+}
+
+#[test]
 fn a_process_in_the_mount_does_not_delay_its_end() {
     let Some(mut primary) = Primary::new() else { return };
     let mut cat = Command::new("cat").current_dir(&primary.at).stdin(Stdio::piped()).spawn().unwrap();
@@ -105,10 +125,10 @@ fn read_only_files_are_mirrored_without_privileges() {
         shell(&primary.at, "git init --template=; seq 999 >f; git add f; git fsck");
         (0..200).for_each(|n| create(n).write_all(b"x").unwrap());
     });
-    // Each seek opens its file, for which the owner gets the right to write. Nobody may see that moment.
+    // Each sync opens its file, for which the owner gets the right to write. Nobody may see that moment.
     let standby = Standby::of(primary);
     let files: Vec<_> = (0..200).map(|n| File::open(primary.at.join(n.to_string())).unwrap()).collect();
-    let reopen = || files.iter().for_each(|file| _ = rustix::fs::seek(file, rustix::fs::SeekFrom::Data(0)));
+    let reopen = || files.iter().for_each(|file| drop(file.sync_data()));
     repeating([reopen; 2], || {
         (0..2 * rounds()).for_each(|_| assert_eq!(standby.verify(primary, || {}), None))
     });

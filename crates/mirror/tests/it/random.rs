@@ -4,40 +4,61 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::fs::{Gid, Uid};
-use testkit::{Rng, TempDir, snapshot};
+use testkit::{Rng, snapshot};
 
+use crate::disk::Disk;
 use crate::rig::{Primary, Standby, Step, repeating, rounds, shell};
 use crate::workload::{USER, Workload};
 
-fn acts_as_a_plain_directory(user: u32) {
+/// The plain directory, the primary's copy and the standby's are all of one `kind` of file system.
+fn acts_as_a_plain_directory(user: u32, kind: &str) {
     let mut rng = Rng::from_env();
     for _ in 0..rounds().div_ceil(4) {
-        let (before, seed, plain) = (rng.number(), rng.number(), TempDir::new());
+        let Some(disk) = Disk::new(kind, "300M") else { return };
+        let (before, seed) = (rng.number(), rng.number());
         let prepare = |dir: &_| {
+            disk.mount_part(dir);
             Workload::new(dir, before).run(300);
-            shell(dir, &format!("chmod 777 .; chgrp -hR {user} ."));
+            shell(dir, &format!("chgrp -hR {user} ."));
         };
         let Some(primary) = Primary::prepared(prepare) else { return };
-        prepare(&plain);
-        let [mut ours, mut theirs] = [&*primary.at, &plain].map(|dir| Workload::new(dir, seed));
+        let plain = Standby::empty();
+        prepare(&plain.dir);
+        let standby = Standby::empty();
+        disk.mount_part(&standby.dir);
+        standby.refill(&primary, drop);
+
+        let [mut ours, mut theirs] = [&*primary.at, &plain.dir].map(|dir| Workload::new(dir, seed));
         let work = move || {
             rustix::thread::set_thread_gid(Gid::from_raw(user)).unwrap();
             rustix::thread::set_thread_uid(Uid::from_raw(user)).unwrap();
             (0..2000).for_each(|step| assert_eq!(ours.step(), theirs.step(), "step {step}"));
         };
-        primary.mirrored(|| thread::spawn(work).join().unwrap());
-        snapshot(&primary.at).without_times().assert_equals(&snapshot(&plain).without_times());
+        standby.following(&primary, || thread::spawn(work).join().unwrap());
+
+        standby.assert_mirrors(&primary);
+        snapshot(&primary.at).without_times().assert_equals(&snapshot(&plain.dir).without_times());
     }
 }
 
 #[test]
 fn root_gets_the_results_of_a_plain_directory() {
-    acts_as_a_plain_directory(0);
+    acts_as_a_plain_directory(0, "ext4");
 }
 
 #[test]
 fn a_user_gets_the_results_of_a_plain_directory() {
-    acts_as_a_plain_directory(USER);
+    acts_as_a_plain_directory(USER, "ext4");
+}
+
+#[test]
+fn xfs_gives_the_results_of_a_plain_directory() {
+    acts_as_a_plain_directory(USER, "xfs");
+}
+
+#[test]
+fn btrfs_gives_the_results_of_a_plain_directory() {
+    acts_as_a_plain_directory(USER, "btrfs");
 }
 
 /// Leaves the standby stale, empty or damaged.

@@ -9,7 +9,9 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use bytes::Bytes;
-use mirror::{Applier, Change, Checksums, Journal, Mount, Reader, RelativePath, Scan, Source, Target, Tree};
+use mirror::{
+    Applier, Change, Checksums, Journal, Mount, PendingSync, Reader, RelativePath, Scan, Source, Target, Tree,
+};
 use parking_lot::Mutex;
 use rustix::mount::{MountFlags, UnmountFlags};
 use rustix::thread::{CapabilitySet, CapabilitySets};
@@ -45,7 +47,7 @@ impl Primary {
         let journal = Journal::new(Position { epoch: 1, number: 0 });
         // A fault closes the source, which `assert_mirrors` notices.
         let source = Source::new(Tree::open(&data).unwrap(), journal.clone(), 1, drop);
-        let mount = Some(Mount::new(source.clone(), &at, "mirror-test").unwrap());
+        let mount = Some(Mount::new(source.clone(), &at, "mirror-test", PendingSync::confirm).unwrap());
         Some(Self { mount, _watchdog, source, journal, at, data, _dir: dir })
     }
 
