@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use standby::{Halt, Id, Integrity, Local, Marks, Position, Record};
 
 use crate::reached::{self, Reached};
+use crate::reserve::{self, Reserve};
 
 const FORMAT: u32 = 1;
 pub(crate) const DATA: &str = "data";
@@ -72,7 +73,11 @@ pub(crate) struct LocalCopy {
     /// Its head is the copy's position.
     journal: Mutex<Option<Arc<Journal>>>,
     reached: Reached,
+    /// `None` if the disk had no room even for an empty file.
+    reserve: Option<Reserve>,
     has_room: AtomicBool,
+    /// The last position at which the next change did not fit, and the size of that change.
+    stuck: Mutex<Option<(Position, u64)>>,
 }
 
 impl LocalCopy {
@@ -81,7 +86,7 @@ impl LocalCopy {
         let (dir, data) = (StateDir::open(path)?, path.join(DATA));
         dir.check_format("standby-runner", FORMAT)?;
         // A service that found the plain files could change them behind the mirror's back.
-        dir.restrict(|name| [DATA, MARKS, OUTVOTED, reached::FILE_NAME].contains(&name));
+        dir.restrict(|name| [DATA, MARKS, OUTVOTED, reached::FILE_NAME, reserve::FILE_NAME].contains(&name));
         fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
         let (found, is_empty) = (data.metadata()?, is_empty(&data)?);
         let directory = (found.ino(), found.created().ok().map(Time::from));
@@ -129,7 +134,9 @@ impl LocalCopy {
             file: Mutex::new((File::options().write(true).open(dir.file(MARKS))?, Vec::new())),
             journal: Mutex::new(position.map(Journal::new)),
             reached,
+            reserve: Reserve::open(&dir.file(reserve::FILE_NAME)).ok(),
             has_room: AtomicBool::new(true),
+            stuck: Mutex::default(),
             dir,
         };
         // A full disk must not keep the runner from starting. A copy that has noted too little only leads less.
@@ -167,10 +174,16 @@ impl LocalCopy {
 
     /// Measures the free space, and fails if the directory has been taken away.
     pub(crate) fn inspect(&self) -> anyhow::Result<()> {
-        let (has_room, data) = (self.tree.has_room(), self.dir.file(DATA));
+        let has_room = self.tree.has_room() && !self.is_stuck();
         if self.has_room.swap(has_room, Ordering::Relaxed) && !has_room {
             tracing::error!("the disk of {} is full: make room on it", self.path().display());
         }
+        if let Some(reserve) = &self.reserve {
+            // A file system that cannot allocate in advance does without.
+            let _ = reserve.restore(&self.tree);
+        }
+
+        let data = self.dir.file(DATA);
         if !data.metadata().is_ok_and(|found| found.ino() == self.stored.lock().directory.0) {
             self.doubt();
             bail!(
@@ -179,6 +192,21 @@ impl LocalCopy {
             );
         }
         Ok(())
+    }
+
+    /// Frees space for a change that the primary has already accepted. Returns whether it could.
+    pub(crate) fn make_room(&self, change: &Change<'_>) -> bool {
+        self.reserve.as_ref().is_some_and(|reserve| reserve.give(change.most_bytes()))
+    }
+
+    /// The disk counts as full until this change would fit, or the copy has got past it.
+    pub(crate) fn has_no_room_for(&self, change: &Change<'_>) {
+        *self.stuck.lock() = self.journal().map(|journal| (journal.head(), change.most_bytes()));
+    }
+
+    fn is_stuck(&self) -> bool {
+        let Some((position, bytes)) = *self.stuck.lock() else { return false };
+        self.local().position == Some(position) && self.tree.room().is_ok_and(|room| room.bytes < bytes)
     }
 
     /// Checks what the store has. The next write of the marks remembers it.

@@ -26,6 +26,7 @@ mod peer;
 pub mod protocol;
 mod reached;
 mod replica;
+mod reserve;
 mod run;
 mod service_details;
 pub mod settings;

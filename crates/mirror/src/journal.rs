@@ -22,6 +22,9 @@ const LINGER: Duration = Duration::from_millis(4);
 /// With less room than this on the standbys, a writer does not rely on an estimate.
 const LOW_ROOM: Room = Room { bytes: 1 << 20, files: 16 };
 
+/// The standbys' room is measured again whenever the service has written this much.
+const MEASURE_EVERY: u64 = 2 << 20;
+
 /// About as many changes as the ring can hold.
 const MOST_DELETIONS: usize = 1 << 16;
 
@@ -32,7 +35,7 @@ pub struct Journal {
     acknowledged: Condvar,
     appended: Notify,
     hurried: Notify,
-    low_on_room: Notify,
+    measure_now: Notify,
     created: Instant,
 }
 
@@ -114,7 +117,7 @@ impl Journal {
             acknowledged: Condvar::new(),
             appended: Notify::new(),
             hurried: Notify::new(),
-            low_on_room: Notify::new(),
+            measure_now: Notify::new(),
             created: Instant::now(),
         })
     }
@@ -212,7 +215,11 @@ impl Journal {
     /// measurement can claim to include it too early.
     pub(crate) fn account(&self, cost: Room, freed_bytes: u64) {
         let mut state = self.state.lock();
-        state.spent = state.spent.plus(cost);
+        let before = state.spent;
+        state.spent = before.plus(cost);
+        if state.spent.bytes / MEASURE_EVERY > before.bytes / MEASURE_EVERY {
+            self.measure_now.notify_waiters();
+        }
 
         if freed_bytes > 0 {
             if state.deletions.len() == MOST_DELETIONS {
@@ -236,7 +243,7 @@ impl Journal {
         let mut state = self.state.lock();
         let head = state.ring.head().number;
         if state.is_room_in_doubt(head) {
-            self.low_on_room.notify_waiters();
+            self.measure_now.notify_waiters();
             self.acknowledged.wait_while_for(&mut state, |state| state.is_room_in_doubt(head), LONGEST_WAIT);
         }
     }
@@ -304,7 +311,7 @@ impl Reader {
 
     /// Resolves when the copy should be measured without delay.
     pub async fn measurement_wanted(&self) {
-        let wanted = self.journal.low_on_room.notified();
+        let wanted = self.journal.measure_now.notified();
         let head = self.journal.head().number;
         let is_wanted_now = {
             let state = self.journal.state.lock();

@@ -13,6 +13,13 @@ use crate::tree::next_data;
 /// What a change may take beside its content: the rest of a block, or an entry in a directory.
 const OVERHEAD: u64 = 4 << 10;
 
+impl Change<'_> {
+    /// The most that it takes of a disk.
+    pub fn most_bytes(&self) -> u64 {
+        cost(&self.operation).bytes
+    }
+}
+
 /// The most that a change takes. What a service does to make room, such as deleting, renaming and truncating,
 /// counts as free: the little that it may need comes out of the disk's reserve.
 pub(crate) fn cost(operation: &Operation<'_>) -> Room {

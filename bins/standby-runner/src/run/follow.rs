@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mirror::{Applied, Change, Journal, RelativePath};
+use mirror::{Applied, Change, Journal, Operation, RelativePath};
 use standby::{Hello, Integrity, Machine, Position, Record};
 
 use super::damage;
@@ -169,10 +169,16 @@ impl Standby<'_> {
             Stage::Refilling | Stage::Following(_) => {}
         }
 
-        let applied = self.replica.applier.apply_if_room(&change);
+        // The service's own sync waits for the changes before this one, and not for this disk.
+        if matches!(change.operation, Operation::Sync { .. }) {
+            self.acknowledge()?;
+        }
+
+        let applied = self.apply_with_reserve(&change);
         let applied = self.written(applied.inspect_err(|error| self.node.copy.failed(&change, error)))?;
         if let Applied::NoRoom(error) = applied {
             // The copy keeps its position, so the next connection begins with this change again.
+            self.node.copy.has_no_room_for(&change);
             return self.written(Err(error));
         }
 
@@ -180,6 +186,17 @@ impl Standby<'_> {
             journal.append(epoch, encoded);
         }
         Ok(())
+    }
+
+    fn apply_with_reserve(&mut self, change: &Change<'_>) -> io::Result<Applied> {
+        let applied = self.replica.applier.apply_if_room(change)?;
+        let is_following = matches!(self.stage, Stage::Following(_));
+
+        if matches!(applied, Applied::NoRoom(_)) && is_following && self.node.copy.make_room(change) {
+            // If root has filled the disk, what was freed counts as reserved for root.
+            return self.replica.applier.apply_as_root(change);
+        }
+        Ok(applied)
     }
 
     /// Rule 6. It comes as late as it can, so that a refill that fails in its comparison costs no copy.

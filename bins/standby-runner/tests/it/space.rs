@@ -30,6 +30,24 @@ impl Drop for SmallDisks {
 }
 
 #[tokio::test]
+async fn a_change_on_its_way_fits_although_another_program_has_just_filled_the_standbys() {
+    needs_fuse!();
+    let mut disks = SmallDisks::up().await;
+    let group = &mut disks.0;
+    group.ask(0, "put a 1").await;
+
+    // While they are stopped, the primary cannot learn that they are full.
+    for standby in 1..3 {
+        group.runner(standby).sigstop();
+        fs::write(group.dir.join(format!("state{standby}/ballast")), vec![1; 9 << 20]).unwrap_err();
+    }
+    fs::write(group.mount(0).join("late"), [1; 50_000]).unwrap();
+    (1..3).for_each(|standby| group.runner(standby).sigcont());
+
+    assert_eq!(group.ask(0, "get a").await, "1");
+}
+
+#[tokio::test]
 async fn when_the_data_outgrows_the_disks_reads_go_on_and_deleting_heals_the_group() {
     needs_fuse!();
     let mut disks = SmallDisks::up().await;
