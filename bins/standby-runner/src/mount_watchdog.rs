@@ -29,7 +29,8 @@ pub fn enter() {
     std::process::exit(aborted.is_err().into());
 }
 
-fn has_main_thread_ended(pid: u32) -> bool {
+/// True for a process that was killed, even if one of its other threads cannot end.
+pub(crate) fn has_main_thread_ended(pid: u32) -> bool {
     let status = std::fs::read(format!("/proc/{pid}/status")).unwrap_or_default();
     String::from_utf8_lossy(&status).lines().any(|line| line.starts_with("State:\tZ"))
 }

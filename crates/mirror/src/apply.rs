@@ -201,6 +201,9 @@ impl Applier {
     ) -> Result<(), Failure> {
         let (old_parent, old_name) = from.split()?;
         let old_parent = self.inode(&old_parent)?;
+        let exchanged =
+            if flags.contains(RenameFlags::EXCHANGE) { self.directories([from, to])? } else { Vec::new() };
+
         let renamed = self.in_parent(to, stamp, |new_parent, new_name| {
             fs::renameat_with(&old_parent.handle, old_name, &new_parent.handle, new_name, flags)
         });
@@ -209,7 +212,24 @@ impl Applier {
         if renamed?.id != old_parent.id {
             set_times(&old_parent, None, stamp.time()).map_err(Failure::Halfway)?;
         }
+        // XFS gives these the time of its own machine.
+        for (directory, mtime) in exchanged {
+            set_times(&directory, None, Some(mtime)).map_err(Failure::Halfway)?;
+        }
         Ok(())
+    }
+
+    /// Those of the paths that are directories, with their mtimes.
+    fn directories(&mut self, paths: [&RelativePath; 2]) -> io::Result<Vec<(Arc<Inode>, Time)>> {
+        let mut directories = Vec::new();
+        for path in paths {
+            let inode = self.inode(path)?;
+            if inode.kind().is_dir() {
+                let mtime = inode.mtime()?;
+                directories.push((inode, mtime));
+            }
+        }
+        Ok(directories)
     }
 
     fn remove(&mut self, path: &RelativePath, stamp: &mut Stamp) -> Result<(), Failure> {
@@ -296,7 +316,6 @@ fn adopt(parent: &Inode, new: &Inode, mode: u32, creator: Creator, time: Option<
 }
 
 pub(crate) fn edit(inode: &Inode, edit: Edit<'_>, stamp: &mut Stamp) -> Result<(), Failure> {
-    let remove_xattr = |name: &[u8]| inode.as_owner(|| fs::removexattr(inode.alias(), name));
     match edit {
         Edit::Write { offset, data } => stamped(inode, stamp, || write(inode.file()?, offset, data)),
         Edit::Resize(size) => stamped(inode, stamp, || Ok(inode.file()?.set_len(size)?)),
@@ -306,9 +325,24 @@ pub(crate) fn edit(inode: &Inode, edit: Edit<'_>, stamp: &mut Stamp) -> Result<(
         Edit::Set(attributes) => Ok(set(inode, attributes)?),
         Edit::SetXattr { name, value, flags } => Ok(inode
             .as_owner(|| fs::setxattr(inode.alias(), name, value, XattrFlags::from_bits_retain(flags)))?),
-        Edit::RemoveXattr { name } => Ok(remove_xattr(name)?),
-        Edit::ClearXattrs => Ok(inode.xattrs()?.iter().try_for_each(|(name, _)| remove_xattr(name))?),
+        Edit::RemoveXattr { name } => Ok(remove_xattr(inode, name)?),
+        Edit::ClearXattrs => Ok(clear_xattrs(inode)?),
     }
+}
+
+fn remove_xattr(inode: &Inode, name: &[u8]) -> io::Result<()> {
+    inode.as_owner(|| fs::removexattr(inode.alias(), name))
+}
+
+fn clear_xattrs(inode: &Inode) -> io::Result<()> {
+    for (name, _) in inode.xattrs()? {
+        match remove_xattr(inode, &name) {
+            // XFS lists an ACL under two names, which go together.
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::NODATA) => {}
+            removed => removed?,
+        }
+    }
+    Ok(())
 }
 
 fn write(file: &File, offset: u64, data: &[u8]) -> Result<(), Failure> {

@@ -51,6 +51,8 @@ pub struct Source {
     epoch: u64,
     writer: Mutex<Writer>,
     brakes: Mutex<Brakes>,
+    /// Held during a sync of the whole disk.
+    disk_sync: Mutex<()>,
     damage: OnceLock<Damage>,
     on_fault: Box<dyn Fn(Fault) + Send + Sync>,
 }
@@ -112,6 +114,7 @@ impl Source {
                 allowance: Allowance::default(),
                 created: Instant::now(),
             }),
+            disk_sync: Mutex::default(),
             damage: OnceLock::new(),
             on_fault: Box::new(on_fault),
         })
@@ -214,13 +217,19 @@ impl Source {
 
     /// With `whole_disk`, it also fails if the disk has lost a write to any other file.
     pub(crate) fn finish_sync(&self, sync: &BegunSync, whole_disk: bool) -> io::Result<()> {
-        let synced = apply::sync(&sync.inode, sync.data_only);
-        let checked = synced.and_then(|()| if whole_disk { self.tree.sync() } else { Ok(()) });
-
-        checked.inspect_err(|error| {
+        let fail = |error: &io::Error| {
             self.close();
             (self.on_fault)(Fault::Disk(describe(&sync.path, error)));
-        })
+        };
+        apply::sync(&sync.inode, sync.data_only).inspect_err(fail)?;
+        if !whole_disk {
+            return Ok(());
+        }
+
+        // The disk reports an error only once, so no sync may succeed until another one's error has closed the source.
+        let _alone = self.disk_sync.lock();
+        self.tree.sync().inspect_err(fail)?;
+        self.inode(&RelativePath::root()).map(drop)
     }
 
     /// Begins to note what changes.

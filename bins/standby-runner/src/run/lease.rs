@@ -10,7 +10,7 @@ use gone::{Handle, Keeper, Options, Order};
 use mirror::{Fault, Source};
 use parking_lot::Mutex;
 use standby::{Integrity, Machine, Position, Resignation, SILENCE};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
 use super::node::{Node, Topic};
@@ -167,6 +167,7 @@ async fn begin(node: &Arc<Node>, epoch: u64, verify: mpsc::Sender<VerifyRequest>
         standbys: Mutex::default(),
         service: Mutex::default(),
         is_paused: Mutex::default(),
+        syncs_released: Notify::new(),
         jobs: Default::default(),
     })
 }

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use daemon::Failure;
+use daemon::state_dir::{StateDir, StateDirError};
 use mirror::{Journal, Mount, PendingSync, Source, Tree};
 use standby::Position;
 use supervise::User;
 
 use crate::copy::{is_empty, real_path};
 use crate::mount_name::PREFIX;
+use crate::mount_watchdog::has_main_thread_ended;
 
-/// A mount that is silent for this long belongs to a runner that was killed and cannot end.
-const LONGEST_SILENCE: Duration = Duration::from_secs(5);
-/// The time that such a runner then gets to give up its ports and its state directory.
+/// The time that a killed runner gets to give up its ports and its state directory, once its mount is aborted.
 const EXIT_TIME: Duration = Duration::from_millis(300);
 
 /// Returns the real path. Every machine tries a mount at its start, so that none finds out in a failover that it
@@ -24,7 +24,7 @@ const EXIT_TIME: Duration = Duration::from_millis(300);
 pub(super) fn prepare(path: &Path, state_dir: &Path) -> anyhow::Result<PathBuf> {
     let shown = path.display();
     let refused = |why: &str| Failure::configuration(format!("--mount {shown} {why}"));
-    clear_leftover(path)?;
+    clear_leftover(path, state_dir)?;
 
     let (path, state_dir) = (real_path(path)?, real_path(state_dir)?);
     let is_apart = !path.starts_with(&state_dir) && !state_dir.starts_with(&path);
@@ -42,12 +42,19 @@ pub(super) fn prepare(path: &Path, state_dir: &Path) -> anyhow::Result<PathBuf> 
     Ok(path)
 }
 
+/// Whether the last runner was killed together with its watchdog, and is stuck in its mount.
+fn is_held_by_killed_runner(state_dir: &Path) -> bool {
+    state_dir.exists()
+        && matches!(StateDir::open(state_dir), Err(StateDirError::Locked { pid: Some(pid), .. }) if has_main_thread_ended(pid))
+}
+
 /// Removes the mount of a runner that was killed.
-fn clear_leftover(path: &Path) -> anyhow::Result<()> {
+fn clear_leftover(path: &Path, state_dir: &Path) -> anyhow::Result<()> {
     let shown = path.display();
-    let aborted = mirror::abort_silent_mount(path, PREFIX, LONGEST_SILENCE);
-    if aborted.with_context(|| format!("the mount at {shown} does not respond: run `umount -f {shown}`"))? {
-        tracing::warn!("aborted the mount at {shown}, because the earlier runner no longer responds to it");
+    if is_held_by_killed_runner(state_dir) {
+        tracing::warn!("the last runner was killed and cannot end: aborting its mount at {shown}");
+        mirror::abort_mount_at(path, PREFIX)
+            .with_context(|| format!("cannot abort it: run `umount -f {shown}`"))?;
         std::thread::sleep(EXIT_TIME);
     }
 

@@ -256,14 +256,22 @@ async fn stop(node: &Node, term: &Term, Service { child, traffic, over, .. }: &S
         Some(Resignation::DiskFailed | Resignation::NotEligible | Resignation::Isolated)
     );
     let _ = if is_cut_off { child.kill() } else { child.stop() };
-    // Its last answers may be at the gate. But some services do not exit until their clients have gone.
-    let _ = timeout(node.run.timing.grace, async {
+    let grace = if is_cut_off { Duration::ZERO } else { node.run.stop_grace };
+
+    let ended = async {
+        // Its last answers may be at the gate. But some services do not exit until their clients have gone.
+        let _ = timeout(node.run.timing.grace, async {
+            child.wait().await;
+            traffic.settle().await;
+        })
+        .await;
+        over.cancel();
         child.wait().await;
-        traffic.settle().await;
-    })
-    .await;
-    over.cancel();
-    child.wait().await;
+    };
+    tokio::select! {
+        () = ended => {}
+        never = syncs::release_after_kill(node, term, grace) => match never {},
+    }
     let _ = timeout(SILENCE, traffic.ended()).await;
 }
 

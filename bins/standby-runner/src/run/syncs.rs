@@ -3,11 +3,13 @@
 //! The gate sees only what goes to clients. A service may also tell others of a change, as a worker does when it
 //! deletes a job from a remote queue, and it syncs first.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gone::clock;
 use mirror::PendingSync;
-use standby::{Gate, SILENCE};
+use standby::Gate;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -15,6 +17,8 @@ use super::node::Node;
 use super::term::Term;
 
 const LOOK_FOR_KILL_EVERY: Duration = Duration::from_millis(50);
+/// The time that the guard gets to send SIGKILL to all of the service's processes.
+const KILL_TIME: Duration = Duration::from_millis(300);
 
 /// What the mount of this term does with each sync.
 pub(super) fn holder(node: Arc<Node>, term: Arc<Term>) -> impl Fn(PendingSync) + Send + Sync {
@@ -34,7 +38,8 @@ async fn hold(node: Arc<Node>, term: Arc<Term>, sync: PendingSync) {
     let is_safe = tokio::select! {
         Ok(()) = node.until_gate_opens(&term, sync.last_change()) => true,
         () = until_killed(&sync) => false,
-        () = until_service_is_dead(&node, &term) => false,
+        () = term.syncs_released.notified() => false,
+        _ = node.until(|plan| plan.lead != Some(term.epoch)) => false,
     };
 
     if is_safe { sync.confirm() } else { sync.fail() }
@@ -49,9 +54,15 @@ async fn until_killed(sync: &PendingSync) {
     }
 }
 
-/// The limit for a caller that nobody kills, such as an operator's shell. It holds the file's lock, for which the
-/// service may be waiting.
-async fn until_service_is_dead(node: &Node, term: &Term) {
-    node.until(|plan| plan.resign.is_some() || plan.lead != Some(term.epoch)).await;
-    sleep(node.tuning().drain_timeout + node.run.stop_grace + SILENCE).await;
+/// Ends all waiting syncs, again and again, once the service has got SIGKILL. Another caller, such as an operator's
+/// shell, may hold the lock of a file for which the service waits.
+pub(super) async fn release_after_kill(node: &Node, term: &Term, grace: Duration) -> Infallible {
+    let graceful_until = clock::now() + grace;
+    loop {
+        let kill_time = graceful_until.min(node.plan().deadline);
+        if clock::now() >= kill_time + KILL_TIME {
+            term.syncs_released.notify_waiters();
+        }
+        sleep(LOOK_FOR_KILL_EVERY).await;
+    }
 }

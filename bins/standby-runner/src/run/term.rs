@@ -7,7 +7,7 @@ use mirror::{Journal, MountWatch, Source};
 use parking_lot::Mutex;
 use standby::{Hello, Id, LinkId};
 use supervise::Child;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::link::Link;
@@ -28,6 +28,8 @@ pub(super) struct Term {
     pub(super) service: Mutex<Option<Arc<Service>>>,
     /// The service has exited for a pause.
     pub(super) is_paused: Mutex<bool>,
+    /// Fails the syncs that wait for the standbys.
+    pub(super) syncs_released: Notify,
     pub(super) jobs: Jobs,
     pub(super) verify: mpsc::Sender<VerifyRequest>,
 }

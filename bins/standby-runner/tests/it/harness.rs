@@ -106,6 +106,10 @@ impl Group {
         self.machines[machine].process.as_mut().unwrap()
     }
 
+    pub(crate) fn take_runner(&mut self, machine: usize) -> Process {
+        self.machines[machine].process.take().unwrap()
+    }
+
     /// Kills a machine, and deletes its disk.
     pub(crate) fn lose(&mut self, machine: usize) {
         self.runner(machine).kill9();

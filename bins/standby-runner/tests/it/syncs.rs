@@ -84,25 +84,64 @@ async fn a_primary_stops_although_its_service_waits_in_fsync() {
     assert!(!group.dir.join("went-on").exists());
 }
 
-/// Setting the time makes a thread of the runner wait for the pages, each of which another thread has to take.
 #[tokio::test]
-async fn a_runner_that_is_killed_while_it_waits_for_its_own_mount_ends() {
+async fn another_process_that_waits_in_fsync_does_not_keep_the_service_alive() {
     needs_fuse!();
-    let mut group = Group::new().up().await;
+    let mut group = Group::new();
+    group.flags = vec!["--stop-grace", "1s"];
+    group.service = "trap 'echo >>$0/result' TERM; python3 -S notes.py $0 $1 & wait".into();
+    let mut group = group.up().await;
+    (1..3).for_each(|standby| group.lose(standby));
+
+    // It holds the kernel's lock of the file, so the service's last write waits for it.
+    let mut worker = python(&group, WORKER);
+    assert_waits(&group, &mut worker).await;
+
+    assert!(group.runner(0).stop().await.success());
+    assert!(!worker.ended(SOON).await.success());
+}
+
+/// Setting the time makes a thread of the runner wait for the pages, each of which another thread has to take.
+async fn make_runner_wait_for_its_mount(group: &Group) -> Process {
     let script = "import mmap, os, sys
 file = os.open(sys.argv[1] + '/download', os.O_RDWR | os.O_CREAT)
 os.ftruncate(file, 64 << 20)
 pages = mmap.mmap(file, 0)
 pages[:] = b'x' * len(pages)
 os.utime(file, (1, 1))";
-    let mut writer = python(&group, script);
+    let writer = python(group, script);
 
     let file = group.data(0).join("download");
     eventually("the first pages", SOON, async || (file.metadata().ok()?.blocks() > 0).then_some(())).await;
-    group.runner(0).signal(Signal::KILL);
+    writer
+}
 
+#[tokio::test]
+async fn a_runner_that_is_killed_while_it_waits_for_its_own_mount_ends() {
+    needs_fuse!();
+    let mut group = Group::new().up().await;
+    let mut writer = make_runner_wait_for_its_mount(&group).await;
+
+    group.runner(0).signal(Signal::KILL);
     group.runner(0).ended(SOON).await;
     writer.ended(SOON).await;
+}
+
+#[tokio::test]
+async fn the_next_runner_frees_one_that_was_killed_with_its_watchdog() {
+    needs_fuse!();
+    let mut group = Group::new().up().await;
+    let runner = group.runner(0).pid().to_string();
+    let mut pkill = Program::new("pkill").args(["-KILL", "--parent", &runner, "mount-watchdog"]).start();
+    assert!(pkill.ended(SOON).await.success());
+    let mut writer = make_runner_wait_for_its_mount(&group).await;
+
+    let mut killed = group.take_runner(0);
+    killed.signal(Signal::KILL);
+    sleep(Duration::from_millis(500)).await;
     group.start(0);
+
+    killed.ended(SOON).await;
+    writer.ended(SOON).await;
     group.whole().await;
 }

@@ -6,7 +6,12 @@ use std::time::Duration;
 
 use fuser::{INodeNo, Notifier};
 
+use super::caller::Caller;
+
 const LONGEST_WAIT: Duration = Duration::from_millis(500);
+/// A file is written back in parts of at least this size.
+const LEAST_PART: u64 = 8 << 20;
+const MOST_PARTS: u64 = 256;
 
 #[derive(Default)]
 pub(super) struct Cache(pub(super) OnceLock<Notifier>);
@@ -36,9 +41,16 @@ impl Cache {
 
     /// Has the kernel write back what the service has changed through a mapping of the file. FUSE has no other way to
     /// ask for that than to evict all pages. It waits for calls, so no thread of the mount may do it.
-    pub(super) fn write_back(&self, node: INodeNo) {
-        if let Some(kernel) = self.0.get() {
-            let _ = kernel.inval_inode(node, 0, 0);
+    pub(super) fn write_back(&self, node: INodeNo, size: u64, caller: Caller) {
+        let Some(kernel) = self.0.get() else { return };
+
+        // It goes page by page, and the caller cannot die meanwhile.
+        let part = LEAST_PART.max(size.div_ceil(MOST_PARTS));
+        let mut offset = 0;
+        while offset < size && (offset == 0 || !caller.is_killed()) {
+            let length = part.min(size - offset);
+            let _ = kernel.inval_inode(node, offset.cast_signed(), length.cast_signed());
+            offset += length;
         }
     }
 

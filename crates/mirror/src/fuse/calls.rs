@@ -41,24 +41,24 @@ pub(super) struct Calls {
 impl Calls {
     fn sync(&self, request: &Request, node: INodeNo, data_only: bool, reply: ReplyEmpty) {
         match self.passthrough.sync(node, data_only) {
-            Ok(Some(last_change)) => {
+            Ok(last_change) => {
                 (self.on_sync)(PendingSync { last_change, caller: Caller::of(request), reply })
             }
-            result => done(reply, result.map(drop)),
+            Err(error) => reply.error(error.into()),
         }
     }
 
     /// Pages that were changed through a mapping arrive late, and would overwrite the mtime. So they are fetched first.
-    fn set_mtime(&self, node: INodeNo, change: AttributeChange, reply: ReplyAttr) {
-        let has_pages = |found: FileAttr| found.kind == fuser::FileType::RegularFile && found.size > 0;
-        if !self.passthrough.attributes(node).is_ok_and(has_pages) {
-            return attributes(reply, self.passthrough.set_attributes(node, change));
-        }
+    fn set_mtime(&self, node: INodeNo, change: AttributeChange, caller: Caller, reply: ReplyAttr) {
+        let size = match self.passthrough.attributes(node) {
+            Ok(FileAttr { kind: fuser::FileType::RegularFile, size: size @ 1.., .. }) => size,
+            _ => return attributes(reply, self.passthrough.set_attributes(node, change)),
+        };
 
         // There is one such thread for each waiting caller. If none can be started, the dropped reply says EIO.
         let passthrough = self.passthrough.clone();
         let _ = std::thread::Builder::new().spawn(move || {
-            passthrough.cache.write_back(node);
+            passthrough.cache.write_back(node, size, caller);
             attributes(reply, passthrough.set_attributes(node, change));
         });
     }
@@ -109,7 +109,7 @@ impl Filesystem for Calls {
 
     fn setattr(
         &self,
-        _: &Request,
+        request: &Request,
         node: INodeNo,
         mode: Option<u32>,
         uid: Option<u32>,
@@ -136,7 +136,7 @@ impl Filesystem for Calls {
 
         // While the size changes, the kernel holds back all pages, so they cannot be waited for.
         if size.is_none() && mtime.is_some_and(|time| time != Time::NOW) {
-            self.set_mtime(node, change, reply);
+            self.set_mtime(node, change, Caller::of(request), reply);
         } else {
             attributes(reply, self.passthrough.set_attributes(node, change));
         }
@@ -374,13 +374,15 @@ impl Filesystem for Calls {
         xattr(reply, room, self.passthrough.inode(node).and_then(|inode| inode.xattr(name.as_bytes())));
     }
 
-    fn listxattr(&self, _: &Request, node: INodeNo, room: u32, reply: ReplyXattr) {
-        let all = self.passthrough.inode(node).and_then(|inode| inode.xattrs());
-        xattr(
-            reply,
-            room,
-            all.map(|all| all.into_iter().flat_map(|(name, _)| name.into_iter().chain([0])).collect()),
-        );
+    fn listxattr(&self, request: &Request, node: INodeNo, room: u32, reply: ReplyXattr) {
+        // A disk shows the trusted ones only to root.
+        let is_visible = |name: &Vec<u8>| request.uid() == Some(0) || !name.starts_with(b"trusted.");
+        let list = |all: Vec<(Vec<u8>, Vec<u8>)>| {
+            let names = all.into_iter().map(|(name, _)| name).filter(is_visible);
+            names.flat_map(|name| name.into_iter().chain([0])).collect()
+        };
+
+        xattr(reply, room, self.passthrough.inode(node).and_then(|inode| inode.xattrs()).map(list));
     }
 }
 

@@ -25,7 +25,7 @@ use calls::Calls;
 use passthrough::Passthrough;
 use pending::OnSync;
 pub use pending::PendingSync;
-pub use stale::{abort_mount, abort_silent_mount, remove_stale_mount};
+pub use stale::{abort_mount, abort_mount_at, remove_stale_mount};
 pub use table::{MountWatch, mounts};
 
 /// Calls that can be served at once. A sync occupies one until the local disk is done.

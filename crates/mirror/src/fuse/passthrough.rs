@@ -240,16 +240,19 @@ impl Passthrough {
         if found.mode() & SET_GID == 0 || caller.may_keep_set_gid(found.gid()) {
             return Ok(());
         }
-        self.edit(
-            node,
-            Edit::Set(Attributes { mode: Some(found.mode() & !SET_GID), ..Attributes::default() }),
-        )
+        let cleared = Attributes { mode: Some(found.mode() & !SET_GID), ..Attributes::default() };
+        self.edit(node, Edit::Set(cleared))?;
+        self.cache.outdate(node);
+        Ok(())
     }
 
-    /// Syncs the local disk. Returns the last change that the other copies need, or `None` if they need none.
-    pub(super) fn sync(&self, node: INodeNo, data_only: bool) -> io::Result<Option<u64>> {
+    /// Syncs the local disk. Returns the number of the last change that the other copies need.
+    pub(super) fn sync(&self, node: INodeNo, data_only: bool) -> io::Result<u64> {
         let mut nodes = self.lock_for_change();
-        let Place::Path(path) = self.locate(&mut nodes, node)? else { return Ok(None) };
+        let Place::Path(path) = self.locate(&mut nodes, node)? else {
+            // No disk needs the file, but its removal counts.
+            return Ok(self.source.journal.hurry());
+        };
         let sync = self.source.begin_sync(path, data_only)?;
         let whole_disk = self.unsynced.lock().sync_begins(node);
         drop(nodes);
@@ -258,7 +261,7 @@ impl Passthrough {
         if let Some(began) = whole_disk {
             self.unsynced.lock().disk_synced(began);
         }
-        Ok(Some(sync.last_change))
+        Ok(sync.last_change)
     }
 }
 

@@ -4,8 +4,6 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::process::Command;
-use std::sync::mpsc;
-use std::time::Duration;
 
 use rustix::fs::{self, AtFlags, Mode, OFlags, StatxFlags};
 use rustix::io::Errno;
@@ -35,28 +33,24 @@ pub fn abort_mount(top: BorrowedFd<'_>) -> io::Result<()> {
     std::fs::write(format!("/sys/fs/fuse/connections/{}/abort", found.stx_dev_minor), "1")
 }
 
-/// Aborts the mount at `path` if its name has this prefix and it does not respond in time. Returns whether it did.
-pub fn abort_silent_mount(path: &Path, name_prefix: &str, patience: Duration) -> io::Result<bool> {
+/// Aborts the mount at `path`, if there is one whose name has this prefix. Returns whether there was.
+pub fn abort_mount_at(path: &Path, name_prefix: &str) -> io::Result<bool> {
     let Ok(top) = open_top(path) else { return Ok(false) };
     let real_path = std::fs::read_link(alias(top.as_fd()))?;
+
     let is_ours = mounts()?
         .iter()
         .any(|(name, at)| *at == real_path && name.to_string_lossy().starts_with(name_prefix));
-    if !is_ours {
-        return Ok(false);
+    if is_ours {
+        abort_mount(top.as_fd())?;
     }
-
-    let (tell, responded) = mpsc::channel();
-    std::thread::Builder::new().spawn(move || tell.send(is_stale(&real_path)))?;
-    if responded.recv_timeout(patience).is_ok() {
-        return Ok(false);
-    }
-    abort_mount(top.as_fd()).map(|()| true)
+    Ok(is_ours)
 }
 
 /// Removes a mount whose process has died, and returns whether there was one.
 pub fn remove_stale_mount(path: &Path) -> io::Result<bool> {
-    if !is_stale(path) {
+    // Unlike `stat`, this is never answered from the kernel's cache.
+    if !matches!(fs::statfs(path), Err(Errno::NOTCONN)) {
         return Ok(false);
     }
     if let Err(error) = unmount(path, UnmountFlags::DETACH) {
@@ -64,9 +58,4 @@ pub fn remove_stale_mount(path: &Path) -> io::Result<bool> {
         helper.ok().filter(|done| done.status.success()).ok_or(error)?;
     }
     Ok(true)
-}
-
-fn is_stale(path: &Path) -> bool {
-    // Unlike `stat`, this is never answered from the kernel's cache.
-    matches!(fs::statfs(path), Err(Errno::NOTCONN))
 }

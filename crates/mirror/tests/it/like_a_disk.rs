@@ -5,6 +5,7 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::mount::{UnmountFlags, unmount};
 use testkit::TempDir;
 
@@ -76,6 +77,37 @@ fn no_mtime_is_later_than_its_ctime() {
             }
         }
     });
+}
+
+#[test]
+fn directories_that_change_places_on_xfs_keep_equal_times() {
+    let Some(disk) = Disk::new("xfs", "300M") else { return };
+    let Some(primary) = Primary::prepared(|data| disk.mount(data)) else { return };
+    primary.mirrored(|| {
+        shell(&primary.at, "mkdir -p a/one b/two; touch -d @1 a/one b/two");
+        renameat_with(CWD, primary.at.join("a/one"), CWD, primary.at.join("b/two"), RenameFlags::EXCHANGE)
+            .unwrap();
+    });
+}
+
+#[test]
+fn inherited_acls_can_be_refilled_on_xfs() {
+    let Some(disk) = Disk::new("xfs", "300M") else { return };
+    let Some(primary) = Primary::prepared(|data| disk.mount_part(data)) else { return };
+    shell(&primary.at, "mkdir d; setfacl -dm u:1:r d; touch d/f");
+
+    let standby = Standby::empty();
+    disk.mount_part(&standby.dir);
+    standby.refill(&primary, drop);
+    standby.assert_mirrors(&primary);
+}
+
+#[test]
+fn only_root_sees_trusted_attributes() {
+    passes_as_on_a_disk(&format!(
+        "chmod 755 .; touch f; setfattr -n trusted.a f
+         getfattr -m- f | grep trusted.a; test -z \"$({AS_USER} getfattr -m- f 2>&1)\""
+    ));
 }
 
 #[test]

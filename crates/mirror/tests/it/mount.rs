@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use mirror::{abort_silent_mount, mounts, remove_stale_mount};
+use mirror::{abort_mount_at, mounts, remove_stale_mount};
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, unmount};
@@ -86,11 +86,10 @@ fn only_a_stale_mount_is_removed() {
 }
 
 #[test]
-fn only_a_silent_mount_of_ours_is_aborted() {
-    let Some(primary) = Primary::new() else { return };
-    let patience = testkit::scaled(Duration::from_secs(2));
-    assert!(!abort_silent_mount(&primary.at, "mirror", patience).unwrap());
-
+fn a_mount_that_does_not_respond_can_be_aborted_and_removed() {
+    if !testkit::can_mount() {
+        return;
+    }
     // Nobody reads the calls to this one.
     let silent = testkit::TempDir::new();
     let device = File::options().read(true).write(true).open("/dev/fuse").unwrap();
@@ -98,8 +97,8 @@ fn only_a_silent_mount_of_ours_is_aborted() {
         CString::new(format!("fd={},rootmode=40000,user_id=0,group_id=0", device.as_raw_fd())).unwrap();
     rustix::mount::mount("mirror-silent", &*silent, "fuse", MountFlags::empty(), &*options).unwrap();
 
-    assert!(!abort_silent_mount(&silent, "other", patience).unwrap());
-    assert!(abort_silent_mount(&silent, "mirror", patience).unwrap());
+    assert!(!abort_mount_at(&silent, "other").unwrap());
+    assert!(abort_mount_at(&silent, "mirror").unwrap());
     assert!(remove_stale_mount(&silent).unwrap());
 }
 

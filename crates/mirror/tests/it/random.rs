@@ -56,9 +56,10 @@ fn xfs_gives_the_results_of_a_plain_directory() {
     acts_as_a_plain_directory(USER, "xfs");
 }
 
+/// As root, because Btrfs lets a user's `fallocate` keep the set-id bits if it changes nothing. The mount clears them.
 #[test]
 fn btrfs_gives_the_results_of_a_plain_directory() {
-    acts_as_a_plain_directory(USER, "btrfs");
+    acts_as_a_plain_directory(0, "btrfs");
 }
 
 /// Leaves the standby stale, empty or damaged.
