@@ -10,7 +10,7 @@ use rustix::process::umask;
 use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 
 use crate::change::Operation;
-use crate::space;
+use crate::cost::cost;
 
 const NOBODY: u32 = 65534;
 const NEEDED: CapabilitySet =
@@ -27,7 +27,7 @@ pub(crate) fn as_user<T>(operation: &Operation<'_>, apply: impl FnOnce() -> T) -
         Operation::Create { uid, gid, umask, .. } => {
             with_umask(umask, || with_gid(gid, || with_uid(uid, apply)))
         }
-        _ if space::cost(operation).bytes > 0 => with_uid(NOBODY, apply),
+        _ if cost(operation).bytes > 0 => with_uid(NOBODY, apply),
         _ => apply(),
     }
 }

@@ -14,6 +14,7 @@ mod aside;
 mod change;
 mod compare;
 mod copy;
+mod cost;
 mod damage;
 mod dirty;
 mod fuse;

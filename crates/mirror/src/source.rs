@@ -11,6 +11,7 @@ use standby::{Allowance, Brake};
 
 use crate::apply::{self, Applier, Failure};
 use crate::change::{Attributes, Change, Edit, Operation};
+use crate::cost::cost;
 use crate::dirty::Dirty;
 use crate::journal::Journal;
 use crate::path::RelativePath;
@@ -169,7 +170,7 @@ impl Source {
         let applier = open.as_mut().ok_or(Errno::NOTCONN)?;
         let mut change = Change { path, time: None, operation };
 
-        let cost = space::cost(&change.operation);
+        let cost = cost(&change.operation);
         if !self.journal.has_room_for(cost) && !space::is_in_place(&change, applier)? {
             return Err(Errno::NOSPC.into());
         }
