@@ -32,7 +32,7 @@ impl Obstacle {
     pub(crate) fn explanation(self) -> String {
         match self {
             Self::LoneSource => {
-                "no two nodes agreed against this one, so the other side may be the one that has lost data"
+                "only one node disagreed with this one, and that may be the one that has lost data: compare their data first"
                     .into()
             }
             Self::NoCheckedSource => "no other node is known to have kept its data".into(),

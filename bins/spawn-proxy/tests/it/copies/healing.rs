@@ -27,7 +27,7 @@ async fn choice(proxy: &Proxy, node: &Service, choice: &str) -> Vec<String> {
     let part = parts.iter().find(|part| part["name"] == node.addr.to_string()).unwrap();
 
     let detail = part["detail"].as_str().unwrap();
-    assert!(detail.contains("Healing waits for a person, because no two nodes"), "{detail}");
+    assert!(detail.contains("Healing waits for a person, because only one node"), "{detail}");
     let calls = detail.split(". ").find_map(|sentence| sentence.strip_prefix(choice)).expect(detail);
     calls.split(", ").map(str::to_owned).collect()
 }
