@@ -40,12 +40,15 @@ pub(super) fn advice(survey: &Survey, store: &StoreMembers) -> Result<String, St
         ))
     } else if !primary.report.local.has_room {
         Err(format!(
-            "The service cannot write: make room on the disk of {}, and of the others.",
+            "The service cannot write: delete data through it, or make room on the disk of {}, and of the others.",
             primary.address
         ))
     } else if primary.standbys_are_full {
         let standbys: Vec<_> = primary.standbys.iter().map(|standby| standby.address.as_str()).collect();
-        Err(format!("The service cannot write: make room on the disk of {}.", standbys.join(" or ")))
+        Err(format!(
+            "The service cannot write: delete data through it, or make room on the disk of {}.",
+            standbys.join(" or ")
+        ))
     } else if let Some(sentence) = service_trouble(primary) {
         Err(sentence)
     } else if let Some(sentence) = failover_trouble(survey) {
@@ -134,9 +137,10 @@ pub(super) fn difference(primary: &Details) -> Option<String> {
         format!("The copy of {standby} differed at {path}, and is being refilled: check its disk.")
     } else {
         format!(
-            "No standby agrees with the primary, so all copies are kept: unless two standbys agree and take over in a \
-             moment, look at {path} on each machine, stop the runner where it is wrong, move its state directory away, \
-             and start it again."
+            "No standby agrees with the primary at {path}. If two of them agree with each other, one takes over in a \
+             moment and repairs the primary, so run `standby-runner verify` again. Otherwise all copies are kept: look \
+             at that file on each machine, stop the runner where it is wrong, move its state directory away, and start \
+             it again."
         )
     })
 }

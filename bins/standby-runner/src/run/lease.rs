@@ -26,11 +26,12 @@ struct Won {
 
 pub(super) async fn take_turns(node: Arc<Node>) {
     loop {
+        let stand_by = async { tokio::join!(follow::follow(&node), forget_last_term(&node)) };
         let won = tokio::select! {
-                    won = win(&node) => won,
-        never = hazards::watch_mount_point(&node) => match never {},
-                    (never, ()) = async { tokio::join!(follow::follow(&node), forget_last_term(&node)) } => match never {},
-                };
+            won = win(&node) => won,
+            never = hazards::watch_mount_point(&node) => match never {},
+            (never, ()) = stand_by => match never {},
+        };
         match won {
             Ok(won) => hold(&node, won).await,
             Err(error) => return node.fail(error),
@@ -38,12 +39,12 @@ pub(super) async fn take_turns(node: Arc<Node>) {
     }
 }
 
-/// Why the service left this machine stays in `status` for a while.
+/// Why the service left this machine stays in `status` for a while, or until an operator pauses it for a repair.
 async fn forget_last_term(node: &Node) {
     node.solved(Topic::Quorum);
     node.solved(Topic::Ports);
     node.solved(Topic::Room);
-    tokio::time::sleep(Duration::from_secs(300)).await;
+    let _ = timeout(Duration::from_secs(300), node.until(|plan| plan.pause)).await;
     node.solved(Topic::Service);
 }
 

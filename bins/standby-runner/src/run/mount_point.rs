@@ -86,7 +86,7 @@ pub(super) fn mount(
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 "there is no /dev/fuse: run `modprobe fuse`, or give the container `--device /dev/fuse`"
             }
-            Err(_) => "this process may not open /dev/fuse: run it as root, or give the container `--device /dev/fuse`",
+            Err(_) => "this process may not open /dev/fuse: run it as root, check the device's mode, or give the container `--device /dev/fuse`",
             Ok(_) => {
                 "it takes the right to mount: run as root, give the container `--cap-add SYS_ADMIN`, or install \
                  fusermount3 (the package fuse3)"

@@ -142,7 +142,7 @@ impl LeaseRenewer {
                     tracing::info!(%id, token, "acquired the lease");
                 }
                 State::Stopping { token, .. } if !matches!(state, State::Stopping { .. }) => {
-                    tracing::info!(%id, token, "the lease is ending: stopping the work that it protects");
+                    tracing::info!(%id, token, "the lease is ending");
                 }
                 State::Ended(End::OtherExpiry { recorded }) => {
                     tracing::error!(%id, ?recorded, "other nodes use this id with a different expiry");
