@@ -31,6 +31,20 @@ pub(super) fn kill_descendants() -> Vec<i32> {
     known.into_iter().collect()
 }
 
+/// Sends SIGTERM to the descendants that are not in this process group.
+pub(super) fn terminate_outside_group(group: i32) {
+    let root = getpid().as_raw_nonzero().get();
+    let living = living_descendants();
+    let known: HashSet<i32> = living.iter().map(|process| process.pid).collect();
+
+    for process in living.iter().filter(|process| process.group != group) {
+        // A suspended process receives SIGTERM only when it is continued.
+        for one in [Signal::TERM, Signal::CONT] {
+            signal(process.pid, one, |now| is_descendant(root, &known, now));
+        }
+    }
+}
+
 /// All living descendants.
 pub(super) fn living_descendants() -> Vec<Process> {
     let all = descendants(getpid().as_raw_nonzero().get(), &processes());

@@ -89,6 +89,7 @@ fn run_guard() -> io::Result<()> {
         failed: false,
         status: None,
         stopping: None,
+        has_told_all: false,
         killing: None,
     };
     if guard.run() == Some(ShutdownCause::Deadline) {
@@ -143,6 +144,8 @@ struct Guard {
     status: Option<Status>,
     /// Why SIGTERM was sent, if it was.
     stopping: Option<ShutdownCause>,
+    /// SIGTERM has also gone to the descendants outside the child's group.
+    has_told_all: bool,
     killing: Option<KillProgress>,
 }
 
@@ -167,8 +170,8 @@ impl Guard {
             if let Some(step) = self.escalation.tick(Boottime::now()) {
                 self.perform(step);
             }
-            if self.killing.is_none() && !self.reap() {
-                // The child exited, on its own or after SIGTERM. Its remaining descendants are killed.
+            if self.killing.is_none() && !self.reap() && !self.waits_for_descendants() {
+                // The child exited on its own, or all have after SIGTERM. Any remaining descendants are killed.
                 let cause = self.stopping.unwrap_or(ShutdownCause::Exited);
                 let _ = self.escalation.kill(cause);
                 self.begin_killing(cause);
@@ -344,19 +347,32 @@ impl Guard {
     /// Reaps dead descendants. False when the child is among them.
     fn reap(&mut self) -> bool {
         let look = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        let kills = !self.leave_descendants || self.stopping.is_some();
+        let kills = !self.leave_descendants && self.stopping.is_none();
         if kills && let Ok(Some(_)) = waitid(WaitId::Pid(self.child), look) {
-            if self.stopping.is_none() {
-                // Report them before they are killed: the user may have configured a command that daemonizes.
-                for process in kill_tree::living_descendants().iter().take(MAX_REPORTED_ORPHANS) {
-                    self.send_report(GuardReport::orphan(process.pid));
-                }
+            // Report them before they are killed: the user may have configured a command that daemonizes.
+            for process in kill_tree::living_descendants().iter().take(MAX_REPORTED_ORPHANS) {
+                self.send_report(GuardReport::orphan(process.pid));
             }
             // Until the child is reaped, its group id cannot be reused.
             let _ = kill_process_group(self.child, Signal::KILL);
         }
         self.reap_all();
         self.status.is_none()
+    }
+
+    /// Whether the child has ended after SIGTERM, and others still use their grace, as a database does that a script
+    /// has started beside it.
+    fn waits_for_descendants(&mut self) -> bool {
+        if self.stopping.is_none() || self.reap_all() {
+            return false;
+        }
+
+        // Those that left its group are told only now, so that the child could stop them in its own order.
+        if !self.has_told_all {
+            self.has_told_all = true;
+            kill_tree::terminate_outside_group(self.child.as_raw_nonzero().get());
+        }
+        true
     }
 
     /// Reaps all dead children. True when none is left, alive or dead. Then there is no descendant either, because

@@ -18,6 +18,8 @@ pub(crate) fn tests() -> Vec<Test> {
         ("a_stop_is_a_sigterm_that_the_child_may_follow", || run(obedient())),
         ("a_child_that_ignores_sigterm_gets_sigkill_after_the_grace", || run(stubborn())),
         ("a_child_that_is_stopped_dies_all_the_same", || run(frozen_child())),
+        ("descendants_get_their_grace_when_the_child_is_gone_at_once", || run(slow_descendants())),
+        ("a_descendant_that_ignores_sigterm_gets_sigkill_after_the_grace", || run(stubborn_descendant())),
         ("descendants_in_other_sessions_die_too", || run(orphans(false))),
         ("descendants_die_when_the_child_ends_by_itself", || run(orphans(true))),
         ("descendants_live_on_if_requested", || run(left_alive())),
@@ -58,6 +60,38 @@ async fn stubborn() {
     beats.assert_beat_until(stopped + grace);
     beats.assert_silent_after(stopped + grace + scaled(SLACK));
     beats.assert_dead();
+}
+
+async fn slow_descendants() {
+    let dir = TempDir::new();
+    let database =
+        "trap 'sleep 0.5; touch $1.stopped; exit' TERM; touch $1.started; while :; do sleep 0.01; done";
+    dir.write("database", database);
+    let script = format!("cd {}; sh database near & setsid sh database far & exec sleep 1000", dir.display());
+    let child = shell(&script).grace(LIMIT * 10).spawn(far()).await.unwrap();
+    let both_have =
+        |what: &str| ["near", "far"].iter().all(|name| dir.join(format!("{name}.{what}")).exists());
+    eventually("both to start", LIMIT, async || both_have("started").then_some(())).await;
+
+    child.stop().unwrap();
+    let exit = end(&child).await;
+    assert_eq!((exit.status, exit.why, exit.orphans), (Status::Signal(15), Why::Stopped, 0));
+    assert!(both_have("stopped"));
+}
+
+async fn stubborn_descendant() {
+    let dir = TempDir::new();
+    let beats = Beats::new(dir.join("beats"));
+    let script = format!("(trap '' TERM; exec $BEAT {}) & exec sleep 1000", beats.path());
+    let grace = Duration::from_secs(3);
+    let child = shell(&script).grace(grace).spawn(far()).await.unwrap();
+    beats.begun().await;
+
+    let stopped = within(Duration::ZERO);
+    child.stop().unwrap();
+    assert_eq!(end(&child).await.orphans, 1);
+    beats.assert_beat_until(stopped + grace);
+    beats.assert_silent_after(stopped + grace + scaled(SLACK));
 }
 
 async fn frozen_child() {
