@@ -34,7 +34,10 @@ pub use aside::keep_aside;
 pub use change::{Attributes, Change, Edit, Operation, Time};
 pub use compare::{Mismatch, verify};
 pub use copy::copy_tree;
-pub use fuse::{Mount, MountWatch, PendingSync, abort_mount, abort_mount_at, mounts, remove_stale_mount};
+pub use fuse::{
+    Mount, MountInfo, MountWatch, PendingSync, abort_mount, abort_mount_at, mounts, mounts_of,
+    remove_stale_mount,
+};
 pub use journal::{Journal, Reader, Spent};
 pub use path::RelativePath;
 pub use refill::refill;

@@ -60,20 +60,6 @@ pub(super) async fn until_listening(ports: &[Port]) {
     }
 }
 
-/// On a standby, what is written to the bare mount point is in no copy.
-pub(super) async fn watch_mount_point(node: &Node) -> Infallible {
-    loop {
-        let mount = node.run.mount.clone();
-        if threads::blocking(move || crate::copy::is_empty(&mount).unwrap_or(true)).await {
-            node.solved(Topic::Mount);
-        } else {
-            let why = "has files that are in no copy, and that will stop the next start: move them away";
-            node.problem(Topic::Mount, format!("{} {why}", node.run.mount.display()));
-        }
-        sleep(FIRST_LOOK * 5).await;
-    }
-}
-
 /// Warns once of each hazard, while the service runs.
 pub(super) async fn watch(node: &Node) -> Infallible {
     let (began, mut warned) = (Instant::now(), BTreeSet::new());

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::node::{Node, Topic};
 use super::service::{self, Fence};
 use super::term::{Term, VerifyRequest};
-use super::{damage, deadline, follow, hazards, verify};
+use super::{bare, damage, deadline, follow, verify};
 
 struct Won {
     keeper: Handle,
@@ -29,7 +29,7 @@ pub(super) async fn take_turns(node: Arc<Node>) {
         let stand_by = async { tokio::join!(follow::follow(&node), forget_last_term(&node)) };
         let won = tokio::select! {
             won = win(&node) => won,
-            never = hazards::watch_mount_point(&node) => match never {},
+            never = bare::watch(&node) => match never {},
             (never, ()) = stand_by => match never {},
         };
         match won {
@@ -105,6 +105,7 @@ async fn lead(node: &Arc<Node>, fence: &Fence) {
     };
     tracing::info!(epoch, "this machine is the primary");
     node.counters.terms.inc();
+    *node.bare_obstacle.lock() = None;
     node.solved(Topic::Primary);
     node.solved(Topic::Disk);
     node.update(Machine::begin_term);

@@ -1,5 +1,6 @@
 //! `run`: the tasks around one [`Node`], from the start to a clean stop.
 
+mod bare;
 mod calls;
 mod damage;
 mod deadline;

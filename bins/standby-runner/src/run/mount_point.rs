@@ -12,7 +12,8 @@ use mirror::{Journal, Mount, PendingSync, Source, Tree};
 use standby::Position;
 use supervise::User;
 
-use crate::copy::{is_empty, real_path};
+use super::bare;
+use crate::copy::real_path;
 use crate::mount_name::PREFIX;
 use crate::mount_watchdog::has_main_thread_ended;
 
@@ -35,7 +36,7 @@ pub(super) fn prepare(path: &Path, state_dir: &Path) -> anyhow::Result<PathBuf> 
     ensure!(!is_taken, refused("is in use by another runner: stop that one, or choose another directory"));
     let hidden = "is not empty, and the mount would hide its files: move them away; if they are the service's \
                   data, `standby-runner init --from` copies them into the group";
-    ensure!(is_empty(&path)?, refused(hidden));
+    ensure!(!bare::has_files(&path)?, refused(hidden));
     let nothing = Source::new(Tree::open(&path)?, Journal::new(Position { epoch: 0, number: 0 }), 0, drop);
     nothing.close();
     mount(nothing, &path, PREFIX, None, PendingSync::fail)?;
@@ -72,7 +73,7 @@ pub(super) fn mount(
     user: Option<&User>,
     on_sync: impl Fn(PendingSync) + Send + Sync + 'static,
 ) -> anyhow::Result<Mount> {
-    if !is_empty(path)? {
+    if bare::has_files(path)? {
         tracing::warn!(
             "something wrote to {} while it was not mounted: those files are hidden now, and in no copy",
             path.display()

@@ -79,6 +79,8 @@ pub(super) struct Node {
     pub(super) relayed: Traffic,
     problems: Mutex<BTreeMap<Topic, String>>,
     pub(super) findings: Mutex<Findings>,
+    /// On a standby: who would go on using the bare directory.
+    pub(super) bare_obstacle: Mutex<Option<String>>,
     /// On the primary: `status` would have exited with 0 a moment ago.
     pub(super) can_lose_machine: Mutex<bool>,
     pub(super) counters: Counters,
@@ -118,6 +120,7 @@ impl Node {
             relayed: Traffic::default(),
             problems: Mutex::default(),
             findings: Mutex::default(),
+            bare_obstacle: Mutex::default(),
             can_lose_machine: Mutex::default(),
             counters: Counters::default(),
             fatal: Mutex::default(),
@@ -273,7 +276,7 @@ impl Node {
         ServiceDetails {
             state: self.term().map(|term| term.service_state()).unwrap_or_default(),
             failure,
-            obstacle,
+            obstacle: obstacle.or_else(|| self.bare_obstacle.lock().clone()),
             addresses: self.run.ports.iter().map(|port| port.service.to_string()).collect(),
             taken_addresses,
             uid: Some(self.config.user.as_ref().map_or(geteuid().as_raw(), |user| user.uid)),

@@ -18,7 +18,7 @@ use super::node::{Node, Topic};
 use super::readiness::Readiness;
 use super::term::{Service, Term};
 use super::traffic::Traffic;
-use super::{hazards, mount_point, syncs};
+use super::{bare, hazards, mount_point, syncs};
 use crate::config::LOCK_VARIABLE;
 use crate::mount_name::mount_name;
 use crate::mount_watchdog::MountWatchdog;
@@ -126,6 +126,11 @@ async fn run_once(node: &Node, term: &Term, fence: &Fence) -> Result<(), Failure
     };
     free.map_err(Failure::Other)?;
 
+    let mount = node.run.mount.clone();
+    if let Some(obstacle) = threads::blocking(move || bare::obstacle(&mount)).await {
+        return Err(Failure::Other(anyhow!("the service was not started, because {obstacle}")));
+    }
+
     node.update(Machine::service_starts);
     let mut deadlines = fence.deadline.subscribe();
     let service = Arc::new(start(node, term, fence).await.map_err(Failure::Other)?);
@@ -228,13 +233,21 @@ async fn watch_start(node: &Node, readiness: &Readiness) -> Infallible {
     std::future::pending().await
 }
 
-/// Resigns when the mount is gone, and says so.
+/// Resigns when the mount is gone or bypassed, and says so.
 async fn until_unmounted(node: &Node, term: &Term) -> anyhow::Error {
     while term.is_mounted() {
         sleep(Duration::from_millis(100)).await;
     }
     node.update(|machine| machine.resign(Resignation::DiskFailed));
-    anyhow!("{} was unmounted under the service: stop the runner instead", node.run.mount.display())
+
+    let mount = node.run.mount.display();
+    if term.mount.get().is_some_and(|watch| watch.is_bypassed()) {
+        anyhow!(
+            "a process has written to the bare directory below {mount}, which is in no copy: stop that process"
+        )
+    } else {
+        anyhow!("{mount} was unmounted under the service: stop the runner instead")
+    }
 }
 
 fn is_planned_stop(plan: &Plan) -> bool {

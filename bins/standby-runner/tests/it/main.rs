@@ -12,6 +12,7 @@ macro_rules! needs_fuse {
 }
 
 mod bad_input;
+mod bare;
 mod commands;
 mod damage;
 mod faults;

@@ -11,6 +11,7 @@ mod stale;
 mod table;
 mod top;
 mod unsynced;
+mod watch;
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -26,7 +27,8 @@ use passthrough::Passthrough;
 use pending::OnSync;
 pub use pending::PendingSync;
 pub use stale::{abort_mount, abort_mount_at, remove_stale_mount};
-pub use table::{MountWatch, mounts};
+pub use table::{MountInfo, mounts, mounts_of};
+pub use watch::MountWatch;
 
 /// Calls that can be served at once. A sync occupies one until the local disk is done.
 const THREADS: usize = 8;

@@ -1,24 +1,49 @@
 //! The kernel's table of mounts.
 
 use std::ffi::OsString;
-use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use parking_lot::Mutex;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+/// One mount, as a process sees it.
+#[derive(Debug)]
+pub struct MountInfo {
+    /// What `df` shows as the file system.
+    pub name: OsString,
+    /// Where it is mounted.
+    pub path: PathBuf,
+    /// Identifies the file system.
+    pub device: String,
+    /// The directory of the file system that it shows.
+    pub root: PathBuf,
+    /// What is mounted on its original appears here too.
+    pub receives_mounts: bool,
+}
 
-const TABLE: &str = "/proc/self/mounts";
+/// The mounts that a process sees. `process` is its id, or `self`.
+pub fn mounts_of(process: &str) -> io::Result<Vec<MountInfo>> {
+    let table = std::fs::read(format!("/proc/{process}/mountinfo"))?;
+    Ok(table.split(|byte| *byte == b'\n').filter_map(parse).collect())
+}
 
 /// The name and the path of each mount that this process sees.
 pub fn mounts() -> io::Result<Vec<(OsString, PathBuf)>> {
-    let table = std::fs::read(TABLE)?;
-    let rows = table.split(|byte| *byte == b'\n').filter_map(|row| {
-        let mut fields = row.split(|byte| *byte == b' ').map(unescape);
-        Some((fields.next()?, fields.next()?.into()))
-    });
-    Ok(rows.collect())
+    Ok(mounts_of("self")?.into_iter().map(|mount| (mount.name, mount.path)).collect())
+}
+
+/// See proc_pid_mountinfo(5).
+fn parse(row: &[u8]) -> Option<MountInfo> {
+    let fields: Vec<&[u8]> = row.split(|byte| *byte == b' ').collect();
+    let [_, _, device, root, path, _, rest @ ..] = &fields[..] else { return None };
+    let (tags, after_tags) = rest.split_at(rest.iter().position(|field| *field == b"-")?);
+
+    Some(MountInfo {
+        name: unescape(after_tags.get(2)?),
+        path: unescape(path).into(),
+        device: String::from_utf8_lossy(device).into_owned(),
+        root: unescape(root).into(),
+        receives_mounts: tags.iter().any(|tag| tag.starts_with(b"shared:") || tag.starts_with(b"master:")),
+    })
 }
 
 /// The kernel writes white space and backslashes as a backslash and three octal digits.
@@ -30,35 +55,4 @@ fn unescape(field: &[u8]) -> OsString {
         plain.extend(rest);
     }
     OsString::from_vec(plain)
-}
-
-/// Notices that a mount was removed or aborted. The service would live on, and write to the bare directory.
-#[derive(Debug)]
-pub struct MountWatch {
-    row: (OsString, PathBuf),
-    table: File,
-    alive: Mutex<bool>,
-}
-
-impl MountWatch {
-    pub(super) fn new(name: &str, path: &Path) -> io::Result<Self> {
-        Ok(Self { row: (name.into(), path.into()), table: File::open(TABLE)?, alive: Mutex::new(true) })
-    }
-
-    /// Cheap enough to ask before each answer: the table is read only if it has changed.
-    pub fn is_alive(&self) -> bool {
-        let mut alive = self.alive.lock();
-        if poll(&mut [PollFd::new(&self.table, PollFlags::PRI)], Some(&Timespec::default())) != Ok(0) {
-            *alive &= self.is_listed();
-        }
-        *alive
-    }
-
-    pub(super) fn is_listed(&self) -> bool {
-        mounts().map_or(true, |all| all.contains(&self.row))
-    }
-
-    pub(super) fn ended(&self) {
-        *self.alive.lock() = false;
-    }
 }

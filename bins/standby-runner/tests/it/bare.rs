@@ -1,0 +1,58 @@
+//! The bare directory below the mount.
+
+use std::fs::{self, File};
+
+use rustix::fs::{Mode, OFlags, openat};
+use testkit::Program;
+use tokio::io::AsyncWriteExt;
+
+use crate::harness::{Group, rest};
+
+#[tokio::test]
+async fn the_empty_directories_of_a_package_stop_no_machine() {
+    needs_fuse!();
+    let group = Group::new();
+    (0..3).for_each(|machine| fs::create_dir_all(group.mount(machine).join("metrics/wal")).unwrap());
+
+    group.up().await.status("there is nothing to do").await;
+}
+
+#[tokio::test]
+async fn no_response_follows_a_write_to_the_bare_directory() {
+    needs_fuse!();
+    let group = Group::new();
+    fs::create_dir_all(group.mount(0).join("tables")).unwrap();
+    let entered_before = File::open(group.mount(0).join("tables")).unwrap();
+    let mut group = group.up().await;
+
+    // The service has this request, and responds after two seconds.
+    let mut client = group.connect(0).await;
+    client.write_all(b"slow begun\n").await.unwrap();
+    while group.ask(0, "get begun").await == "none" {}
+    openat(&entered_before, "row", OFlags::CREATE | OFlags::WRONLY, Mode::RWXU).unwrap();
+
+    assert_eq!(rest(&mut client).await.unwrap_or_default(), "");
+    group.runner(0).logs("has written to the bare directory").await;
+    assert_eq!(group.ask(1, "put a 1").await, "ok");
+}
+
+#[tokio::test]
+async fn the_service_does_not_start_beside_a_container_that_has_the_bare_directory() {
+    needs_fuse!();
+    let mut group = Group::new().up().await;
+    let volume = "mount --bind mount1 seed && exec sleep 600";
+    let mut container =
+        Program::new("unshare").args(["--mount", "sh", "-c", volume]).folder(&*group.dir).start();
+
+    let (code, _) = group.status("has the bare directory").await;
+    assert_eq!(code, 1);
+
+    // Without its last rival, this machine gets the lease.
+    group.done("min-copies 1").await;
+    assert!(group.runner(2).stop().await.success());
+    assert!(group.runner(0).stop().await.success());
+    group.runner(1).logs("the service was not started").await;
+
+    container.kill9();
+    assert_eq!(group.ask(1, "put a 1").await, "ok");
+}

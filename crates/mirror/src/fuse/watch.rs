@@ -1,0 +1,81 @@
+//! Notices when the service's writes can miss the mount.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+
+use super::table::mounts;
+
+const MOST_WATCHED_DIRECTORIES: usize = 1000;
+
+/// Notices that a mount was removed or aborted, so that the service would write to the bare directory below it. It
+/// also notices a write to that directory, as from a process that had entered it before.
+#[derive(Debug)]
+pub struct MountWatch {
+    row: (OsString, PathBuf),
+    table: File,
+    /// Becomes readable at the first write. `None` if the system's limit of such watches is used up.
+    bare: Option<OwnedFd>,
+    alive: Mutex<bool>,
+}
+
+impl MountWatch {
+    /// Call it before mounting.
+    pub(super) fn new(name: &str, path: &Path) -> io::Result<Self> {
+        Ok(Self {
+            row: (name.into(), path.into()),
+            table: File::open("/proc/self/mounts")?,
+            bare: watch_writes(path).ok(),
+            alive: Mutex::new(true),
+        })
+    }
+
+    /// Cheap enough to ask before each answer: the table is read only if it has changed.
+    pub fn is_alive(&self) -> bool {
+        let mut alive = self.alive.lock();
+        if has_event(self.table.as_fd(), PollFlags::PRI) {
+            *alive &= self.is_listed();
+        }
+        *alive && !self.is_bypassed()
+    }
+
+    /// Whether something has written to the bare directory.
+    pub fn is_bypassed(&self) -> bool {
+        self.bare.as_ref().is_some_and(|bare| has_event(bare.as_fd(), PollFlags::IN))
+    }
+
+    pub(super) fn is_listed(&self) -> bool {
+        mounts().map_or(true, |all| all.contains(&self.row))
+    }
+
+    pub(super) fn ended(&self) {
+        *self.alive.lock() = false;
+    }
+}
+
+fn has_event(descriptor: BorrowedFd<'_>, event: PollFlags) -> bool {
+    poll(&mut [PollFd::new(&descriptor, event)], Some(&Timespec::default())) == Ok(1)
+}
+
+fn watch_writes(top: &Path) -> io::Result<OwnedFd> {
+    let events = inotify::init(CreateFlags::CLOEXEC)?;
+    let writes = WatchFlags::CREATE | WatchFlags::MODIFY | WatchFlags::MOVED_TO;
+
+    let mut pending = vec![top.to_owned()];
+    for _ in 0..MOST_WATCHED_DIRECTORIES {
+        let Some(directory) = pending.pop() else { break };
+        // One that cannot be read, such as `lost+found`, is left out.
+        if inotify::add_watch(&events, &directory, writes).is_ok() {
+            let entries = directory.read_dir()?.flatten();
+            let below = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+            pending.extend(below.map(|entry| entry.path()));
+        }
+    }
+    Ok(events)
+}
