@@ -56,6 +56,9 @@ fn the_service_outlives_the_loss_of_any_one_machine() {
 fn a_switchover_reaches_its_target() {
     histories(|world| {
         world.reports_at_once = true;
+        // What has changed before that still has to get around.
+        world.run_for(2);
+
         for _ in 0..4 {
             world.run_for_up_to(3);
             let (old, new) = (world.primary(), (world.primary() + world.pick(&[1, 2])) % 3);
