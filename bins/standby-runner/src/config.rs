@@ -41,10 +41,11 @@ pub(crate) struct RunConfig {
     pub(crate) command: Vec<String>,
     pub(crate) api: Option<ApiConfig>,
     pub(crate) health: HealthConfig,
+    pub(crate) ignored: Vec<Ignored>,
     pub(crate) tuning: Tuning,
 }
 
-/// What a reload changes, beside the health check and the API.
+/// What a reload changes, beside the health check, the API and what is [`Ignored`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tuning {
     pub(crate) proxy_protocol: bool,
@@ -61,6 +62,25 @@ pub(crate) struct Tuning {
 pub(crate) struct Port {
     pub(crate) public: Address,
     pub(crate) service: Address,
+}
+
+/// What the operator knows not to be protected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Ignored {
+    /// With all that is below it.
+    Path(PathBuf),
+    Port(u16),
+}
+
+impl Ignored {
+    fn parse(text: &str) -> Result<Self, String> {
+        if text.starts_with('/') {
+            return Ok(Self::Path(text.into()));
+        }
+        text.parse()
+            .map(Self::Port)
+            .map_err(|_| format!("'{text}' is neither an absolute path nor the number of a port"))
+    }
 }
 
 impl Config {
@@ -148,12 +168,11 @@ impl Reader<'_> {
         self.require(key!("state-dir"), "name a directory for this machine's copy");
         self.require(key!("advertise"), "give the HOST:PORT at which the other machines reach this one");
         self.require(key!("mount"), "name the directory in which the service keeps its data");
-        self.require(
-            key!("ports"),
-            "only answers that pass the runner are safe; write --port 0.0.0.0:80=127.0.0.1:8080",
-        );
         let ports =
             self.accept(key!("ports"), values.texts(key!("ports")).iter().map(|text| port(text)).collect());
+        let ignored =
+            values.texts(key!("ignore-unprotected")).iter().map(|text| Ignored::parse(text)).collect();
+        let ignored = self.accept(key!("ignore-unprotected"), ignored);
         // Consul's sessions last at least ten seconds.
         let seconds = if lock.is_some_and(|lock| lock.address().starts_with("consul")) { 10 } else { 5 };
         let expiry = values.opt_duration(key!("expiry")).unwrap_or(Duration::from_secs(seconds));
@@ -174,6 +193,7 @@ impl Reader<'_> {
             command: command?,
             api: api?,
             health: health?,
+            ignored: ignored?,
             tuning: Tuning {
                 proxy_protocol: values.switch(key!("proxy-protocol")),
                 client_wait: values.opt_duration(key!("client-wait"))?,

@@ -149,6 +149,10 @@ impl Details {
         }
     }
 
+    pub(crate) fn warnings(&self) -> &[String] {
+        self.service.as_ref().map_or(&[], |service| &service.warnings)
+    }
+
     /// The version that began to send [`ServiceDetails`] is the first that keeps a pause.
     pub(crate) fn knows_pause(&self) -> bool {
         self.service.is_some()

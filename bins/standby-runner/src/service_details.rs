@@ -16,6 +16,8 @@ pub struct ServiceDetails {
     pub addresses: Vec<String>,
     /// On a standby: those of its addresses at which another program listens.
     pub taken_addresses: Vec<String>,
+    /// On the primary: what the service does that a failover would not protect.
+    pub warnings: Vec<String>,
     /// The user id that it runs as.
     pub uid: Option<u32>,
 }

@@ -107,6 +107,7 @@ const RUN: Subcommand = Subcommand {
         )
         .flag("port")
         .value_name("PUBLIC=SERVICE")
+        .default_note("none, as for a worker")
         .group(CLIENTS)
         .at_start(),
         setting(
@@ -145,6 +146,13 @@ const RUN: Subcommand = Subcommand {
             .at_start(),
         command::COMMAND,
         USER,
+        setting(
+            "ignore-unprotected",
+            Kind::Texts,
+            CHILD,
+            "Do not warn that this path, with all below it, or this port is not protected",
+        )
+        .value_name("PATH|PORT"),
         health::CHECK_CMD,
         health::CHECK_URL,
         health::CHECK_INTERVAL,

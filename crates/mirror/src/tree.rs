@@ -1,10 +1,12 @@
 //! Access to a directory tree that can never leave it.
 
+use std::borrow::Borrow;
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Metadata, OpenOptions};
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirEntryExt, MetadataExt};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -88,6 +90,18 @@ impl Tree {
             }
         }
         Ok(None)
+    }
+
+    /// Calls `visit` with the path and the target of each symbolic link that is found within the time limit.
+    pub fn visit_links(&self, limit: Duration, mut visit: impl FnMut(&Path, &Path)) -> io::Result<()> {
+        let began = Instant::now();
+        let mut walk = self.walk(RelativePath::root());
+        while let Some((path, inode)) = walk.next()?.filter(|_| began.elapsed() < limit) {
+            if inode.kind().is_symlink() {
+                visit(path.borrow(), Path::new(OsStr::from_bytes(&inode.target()?)));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn space(&self) -> io::Result<fs::StatVfs> {

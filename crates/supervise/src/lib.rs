@@ -54,6 +54,7 @@ pub use boottime::Boottime;
 pub use child::Child;
 pub use error::Error;
 pub use exit::{Exit, Why};
+pub use procfs::descendants_of;
 pub use protocol::Status;
 pub use reaper::reap_orphans;
 pub use spec::{Io, Spec};

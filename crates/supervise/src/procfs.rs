@@ -68,6 +68,11 @@ pub(crate) fn descendants(root: i32, list: &[Process]) -> Vec<Process> {
     }
 }
 
+/// The ids of the processes below this one, such as a [guard](crate::Child::guard_pid). It may block.
+pub fn descendants_of(pid: i32) -> Vec<i32> {
+    descendants(pid, &processes()).iter().map(|process| process.pid).collect()
+}
+
 /// Sends a signal to the process that has this id now, if `still` holds for it. False when it was not sent.
 ///
 /// A pidfd is opened before the check, so the signal never hits another process that got the same id.

@@ -248,6 +248,11 @@ components:
               type: array
               items:
                 type: string
+            warnings:
+              type: array
+              description: What the service does that a failover would not protect.
+              items:
+                type: string
             uid:
               type: integer
               format: int64

@@ -24,6 +24,7 @@ struct Row<'a> {
     comparison: Option<&'a Comparison>,
     copy: Option<Local>,
     problems: &'a [String],
+    warnings: &'a [String],
     /// Why the service could not start there.
     obstacle: Option<String>,
 }
@@ -90,7 +91,18 @@ fn row<'a>(survey: &'a Survey, address: &'a str, answer: &'a Answer<Details>) ->
     };
     let (in_sync, copy) = (survey.is_in_sync(machine), Some(machine.report.local));
     let obstacle = takeover::obstacle(survey, machine);
-    Row { address, role, in_sync, lag, refill, comparison, copy, problems: &machine.problems, obstacle }
+    Row {
+        address,
+        role,
+        in_sync,
+        lag,
+        refill,
+        comparison,
+        copy,
+        problems: &machine.problems,
+        warnings: machine.warnings(),
+        obstacle,
+    }
 }
 
 fn table(rows: &[Row<'_>]) -> String {
@@ -104,6 +116,7 @@ fn table(rows: &[Row<'_>]) -> String {
         text +=
             &line([row.address, row.role, if row.in_sync { "yes" } else { "no" }, &lag, &state_of_copy(row)]);
         text.extend(row.problems.iter().map(|problem| format!("  {problem}\n")));
+        text.extend(row.warnings.iter().map(|warning| format!("  warning: {warning}\n")));
         text.extend(row.obstacle.iter().map(|why| format!("  the service could not start, because {why}\n")));
     }
     text

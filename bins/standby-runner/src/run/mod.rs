@@ -6,11 +6,12 @@ mod damage;
 mod deadline;
 mod feed;
 mod follow;
+mod gaps;
 mod gate;
-mod hazards;
 mod jobs;
 mod lease;
 mod link;
+mod listening;
 mod metrics;
 mod mount_point;
 mod node;
@@ -20,9 +21,11 @@ mod probe;
 mod readiness;
 mod relay;
 mod service;
+mod sockets;
 mod syncs;
 mod term;
 mod traffic;
+mod unprotected;
 mod verify;
 
 use std::sync::Arc;
@@ -89,6 +92,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
         }
         node.health.send_replace(run.health);
         node.tuning.send_replace(run.tuning);
+        node.ignored.send_replace(run.ignored);
         Ok(())
     };
     lifecycle.run(reload).await;

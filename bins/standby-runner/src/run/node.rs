@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 
 use super::term::{Service, Term};
 use super::traffic::Traffic;
-use crate::config::{Config, RunConfig, Tuning};
+use crate::config::{Config, Ignored, RunConfig, Tuning};
 use crate::copy::LocalCopy;
 use crate::peer::{Keys, within};
 use crate::protocol::{Details, ServiceDetails, Setup};
@@ -63,6 +63,7 @@ pub(super) struct Node {
     pub(super) run: RunConfig,
     pub(super) health: watch::Sender<HealthConfig>,
     pub(super) tuning: watch::Sender<Tuning>,
+    pub(super) ignored: watch::Sender<Vec<Ignored>>,
     /// The limit that the runner was started with, for the service.
     pub(super) open_files: Option<u64>,
     pub(super) keys: Keys,
@@ -106,6 +107,7 @@ impl Node {
             machine: Mutex::new(machine),
             health: watch::Sender::new(run.health.clone()),
             tuning: watch::Sender::new(run.tuning),
+            ignored: watch::Sender::new(run.ignored.clone()),
             open_files: runner::command::raise_open_files(),
             config,
             run,
@@ -270,6 +272,12 @@ impl Node {
         self.service().is_some_and(|service| service.readiness.has_passed())
     }
 
+    fn warnings(&self) -> Vec<String> {
+        let Some(service) = self.service() else { return Vec::new() };
+        let ignored = self.ignored.borrow();
+        service.gaps.lock().iter().filter(|gap| !gap.is_among(&ignored)).map(ToString::to_string).collect()
+    }
+
     fn service_details(&self) -> ServiceDetails {
         let failure = self.problems.lock().get(&Topic::Service).cloned();
         let Findings { obstacle, taken_addresses } = self.findings.lock().clone();
@@ -279,6 +287,7 @@ impl Node {
             obstacle: obstacle.or_else(|| self.bare_obstacle.lock().clone()),
             addresses: self.run.ports.iter().map(|port| port.service.to_string()).collect(),
             taken_addresses,
+            warnings: self.warnings(),
             uid: Some(self.config.user.as_ref().map_or(geteuid().as_raw(), |user| user.uid)),
         }
     }

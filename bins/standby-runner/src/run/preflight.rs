@@ -12,8 +12,8 @@ use rustix::process::geteuid;
 use supervise::User;
 use tokio::time::sleep;
 
-use super::hazards;
 use super::node::{Findings, Node};
+use super::sockets;
 use crate::config::Port;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -75,10 +75,10 @@ fn user_obstacle(user: &User) -> Option<String> {
 }
 
 fn taken_addresses(ports: &[Port]) -> Vec<String> {
-    let listeners = hazards::listeners();
+    let listeners = sockets::listeners();
     // Only a bind tells for sure. But it takes the port for a moment, so it is tried only where someone listens.
     let is_taken = |port: &&Port| {
-        listeners.iter().any(|(_, number)| *number == port.service.port())
+        listeners.iter().any(|socket| socket.port == port.service.port())
             && TcpListener::bind(port.service.to_string())
                 .is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
     };

@@ -34,6 +34,10 @@ impl Readiness {
         self.0.borrow().has_passed
     }
 
+    pub(super) fn has_listened(&self) -> bool {
+        self.0.borrow().listens
+    }
+
     pub(super) fn state(&self) -> ServiceState {
         match *self.0.borrow() {
             Signs { has_passed: false, .. } => ServiceState::Starting,

@@ -18,7 +18,7 @@ use super::node::{Node, Topic};
 use super::readiness::Readiness;
 use super::term::{Service, Term};
 use super::traffic::Traffic;
-use super::{bare, hazards, mount_point, syncs};
+use super::{bare, listening, mount_point, syncs, unprotected};
 use crate::config::LOCK_VARIABLE;
 use crate::mount_name::mount_name;
 use crate::mount_watchdog::MountWatchdog;
@@ -121,7 +121,7 @@ async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<Mou
 }
 
 async fn run_once(node: &Node, term: &Term, fence: &Fence) -> Result<(), Failure> {
-    let Some(free) = node.unless(stops_service, hazards::ports_are_free(&node.run)).await else {
+    let Some(free) = node.unless(stops_service, listening::ports_are_free(&node.run)).await else {
         return Ok(());
     };
     free.map_err(Failure::Other)?;
@@ -187,6 +187,7 @@ async fn start(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<Servic
         traffic: Traffic::default(),
         refuses: false.into(),
         readiness: Readiness::default(),
+        gaps: Default::default(),
         over: CancellationToken::new(),
     })
 }
@@ -212,14 +213,15 @@ async fn until_failure(node: &Node, term: &Term, service: &Service) -> Result<()
         () = checks => Err(Failure::Other(anyhow!("the service failed its health check: the runner's log says how"))),
         error = until_unmounted(node, term) => Err(Failure::Other(error)),
         never = watch_start(node, &service.readiness) => match never {},
-        never = hazards::watch(node) => match never {},
+        never = listening::watch(node, &service.readiness) => match never {},
+        never = unprotected::watch(node, service) => match never {},
     }
 }
 
 /// Tells the state machine when the service has begun to work.
 async fn watch_start(node: &Node, readiness: &Readiness) -> Infallible {
     let looked = async {
-        hazards::until_listening(&node.run.ports).await;
+        listening::until_listening(&node.run.ports).await;
         readiness.listens();
         std::future::pending().await
     };

@@ -1,6 +1,6 @@
 //! What exists only while this machine is the primary.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use mirror::{Journal, MountWatch, Source};
@@ -10,6 +10,7 @@ use supervise::Child;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use super::gaps::Gap;
 use super::link::Link;
 use super::readiness::Readiness;
 use super::traffic::Traffic;
@@ -49,6 +50,8 @@ pub(super) struct Service {
     /// The last attempt to connect to it has failed.
     pub(super) refuses: Mutex<bool>,
     pub(super) readiness: Readiness,
+    /// What it has been seen to do that a failover would not protect.
+    pub(super) gaps: Mutex<BTreeSet<Gap>>,
     /// Ends its connections.
     pub(super) over: CancellationToken,
 }

@@ -26,6 +26,7 @@ pub(crate) struct Group {
     pub(crate) id: &'static str,
     pub(crate) lock: String,
     pub(crate) flags: Vec<&'static str>,
+    pub(crate) has_ports: bool,
     /// A shell line, which finds the mount in `$0` and its port in `$1`.
     pub(crate) service: String,
     /// A shell line that runs before the runner, in a mount namespace of its own.
@@ -53,6 +54,7 @@ impl Group {
             id: "notes",
             lock: format!("file:{}", dir.join("lock").display()),
             flags: Vec::new(),
+            has_ports: true,
             service: "exec python3 -S notes.py $0 $1".into(),
             prelude: None,
             dir,
@@ -87,9 +89,10 @@ impl Group {
 
     pub(crate) fn start_with_command_of(&mut self, n: usize, model: usize) -> &mut Process {
         let Machine { address, public, service, .. } = &self.machines[n];
-        let own = format!(
-            "run --api 127.0.0.1:0 --advertise {address} --port 127.0.0.1:{public}=127.0.0.1:{service}"
-        );
+        let mut own = format!("run --api 127.0.0.1:0 --advertise {address}");
+        if self.has_ports {
+            own += &format!(" --port 127.0.0.1:{public}=127.0.0.1:{service}");
+        }
         let program = self.program(&own).name(format!("machine {n}")).args(&self.flags);
         let program = program
             .env("STANDBY_RUNNER_MOUNT", self.mount(n))

@@ -28,3 +28,4 @@ mod starting;
 mod status;
 mod stores;
 mod syncs;
+mod unprotected;

@@ -1,0 +1,178 @@
+//! What a failover does not protect, and which of it is worth a warning.
+
+use std::fmt;
+use std::path::{Component, Path, PathBuf};
+
+use crate::config::Ignored;
+
+/// What lies below these belongs to one machine, or is installed with the service.
+const SYSTEM_DIRECTORIES: [&str; 11] = [
+    "/run",
+    "/var/run",
+    "/var/lock",
+    "/dev",
+    "/proc",
+    "/sys",
+    "/usr",
+    "/bin",
+    "/sbin",
+    "/lib",
+    "/etc/alternatives",
+];
+/// A file directly in one of these is temporary. A directory there may well be data.
+const TEMPORARY_DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
+const DISPOSABLE_NAMES: [&str; 5] = ["log", "logs", "cache", "caches", ".cache"];
+const DISPOSABLE_EXTENSIONS: [&str; 5] = ["log", "pid", "lock", "sock", "tmp"];
+/// SQLite, LMDB and Prometheus rebuild these at each start.
+const REBUILT_ENDINGS: [&str; 4] = ["-shm", "lock.mdb", "-lock", "queries.active"];
+
+/// A way in which the service's data or responses pass the runner by.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Gap {
+    /// The service has a file in this directory open for writing.
+    Directory(PathBuf),
+    Link {
+        link: PathBuf,
+        target: PathBuf,
+    },
+    Mapping(PathBuf),
+    /// The service's side of a `--port` can be reached directly.
+    OpenPort(u16),
+    OtherPort(u16),
+    Udp(u16),
+}
+
+impl Gap {
+    pub(super) fn of_written_file(file: &Path, mount: &Path) -> Option<Self> {
+        let directory = file.parent().filter(|_| may_be_data_outside(file, mount))?;
+        Some(Self::Directory(directory.to_owned()))
+    }
+
+    /// `link` is an absolute path in the mount.
+    pub(super) fn of_link(link: &Path, target: &Path, mount: &Path) -> Option<Self> {
+        let target = without_dots(&link.parent()?.join(target));
+        may_be_data_outside(&target, mount).then(|| Self::Link { link: link.to_owned(), target })
+    }
+
+    pub(super) fn of_mapping(file: &Path, mount: &Path) -> Option<Self> {
+        let is_rebuilt = REBUILT_ENDINGS.iter().any(|ending| file.to_string_lossy().ends_with(ending));
+        (file.starts_with(mount) && !is_rebuilt).then(|| Self::Mapping(file.to_owned()))
+    }
+
+    pub(super) fn is_among(&self, ignored: &[Ignored]) -> bool {
+        ignored.iter().any(|ignored| match (self, ignored) {
+            (Self::Directory(path) | Self::Mapping(path), Ignored::Path(top)) => path.starts_with(top),
+            (Self::Link { link, target }, Ignored::Path(top)) => {
+                link.starts_with(top) || target.starts_with(top)
+            }
+            (Self::OpenPort(port) | Self::OtherPort(port) | Self::Udp(port), Ignored::Port(known)) => {
+                port == known
+            }
+            _ => false,
+        })
+    }
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Directory(path) => write!(
+                f,
+                "the service writes in {}, which no standby gets: move those files into the mount",
+                path.display()
+            ),
+            Self::Link { link, target } => write!(
+                f,
+                "the link {} leads to {}, which no standby gets: move that into the mount",
+                link.display(),
+                target.display()
+            ),
+            Self::Mapping(file) => write!(
+                f,
+                "{} is written through mmap: standbys get such changes only when the service syncs them",
+                file.display()
+            ),
+            Self::OpenPort(port) => write!(
+                f,
+                "the service's port {port} is open to the network, and what clients write there can be lost: let it \
+                 listen on 127.0.0.1 only"
+            ),
+            Self::OtherPort(port) => write!(
+                f,
+                "the service also listens on port {port}, and what clients write there can be lost: give it a --port"
+            ),
+            Self::Udp(port) => write!(
+                f,
+                "the service listens on UDP port {port}, which does not pass the runner and is only on the primary"
+            ),
+        }
+    }
+}
+
+fn may_be_data_outside(path: &Path, mount: &Path) -> bool {
+    let is_in_system = SYSTEM_DIRECTORIES.iter().any(|top| path.starts_with(top));
+    let is_temporary = TEMPORARY_DIRECTORIES
+        .iter()
+        .any(|top| path == Path::new(top) || path.parent() == Some(Path::new(top)));
+    let has_disposable_name = path.iter().any(|name| DISPOSABLE_NAMES.iter().any(|known| name == *known));
+    let has_disposable_extension = path
+        .extension()
+        .is_some_and(|extension| DISPOSABLE_EXTENSIONS.iter().any(|known| extension == *known));
+
+    !(path.starts_with(mount)
+        || is_in_system
+        || is_temporary
+        || has_disposable_name
+        || has_disposable_extension)
+}
+
+fn without_dots(path: &Path) -> PathBuf {
+    let mut plain = PathBuf::new();
+    for component in path.components() {
+        match component {
+            Component::ParentDir => drop(plain.pop()),
+            other => plain.push(other),
+        }
+    }
+    plain
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MOUNT: &str = "/var/lib/wiki";
+
+    #[test]
+    fn logs_caches_and_temporary_files_are_no_gap() {
+        let gap = |file: &str| Gap::of_written_file(Path::new(file), Path::new(MOUNT));
+        for file in
+            ["/var/lib/wiki/db", "/var/log/wiki/error", "/var/cache/w/1", "/run/w/x", "/tmp/x1", "/srv/w.log"]
+        {
+            assert_eq!(gap(file), None, "{file}");
+        }
+        assert_eq!(gap("/var/lib/wiki2/db"), Some(Gap::Directory("/var/lib/wiki2".into())));
+    }
+
+    #[test]
+    fn only_a_link_to_data_outside_is_a_gap() {
+        let gap = |target: &str| {
+            Gap::of_link(Path::new("/var/lib/wiki/a/link"), Path::new(target), Path::new(MOUNT))
+        };
+        for target in ["../b", "/var/lib/wiki/b", "/usr/bin/python3", "../../../log/wiki"] {
+            assert_eq!(gap(target), None, "{target}");
+        }
+
+        let uploads = gap("../../uploads").unwrap();
+        assert!(uploads.to_string().contains("leads to /var/lib/uploads,"));
+        assert!(uploads.is_among(&[Ignored::Path("/var/lib/uploads".into())]));
+        assert!(!uploads.is_among(&[Ignored::Path("/var/lib/up".into()), Ignored::Port(80)]));
+    }
+
+    #[test]
+    fn a_mapping_that_is_rebuilt_at_each_start_is_no_gap() {
+        let gap = |file: &str| Gap::of_mapping(&Path::new(MOUNT).join(file), Path::new(MOUNT));
+        assert_eq!((gap("queries.active"), gap("wiki.db-shm")), (None, None));
+        assert!(gap("data.mdb").is_some());
+    }
+}
