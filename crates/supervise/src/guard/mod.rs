@@ -1,4 +1,4 @@
-//! The guard process: no async runtime, one `poll`, and one thread besides the optional [`watchdog`].
+//! The guard process: no async runtime, and one `poll`. Only work that may block, such as the [`watchdog`], has a thread.
 
 mod kill_tree;
 mod launch;
@@ -311,13 +311,21 @@ impl Guard {
         self.killing.get_or_insert(killing);
     }
 
-    /// SIGKILL to the child and its group, as long as the process id is certainly the child's.
+    /// SIGKILL to the child and its group, as long as their id is certainly not another's.
     fn kill_child(&self) {
         if self.status.is_none() {
-            // Both: between fork and setsid there is no such group yet.
+            // Between fork and setsid there is no such group yet.
             let _ = kill_process(self.child, Signal::KILL);
+        }
+        if self.status.is_none() || self.has_orphan_in_group() {
             let _ = kill_process_group(self.child, Signal::KILL);
         }
+    }
+
+    /// The id of a group is not reused while the group has a member.
+    fn has_orphan_in_group(&self) -> bool {
+        let look = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pgid(Some(self.child)), look).is_ok()
     }
 
     /// One round of killing. True when there is no descendant left, alive or dead.
@@ -370,7 +378,9 @@ impl Guard {
         // Those that left its group are told only now, so that the child could stop them in its own order.
         if !self.has_told_all {
             self.has_told_all = true;
-            kill_tree::terminate_outside_group(self.child.as_raw_nonzero().get());
+            let group = self.child.as_raw_nonzero().get();
+            // Reading `/proc` can block, and this thread has to keep the deadline.
+            let _ = std::thread::Builder::new().spawn(move || kill_tree::terminate_outside_group(group));
         }
         true
     }
