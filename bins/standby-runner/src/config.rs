@@ -159,6 +159,16 @@ impl Reader<'_> {
         runner::lease::lock(self.values, self.problems)
     }
 
+    fn fsync_waits_for_standbys(&mut self) -> Option<bool> {
+        let waits = self.values.opt_choice(key!("fsync-waits-for"))? == "standbys";
+        if waits || !self.values.texts(key!("ports")).is_empty() {
+            return Some(waits);
+        }
+        let why =
+            "must be `standbys` for a service without a --port, or nothing of its work would be protected";
+        self.accept(key!("fsync-waits-for"), Err(why))
+    }
+
     fn run(&mut self, lock: Option<&dyn Lock>) -> Option<RunConfig> {
         let values = self.values;
         self.require(
@@ -173,6 +183,7 @@ impl Reader<'_> {
         let ignored =
             values.texts(key!("ignore-unprotected")).iter().map(|text| Ignored::parse(text)).collect();
         let ignored = self.accept(key!("ignore-unprotected"), ignored);
+        let fsync_waits_for_standbys = self.fsync_waits_for_standbys();
         // Consul's sessions last at least ten seconds.
         let seconds = if lock.is_some_and(|lock| lock.address().starts_with("consul")) { 10 } else { 5 };
         let expiry = values.opt_duration(key!("expiry")).unwrap_or(Duration::from_secs(seconds));
@@ -199,7 +210,7 @@ impl Reader<'_> {
                 client_wait: values.opt_duration(key!("client-wait"))?,
                 drain_timeout: values.opt_duration(key!("drain-timeout"))?,
                 request_wait: request_wait(values, expiry)?,
-                fsync_waits_for_standbys: values.opt_choice(key!("fsync-waits-for"))? == "standbys",
+                fsync_waits_for_standbys: fsync_waits_for_standbys?,
                 verify_every: values.opt_duration(key!("verify-every"))?,
                 verify_rate: values.opt_size(key!("verify-rate"))?,
             },

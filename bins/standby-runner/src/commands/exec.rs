@@ -1,5 +1,6 @@
 //! `exec`: runs a command beside the service, on this machine, if it is the primary.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -37,7 +38,8 @@ pub(crate) async fn run(config: &Config, values: &Values, words: &[String]) -> a
     );
     let mut spec = runner::command::spec(words, LOCK_VARIABLE).stdin(Io::Inherit);
     // The caller may have entered the directory before it was mounted.
-    if let Some(here) = mount.filter(|mount| std::env::current_dir().is_ok_and(|here| here == *mount)) {
+    let is_in_mount = |here: &PathBuf| mount.as_ref().is_some_and(|mount| here.starts_with(mount));
+    if let Some(here) = std::env::current_dir().ok().filter(is_in_mount) {
         spec = spec.directory(here);
     }
     if let Some(user) = &config.user {

@@ -35,12 +35,16 @@ pub(super) fn has_files(bare: &Path) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Finds a process that has the bare directory mounted, and would never see our mount. That is typically a container
+/// Finds a process that has the bare directory mounted for writing, and would never see our mount. That is typically a container
 /// which a restart policy has started. A command that adopted it would serve clients from the bare directory.
 pub(super) fn obstacle(bare: &Path) -> Option<String> {
     let (device, inner_path) = place_on_disk(bare, &mounts_of("self").ok()?)?;
-    let shows_bare = |mount: &MountInfo| {
-        mount.device == device && mount.root.starts_with(&inner_path) && !mount.receives_mounts
+    let shows_bare = |mount: &MountInfo| mount.device == device && mount.root.starts_with(&inner_path);
+    let can_write_to_bare = |mounts: Vec<MountInfo>| {
+        let is_covered =
+            |mount: &MountInfo| mounts.iter().any(|other| is_ours(other) && other.path == mount.path);
+        let mut of_bare = mounts.iter().filter(|mount| shows_bare(mount));
+        of_bare.any(|mount| !mount.is_read_only && !mount.receives_mounts && !is_covered(mount))
     };
 
     let mut seen_namespaces = BTreeSet::from([fs::read_link("/proc/self/ns/mnt").ok()?]);
@@ -49,8 +53,7 @@ pub(super) fn obstacle(bare: &Path) -> Option<String> {
     let mut first_of_each_namespace = processes.filter(|pid| {
         fs::read_link(format!("/proc/{pid}/ns/mnt")).is_ok_and(|namespace| seen_namespaces.insert(namespace))
     });
-    let pid =
-        first_of_each_namespace.find(|pid| mounts_of(pid).is_ok_and(|all| all.iter().any(shows_bare)))?;
+    let pid = first_of_each_namespace.find(|pid| mounts_of(pid).is_ok_and(can_write_to_bare))?;
 
     Some(format!(
         "process {pid} has the bare directory {} mounted, where it would miss the service's files: stop that \
@@ -59,9 +62,12 @@ pub(super) fn obstacle(bare: &Path) -> Option<String> {
     ))
 }
 
+fn is_ours(mount: &MountInfo) -> bool {
+    mount.name.to_string_lossy().starts_with(PREFIX)
+}
+
 /// The device of the bare directory, and its path within that file system.
 fn place_on_disk(bare: &Path, mounts: &[MountInfo]) -> Option<(String, PathBuf)> {
-    let is_ours = |mount: &MountInfo| mount.name.to_string_lossy().starts_with(PREFIX);
     let above = mounts.iter().filter(|mount| bare.starts_with(&mount.path) && !is_ours(mount));
     let nearest = above.max_by_key(|mount| mount.path.components().count())?;
 

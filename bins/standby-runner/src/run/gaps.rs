@@ -1,24 +1,18 @@
 //! What a failover does not protect, and which of it is worth a warning.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::mem::discriminant;
 use std::path::{Component, Path, PathBuf};
 
 use crate::config::Ignored;
 
-/// What lies below these belongs to one machine, or is installed with the service.
-const SYSTEM_DIRECTORIES: [&str; 11] = [
-    "/run",
-    "/var/run",
-    "/var/lock",
-    "/dev",
-    "/proc",
-    "/sys",
-    "/usr",
-    "/bin",
-    "/sbin",
-    "/lib",
-    "/etc/alternatives",
-];
+const MOST_NAMED_OF_A_KIND: usize = 5;
+
+/// What lies below these belongs to one machine.
+const SYSTEM_DIRECTORIES: [&str; 6] = ["/run", "/var/run", "/var/lock", "/dev", "/proc", "/sys"];
+/// A link into these leads to something that is installed on every machine.
+const PROGRAM_DIRECTORIES: [&str; 5] = ["/usr", "/bin", "/sbin", "/lib", "/etc/alternatives"];
 /// A file directly in one of these is temporary. A directory there may well be data.
 const TEMPORARY_DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
 const DISPOSABLE_NAMES: [&str; 5] = ["log", "logs", "cache", "caches", ".cache"];
@@ -51,7 +45,9 @@ impl Gap {
     /// `link` is an absolute path in the mount.
     pub(super) fn of_link(link: &Path, target: &Path, mount: &Path) -> Option<Self> {
         let target = without_dots(&link.parent()?.join(target));
-        may_be_data_outside(&target, mount).then(|| Self::Link { link: link.to_owned(), target })
+        let is_installed = PROGRAM_DIRECTORIES.iter().any(|top| target.starts_with(top));
+        (may_be_data_outside(&target, mount) && !is_installed)
+            .then(|| Self::Link { link: link.to_owned(), target })
     }
 
     pub(super) fn of_mapping(file: &Path, mount: &Path) -> Option<Self> {
@@ -107,6 +103,20 @@ impl fmt::Display for Gap {
             ),
         }
     }
+}
+
+/// A sentence for each gap that is not ignored. Many of one kind do not crowd out the others.
+pub(super) fn warnings(gaps: &BTreeSet<Gap>, ignored: &[Ignored]) -> Vec<String> {
+    let shown: Vec<&Gap> = gaps.iter().filter(|gap| !gap.is_among(ignored)).collect();
+
+    let mut warnings = Vec::new();
+    for kind in shown.chunk_by(|one, next| discriminant(*one) == discriminant(*next)) {
+        warnings.extend(kind.iter().take(MOST_NAMED_OF_A_KIND).map(ToString::to_string));
+        if kind.len() > MOST_NAMED_OF_A_KIND {
+            warnings.push(format!("there are {} more of that kind", kind.len() - MOST_NAMED_OF_A_KIND));
+        }
+    }
+    warnings
 }
 
 fn may_be_data_outside(path: &Path, mount: &Path) -> bool {
@@ -167,6 +177,15 @@ mod tests {
         assert!(uploads.to_string().contains("leads to /var/lib/uploads,"));
         assert!(uploads.is_among(&[Ignored::Path("/var/lib/uploads".into())]));
         assert!(!uploads.is_among(&[Ignored::Path("/var/lib/up".into()), Ignored::Port(80)]));
+    }
+
+    #[test]
+    fn many_gaps_of_one_kind_hide_no_other() {
+        let gaps = (1..=30).map(Gap::OtherPort).chain([Gap::Udp(53)]).collect();
+        let warnings = warnings(&gaps, &[Ignored::Port(1)]);
+        assert!(
+            warnings[0].contains("port 2,") && warnings[5].contains("24 more") && warnings[6].contains("UDP")
+        );
     }
 
     #[test]

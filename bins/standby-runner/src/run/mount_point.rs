@@ -73,7 +73,7 @@ pub(super) fn mount(
     user: Option<&User>,
     on_sync: impl Fn(PendingSync) + Send + Sync + 'static,
 ) -> anyhow::Result<Mount> {
-    if bare::has_files(path)? {
+    if bare::has_files(path).unwrap_or(false) {
         tracing::warn!(
             "something wrote to {} while it was not mounted: those files are hidden now, and in no copy",
             path.display()

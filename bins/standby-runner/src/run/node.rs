@@ -13,6 +13,7 @@ use rustix::process::geteuid;
 use standby::{Gate, Id, LinkId, Machine, Plan, Record};
 use tokio::sync::{Notify, watch};
 
+use super::gaps;
 use super::term::{Service, Term};
 use super::traffic::Traffic;
 use crate::config::{Config, Ignored, RunConfig, Tuning};
@@ -275,7 +276,7 @@ impl Node {
     fn warnings(&self) -> Vec<String> {
         let Some(service) = self.service() else { return Vec::new() };
         let ignored = self.ignored.borrow();
-        service.gaps.lock().iter().filter(|gap| !gap.is_among(&ignored)).map(ToString::to_string).collect()
+        gaps::warnings(&service.gaps.lock(), &ignored)
     }
 
     fn service_details(&self) -> ServiceDetails {

@@ -111,6 +111,9 @@ async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<Mou
         let user = node.config.user.as_ref();
         let mount = mount_point::mount(term.source.clone(), &node.run.mount, &name, user, on_sync)?;
         term.mount.get_or_init(|| mount.watch());
+        if let Some(error) = mount.watch().blind_because() {
+            tracing::warn!(%error, "cannot watch for writes below the mount: raise the limits in fs.inotify");
+        }
 
         let watchdog = MountWatchdog::start(&mount).inspect_err(|error| {
             tracing::warn!(%error, "cannot start the mount's watchdog: if this runner is killed and does not end, run `umount -f`");
@@ -168,8 +171,8 @@ async fn start(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<Servic
         spec = spec.env(key, value);
     }
     // A working directory that was entered before the mount would still be the bare one below it.
-    if std::env::current_dir().is_ok_and(|directory| directory == node.run.mount) {
-        spec = spec.directory(&node.run.mount);
+    if let Some(directory) = std::env::current_dir().ok().filter(|own| own.starts_with(&node.run.mount)) {
+        spec = spec.directory(directory);
     }
     if let Some(user) = &node.config.user {
         spec = spec.user(user.clone());

@@ -25,7 +25,8 @@ pub(super) fn holder(node: Arc<Node>, term: Arc<Term>) -> impl Fn(PendingSync) +
     let runtime = Handle::current();
     move |sync| {
         // The changes have travelled while the local disk was busy, so often there is nothing to wait for.
-        if !node.tuning().fsync_waits_for_standbys || node.gate(&term, sync.last_change()) == Gate::Open {
+        let is_mirrored = || node.gate(&term, sync.last_change()) == Gate::Open && term.is_mounted();
+        if !node.tuning().fsync_waits_for_standbys || is_mirrored() {
             sync.confirm();
         } else {
             runtime.spawn(hold(node.clone(), term.clone(), sync));

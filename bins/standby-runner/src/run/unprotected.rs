@@ -10,7 +10,7 @@ use std::time::Duration;
 use mirror::Tree;
 use tokio::time::{Instant, sleep};
 
-use super::gaps::Gap;
+use super::gaps::{Gap, warnings};
 use super::node::Node;
 use super::sockets::{self, Socket};
 use super::term::Service;
@@ -18,7 +18,7 @@ use crate::config::Port;
 
 const FIRST_LOOK: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_secs(60);
-const MOST_GAPS: usize = 20;
+const MOST_GAPS: usize = 20_000;
 const MOST_DESCRIPTORS: usize = 20_000;
 const MOST_LINKS: usize = 10_000;
 const LONGEST_SEARCH_FOR_LINKS: Duration = Duration::from_secs(10);
@@ -37,22 +37,24 @@ pub(super) async fn watch(node: &Node, service: &Service) -> Infallible {
 
         let gaps = threads::blocking(move || {
             let links = tree.map(|tree| links(&tree, &mount)).unwrap_or_default();
-            [links, of_processes(guard, &mount, &ports), mappings(&mount)].concat()
+            [of_processes(guard, &mount, &ports), mappings(&mount), links].concat()
         });
         note(node, service, gaps.await);
     }
 }
 
-/// Warns once of each.
+/// Logs the warnings that are new.
 fn note(node: &Node, service: &Service, found: Vec<Gap>) {
     let ignored = node.ignored.borrow();
     let mut known = service.gaps.lock();
-    known.retain(|gap| !gap.is_among(&ignored));
+    let before = warnings(&known, &ignored);
 
-    for gap in found.into_iter().filter(|gap| !gap.is_among(&ignored)) {
-        if known.len() < MOST_GAPS && known.insert(gap.clone()) {
-            tracing::warn!("{gap}; --ignore-unprotected silences this");
-        }
+    let room = MOST_GAPS.saturating_sub(known.len());
+    let new: Vec<Gap> = found.into_iter().filter(|gap| !known.contains(gap)).take(room).collect();
+    known.extend(new);
+
+    for warning in warnings(&known, &ignored).iter().filter(|warning| !before.contains(warning)) {
+        tracing::warn!("{warning}; --ignore-unprotected silences this");
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 
 use rustix::fs::{Mode, OFlags, openat};
-use testkit::Program;
+use testkit::{Process, Program};
 use tokio::io::AsyncWriteExt;
 
 use crate::harness::{Group, rest};
@@ -36,16 +36,32 @@ async fn no_response_follows_a_write_to_the_bare_directory() {
     assert_eq!(group.ask(1, "put a 1").await, "ok");
 }
 
+/// A process that has the bare directory of machine 1 as a volume.
+async fn container(group: &Group, access: &str) -> Process {
+    let line =
+        format!("mkdir -p mount1; mount --bind -o {access} mount1 seed && echo ready >&2 && exec sleep 600");
+    let mut container =
+        Program::new("unshare").args(["--mount", "sh", "-c", &line]).folder(&*group.dir).start();
+    container.logs("ready").await;
+    container
+}
+
+#[tokio::test]
+async fn a_container_that_only_reads_is_no_obstacle() {
+    needs_fuse!();
+    let group = Group::new();
+    let _backups = container(&group, "ro").await;
+
+    let group = group.up().await;
+    group.done(&format!("switchover --to {}", group.machines[1].address)).await;
+}
+
 #[tokio::test]
 async fn the_service_does_not_start_beside_a_container_that_has_the_bare_directory() {
     needs_fuse!();
     let mut group = Group::new().up().await;
-    let volume = "mount --bind mount1 seed && exec sleep 600";
-    let mut container =
-        Program::new("unshare").args(["--mount", "sh", "-c", volume]).folder(&*group.dir).start();
-
-    let (code, _) = group.status("has the bare directory").await;
-    assert_eq!(code, 1);
+    let mut container = container(&group, "rw").await;
+    assert_eq!(group.status("has the bare directory").await.0, 1);
 
     // Without its last rival, this machine gets the lease.
     group.done("min-copies 1").await;

@@ -69,6 +69,14 @@ async fn only_paths_and_ports_can_be_ignored() {
 }
 
 #[tokio::test]
+async fn the_syncs_of_a_worker_must_wait_for_the_standbys() {
+    let mut group = Group::new();
+    group.has_ports = false;
+    group.flags = vec!["--fsync-waits-for", "disk"];
+    assert!(ending(group.start(0)).await.1.contains("nothing of its work would be protected"));
+}
+
+#[tokio::test]
 async fn a_slow_start_gets_no_warning_about_its_port() {
     needs_fuse!();
     let mut group = Group::new();

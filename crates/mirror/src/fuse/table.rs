@@ -16,6 +16,8 @@ pub struct MountInfo {
     pub device: String,
     /// The directory of the file system that it shows.
     pub root: PathBuf,
+    /// Nothing can be written through it.
+    pub is_read_only: bool,
     /// What is mounted on its original appears here too.
     pub receives_mounts: bool,
 }
@@ -34,7 +36,7 @@ pub fn mounts() -> io::Result<Vec<(OsString, PathBuf)>> {
 /// See proc_pid_mountinfo(5).
 fn parse(row: &[u8]) -> Option<MountInfo> {
     let fields: Vec<&[u8]> = row.split(|byte| *byte == b' ').collect();
-    let [_, _, device, root, path, _, rest @ ..] = &fields[..] else { return None };
+    let [_, _, device, root, path, options, rest @ ..] = &fields[..] else { return None };
     let (tags, after_tags) = rest.split_at(rest.iter().position(|field| *field == b"-")?);
 
     Some(MountInfo {
@@ -42,6 +44,7 @@ fn parse(row: &[u8]) -> Option<MountInfo> {
         path: unescape(path).into(),
         device: String::from_utf8_lossy(device).into_owned(),
         root: unescape(root).into(),
+        is_read_only: options.starts_with(b"ro"),
         receives_mounts: tags.iter().any(|tag| tag.starts_with(b"shared:") || tag.starts_with(b"master:")),
     })
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+use rustix::io::Errno;
 
 use super::table::mounts;
 
@@ -20,8 +21,8 @@ const MOST_WATCHED_DIRECTORIES: usize = 1000;
 pub struct MountWatch {
     row: (OsString, PathBuf),
     table: File,
-    /// Becomes readable at the first write. `None` if the system's limit of such watches is used up.
-    bare: Option<OwnedFd>,
+    /// Becomes readable at the first write.
+    bare: io::Result<OwnedFd>,
     alive: Mutex<bool>,
 }
 
@@ -31,7 +32,7 @@ impl MountWatch {
         Ok(Self {
             row: (name.into(), path.into()),
             table: File::open("/proc/self/mounts")?,
-            bare: watch_writes(path).ok(),
+            bare: watch_writes(path),
             alive: Mutex::new(true),
         })
     }
@@ -47,7 +48,12 @@ impl MountWatch {
 
     /// Whether something has written to the bare directory.
     pub fn is_bypassed(&self) -> bool {
-        self.bare.as_ref().is_some_and(|bare| has_event(bare.as_fd(), PollFlags::IN))
+        self.bare.as_ref().is_ok_and(|bare| has_event(bare.as_fd(), PollFlags::IN))
+    }
+
+    /// Why it cannot see such writes, if so.
+    pub fn blind_because(&self) -> Option<&io::Error> {
+        self.bare.as_ref().err()
     }
 
     pub(super) fn is_listed(&self) -> bool {
@@ -65,17 +71,20 @@ fn has_event(descriptor: BorrowedFd<'_>, event: PollFlags) -> bool {
 
 fn watch_writes(top: &Path) -> io::Result<OwnedFd> {
     let events = inotify::init(CreateFlags::CLOEXEC)?;
-    let writes = WatchFlags::CREATE | WatchFlags::MODIFY | WatchFlags::MOVED_TO;
+    let writes = WatchFlags::CREATE | WatchFlags::MODIFY | WatchFlags::MOVE | WatchFlags::DELETE;
 
     let mut pending = vec![top.to_owned()];
     for _ in 0..MOST_WATCHED_DIRECTORIES {
         let Some(directory) = pending.pop() else { break };
-        // One that cannot be read, such as `lost+found`, is left out.
-        if inotify::add_watch(&events, &directory, writes).is_ok() {
-            let entries = directory.read_dir()?.flatten();
-            let below = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-            pending.extend(below.map(|entry| entry.path()));
-        }
+        match inotify::add_watch(&events, &directory, writes) {
+            // Such as `lost+found`, for a runner that is not root.
+            Err(Errno::ACCESS) => continue,
+            added => added?,
+        };
+
+        let entries = directory.read_dir()?.flatten();
+        let below = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        pending.extend(below.map(|entry| entry.path()));
     }
     Ok(events)
 }
