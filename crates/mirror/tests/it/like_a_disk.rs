@@ -22,15 +22,19 @@ fn passes_as_on_a_disk(script: &str) {
     primary.mirrored(|| shell(&primary.at, script));
 }
 
-/// A script for Python in which `file` has one megabyte, and is mapped as `pages`.
+/// A script for Python in which `file` has one megabyte, and is mapped as `pages`. The shell of `run` starts
+/// first, because a later child would close the file, which writes the pages back.
 fn with_mapping(lines: &str) -> String {
     format!(
         "python3 - <<'END'
 import mmap, os, subprocess
+sh = subprocess.Popen('sh', stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 file = os.open('file', os.O_RDWR | os.O_CREAT)
 os.ftruncate(file, 1 << 20)
 pages = mmap.mmap(file, 1 << 20)
-def run(line): subprocess.run(line, shell=True, check=True)
+def run(line):
+    print(line, '; echo $?', file=sh.stdin, flush=True)
+    assert sh.stdout.readline().strip() == '0', line
 {lines}
 END"
     )

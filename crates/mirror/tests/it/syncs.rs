@@ -34,7 +34,7 @@ impl FailingDisk {
 
     /// Does what time and other work do: writes back, and drops the inodes that nobody has open.
     fn lose_writes(&self, mounted: &Path) {
-        shell(mounted, "sync -f . || true");
+        shell(mounted, "sync -f . || true; dd if=table iflag=nocache count=0");
         fs::remove_file(self.0.join("filler")).unwrap();
         fs::write("/proc/sys/vm/drop_caches", "2").unwrap();
     }
