@@ -214,7 +214,9 @@ impl World {
             }
             let runner = self.runner(at);
             (runner.serves, runner.began) = (false, false);
-            return runner.machine.end_term();
+            runner.machine.end_term();
+            // As in the runner, a damaged copy forgets its position before it can follow another primary.
+            return self.mind_damage();
         }
         let Some(epoch) = lead else { return };
         if !self.runner(at).began {
