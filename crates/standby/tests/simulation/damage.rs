@@ -151,7 +151,7 @@ fn the_good_version_survives_any_faults_that_spare_the_disks() {
         let damaged = world.any_machine();
         world.file(damaged).block = Block::Rotten;
         world.storm(&Fault::ALL[2..]);
-        world.expect("three copies again", 90, World::is_whole);
+        world.expect("three copies again", 90 + crate::LONGEST_PROBATION, World::is_whole);
         world.verify();
     });
 }
