@@ -24,7 +24,7 @@ const KILL_TIME: Duration = Duration::from_millis(300);
 pub(super) fn holder(node: Arc<Node>, term: Arc<Term>) -> impl Fn(PendingSync) + Send + Sync {
     let runtime = Handle::current();
     move |sync| {
-        // The changes have travelled while the local disk was busy, so often there is nothing to wait for.
+        // The changes were sent while the local disk was syncing, so the standbys often have them already.
         let is_mirrored = || node.gate(&term, sync.last_change()) == Gate::Open && term.is_mounted();
         if !node.tuning().fsync_waits_for_standbys || is_mirrored() {
             sync.confirm();

@@ -10,7 +10,8 @@ pub(super) type OnSync = Arc<dyn Fn(PendingSync) + Send + Sync>;
 
 /// An `fsync` of the service that the local disk has completed, and that has not returned yet.
 ///
-/// The caller cannot die before it returns. So whoever waits must [watch for that](Self::is_caller_killed).
+/// A killed process cannot exit until its `fsync` returns. Code that holds back the reply must therefore
+/// check [whether the caller was killed](Self::is_caller_killed), and stop waiting if it was.
 #[derive(Debug)]
 pub struct PendingSync {
     pub(super) last_change: u64,
