@@ -44,8 +44,9 @@ fn the_service_outlives_the_loss_of_any_one_machine() {
             world.repair(machine);
 
             // A standby that made clients wait is kept out for 15 s, and for twice as long each further time.
-            let probation =
-                if matches!(fault, Fault::Slow | Fault::DiskHangs) { 15 << earlier_faults } else { 0 };
+            // A deaf one does so too, because its heartbeats still arrive.
+            let holds_the_gate = matches!(fault, Fault::Slow | Fault::DiskHangs | Fault::Deaf);
+            let probation = if holds_the_gate { 15 << earlier_faults } else { 0 };
             world.expect("three copies again", 60 + probation, World::is_whole);
         }
         assert_eq!(world.resumptions, 0);
