@@ -224,6 +224,7 @@ fn start(spec: &Spec, kill_at: Boottime, mark: String) -> io::Result<Child> {
         connection: connection.clone(),
         guard,
         mark,
+        fence: spec.fence.clone(),
         state: state_sender,
         confirmed_deadline: kill_at,
         confirmed_at: Boottime::now(),

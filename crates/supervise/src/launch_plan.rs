@@ -1,11 +1,13 @@
 //! The launch plan: what the guard must start. The runner encodes it and the guard, which is the same
 //! program, decodes it.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::boottime::Boottime;
+use crate::fence::Fence;
 
 /// Maximum size of a plan. The kernel's limit for arguments and environment is lower.
 pub(crate) const MAX_PLAN_BYTES: usize = 16 << 20;
@@ -36,6 +38,7 @@ pub(crate) struct LaunchPlan {
     pub(crate) clear_ambient: bool,
     /// The runner's process id, if it must be killed when the child outlives the deadline.
     pub(crate) runner_to_kill: Option<u32>,
+    pub(crate) fence: Fence,
 }
 
 /// The ids that the child runs with.
@@ -61,10 +64,7 @@ impl LaunchPlan {
             text(&mut to, key);
             text(&mut to, value);
         }
-        number(&mut to, u64::from(self.directory.is_some()));
-        if let Some(directory) = &self.directory {
-            text(&mut to, directory);
-        }
+        optional_text(&mut to, self.directory.as_ref());
         number(&mut to, self.targets.len() as u64);
         self.targets.iter().for_each(|target| number(&mut to, u64::from(target.unsigned_abs())));
         number(&mut to, self.locks_to_free);
@@ -78,6 +78,7 @@ impl LaunchPlan {
         }
         number(&mut to, u64::from(self.clear_ambient));
         number(&mut to, self.runner_to_kill.map_or(0, u64::from));
+        encode_fence(&mut to, &self.fence);
         to
     }
 
@@ -91,7 +92,7 @@ impl LaunchPlan {
         let program = take_text(&mut from)?;
         let args = take_list(&mut from, take_text)?;
         let env = take_list(&mut from, |from| Some((take_text(from)?, take_text(from)?)))?;
-        let directory = if take_number(&mut from)? == 0 { None } else { Some(take_text(&mut from)?) };
+        let directory = take_optional_text(&mut from)?;
         let targets = take_list(&mut from, |from| i32::try_from(take_number(from)?).ok())?;
         let locks_to_free = take_number(&mut from)?;
         let leave_descendants = take_number(&mut from)? != 0;
@@ -103,6 +104,7 @@ impl LaunchPlan {
         };
         let clear_ambient = take_number(&mut from)? != 0;
         let runner_to_kill = Some(take_id(&mut from)?).filter(|pid| *pid != 0);
+        let fence = take_fence(&mut from)?;
         let plan = Self {
             program,
             args,
@@ -118,18 +120,43 @@ impl LaunchPlan {
             credentials,
             clear_ambient,
             runner_to_kill,
+            fence,
         };
         from.is_empty().then_some(plan)
     }
+}
+
+fn encode_fence(to: &mut Vec<u8>, fence: &Fence) {
+    optional_text(to, fence.permit.as_ref());
+    optional_text(to, fence.cgroup.as_ref());
+    number(to, fence.stop_command.len() as u64);
+    fence.stop_command.iter().for_each(|word| text(to, word));
+    number(to, u64::from(fence.spares_after_exit));
+}
+
+fn take_fence(from: &mut &[u8]) -> Option<Fence> {
+    Some(Fence {
+        permit: take_optional_text(from)?.map(PathBuf::from),
+        cgroup: take_optional_text(from)?.map(PathBuf::from),
+        stop_command: take_list(from, take_text)?,
+        spares_after_exit: take_number(from)? != 0,
+    })
 }
 
 fn number(to: &mut Vec<u8>, value: u64) {
     to.extend_from_slice(&value.to_le_bytes());
 }
 
-fn text(to: &mut Vec<u8>, value: &OsString) {
+fn text(to: &mut Vec<u8>, value: &OsStr) {
     number(to, value.len() as u64);
     to.extend_from_slice(value.as_bytes());
+}
+
+fn optional_text(to: &mut Vec<u8>, value: Option<impl AsRef<OsStr>>) {
+    number(to, u64::from(value.is_some()));
+    if let Some(value) = value {
+        text(to, value.as_ref());
+    }
 }
 
 fn take_number(from: &mut &[u8]) -> Option<u64> {
@@ -147,6 +174,10 @@ fn take_text(from: &mut &[u8]) -> Option<OsString> {
     let (bytes, rest) = from.split_at_checked(length)?;
     *from = rest;
     Some(OsString::from_vec(bytes.to_vec()))
+}
+
+fn take_optional_text(from: &mut &[u8]) -> Option<Option<OsString>> {
+    if take_number(from)? == 0 { Some(None) } else { take_text(from).map(Some) }
 }
 
 fn take_list<T>(from: &mut &[u8], take: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
@@ -175,6 +206,12 @@ mod tests {
             credentials: Some(Credentials { uid: 1, gid: 2, groups: vec![2, 3] }),
             clear_ambient: true,
             runner_to_kill: Some(7),
+            fence: Fence {
+                permit: Some("/run/permit".into()),
+                cgroup: None,
+                stop_command: vec!["stop".into(), "it".into()],
+                spares_after_exit: true,
+            },
         }
     }
 

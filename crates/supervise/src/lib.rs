@@ -3,7 +3,8 @@
 //!
 //! The **guard** is a single-threaded re-exec of this program that sits between the runner (the daemon) and
 //! the child. It kills the child and every descendant when the runner dies, hangs past the deadline or asks
-//! for it, and when the child exits on its own. `docs/design/lease.md` lists the invariants and their limits.
+//! for it, and when the child exits on its own. A [`Fence`] extends that to a service which systemd or Docker runs
+//! for the child. `docs/design/lease.md` lists the invariants and their limits.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -36,6 +37,7 @@ mod child;
 mod cleanup;
 mod error;
 mod exit;
+mod fence;
 mod guard;
 mod launch_plan;
 mod monitor;
@@ -54,7 +56,8 @@ pub use boottime::Boottime;
 pub use child::Child;
 pub use error::Error;
 pub use exit::{Exit, Why};
-pub use procfs::descendants_of;
+pub use fence::Fence;
+pub use procfs::{descendants_of, is_descendant_of};
 pub use protocol::Status;
 pub use reaper::reap_orphans;
 pub use spec::{Io, Spec};

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use crate::boottime::Boottime;
 use crate::error::Error;
 use crate::exit::{Exit, Why};
+use crate::fence::Fence;
 use crate::protocol::{GuardCommand, GuardReport, StartStep, Status};
 use crate::shutdown::ShutdownCause;
 use crate::{channel, cleanup, reaper};
@@ -66,6 +67,7 @@ pub(crate) struct GuardMonitor {
     pub(crate) connection: Arc<GuardConnection>,
     pub(crate) guard: std::process::Child,
     pub(crate) mark: String,
+    pub(crate) fence: Fence,
     pub(crate) state: watch::Sender<ChildState>,
     /// The last deadline that the guard confirmed; at first that of its plan.
     pub(crate) confirmed_deadline: Boottime,
@@ -171,6 +173,7 @@ impl GuardMonitor {
                      the foreground"
                 );
             }
+            GuardReport::StopCommandFailed => self.log_failed_stop_command(),
             GuardReport::Ended { status, cause, orphans } => {
                 let why = match cause {
                     ShutdownCause::Exited => Why::Exited,
@@ -179,6 +182,15 @@ impl GuardMonitor {
                 };
                 self.end = Some(ChildState::Ended(Exit { status, why, orphans }));
             }
+        }
+    }
+
+    fn log_failed_stop_command(&self) {
+        let command = &self.fence.stop_command;
+        if self.fence.cgroup.is_some() {
+            tracing::warn!(?command, "the service is dead, but its manager did not confirm the stop");
+        } else {
+            tracing::error!(?command, "cannot stop the service, which may still run: stop it by hand");
         }
     }
 
@@ -221,7 +233,15 @@ impl GuardMonitor {
 
     /// The guard was killed: the child died with it by its parent-death signal, its descendants did not.
     async fn clean_up_after_guard(&mut self) -> ChildState {
+        // At once, because a descendant may be slow to die.
+        self.fence.kill();
         let orphans = cleanup::kill_marked(self.pid, &self.mark).await;
+
+        let fence = self.fence.clone();
+        if !tokio::task::spawn_blocking(move || fence.close()).await.unwrap_or(false) {
+            self.log_failed_stop_command();
+        }
+
         if self.pid == 0 && orphans == 0 {
             return ChildState::Lost;
         }

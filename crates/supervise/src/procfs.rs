@@ -5,6 +5,9 @@ use std::fs;
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
+/// Ids that are reused while a chain of parents is read could make it a cycle.
+const MOST_GENERATIONS: usize = 1000;
+
 /// The fields of `/proc/PID/stat` for one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
@@ -71,6 +74,12 @@ pub(crate) fn descendants(root: i32, list: &[Process]) -> Vec<Process> {
 /// The ids of the processes below this one, such as a [guard](crate::Child::guard_pid). It may block.
 pub fn descendants_of(pid: i32) -> Vec<i32> {
     descendants(pid, &processes()).iter().map(|process| process.pid).collect()
+}
+
+/// Whether a process is below this one. Cheaper than [`descendants_of`], but it may block too.
+pub fn is_descendant_of(pid: i32, ancestor: i32) -> bool {
+    let parent_of = |pid: &i32| process(*pid).map(|process| process.parent);
+    std::iter::successors(parent_of(&pid), parent_of).take(MOST_GENERATIONS).any(|parent| parent == ancestor)
 }
 
 /// Sends a signal to the process that has this id now, if `still` holds for it. False when it was not sent.

@@ -61,6 +61,8 @@ pub(crate) enum GuardReport {
     Armed(Boottime),
     /// The child exited on its own and left this process behind: its id, and its name in `/proc`.
     Orphan(i32, [u8; MAX_NAME_BYTES]),
+    /// The stop command of the child's fence has failed.
+    StopCommandFailed,
     /// The child and all its descendants are dead.
     Ended { status: Status, cause: ShutdownCause, orphans: u32 },
 }
@@ -113,6 +115,7 @@ impl GuardReport {
             }
             Self::Armed(at) => encode_deadline(7, at),
             Self::Orphan(pid, name) => [encode_numbers(8, &[pid]), name.to_vec()].concat(),
+            Self::StopCommandFailed => vec![9],
         }
     }
 
@@ -145,6 +148,7 @@ impl GuardReport {
                 let (pid, name) = rest.split_at_checked(4)?;
                 Self::Orphan(decode_numbers::<1>(pid)?[0], name.try_into().ok()?)
             }
+            9 if rest.is_empty() => Self::StopCommandFailed,
             _ => return None,
         })
     }
@@ -227,6 +231,7 @@ mod tests {
             GuardReport::Stuck(3, 77),
             GuardReport::Armed(Boottime::NEVER),
             GuardReport::Orphan(7, *b"a name of bytes"),
+            GuardReport::StopCommandFailed,
             ended(Status::Code(-1)),
             ended(Status::Signal(9)),
             ended(Status::Unknown),

@@ -14,6 +14,7 @@ use std::time::Duration;
 use rustix::pipe::{PipeFlags, pipe_with};
 
 use crate::boottime::Boottime;
+use crate::fence::Fence;
 use crate::launch_plan::{Credentials, LaunchPlan, MAX_PLAN_BYTES};
 use crate::user::User;
 
@@ -60,6 +61,7 @@ pub struct Spec {
     credentials: Option<Credentials>,
     clear_ambient: bool,
     kill_runner: bool,
+    pub(crate) fence: Fence,
 }
 
 impl Spec {
@@ -82,6 +84,7 @@ impl Spec {
             credentials: None,
             clear_ambient: false,
             kill_runner: false,
+            fence: Fence::default(),
         }
     }
 
@@ -210,6 +213,13 @@ impl Spec {
         self
     }
 
+    /// For a child that has systemd or a container engine run the service. The guard closes the fence whenever it
+    /// kills the child's descendants.
+    pub fn fence(mut self, fence: Fence) -> Self {
+        self.fence = fence;
+        self
+    }
+
     pub(crate) fn program(&self) -> &OsStr {
         &self.program
     }
@@ -284,6 +294,7 @@ impl Spec {
             credentials: self.credentials.clone(),
             clear_ambient: self.clear_ambient,
             runner_to_kill: self.kill_runner.then(std::process::id),
+            fence: self.fence.clone(),
         };
         let bytes = plan.encode();
         if bytes.len() > MAX_PLAN_BYTES {

@@ -1,11 +1,14 @@
 //! System calls that neither std nor rustix wraps safely. The only unsafe code of the crate.
 //!
-//! All but [`register_readable`] and the user lookups are called by the guard alone, while it has one thread.
+//! All but [`register_readable`], [`unblock_signals_of`] and the user lookups are called by the guard alone, while it
+//! has one thread.
 
 use std::ffi::{CStr, CString};
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 
 use rustix::process::Pid;
 use tokio::io::Interest;
@@ -33,6 +36,12 @@ pub(crate) fn block_signals(all: bool) -> io::Result<()> {
     }
     // SAFETY: reads the set; the old mask is not asked for.
     check(unsafe { libc::sigprocmask(libc::SIG_SETMASK, &raw const set, std::ptr::null_mut()) }).map(drop)
+}
+
+/// A program would otherwise inherit the guard's mask, which blocks all signals.
+pub(crate) fn unblock_signals_of(command: &mut Command) {
+    // SAFETY: between fork and exec it only calls `sigemptyset` and `sigprocmask`, which are async-signal-safe.
+    unsafe { command.pre_exec(|| block_signals(false)) };
 }
 
 /// A descriptor that becomes readable at SIGCHLD, which must be blocked. Never blocks, closed by exec.

@@ -50,7 +50,10 @@ fn become_child(
     above: i32,
     guard: Pid,
 ) -> (StartStep, io::Error) {
-    // First, because a change of user clears the parent-death signal.
+    if let Err(error) = plan.fence.open() {
+        return (StartStep::Setup, error);
+    }
+    // Before the rest, because a change of user clears the parent-death signal.
     if let Err(error) = privileges::reduce(plan) {
         return (StartStep::Privileges, error.into());
     }

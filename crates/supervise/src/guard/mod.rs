@@ -19,6 +19,7 @@ use rustix::time::{
 };
 
 use crate::boottime::Boottime;
+use crate::fence::{Closing, Fence};
 use crate::launch_plan::{LaunchPlan, MAX_PLAN_BYTES};
 use crate::protocol::{GuardCommand, GuardReport, StartStep, Status};
 use crate::shutdown::{ShutdownCause, ShutdownEscalation, ShutdownStep};
@@ -91,6 +92,8 @@ fn run_guard() -> io::Result<()> {
         stopping: None,
         has_told_all: false,
         killing: None,
+        has_no_descendants: false,
+        closing: Closing::new(plan.fence.clone()),
     };
     if guard.run() == Some(ShutdownCause::Deadline) {
         free_locks(&plan, &kept);
@@ -147,6 +150,9 @@ struct Guard {
     /// SIGTERM has also gone to the descendants outside the child's group.
     has_told_all: bool,
     killing: Option<KillProgress>,
+    /// From then on, the guard's only child is the stop command of the fence, which must not be killed or reaped.
+    has_no_descendants: bool,
+    closing: Closing,
 }
 
 /// Progress of killing the child and all its descendants.
@@ -175,6 +181,9 @@ impl Guard {
                 let cause = self.stopping.unwrap_or(ShutdownCause::Exited);
                 let _ = self.escalation.kill(cause);
                 self.begin_killing(cause);
+                if cause == ShutdownCause::Exited && self.closing.fence.spares_after_exit {
+                    self.closing = Closing::new(Fence::default());
+                }
                 if let (true, ShutdownCause::Exited, Some(killing)) =
                     (self.leave_descendants, cause, &mut self.killing)
                 {
@@ -186,7 +195,10 @@ impl Guard {
                 // After this report the runner no longer times the guard out. The result of exec must be
                 // reported first.
                 self.check_start();
-                if !self.failed {
+                if self.failed {
+                    // The command never ran, so there is nothing to stop.
+                    self.closing.fence.stop_command.clear();
+                } else {
                     self.send_report(GuardReport::Killing(cause));
                 }
             }
@@ -328,28 +340,56 @@ impl Guard {
         waitid(WaitId::Pgid(Some(self.child)), look).is_ok()
     }
 
-    /// One round of killing. True when there is no descendant left, alive or dead.
+    /// One round of killing. True when there is no descendant left, alive or dead, and the fence is closed.
     fn kill_round(&mut self) -> bool {
+        let is_cgroup_empty = self.closing.fence.kill();
+        let left = self.kill_descendants();
+
+        if self.has_no_descendants && is_cgroup_empty {
+            // Nothing waits for the runner's mount any more, however long the stop command takes.
+            if let Some(watchdog) = self.watchdog.take() {
+                watchdog.rearm(Boottime::NEVER);
+            }
+        }
+        if self.has_no_descendants
+            && let Some(has_stopped) = self.closing.advance()
+        {
+            if !has_stopped {
+                self.send_report(GuardReport::StopCommandFailed);
+            }
+            return true;
+        }
+
+        let is_stuck = !self.has_no_descendants || !is_cgroup_empty;
+        self.slow_down(is_stuck, &left);
+        false
+    }
+
+    /// Returns those that were still alive.
+    fn kill_descendants(&mut self) -> Vec<i32> {
+        if self.has_no_descendants {
+            return Vec::new();
+        }
+
         self.kill_child();
-        if self.reap_all() {
-            return true;
-        }
-        let left = kill_tree::kill_descendants();
-        if self.reap_all() {
-            return true;
-        }
+        let left = if self.reap_all() { Vec::new() } else { kill_tree::kill_descendants() };
+        self.has_no_descendants = self.reap_all();
+        left
+    }
+
+    /// Lengthens the pause between two rounds, and now and then reports the processes that do not die.
+    fn slow_down(&mut self, is_stuck: bool, left: &[i32]) {
         let now = Boottime::now();
-        let Some(killing) = &mut self.killing else { return false };
+        let Some(killing) = &mut self.killing else { return };
         killing.pause = (killing.pause * 2).min(LONGEST_PAUSE);
         let long = now.since(killing.since) >= STUCK_REPORT_INTERVAL
             && now.since(killing.last_stuck_report) >= STUCK_REPORT_INTERVAL;
-        if long {
+        if is_stuck && long {
             killing.last_stuck_report = now;
             // The list can be empty: `/proc` can hide other users' processes.
             let first = left.first().copied().unwrap_or_default();
             self.send_report(GuardReport::Stuck(u32::try_from(left.len()).unwrap_or(u32::MAX), first));
         }
-        false
     }
 
     /// Reaps dead descendants. False when the child is among them.

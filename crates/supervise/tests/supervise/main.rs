@@ -4,6 +4,7 @@
 
 mod ending;
 mod faults;
+mod fences;
 mod privileges;
 mod runner;
 mod schedules;
@@ -29,6 +30,7 @@ fn main() {
                 starting::tests(),
                 ending::tests(),
                 faults::tests(),
+                fences::tests(),
                 privileges::tests(),
                 schedules::tests(),
             ]
