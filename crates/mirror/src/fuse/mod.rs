@@ -68,6 +68,16 @@ impl Mount {
         Ok(Self { source, path: path.to_owned(), session })
     }
 
+    /// Shows one of its directories at another path too, unless it does so already. `at` is absolute, and has no
+    /// symbolic links. That takes the right to mount.
+    pub fn show(&self, directory: &Path, at: &Path) -> io::Result<()> {
+        let watch = &self.session.passthrough.watch;
+        if watch.has(at) {
+            return Ok(());
+        }
+        watch.add(at, || Ok(rustix::mount::mount_bind(self.path.join(directory), at)?))
+    }
+
     /// Tells whether it is still there.
     pub fn watch(&self) -> Arc<MountWatch> {
         self.session.passthrough.watch.clone()
@@ -108,8 +118,8 @@ impl Drop for Mount {
         self.source.close();
         // By force, or a shell that stands in the directory would delay the failover. Without privileges this
         // fails, and the session unmounts.
-        if self.session.passthrough.watch.is_listed() {
-            let _ = rustix::mount::unmount(&self.path, UnmountFlags::FORCE | UnmountFlags::DETACH);
+        for path in self.session.passthrough.watch.listed_paths().iter().rev() {
+            let _ = rustix::mount::unmount(path, UnmountFlags::FORCE | UnmountFlags::DETACH);
         }
     }
 }

@@ -10,6 +10,8 @@ use std::path::PathBuf;
 pub struct MountInfo {
     /// What `df` shows as the file system.
     pub name: OsString,
+    /// The type of the file system, such as `ext4`.
+    pub kind: String,
     /// Where it is mounted.
     pub path: PathBuf,
     /// Identifies the file system.
@@ -41,6 +43,7 @@ fn parse(row: &[u8]) -> Option<MountInfo> {
 
     Some(MountInfo {
         name: unescape(after_tags.get(2)?),
+        kind: String::from_utf8_lossy(after_tags.get(1)?).into_owned(),
         path: unescape(path).into(),
         device: String::from_utf8_lossy(device).into_owned(),
         root: unescape(root).into(),

@@ -19,7 +19,9 @@ const MOST_WATCHED_DIRECTORIES: usize = 1000;
 /// also notices a write to that directory, as from a process that had entered it before.
 #[derive(Debug)]
 pub struct MountWatch {
-    row: (OsString, PathBuf),
+    name: OsString,
+    /// The mount's own path, and those at which directories of it are shown.
+    paths: Mutex<Vec<PathBuf>>,
     table: File,
     /// Becomes readable at the first write.
     bare: io::Result<OwnedFd>,
@@ -30,18 +32,34 @@ impl MountWatch {
     /// Call it before mounting.
     pub(super) fn new(name: &str, path: &Path) -> io::Result<Self> {
         Ok(Self {
-            row: (name.into(), path.into()),
+            name: name.into(),
+            paths: Mutex::new(vec![path.into()]),
             table: File::open("/proc/self/mounts")?,
-            bare: watch_writes(path),
+            bare: watch_new(path),
             alive: Mutex::new(true),
         })
+    }
+
+    /// Watches one more path, at which `mount` mounts something.
+    pub(super) fn add(&self, path: &Path, mount: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        if let Ok(events) = &self.bare {
+            watch_writes(events, path)?;
+        }
+        mount()?;
+        self.paths.lock().push(path.into());
+        Ok(())
+    }
+
+    pub(super) fn has(&self, path: &Path) -> bool {
+        self.paths.lock().iter().any(|known| known == path)
     }
 
     /// Cheap enough to ask before each answer: the table is read only if it has changed.
     pub fn is_alive(&self) -> bool {
         let mut alive = self.alive.lock();
         if has_event(self.table.as_fd(), PollFlags::PRI) {
-            *alive &= self.is_listed();
+            let expected = self.paths.lock().len();
+            *alive &= self.listed_paths().len() >= expected;
         }
         *alive && !self.is_bypassed()
     }
@@ -56,8 +74,13 @@ impl MountWatch {
         self.bare.as_ref().err()
     }
 
-    pub(super) fn is_listed(&self) -> bool {
-        mounts().map_or(true, |all| all.contains(&self.row))
+    /// Those of its paths at which it is still mounted.
+    pub(super) fn listed_paths(&self) -> Vec<PathBuf> {
+        let mut paths = self.paths.lock().clone();
+        if let Ok(table) = mounts() {
+            paths.retain(|path| table.iter().any(|(name, at)| *name == self.name && at == path));
+        }
+        paths
     }
 
     pub(super) fn ended(&self) {
@@ -69,14 +92,19 @@ fn has_event(descriptor: BorrowedFd<'_>, event: PollFlags) -> bool {
     poll(&mut [PollFd::new(&descriptor, event)], Some(&Timespec::default())) == Ok(1)
 }
 
-fn watch_writes(top: &Path) -> io::Result<OwnedFd> {
+fn watch_new(top: &Path) -> io::Result<OwnedFd> {
     let events = inotify::init(CreateFlags::CLOEXEC)?;
+    watch_writes(&events, top)?;
+    Ok(events)
+}
+
+fn watch_writes(events: &OwnedFd, top: &Path) -> io::Result<()> {
     let writes = WatchFlags::CREATE | WatchFlags::MODIFY | WatchFlags::MOVE | WatchFlags::DELETE;
 
     let mut pending = vec![top.to_owned()];
     for _ in 0..MOST_WATCHED_DIRECTORIES {
         let Some(directory) = pending.pop() else { break };
-        match inotify::add_watch(&events, &directory, writes) {
+        match inotify::add_watch(events, &directory, writes) {
             // Such as `lost+found`, for a runner that is not root.
             Err(Errno::ACCESS) => continue,
             added => added?,
@@ -86,5 +114,5 @@ fn watch_writes(top: &Path) -> io::Result<OwnedFd> {
         let below = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
         pending.extend(below.map(|entry| entry.path()));
     }
-    Ok(events)
+    Ok(())
 }
