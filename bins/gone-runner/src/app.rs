@@ -4,6 +4,7 @@ use std::io::Write;
 
 use daemon::settings::key;
 use daemon::{Failure, Start};
+use installed::Service;
 
 use crate::config::Config;
 use crate::{keygen, once, run, send, status};
@@ -29,5 +30,11 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
 fn print_status(start: &Start<Config>, to: &mut impl Write) -> anyhow::Result<()> {
     let Config { id, lock, compat, timeout, .. } = &start.config;
     let Some(id) = id else { return Err(Failure::usage("--id is required").into()) };
-    status::run(lock.as_ref(), id, *compat, *timeout, start.loaded.values().switch(key!("json")), to)
+    let values = start.loaded.values();
+    status::run(lock.as_ref(), id, *compat, *timeout, values.switch(key!("json")), to)?;
+
+    if let Some(warning) = Service::Command(values.texts(key!("command"))).hidden_call_warning() {
+        writeln!(std::io::stderr(), "warning: {warning}")?;
+    }
+    Ok(())
 }

@@ -9,9 +9,10 @@ use gone::lease::Timing;
 use gone::lock::{Id, Lock};
 use gone::message::stdin::Form;
 use gone::message::{Encryption, HolderLimits};
+use installed::Service;
 use runner::api::ApiConfig;
 use runner::health::HealthConfig;
-use runner::{command, lease};
+use runner::{command, lease, service};
 use zmq_link::{KeyPair, key_file};
 
 use crate::note;
@@ -50,8 +51,8 @@ pub struct RunConfig {
     pub stop_grace: Duration,
     /// Acquire the lease immediately if the store has no record of it.
     pub fresh: bool,
-    /// The command after `--`, or else from the file.
-    pub command: Vec<String>,
+    /// The command after `--`, or what the settings name.
+    pub service: Service,
     /// Listen address for messages; `None` to choose one automatically.
     pub listen: Option<SocketAddr>,
     /// Host and port advertised to senders; port 0 means the port that was bound.
@@ -228,7 +229,15 @@ fn run(
     lock: Option<&dyn Lock>,
     max_message: usize,
 ) -> Option<RunConfig> {
-    let command = command::words(values, problems, COMMAND_VARIABLE);
+    let service = service::read(values, problems, COMMAND_VARIABLE);
+    let is_command = matches!(service, None | Some(Service::Command(_)));
+    if !is_command && values.is_set(key!("stdin")) && values.opt_choice(key!("stdin"))? != "none" {
+        problems.report_combination(
+            values,
+            key!("stdin"),
+            "units and containers cannot get messages: remove it",
+        );
+    }
     let timing = lease::timing(values, problems, values.opt_duration(key!("expiry"))?, lock);
     let listen = listen(values, problems);
     let advertise = advertise(values, problems);
@@ -245,7 +254,7 @@ fn run(
         timing,
         stop_grace: values.opt_duration(key!("stop-grace")).unwrap_or(timing.grace),
         fresh: values.switch(key!("fresh")),
-        command: command?,
+        service: service?,
         listen: listen?,
         advertise: advertise?,
         form: values.opt_choice(key!("stdin"))?.parse().ok(),

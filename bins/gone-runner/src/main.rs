@@ -3,7 +3,8 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // The guard is a re-exec of this program. In the guard process, this call never returns.
+    // The guard and the driver are this program, started again. In their processes, these calls never return.
     supervise::enter();
+    installed::enter();
     daemon::main(&gone_runner::settings::PROGRAM, gone_runner::app::run)
 }

@@ -4,6 +4,7 @@ use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit};
 use runner::command::COMMAND;
 use runner::health::{CHECK_CMD, CHECK_FAILURES, CHECK_INTERVAL, CHECK_START, CHECK_URL};
 use runner::lease::{EXTEND_EVERY, GRACE};
+use runner::service::{COMPOSE, UNIT};
 
 /// The command line of gone-runner.
 pub static PROGRAM: Program = Program {
@@ -21,6 +22,9 @@ pub static PROGRAM: Program = Program {
     routes: &[("/status", "GET, HEAD")],
     unit: Unit {
         subcommand: Some("run"),
+        manages_with: &["unit", "compose"],
+        // A container can only be stopped while its engine runs.
+        after: &["docker.service"],
         extra: &[
             "# The command shares this unit. Node.js, Java, .NET and PHP use JIT compilers; many programs expect the usual",
             "# limit of open files, and raise it themselves where they need more.",
@@ -134,6 +138,8 @@ const RUN: Subcommand = Subcommand {
         .at_start(),
         FRESH,
         COMMAND,
+        UNIT,
+        COMPOSE,
         Setting::new(
             "on-exit",
             Kind::Choice(&["release", "restart", "exit"]),
@@ -254,7 +260,10 @@ const SEND: Subcommand = Subcommand {
 const STATUS: Subcommand = Subcommand {
     name: "status",
     about: "Print who holds the lease",
-    settings: &[Setting::new("json", Kind::Switch, "Print JSON").flag("json").group(LEASE).flag_only()],
+    settings: &[
+        Setting::new("json", Kind::Switch, "Print JSON").flag("json").group(LEASE).flag_only(),
+        COMMAND,
+    ],
     arguments: &[],
 };
 

@@ -8,14 +8,20 @@ use daemon::Failure;
 use daemon::settings::{Address, Key, Problems, Values, key};
 use gone::lease::Timing;
 use gone::lock::{Id, Lock};
+use installed::Service;
+use redirect::ClientAddress;
 use runner::api::ApiConfig;
 use runner::health::HealthConfig;
 use supervise::User;
 
+use crate::layout::{Directory, Layout};
 use crate::peer::Keys;
+use crate::port::{Port, is_wildcard, loopback_addresses};
 
 const COMMAND_VARIABLE: &str = "STANDBY_RUNNER_COMMAND";
 pub(crate) const LOCK_VARIABLE: &str = "STANDBY_RUNNER_LOCK";
+/// This daemon's part in the name of a service's slice.
+pub(crate) const OWNER: &str = "standby";
 
 /// The whole configuration, from flags, environment and file.
 #[derive(Clone, Debug)]
@@ -27,18 +33,29 @@ pub struct Config {
     pub(crate) advertise: Option<String>,
     pub(crate) user: Option<User>,
     pub(crate) run: Option<RunConfig>,
+    pub(crate) init: Option<InitConfig>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct InitConfig {
+    pub(crate) directories: Vec<Directory>,
+    /// Units or a compose project.
+    pub(crate) service: Option<Service>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct RunConfig {
     pub(crate) address: String,
     pub(crate) listen: Address,
-    pub(crate) mount: PathBuf,
+    pub(crate) layout: Layout,
     pub(crate) ports: Vec<Port>,
+    pub(crate) client_address: ClientAddress,
+    /// The service sees remote clients as local ones, and the operator has not said that this is fine.
+    pub(crate) hides_clients_unasked: bool,
     pub(crate) max_connections: usize,
     pub(crate) timing: Timing,
     pub(crate) stop_grace: Duration,
-    pub(crate) command: Vec<String>,
+    pub(crate) service: Service,
     pub(crate) api: Option<ApiConfig>,
     pub(crate) health: HealthConfig,
     pub(crate) ignored: Vec<Ignored>,
@@ -56,12 +73,6 @@ pub(crate) struct Tuning {
     pub(crate) fsync_waits_for_standbys: bool,
     pub(crate) verify_every: Duration,
     pub(crate) verify_rate: u64,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Port {
-    pub(crate) public: Address,
-    pub(crate) service: Address,
 }
 
 /// What the operator knows not to be protected.
@@ -105,6 +116,7 @@ impl daemon::settings::Config for Config {
         let (id, lock) = (reader.parse(key!("id"), Id::new), reader.lock());
         let user = values.knows(key!("user")).then(|| reader.parse(key!("user"), User::find)).flatten();
         let run = if values.knows(key!("mount")) { Some(reader.run(lock.as_deref())?) } else { None };
+        let init = if values.knows(key!("from")) { Some(reader.init()?) } else { None };
         Some(Self {
             id: id?,
             lock: lock?,
@@ -113,6 +125,7 @@ impl daemon::settings::Config for Config {
             advertise: values.opt_address(key!("advertise")).map(|address| address.to_string()),
             user,
             run,
+            init,
         })
     }
 
@@ -169,6 +182,70 @@ impl Reader<'_> {
         self.accept(key!("fsync-waits-for"), Err(why))
     }
 
+    fn directories(&mut self) -> Option<Vec<Directory>> {
+        self.accept(key!("directories"), Directory::parse_all(&self.values.texts(key!("directories"))))
+    }
+
+    fn init(&mut self) -> Option<InitConfig> {
+        let service = runner::service::read_installed(self.values, self.problems);
+        Some(InitConfig { directories: self.directories()?, service })
+    }
+
+    fn layout(&mut self) -> Option<Layout> {
+        let directories = self.directories()?;
+        if directories.is_empty() {
+            self.require(
+                key!("mount"),
+                "name the directory in which the service keeps its data, or several with --dir",
+            );
+            return self.values.opt_path(key!("mount")).map(Layout::of_mount);
+        }
+
+        if self.values.is_set(key!("mount")) {
+            let why = "`directories` takes its place: remove one of them";
+            self.problems.report_combination(self.values, key!("mount"), why);
+        }
+        Some(Layout::of_directories(&self.values.opt_text(key!("id"))?, directories))
+    }
+
+    fn ports(&mut self, service: Option<&Service>) -> Option<Vec<Port>> {
+        let ports = self.values.texts(key!("ports")).iter().map(|text| Port::parse(text)).collect();
+        let ports: Vec<Port> = self.accept(key!("ports"), ports)?;
+
+        match ports.iter().find_map(Port::kept) {
+            Some(kept) if matches!(service, Some(Service::Command(_))) => {
+                let why = format!(
+                    "only a `unit` or a `compose` project can keep its port {kept}: move a command to another one, and \
+                     write PUBLIC=SERVICE, as in 0.0.0.0:80=127.0.0.1:8080"
+                );
+                self.accept(key!("ports"), Err(why))
+            }
+            _ => Some(ports),
+        }
+    }
+
+    /// A command has always seen its clients as local, and a service that reads the PROXY protocol may rely on that.
+    fn client_address(&mut self, service: &Service, ports: &[Port]) -> Option<ClientAddress> {
+        let keeps_loopback =
+            matches!(service, Service::Command(_)) || self.values.switch(key!("proxy-protocol"));
+        let elsewhere = ports
+            .iter()
+            .filter_map(|port| port.service.as_ref())
+            .find(|service| loopback_addresses(service).is_none());
+
+        match (self.values.opt_choice(key!("client-address")).as_deref(), elsewhere) {
+            (Some("real"), Some(address)) => {
+                let why = format!(
+                    "`real` works only for a service on a loopback address: move it there from {address}"
+                );
+                self.accept(key!("client-address"), Err(why))
+            }
+            (Some("real"), None) => Some(ClientAddress::Real),
+            (None, _) if !keeps_loopback => Some(ClientAddress::Real),
+            _ => Some(ClientAddress::Loopback),
+        }
+    }
+
     fn run(&mut self, lock: Option<&dyn Lock>) -> Option<RunConfig> {
         let values = self.values;
         self.require(
@@ -177,9 +254,16 @@ impl Reader<'_> {
         );
         self.require(key!("state-dir"), "name a directory for this machine's copy");
         self.require(key!("advertise"), "give the HOST:PORT at which the other machines reach this one");
-        self.require(key!("mount"), "name the directory in which the service keeps its data");
-        let ports =
-            self.accept(key!("ports"), values.texts(key!("ports")).iter().map(|text| port(text)).collect());
+        let layout = self.layout();
+        let service = runner::service::read(values, self.problems, COMMAND_VARIABLE);
+        let ports = self.ports(service.as_ref());
+        let client_address = service
+            .as_ref()
+            .zip(ports.as_ref())
+            .and_then(|(service, ports)| self.client_address(service, ports));
+        let hides_clients_unasked = client_address == Some(ClientAddress::Loopback)
+            && !values.is_set(key!("client-address"))
+            && ports.iter().flatten().any(Port::hides_remote_clients);
         let ignored =
             values.texts(key!("ignore-unprotected")).iter().map(|text| Ignored::parse(text)).collect();
         let ignored = self.accept(key!("ignore-unprotected"), ignored);
@@ -188,7 +272,6 @@ impl Reader<'_> {
         let seconds = if lock.is_some_and(|lock| lock.address().starts_with("consul")) { 10 } else { 5 };
         let expiry = values.opt_duration(key!("expiry")).unwrap_or(Duration::from_secs(seconds));
         let timing = runner::lease::timing(values, self.problems, expiry, lock);
-        let command = runner::command::words(values, self.problems, COMMAND_VARIABLE);
         let health = HealthConfig::from_values(values, self.problems, expiry);
         let api = ApiConfig::from_values(values, self.problems);
         let advertise = values.opt_address(key!("advertise"))?;
@@ -196,12 +279,14 @@ impl Reader<'_> {
         Some(RunConfig {
             address: advertise.to_string(),
             listen: values.opt_address(key!("listen")).unwrap_or(listen),
-            mount: values.opt_path(key!("mount"))?,
+            layout: layout?,
             ports: ports?,
+            client_address: client_address?,
+            hides_clients_unasked,
             max_connections: values.opt_integer(key!("max-connections"))?,
             timing,
             stop_grace: values.opt_duration(key!("stop-grace"))?,
-            command: command?,
+            service: service?,
             api: api?,
             health: health?,
             ignored: ignored?,
@@ -226,10 +311,6 @@ fn request_wait(values: &Values, expiry: Duration) -> Option<Duration> {
     Some(if is_chosen { drain_timeout } else { drain_timeout.min(expiry * 3 / 5) })
 }
 
-fn is_wildcard(address: &Address) -> bool {
-    matches!(address.host(), None | Some("0.0.0.0" | "::"))
-}
-
 fn default_listen(advertise: &Address) -> Result<Address, &'static str> {
     if is_wildcard(advertise) || advertise.port() == 0 {
         return Err("other machines cannot connect to that: give this machine's own address and a port");
@@ -238,22 +319,4 @@ fn default_listen(advertise: &Address) -> Result<Address, &'static str> {
     let is_name =
         advertise.host().is_some_and(|host| host != "localhost" && host.parse::<std::net::IpAddr>().is_err());
     Ok(if is_name { Address::new("", advertise.port()) } else { advertise.clone() })
-}
-
-fn port(text: &str) -> Result<Port, String> {
-    let sides = text
-        .split_once('=')
-        .map(|(public, service)| [public, service].map(|side| side.trim().parse::<Address>()));
-    let Some([Ok(public), Ok(service)]) = sides else {
-        return Err(format!(
-            "'{text}' is not PUBLIC=SERVICE: write two addresses, as in 0.0.0.0:80=127.0.0.1:8080"
-        ));
-    };
-    let service = if is_wildcard(&service) { Address::new("127.0.0.1", service.port()) } else { service };
-    if public.port() == service.port() && (is_wildcard(&public) || public.host() == service.host()) {
-        return Err(format!(
-            "in '{text}', the runner and the service would share a port: move the service to another one"
-        ));
-    }
-    Ok(Port { public, service })
 }

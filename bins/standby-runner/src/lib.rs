@@ -6,6 +6,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | [`settings`], `config` | the table of settings; the typed, validated configuration |
+//! | `layout`, `port` | the service's directories and ports |
 //! | [`app`] | chooses the subcommand |
 //! | `run` | the daemon |
 //! | `commands` | all other subcommands |
@@ -20,9 +21,11 @@ pub mod app;
 mod commands;
 mod config;
 mod copy;
+mod layout;
 mod mount_name;
 pub mod mount_watchdog;
 mod peer;
+mod port;
 pub mod protocol;
 mod reached;
 mod replica;

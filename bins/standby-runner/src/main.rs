@@ -3,8 +3,9 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // The guard and the watchdog are this program, started again. In their processes, these calls never return.
+    // The guard, the driver and the watchdog are this program, started again. In their processes, these calls never return.
     supervise::enter();
+    installed::enter();
     standby_runner::mount_watchdog::enter();
     daemon::main(&standby_runner::settings::PROGRAM, standby_runner::app::run)
 }

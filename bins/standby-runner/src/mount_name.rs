@@ -1,5 +1,6 @@
 //! The names under which the mounts appear in the system's table.
 
+use mirror::MountInfo;
 use standby::Record;
 
 /// How the names of all our mounts begin.
@@ -8,4 +9,9 @@ pub(crate) const PREFIX: &str = "standby-runner";
 /// The name of the present primary's mount, by which `exec` finds it.
 pub(crate) fn mount_name(record: &Record) -> String {
     format!("{PREFIX}:{}:{}", record.group.0, record.epoch)
+}
+
+/// Whether a runner has made this mount.
+pub(crate) fn is_ours(mount: &MountInfo) -> bool {
+    mount.name.to_string_lossy().starts_with(PREFIX)
 }

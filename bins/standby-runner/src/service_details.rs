@@ -1,5 +1,7 @@
 //! What a runner says about the service on its machine.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// The service on one machine.
@@ -16,10 +18,12 @@ pub struct ServiceDetails {
     pub addresses: Vec<String>,
     /// On a standby: those of its addresses at which another program listens.
     pub taken_addresses: Vec<String>,
-    /// On the primary: what the service does that a failover would not protect.
+    /// What the service does that a failover would not protect, and why it might run twice.
     pub warnings: Vec<String>,
-    /// The user id that it runs as.
+    /// The user id that a command runs as.
     pub uid: Option<u32>,
+    /// The ids of the users that its units run as.
+    pub users: BTreeMap<String, u32>,
 }
 
 /// What the service does on one machine.

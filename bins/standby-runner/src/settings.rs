@@ -1,7 +1,7 @@
 //! The settings table: every flag, environment variable and file key of standby-runner.
 
 use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit};
-use runner::{command, health, lease};
+use runner::{command, health, lease, service};
 
 /// The command line of standby-runner.
 pub static PROGRAM: Program = Program {
@@ -22,8 +22,8 @@ pub static PROGRAM: Program = Program {
     unit: Unit {
         subcommand: Some("run"),
         mounts: true,
-        // A primary needs the store to hand over when its machine shuts down.
-        after: &["etcd.service", "consul.service"],
+        // When its machine shuts down, a primary needs the store to hand over, and the engine to stop containers.
+        after: &["etcd.service", "consul.service", "docker.service"],
         extra: &[
             "# The command shares this unit, and many programs expect the usual limit of open files.",
             "LimitNOFILE=1024:524288",
@@ -88,6 +88,13 @@ static SETTINGS: &[Setting] = &[
         .at_start(),
 ];
 
+const DIRECTORIES: Setting =
+    Setting::new("directories", Kind::Texts, "The directories of the service, in place of one --mount")
+        .flag("dir")
+        .value_name("DIR")
+        .group(GROUP)
+        .at_start();
+
 const USER: Setting = setting("user", Kind::Text, CHILD, "Run the command as this user, without privileges")
     .value_name("USER[:GROUP]")
     .default_note("the runner's")
@@ -100,15 +107,25 @@ const RUN: Subcommand = Subcommand {
             .at_start(),
         setting("mount", Kind::Path, MACHINE, "Empty directory in which the service sees its files")
             .at_start(),
+        DIRECTORIES,
         Setting::new(
             "ports",
             Kind::Texts,
-            "Accept clients at PUBLIC, and pass them to SERVICE on the primary",
+            "Accept clients at PUBLIC, and pass them to SERVICE on the primary; a unit or a compose project can keep \
+             its port, and needs no SERVICE",
         )
         .flag("port")
-        .value_name("PUBLIC=SERVICE")
+        .value_name("PUBLIC[=SERVICE]")
         .default_note("none, as for a worker")
         .group(CLIENTS)
+        .at_start(),
+        setting(
+            "client-address",
+            Kind::Choice(&["real", "loopback"]),
+            CLIENTS,
+            "Whether the service sees each client's own address, or sees all as local",
+        )
+        .default_note("real for units and compose projects, loopback for a command")
         .at_start(),
         setting(
             "proxy-protocol",
@@ -145,6 +162,8 @@ const RUN: Subcommand = Subcommand {
             .default("10s")
             .at_start(),
         command::COMMAND,
+        service::UNIT,
+        service::COMPOSE,
         USER,
         setting(
             "ignore-unprotected",
@@ -196,6 +215,9 @@ const INIT: Subcommand = Subcommand {
             "Machines that must have a change before a client sees it",
         )
         .default("2"),
+        DIRECTORIES,
+        service::UNIT,
+        service::COMPOSE,
     ],
     ..subcommand("init", "Create the group, once and on one machine")
 };

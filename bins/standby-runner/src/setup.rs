@@ -1,9 +1,10 @@
 //! What the machines of a group must have in common, or one of them would lose writes as the primary.
 
-use std::path::Path;
-
+use installed::Service;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
+
+use crate::layout::Layout;
 
 /// Where a machine runs the service, and on which files.
 #[derive(Debug, Serialize, Deserialize)]
@@ -15,12 +16,24 @@ pub struct Setup {
     /// Version 0.3 does not, and would start a paused service.
     #[serde(default)]
     pub(crate) knows_pause: bool,
+    /// It has `directories` in place of `mount`, and so expects another layout of the files.
+    #[serde(default)]
+    has_directories: bool,
 }
 
 impl Setup {
-    pub(crate) fn new(address: &str, mount: &Path, command: &[String]) -> Self {
-        let command = XxHash3_64::oneshot(command.join("\0").as_bytes());
-        Self { address: address.to_owned(), mount: mount.display().to_string(), command, knows_pause: true }
+    pub(crate) fn new(address: &str, layout: &Layout, service: &Service) -> Self {
+        let words = match service {
+            Service::Command(words) | Service::Units(words) => words.join("\0"),
+            Service::Compose(file) => file.display().to_string(),
+        };
+        Self {
+            address: address.to_owned(),
+            mount: layout.mount.display().to_string(),
+            command: XxHash3_64::oneshot(words.as_bytes()),
+            knows_pause: true,
+            has_directories: layout.has_directories(),
+        }
     }
 
     /// Why the other machine may not follow this one.
@@ -28,6 +41,13 @@ impl Setup {
     /// The same command writes to the same place, so on one of the two it would miss the mount. If that is the
     /// primary, it gets no standby and so answers nobody. Runners that share a host have to differ.
     pub(crate) fn conflict(&self, other: &Self) -> Option<String> {
+        if self.has_directories != other.has_directories {
+            let (ours, theirs) = (&self.address, &other.address);
+            return Some(format!(
+                "of {ours} and {theirs}, one has --mount and the other --dir: give all the same"
+            ));
+        }
+
         let is_remote = !other.address.starts_with("127.") && other.host() != self.host();
         (is_remote && other.command == self.command && other.mount != self.mount).then(|| {
             format!(

@@ -8,4 +8,5 @@ pub mod api;
 pub mod command;
 pub mod health;
 pub mod lease;
+pub mod service;
 mod settings;

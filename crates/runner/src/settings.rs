@@ -11,6 +11,8 @@ pub(crate) static PROGRAM: Program = Program {
         EXTEND_EVERY,
         GRACE,
         COMMAND,
+        UNIT,
+        COMPOSE,
         CHECK_CMD,
         CHECK_URL,
         CHECK_INTERVAL,
@@ -42,6 +44,19 @@ pub const GRACE: Setting =
 /// The setting `command`.
 pub const COMMAND: Setting =
     Setting::new("command", Kind::Texts, "The command with its arguments, if none follows `--`")
+        .group(CHILD)
+        .at_start();
+/// The setting `unit`.
+pub const UNIT: Setting = Setting::new("unit", Kind::Texts, "Run these systemd units in place of a command")
+    .flag("unit")
+    .value_name("UNIT")
+    .group(CHILD)
+    .at_start();
+/// The setting `compose`.
+pub const COMPOSE: Setting =
+    Setting::new("compose", Kind::Path, "Run the project of this compose file in place of a command")
+        .flag("compose")
+        .value_name("FILE")
         .group(CHILD)
         .at_start();
 /// The setting `check.cmd`.

@@ -181,6 +181,15 @@ components:
           nullable: true
         address:
           type: string
+        warnings:
+          type: array
+          description: Why the job might run twice.
+          items:
+            type: string
+        obstacle:
+          type: string
+          description: Why its units or containers could not start on this host.
+          nullable: true
         child:
           type: object
           required:

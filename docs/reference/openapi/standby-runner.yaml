@@ -250,12 +250,19 @@ components:
                 type: string
             warnings:
               type: array
-              description: What the service does that a failover would not protect.
+              description: What the service does that a failover would not protect, and why it might run twice.
               items:
                 type: string
             uid:
               type: integer
               format: int64
+              nullable: true
+            users:
+              type: object
+              description: The ids of the users that its units run as, by name.
+              additionalProperties:
+                type: integer
+                format: int64
         reaches_store:
           type: boolean
         store:

@@ -3,6 +3,7 @@
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use installed::Launch;
 use supervise::{Child, Error, Io, Spec};
 
 use super::messages::MessagePipes;
@@ -16,8 +17,8 @@ const LOCK_VARIABLE: &str = "GONE_RUNNER_LOCK";
 /// How the command is started.
 #[derive(Clone, Debug)]
 pub struct ChildCommand {
-    /// The command with its arguments.
-    pub words: Vec<String>,
+    /// The command with its arguments, and its fence.
+    pub launch: Launch,
     /// The id of the job.
     pub id: String,
     /// The lease's expiry.
@@ -46,7 +47,7 @@ impl ChildCommand {
 
     /// The specification of the child. `lock` is the descriptor that holds the lease, if there is one.
     pub fn spec(&self, token: u64, lock: Option<OwnedFd>) -> Spec {
-        let mut spec = runner::command::spec(&self.words, LOCK_VARIABLE)
+        let mut spec = runner::service::spec(&self.launch, LOCK_VARIABLE)
             .stdin(self.stdin)
             .grace(self.grace)
             .stop_grace(self.stop_grace);
@@ -55,6 +56,10 @@ impl ChildCommand {
         }
         for (key, value) in self.environment(token) {
             spec = spec.env(key, value);
+        }
+        if self.launch.is_driver {
+            // Its reports add nothing to its exit code and its messages.
+            spec = spec.stdout(Io::Null);
         }
         if self.acknowledges {
             spec = spec.output(ACK_DESCRIPTOR);

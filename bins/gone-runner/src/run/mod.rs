@@ -9,6 +9,7 @@ pub mod status;
 pub mod terminal;
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,10 +21,13 @@ use daemon::log::log_listening;
 use daemon::settings::Values;
 use daemon::signals::{Request, Signals};
 use daemon::{Failure, Start};
+use gone::message::stdin::Form;
 use gone::message::{Inbox, InboxOptions};
 use gone::{Keeper, Options};
+use installed::{Managed, Plan};
 use runner::api::{Api, BoundApi, Routes};
 use runner::lease::check_expiry_conflict;
+use runner::service::Condition;
 use supervise::Io;
 use tokio::sync::watch;
 
@@ -49,24 +53,29 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     let (Some(id), Some(run)) = (&config.id, &config.run) else {
         return Err(Failure::usage("--id is required").into());
     };
-    let command = ChildCommand {
-        words: run.command.clone(),
-        id: id.as_str().to_owned(),
-        expiry: run.timing.expiry,
-        grace: run.timing.grace,
-        stop_grace: run.stop_grace,
-        open_files: runner::command::raise_open_files(),
-        stdin: if run.form.is_some() { Io::Pipe } else { Io::Null },
-        acknowledges: run.child_acknowledges && run.form.is_some(),
-    };
+    let open_files = runner::command::raise_open_files();
     let runtime = threads::runtime(2)?;
     let ended = runtime.block_on(async {
         let mut lifecycle = Lifecycle::new(&start)?;
         let forwarded = Forwarded::install()?;
+        let Some(taken_over) = lifecycle.start(take_over(id.to_string(), run)).await else { return Ok(None) };
+        let (managed, condition) = taken_over?;
         supervise::reap_orphans()?;
         let Some(inbox) = lifecycle.start(open_inbox(config, run)).await else { return Ok(None) };
         let inbox = Arc::new(inbox?);
-        RunSetup { config, run, command, inbox, forwarded }.serve(lifecycle).await
+
+        let form = run.form.filter(|_| !managed.launch.is_driver);
+        let command = ChildCommand {
+            launch: managed.launch.clone(),
+            id: id.as_str().to_owned(),
+            expiry: run.timing.expiry,
+            grace: run.timing.grace,
+            stop_grace: run.stop_grace,
+            open_files,
+            stdin: if form.is_some() { Io::Pipe } else { Io::Null },
+            acknowledges: run.child_acknowledges && form.is_some(),
+        };
+        RunSetup { config, run, command, form, condition, inbox, forwarded }.serve(lifecycle).await
     });
     // Blocking work that hangs on a disk or a resolver must not delay the exit.
     runtime.shutdown_background();
@@ -74,6 +83,18 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         None | Some(0) => Ok(()),
         Some(code) => Err(Failure::code(code, format!("the child exited with code {code}")).into()),
     }
+}
+
+/// From here on, units and containers of the service run only under the lease.
+async fn take_over(id: String, run: &RunConfig) -> anyhow::Result<(Managed, watch::Receiver<Condition>)> {
+    let service = run.service.clone();
+    let managed = threads::blocking(move || {
+        Plan::new(&service, &installed::Options { owner: "gone", id: &id, ..Default::default() })?.install()
+    });
+    let managed = managed.await?;
+
+    let condition = runner::service::inspect(&managed, Arc::new(Path::to_owned)).await;
+    Ok((managed, condition))
 }
 
 async fn open_inbox(config: &Config, run: &RunConfig) -> anyhow::Result<Inbox> {
@@ -98,6 +119,9 @@ struct RunSetup<'a> {
     config: &'a Config,
     run: &'a RunConfig,
     command: ChildCommand,
+    /// The format of messages, if the child takes any.
+    form: Option<Form>,
+    condition: watch::Receiver<Condition>,
     inbox: Arc<Inbox>,
     forwarded: Forwarded,
 }
@@ -105,7 +129,7 @@ struct RunSetup<'a> {
 impl RunSetup<'_> {
     /// Contends until it is stopped. Returns the child's exit code with `--on-exit exit`.
     async fn serve(self, mut lifecycle: Lifecycle) -> anyhow::Result<Option<u8>> {
-        let Self { config, run, command, inbox, forwarded } = self;
+        let Self { config, run, command, form, condition, inbox, forwarded } = self;
         let bound = inbox
             .endpoint()
             .trim_start_matches("tcp://")
@@ -129,12 +153,16 @@ impl RunSetup<'_> {
         tokio::spawn(status::watch_outages(runner_status.metrics.clone(), handle.outages()));
         let api_drain = Drain::new();
         let api = api.map(|api| {
-            let routes = StatusRoute { runner_status: runner_status.clone(), inbox: inbox.clone() };
+            let routes = StatusRoute {
+                runner_status: runner_status.clone(),
+                inbox: inbox.clone(),
+                condition: condition.clone(),
+            };
             api.serve(Arc::new(routes), lifecycle.admin.clone(), api_drain.clone())
         });
         let (runner, drain) = (StateMachine::new(run.reloadable.policy), lifecycle.drain.clone());
         let inbox_to_close = inbox.clone();
-        let messages = Some(StdinMessages { inbox, form: run.form });
+        let messages = Some(StdinMessages { inbox, form });
         let event_loop = EventLoop {
             handle,
             runner,
@@ -189,11 +217,17 @@ impl RunSetup<'_> {
 struct StatusRoute {
     runner_status: RunnerStatus,
     inbox: Arc<Inbox>,
+    condition: watch::Receiver<Condition>,
 }
 
 impl Routes for StatusRoute {
     fn status(&self) -> serde_json::Value {
-        self.runner_status.status(&self.inbox)
+        let Condition { findings, warnings } = self.condition.borrow().clone();
+
+        let mut status = self.runner_status.status(&self.inbox);
+        status["warnings"] = warnings.into();
+        status["obstacle"] = findings.obstacle.into();
+        status
     }
 }
 

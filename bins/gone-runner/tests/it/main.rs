@@ -9,6 +9,7 @@ mod compat;
 mod faults;
 mod harness;
 mod health;
+mod installed;
 mod irc;
 mod leases;
 mod messages;

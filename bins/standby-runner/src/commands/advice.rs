@@ -68,11 +68,10 @@ pub(super) fn advice(survey: &Survey, store: &StoreMembers) -> Result<String, St
         Ok(format!("Any one machine can be lost now; still, {step}."))
     } else if let Some(machine) = survey.answering().find(|machine| !machine.problems.is_empty()) {
         Ok(format!("Any one machine can be lost now; still, see to what {} reports.", machine.address))
-    } else if !primary.warnings().is_empty() {
+    } else if let Some(machine) = survey.answering().find(|machine| !machine.warnings().is_empty()) {
         Ok(format!(
-            "Any one machine can be lost now, but not all that the service does is protected: see to the warnings of {}, \
-             or name them in --ignore-unprotected.",
-            primary.address
+            "Any one machine can be lost now, but not all that the service does is protected: see to the warnings of {}.",
+            machine.address
         ))
     } else {
         Ok("Any one machine can be lost now: there is nothing to do.".to_owned())

@@ -22,8 +22,9 @@ pub(crate) async fn run(config: &Config, values: &Values, words: &[String]) -> a
     ensure!(!words.is_empty(), Failure::usage("a command is required: put it after `--`"));
     let group = Group::find(config).await?;
     let (primary, name) = (group.primary()?, mount_name(&group.record));
-    let mount = mirror::mounts()?.into_iter().find_map(|(mounted, at)| (mounted == *name).then_some(at));
-    if !config.advertise.as_ref().map_or(mount.is_some(), |own| own == primary) {
+    let mounts: Vec<PathBuf> =
+        mirror::mounts()?.into_iter().filter_map(|(mounted, at)| (mounted == *name).then_some(at)).collect();
+    if !config.advertise.as_ref().map_or(!mounts.is_empty(), |own| own == primary) {
         let skipped = format!("the command was not run, because the primary is {primary}");
         return if values.switch(key!("if-primary")) {
             say(skipped)
@@ -33,12 +34,12 @@ pub(crate) async fn run(config: &Config, values: &Values, words: &[String]) -> a
     }
     let ((), mut stream) = group.call_primary(&Call::Exec { epoch: group.record.epoch }).await?;
     ensure!(
-        mount.is_some(),
+        !mounts.is_empty(),
         "the runner's mount cannot be seen from here: run this inside the runner's container"
     );
     let mut spec = runner::command::spec(words, LOCK_VARIABLE).stdin(Io::Inherit);
     // The caller may have entered the directory before it was mounted.
-    let is_in_mount = |here: &PathBuf| mount.as_ref().is_some_and(|mount| here.starts_with(mount));
+    let is_in_mount = |here: &PathBuf| mounts.iter().any(|mount| here.starts_with(mount));
     if let Some(here) = std::env::current_dir().ok().filter(is_in_mount) {
         spec = spec.directory(here);
     }

@@ -1,19 +1,24 @@
 //! `init`: creates the group, with this machine's copy as its only member.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use daemon::settings::{Values, key};
+use installed::{Options, Plan};
 use mirror::Tree;
 use standby::{Id, Position, Record};
 
 use super::group::say;
-use crate::config::Config;
-use crate::copy::{DATA, LocalCopy};
+use crate::config::{Config, InitConfig, OWNER};
+use crate::copy::{DATA, LocalCopy, real_path};
+use crate::layout::{Directory, Layout};
 use crate::store::{COMMAND_TIMEOUT, Store};
 
 pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> {
     let (id, lock, dir) = (&config.id, config.lock.address(), config.state_dir()?);
+    let init = config.init.as_ref().context("the settings of init are missing")?;
+    let from = values.opt_path(key!("from"));
     let mut store = Store::new(config, COMMAND_TIMEOUT)?;
     let exists = format!("the group '{id}' exists already in {lock}");
     ensure!(
@@ -26,17 +31,25 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
          store has lost that group",
         dir.display()
     );
+    check_sources(config, init, from.as_deref())?;
+    let plan = plan_of_stopped_service(config, init)?;
+
     let copy = LocalCopy::open(dir)?;
     let record = Record::new(Id::of(rand::random()), copy.id, values.integer(key!("min-copies")));
     gone::keeper::create_released(config.lock.as_ref(), id, COMMAND_TIMEOUT).await?;
-    if let Some(from) = values.opt_path(key!("from")) {
-        fill(&copy, &from).with_context(|| format!("cannot copy {} to {}", from.display(), dir.display()))?;
-    }
+    // The directory was empty, and must be so again for the next attempt.
+    fill(&copy, init, from.as_deref())
+        .inspect_err(|_| drop(std::fs::remove_dir_all(copy.path().join(DATA))))?;
     // The record comes last, so that no group exists whose data is not on disk.
     copy.mark(|marks| marks.accept(&record))?;
     copy.complete(Position { epoch: 0, number: 0 })?;
     copy.close()?;
     ensure!(store.write(&record).await?, "{exists}, since a moment ago: remove {} to join it", dir.display());
+    if let Some(plan) = plan {
+        // A boot must not start the service on its own files, which the group has just replaced.
+        runner::service::inspect(&plan.install()?, Arc::new(Path::to_owned)).await;
+    }
+
     if record.min_copies == 1 {
         say(super::record::RISK_OF_ONE_COPY)?;
     }
@@ -45,16 +58,62 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
          --advertise HOST:7160 --mount DIR --port PUBLIC=SERVICE -- COMMAND",
         dir.display()
     ));
-    let content = if values.is_set(key!("from")) { "" } else { ", without files" };
+    let content = if from.is_some() || !init.directories.is_empty() { "" } else { ", without files" };
     say(format!(
         "Created the group '{id}'{content}. Now run this on each machine, this one included:\n\n  standby-runner run {settings}"
     ))
 }
 
-fn fill(copy: &LocalCopy, from: &Path) -> anyhow::Result<()> {
-    let is_inside = copy.path().canonicalize()?.starts_with(from.canonicalize()?);
-    ensure!(!is_inside, "the state directory lies inside it: choose another --state-dir");
-    // The directory was empty, and must be so again for the next attempt.
-    let undo = |_: &_| drop(std::fs::remove_dir_all(copy.path().join(DATA)));
-    Ok(mirror::copy_tree(&Tree::open(from)?, &copy.tree).inspect_err(undo)?)
+fn check_sources(config: &Config, init: &InitConfig, from: Option<&Path>) -> anyhow::Result<()> {
+    let layout = Layout::of_directories(config.id.as_str(), init.directories.clone());
+    if let Some(backup) = from.filter(|from| from.is_dir() && layout.mismatch(from).is_some()) {
+        bail!(
+            "{} does not have exactly the configured directories under their whole paths, as a backup of such a group \
+             has: leave out --from to copy them from their places",
+            backup.display()
+        );
+    }
+
+    let state_dir = real_path(config.state_dir()?)?;
+    let own_directories = || init.directories.iter().map(|directory| directory.place.as_path()).collect();
+    for source in from.map_or_else(own_directories, |from| vec![from]) {
+        let real = source.canonicalize().with_context(|| format!("cannot copy {}", source.display()))?;
+        ensure!(real.is_dir(), "cannot copy {}: it is a file, so name its directory", source.display());
+        ensure!(
+            !state_dir.starts_with(real),
+            "cannot copy {}: the state directory lies inside it: choose another --state-dir",
+            source.display()
+        );
+    }
+    Ok(())
+}
+
+/// The copy of a running service would be inconsistent, and would lack all that it writes later.
+fn plan_of_stopped_service(config: &Config, init: &InitConfig) -> anyhow::Result<Option<Plan>> {
+    let Some(service) = &init.service else { return Ok(None) };
+    let plan = Plan::new(service, &Options { owner: OWNER, id: config.id.as_str(), ..Options::default() })?;
+
+    let running = plan.running_parts()?;
+    ensure!(running.is_empty(), "the service still runs: stop {}, and run this again", running.join(" "));
+    Ok(Some(plan))
+}
+
+fn fill(copy: &LocalCopy, init: &InitConfig, from: Option<&Path>) -> anyhow::Result<()> {
+    let failed = |source: &Path| format!("cannot copy {} to {}", source.display(), copy.path().display());
+    if let Some(from) = from {
+        return Tree::open(from)
+            .and_then(|from| mirror::copy_tree(&from, &copy.tree))
+            .with_context(|| failed(from));
+    }
+
+    let data = copy.path().join(DATA);
+    for directory in &init.directories {
+        copy_directory(directory, &data).with_context(|| failed(&directory.place))?;
+    }
+    Ok(())
+}
+
+fn copy_directory(directory: &Directory, data: &Path) -> std::io::Result<()> {
+    directory.create_like(Path::new("/"), data)?;
+    mirror::copy_tree(&Tree::open(&directory.place)?, &Tree::open(&data.join(&directory.in_copy))?)
 }

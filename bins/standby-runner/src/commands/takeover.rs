@@ -9,7 +9,10 @@ pub(super) fn obstacle(survey: &Survey, standby: &Details) -> Option<String> {
         return None;
     }
     let own_finding = standby.service.as_ref()?.obstacle.clone();
-    own_finding.or_else(|| taken_address(survey, standby)).or_else(|| other_user(survey.primary()?, standby))
+    own_finding
+        .or_else(|| taken_address(survey, standby))
+        .or_else(|| other_user(survey.primary()?, standby))
+        .or_else(|| other_user_of_unit(survey.primary()?, standby))
 }
 
 fn taken_address(survey: &Survey, standby: &Details) -> Option<String> {
@@ -31,5 +34,13 @@ fn other_user(primary: &Details, standby: &Details) -> Option<String> {
     let user = standby.service.as_ref()?.uid?;
     (user != owner && user != 0).then(|| {
         format!("it would run as user {user} there, and runs as {owner} on the primary: give it the same id on all")
+    })
+}
+
+fn other_user_of_unit(primary: &Details, standby: &Details) -> Option<String> {
+    let owners = &primary.service.as_ref()?.users;
+    standby.service.as_ref()?.users.iter().find_map(|(name, id)| {
+        let owner = owners.get(name).filter(|owner| *owner != id)?;
+        Some(format!("the user {name} has the id {id} there, and {owner} on the primary: run `usermod -u {owner} {name}` there"))
     })
 }

@@ -11,7 +11,8 @@ use mirror::{MountInfo, mounts_of};
 use tokio::time::sleep;
 
 use super::node::{Node, Topic};
-use crate::mount_name::PREFIX;
+use crate::layout::Layout;
+use crate::mount_name::is_ours;
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// A tree with more directories is taken for data.
@@ -37,7 +38,11 @@ pub(super) fn has_files(bare: &Path) -> anyhow::Result<bool> {
 
 /// Finds a process that has the bare directory mounted for writing, and would never see our mount. That is typically a container
 /// which a restart policy has started. A command that adopted it would serve clients from the bare directory.
-pub(super) fn obstacle(bare: &Path) -> Option<String> {
+pub(super) fn obstacle(layout: &Layout) -> Option<String> {
+    layout.places().iter().find_map(|bare| obstacle_at(bare))
+}
+
+fn obstacle_at(bare: &Path) -> Option<String> {
     let (device, inner_path) = place_on_disk(bare, &mounts_of("self").ok()?)?;
     let shows_bare = |mount: &MountInfo| mount.device == device && mount.root.starts_with(&inner_path);
     let can_write_to_bare = |mounts: Vec<MountInfo>| {
@@ -62,10 +67,6 @@ pub(super) fn obstacle(bare: &Path) -> Option<String> {
     ))
 }
 
-fn is_ours(mount: &MountInfo) -> bool {
-    mount.name.to_string_lossy().starts_with(PREFIX)
-}
-
 /// The device of the bare directory, and its path within that file system.
 fn place_on_disk(bare: &Path, mounts: &[MountInfo]) -> Option<(String, PathBuf)> {
     let above = mounts.iter().filter(|mount| bare.starts_with(&mount.path) && !is_ours(mount));
@@ -77,13 +78,14 @@ fn place_on_disk(bare: &Path, mounts: &[MountInfo]) -> Option<(String, PathBuf)>
 /// Keeps `status` informed while this machine is a standby.
 pub(super) async fn watch(node: &Node) -> Infallible {
     loop {
-        let bare = node.run.mount.clone();
-        let (has_files, obstacle) = threads::blocking(move || (has_files(&bare), obstacle(&bare))).await;
+        let layout = node.run.layout.clone();
+        let (has_files, obstacle) =
+            threads::blocking(move || (has_files(&layout.mount), obstacle(&layout))).await;
         *node.bare_obstacle.lock() = obstacle;
 
         if has_files.unwrap_or(false) {
             let why = "has files that are in no copy, and that will stop the next start: move them away";
-            node.problem(Topic::Mount, format!("{} {why}", node.run.mount.display()));
+            node.problem(Topic::Mount, format!("{} {why}", node.run.layout.mount.display()));
         } else {
             node.solved(Topic::Mount);
         }

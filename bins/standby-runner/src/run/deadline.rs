@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::node::{Node, Topic};
-use super::service::Fence;
+use super::term::Fence;
 use crate::peer::{Peer, Purpose, within};
 use crate::protocol::Call;
 

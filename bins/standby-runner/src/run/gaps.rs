@@ -5,7 +5,10 @@ use std::fmt;
 use std::mem::discriminant;
 use std::path::{Component, Path, PathBuf};
 
+use installed::{PublishedPort, Started};
+
 use crate::config::Ignored;
+use crate::layout::Layout;
 
 const MOST_NAMED_OF_A_KIND: usize = 5;
 
@@ -15,7 +18,7 @@ const SYSTEM_DIRECTORIES: [&str; 6] = ["/run", "/var/run", "/var/lock", "/dev", 
 const PROGRAM_DIRECTORIES: [&str; 5] = ["/usr", "/bin", "/sbin", "/lib", "/etc/alternatives"];
 /// A file directly in one of these is temporary. A directory there may well be data.
 const TEMPORARY_DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
-const DISPOSABLE_NAMES: [&str; 5] = ["log", "logs", "cache", "caches", ".cache"];
+const DISPOSABLE_NAMES: [&str; 6] = ["log", "logs", "cache", "caches", ".cache", "__pycache__"];
 const DISPOSABLE_EXTENSIONS: [&str; 5] = ["log", "pid", "lock", "sock", "tmp"];
 /// SQLite, LMDB and Prometheus rebuild these at each start.
 const REBUILT_ENDINGS: [&str; 4] = ["-shm", "lock.mdb", "-lock", "queries.active"];
@@ -23,8 +26,12 @@ const REBUILT_ENDINGS: [&str; 4] = ["-shm", "lock.mdb", "-lock", "queries.active
 /// A way in which the service's data or responses pass the runner by.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Gap {
-    /// The service has a file in this directory open for writing.
+    /// The service writes to a file in this directory.
     Directory(PathBuf),
+    /// A container may write to this directory of the host.
+    Volume(PathBuf),
+    /// A container has a file open for writing in this directory of its own.
+    InContainer(PathBuf),
     Link {
         link: PathBuf,
         target: PathBuf,
@@ -37,27 +44,44 @@ pub(super) enum Gap {
 }
 
 impl Gap {
-    pub(super) fn of_written_file(file: &Path, mount: &Path) -> Option<Self> {
-        let directory = file.parent().filter(|_| may_be_data_outside(file, mount))?;
+    pub(super) fn of_written_file(file: &Path, layout: &Layout) -> Option<Self> {
+        let directory = file.parent().filter(|_| may_be_data_outside(file, layout))?;
         Some(Self::Directory(directory.to_owned()))
     }
 
-    /// `link` is an absolute path in the mount.
-    pub(super) fn of_link(link: &Path, target: &Path, mount: &Path) -> Option<Self> {
+    /// `link` is an absolute path among the service's files.
+    pub(super) fn of_link(link: &Path, target: &Path, layout: &Layout) -> Option<Self> {
         let target = without_dots(&link.parent()?.join(target));
         let is_installed = PROGRAM_DIRECTORIES.iter().any(|top| target.starts_with(top));
-        (may_be_data_outside(&target, mount) && !is_installed)
+        (may_be_data_outside(&target, layout) && !is_installed)
             .then(|| Self::Link { link: link.to_owned(), target })
     }
 
-    pub(super) fn of_mapping(file: &Path, mount: &Path) -> Option<Self> {
+    /// `file` is one of the mirrored files.
+    pub(super) fn of_mapping(file: &Path) -> Option<Self> {
         let is_rebuilt = REBUILT_ENDINGS.iter().any(|ending| file.to_string_lossy().ends_with(ending));
-        (file.starts_with(mount) && !is_rebuilt).then(|| Self::Mapping(file.to_owned()))
+        (!is_rebuilt).then(|| Self::Mapping(file.to_owned()))
+    }
+
+    pub(super) fn of_containers(started: &Started, layout: &Layout) -> Vec<Self> {
+        let volumes = started.volumes.iter().filter(|volume| may_be_data_outside(volume, layout));
+        let ports = started.published.iter().map(|port| match *port {
+            PublishedPort::Tcp(number) => Self::OtherPort(number),
+            PublishedPort::Udp(number) => Self::Udp(number),
+        });
+        volumes.cloned().map(Self::Volume).chain(ports).collect()
+    }
+
+    fn volume(&self) -> Option<&PathBuf> {
+        if let Self::Volume(path) = self { Some(path) } else { None }
     }
 
     pub(super) fn is_among(&self, ignored: &[Ignored]) -> bool {
         ignored.iter().any(|ignored| match (self, ignored) {
-            (Self::Directory(path) | Self::Mapping(path), Ignored::Path(top)) => path.starts_with(top),
+            (
+                Self::Directory(path) | Self::Volume(path) | Self::InContainer(path) | Self::Mapping(path),
+                Ignored::Path(top),
+            ) => path.starts_with(top),
             (Self::Link { link, target }, Ignored::Path(top)) => {
                 link.starts_with(top) || target.starts_with(top)
             }
@@ -74,12 +98,22 @@ impl fmt::Display for Gap {
         match self {
             Self::Directory(path) => write!(
                 f,
-                "the service writes in {}, which no standby gets: move those files into the mount",
+                "the service writes in {}, which no standby gets: mirror that directory too, or move its files",
+                path.display()
+            ),
+            Self::Volume(path) => write!(
+                f,
+                "a container may write to the volume {}, which no standby gets: mirror it too, or mount it read-only",
+                path.display()
+            ),
+            Self::InContainer(path) => write!(
+                f,
+                "a container writes in its own {}, which is lost at each start: make that a volume, and mirror it",
                 path.display()
             ),
             Self::Link { link, target } => write!(
                 f,
-                "the link {} leads to {}, which no standby gets: move that into the mount",
+                "the link {} leads to {}, which no standby gets: mirror that too, or move it",
                 link.display(),
                 target.display()
             ),
@@ -107,7 +141,9 @@ impl fmt::Display for Gap {
 
 /// A sentence for each gap that is not ignored. Many of one kind do not crowd out the others.
 pub(super) fn warnings(gaps: &BTreeSet<Gap>, ignored: &[Ignored]) -> Vec<String> {
-    let shown: Vec<&Gap> = gaps.iter().filter(|gap| !gap.is_among(ignored)).collect();
+    let volumes: Vec<&PathBuf> = gaps.iter().filter_map(Gap::volume).collect();
+    let is_in_volume = |gap: &Gap| matches!(gap, Gap::Directory(path) if volumes.iter().any(|volume| path.starts_with(volume)));
+    let shown: Vec<&Gap> = gaps.iter().filter(|gap| !gap.is_among(ignored) && !is_in_volume(gap)).collect();
 
     let mut warnings = Vec::new();
     for kind in shown.chunk_by(|one, next| discriminant(*one) == discriminant(*next)) {
@@ -119,7 +155,12 @@ pub(super) fn warnings(gaps: &BTreeSet<Gap>, ignored: &[Ignored]) -> Vec<String>
     warnings
 }
 
-fn may_be_data_outside(path: &Path, mount: &Path) -> bool {
+fn may_be_data_outside(path: &Path, layout: &Layout) -> bool {
+    !layout.contains(path) && !is_disposable(path)
+}
+
+/// Whether this looks like a log, a cache, or a temporary file.
+pub(super) fn is_disposable(path: &Path) -> bool {
     let is_in_system = SYSTEM_DIRECTORIES.iter().any(|top| path.starts_with(top));
     let is_temporary = TEMPORARY_DIRECTORIES
         .iter()
@@ -129,11 +170,7 @@ fn may_be_data_outside(path: &Path, mount: &Path) -> bool {
         .extension()
         .is_some_and(|extension| DISPOSABLE_EXTENSIONS.iter().any(|known| extension == *known));
 
-    !(path.starts_with(mount)
-        || is_in_system
-        || is_temporary
-        || has_disposable_name
-        || has_disposable_extension)
+    is_in_system || is_temporary || has_disposable_name || has_disposable_extension
 }
 
 fn without_dots(path: &Path) -> PathBuf {
@@ -151,11 +188,13 @@ fn without_dots(path: &Path) -> PathBuf {
 mod tests {
     use super::*;
 
-    const MOUNT: &str = "/var/lib/wiki";
+    fn layout() -> Layout {
+        Layout::of_mount("/var/lib/wiki".into())
+    }
 
     #[test]
     fn logs_caches_and_temporary_files_are_no_gap() {
-        let gap = |file: &str| Gap::of_written_file(Path::new(file), Path::new(MOUNT));
+        let gap = |file: &str| Gap::of_written_file(Path::new(file), &layout());
         for file in
             ["/var/lib/wiki/db", "/var/log/wiki/error", "/var/cache/w/1", "/run/w/x", "/tmp/x1", "/srv/w.log"]
         {
@@ -166,9 +205,8 @@ mod tests {
 
     #[test]
     fn only_a_link_to_data_outside_is_a_gap() {
-        let gap = |target: &str| {
-            Gap::of_link(Path::new("/var/lib/wiki/a/link"), Path::new(target), Path::new(MOUNT))
-        };
+        let gap =
+            |target: &str| Gap::of_link(Path::new("/var/lib/wiki/a/link"), Path::new(target), &layout());
         for target in ["../b", "/var/lib/wiki/b", "/usr/bin/python3", "../../../log/wiki"] {
             assert_eq!(gap(target), None, "{target}");
         }
@@ -189,8 +227,21 @@ mod tests {
     }
 
     #[test]
+    fn a_volume_stands_for_all_that_is_written_in_it() {
+        let gaps = [
+            Gap::Volume("/srv/a".into()),
+            Gap::Directory("/srv/a/b".into()),
+            Gap::Directory("/srv/c".into()),
+        ];
+        let warnings = warnings(&gaps.into(), &[]);
+        assert!(
+            matches!(&warnings[..], [other, volume] if other.contains("/srv/c,") && volume.contains("/srv/a,"))
+        );
+    }
+
+    #[test]
     fn a_mapping_that_is_rebuilt_at_each_start_is_no_gap() {
-        let gap = |file: &str| Gap::of_mapping(&Path::new(MOUNT).join(file), Path::new(MOUNT));
+        let gap = |file: &str| Gap::of_mapping(&layout().mount.join(file));
         assert_eq!((gap("queries.active"), gap("wiki.db-shm")), (None, None));
         assert!(gap("data.mdb").is_some());
     }

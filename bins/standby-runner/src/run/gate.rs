@@ -6,11 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daemon::drain::{Drain, Guard};
-use daemon::settings::Address;
 use futures_util::FutureExt;
 use rustix::process::{Resource, getrlimit};
 use standby::SILENCE;
-use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
@@ -19,8 +17,8 @@ use super::node::{Node, Topic};
 use super::relay::{self, Input, Output};
 use super::term::{Service, Term};
 use super::traffic::Connection;
-use crate::config::Port;
 use crate::peer::{Peer, Purpose, Stream};
+use crate::port::Port;
 use crate::protocol::{Call, Client};
 
 const RETRY: Duration = Duration::from_millis(100);
@@ -56,7 +54,7 @@ pub(super) async fn listen(node: Arc<Node>, port: usize, listener: TcpListener, 
         };
         let Ok(to) = socket.local_addr() else { continue };
         let ports = &node.run.ports;
-        let client = Client { from, to, port, ports: ports.len(), service: ports[port].service.to_string() };
+        let client = Client { from, to, port, ports: ports.len(), service: ports[port].service_name() };
         node.counters.connections.inc();
         tokio::spawn(
             serve(node.clone(), uplink.clone(), client, socket, waiting.guard()).map(|_| drop(permit)),
@@ -193,9 +191,10 @@ async fn admit(node: &Node, client: &Client) -> Option<Admitted> {
         node.until(|plan| plan.serve).await;
         if let Some((term, service)) = node.term().zip(node.service())
             && service.readiness.admits_clients(node.health.borrow().check.as_ref(), &node.run.ports)
+            && let Some(entrance) = service.entrance(port)
         {
             let connection = service.traffic.open();
-            let connected = connect(&port.service, &header).await;
+            let connected = entrance.connect(client.from.ip(), &header).await;
             *service.refuses.lock() = connected.is_err();
             if let Ok(socket) = connected {
                 service.readiness.listens();
@@ -207,21 +206,9 @@ async fn admit(node: &Node, client: &Client) -> Option<Admitted> {
 }
 
 /// Runners that share a host give their services different addresses. Then the order of the ports counts.
-fn matching_port<'a>(ports: &'a [Port], client: &Client) -> Option<&'a Port> {
-    let same = ports.iter().find(|port| port.service.to_string() == client.service);
-    same.or(ports.get(client.port).filter(|_| ports.len() == client.ports))
-}
-
-pub(super) async fn connect(service: &Address, header: &str) -> io::Result<TcpStream> {
-    let mut socket = TcpStream::connect(service.to_string()).await?;
-    // While nothing listens, the kernel may pick that very port for our end, which then talks to itself.
-    if socket.local_addr()? == socket.peer_addr()? {
-        socket.set_zero_linger()?;
-        return Err(io::ErrorKind::ConnectionRefused.into());
-    }
-    socket.set_nodelay(true)?;
-    socket.write_all(header.as_bytes()).await?;
-    Ok(socket)
+fn matching_port(ports: &[Port], client: &Client) -> Option<usize> {
+    let same = ports.iter().position(|port| port.service_name() == client.service);
+    same.or((ports.len() == client.ports && client.port < ports.len()).then_some(client.port))
 }
 
 fn proxy_header(Client { from, to, .. }: &Client) -> String {

@@ -14,9 +14,8 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
 use super::node::{Node, Topic};
-use super::service::{self, Fence};
-use super::term::{Term, VerifyRequest};
-use super::{bare, damage, deadline, follow, verify};
+use super::term::{Fence, Term, VerifyRequest};
+use super::{bare, damage, deadline, follow, service, verify};
 
 struct Won {
     keeper: Handle,

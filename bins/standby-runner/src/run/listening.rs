@@ -2,16 +2,17 @@
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
 
+use super::entrances::Entrance;
 use super::node::{Node, Topic};
-use super::readiness::Readiness;
-use super::{gate, sockets};
-use crate::config::{Port, RunConfig};
+use super::term::Service;
 use crate::peer::within;
 
 const FIRST_LOOK: Duration = Duration::from_secs(1);
@@ -20,9 +21,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(60);
 const SLOW_START: Duration = Duration::from_secs(6);
 
 /// Another program at the service's address, such as its old installation, would get the clients.
-pub(super) async fn ports_are_free(run: &RunConfig) -> anyhow::Result<()> {
-    let end = Instant::now() + run.timing.expiry;
-    for Port { service, .. } in &run.ports {
+pub(super) async fn ports_are_free(node: &Node) -> anyhow::Result<()> {
+    let end = Instant::now() + node.run.timing.expiry;
+    for service in node.installation.entrances.host_addresses() {
         while TcpListener::bind(service.to_string())
             .await
             .is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
@@ -37,18 +38,28 @@ pub(super) async fn ports_are_free(run: &RunConfig) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the service listens on one of its ports, if it has any.
-pub(super) async fn until_listening(ports: &[Port]) {
+/// The names of the entrances at which nothing listens.
+async fn silent(entrances: &Arc<[Entrance]>) -> Vec<String> {
+    let entrances = entrances.clone();
+    threads::blocking(move || {
+        entrances
+            .iter()
+            .filter(|entrance| !entrance.is_listening())
+            .map(|entrance| entrance.name.clone())
+            .collect()
+    })
+    .await
+}
+
+/// Waits until the service has started, and listens on one of its ports if it has any.
+pub(super) async fn until_listening(service: &Service) {
+    let entrances = service.until_started().await;
     let began = Instant::now();
-    while !ports.is_empty() {
-        let listeners = threads::blocking(sockets::listeners).await;
-        for Port { service, .. } in ports {
-            if listeners.iter().any(|socket| socket.port == service.port()) {
-                return;
-            }
-            // A service in another network namespace is not in the table. Connecting comes second, because
-            // services log such a client.
-            if began.elapsed() > SLOW_START && within(FIRST_LOOK, gate::connect(service, "")).await.is_ok() {
+    while !entrances.is_empty() && silent(&entrances).await.len() == entrances.len() {
+        // A command may start its service in a network namespace that we do not know. Connecting comes second,
+        // because services log such a client.
+        for entrance in entrances.iter().filter(|_| began.elapsed() > SLOW_START) {
+            if within(FIRST_LOOK, entrance.connect(Ipv4Addr::LOCALHOST.into(), "")).await.is_ok() {
                 return;
             }
         }
@@ -57,25 +68,26 @@ pub(super) async fn until_listening(ports: &[Port]) {
 }
 
 /// Says when the service does not listen where `--port` expects it.
-pub(super) async fn watch(node: &Node, readiness: &Readiness) -> Infallible {
+pub(super) async fn watch(node: &Node, service: &Service) -> Infallible {
+    let entrances = service.until_started().await;
+    let readiness = &service.readiness;
     let began = Instant::now();
     loop {
         sleep(began.elapsed().clamp(FIRST_LOOK, LOOK_EVERY)).await;
-        let listeners = threads::blocking(sockets::listeners).await;
-        let is_silent = |port: &&Port| listeners.iter().all(|socket| socket.port != port.service.port());
+        let silent = silent(&entrances).await;
 
         // A recovery can take minutes, in which the service need not listen.
         let may_be_starting = !readiness.has_listened() && began.elapsed() < node.health.borrow().start;
-        match node.run.ports.iter().find(is_silent) {
+        match silent.first() {
             _ if !readiness.has_passed() => {}
             None => drop(node.solved(Topic::Service)),
             Some(_) if began.elapsed() < SLOW_START => {}
-            Some(Port { service, .. }) if may_be_starting => {
-                tracing::info!("clients wait, because the service does not listen on {service} yet");
+            Some(name) if may_be_starting => {
+                tracing::info!("clients wait, because the service does not listen on {name} yet");
             }
-            Some(Port { service, .. }) => node.problem(
+            Some(name) => node.problem(
                 Topic::Service,
-                format!("the service runs, but does not listen on {service}: clients wait; check --port"),
+                format!("the service runs, but does not listen on {name}: clients wait; check --port"),
             ),
         }
     }

@@ -2,12 +2,15 @@
 
 mod bare;
 mod calls;
+mod closed_files;
 mod damage;
 mod deadline;
+mod entrances;
 mod feed;
 mod follow;
 mod gaps;
 mod gate;
+mod installation;
 mod jobs;
 mod lease;
 mod link;
@@ -18,10 +21,12 @@ mod node;
 mod observe;
 mod preflight;
 mod probe;
+mod processes;
 mod readiness;
 mod relay;
 mod service;
 mod sockets;
+mod start;
 mod syncs;
 mod term;
 mod traffic;
@@ -55,7 +60,8 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let mut run = config.run.clone().context("the settings of run are missing")?;
     let mut lifecycle = Lifecycle::new(start)?;
     let (keys, store) = (config.keys()?, Store::new(config, run.timing.expiry / 5)?);
-    run.mount = mount_point::prepare(&run.mount, config.state_dir()?)?;
+    // Before the ports, which the installed service may still have.
+    let installation = installation::take_over(config, &mut run).await?;
     let peers = listen("peers", &run.listen)?;
     let ports =
         run.ports.iter().map(|port| listen("clients", &port.public)).collect::<Result<Vec<_>, _>>()?;
@@ -66,7 +72,10 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
 
     // Last of all that can fail, because only a clean stop gives the copy its position back.
     let copy = LocalCopy::open(config.state_dir()?)?;
-    let node = Node::new(config.clone(), run, keys, copy, lifecycle.drain.clone());
+    let node = Node::new(config.clone(), run, installation, keys, copy, lifecycle.drain.clone());
+    if let Some(warning) = node.warning_about_clients() {
+        tracing::warn!("{warning}");
+    }
     metrics::register(&node, &lifecycle.metrics);
     let api = api.map(|api| api.serve(node.clone(), lifecycle.admin.clone(), Drain::new()));
     let (mut tasks, clients) = (JoinSet::new(), Drain::new());
@@ -130,6 +139,7 @@ async fn shut_down(
     let _ = tokio::time::timeout(node.tuning().drain_timeout, answered).await;
     outlast_promise(&node).await;
     tasks.shutdown().await;
+    node.installation.entrances.remove_routes();
     let _no_changes = node.copy.applying.lock().await;
     node.on_disk(LocalCopy::close).await?;
     node.fatal.lock().take().map_or(Ok(()), Err)

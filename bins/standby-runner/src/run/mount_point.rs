@@ -1,6 +1,8 @@
-//! Checks the directory of `--mount`, and mounts there.
+//! Checks the directories that the service's files are to cover, and mounts there.
 
+use std::fs::DirBuilder;
 use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,26 +16,63 @@ use supervise::User;
 
 use super::bare;
 use crate::copy::real_path;
-use crate::mount_name::PREFIX;
+use crate::layout::{self, Directory, Layout, PRIVATE_MOUNTS};
+use crate::mount_name::{PREFIX, is_ours};
 use crate::mount_watchdog::has_main_thread_ended;
 
 /// The time that a killed runner gets to give up its ports and its state directory, once its mount is aborted.
 const EXIT_TIME: Duration = Duration::from_millis(300);
+const NOT_APART: &str = "and the state directory lie inside one another: choose separate directories";
+const TAKEN: &str = "is in use by another runner: stop that one, or choose another directory";
+
+/// Returns the layout with its real paths.
+pub(super) fn prepare(layout: &Layout, state_dir: &Path) -> anyhow::Result<Layout> {
+    let resolve = |directory: &Directory| resolve_directory(directory, state_dir);
+    let directories = layout.directories.iter().map(resolve).collect::<anyhow::Result<Vec<_>>>()?;
+    layout::check_apart(&directories)
+        .map_err(|problem| Failure::configuration(format!("--dir {problem}")))?;
+
+    if layout.has_directories() {
+        let needs_root = "--dir makes bind mounts: run as root, or use --mount for a single directory";
+        ensure!(rustix::process::geteuid().is_root(), Failure::configuration(needs_root));
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(PRIVATE_MOUNTS)
+            .with_context(|| format!("cannot create {PRIVATE_MOUNTS}"))?;
+    }
+    Ok(Layout { mount: prepare_mount(&layout.mount, state_dir)?, directories })
+}
+
+/// Unlike a mount point it may have files of its own, such as those of its package. They stay, and are covered.
+fn resolve_directory(directory: &Directory, state_dir: &Path) -> anyhow::Result<Directory> {
+    let refused = |why: &str| Failure::configuration(format!("--dir {} {why}", directory.name().display()));
+    let place = real_path(&directory.place)?;
+
+    ensure!(are_apart(&place, &real_path(state_dir)?), refused(NOT_APART));
+    ensure!(place.is_dir() || !place.exists(), refused("is a file: name its directory"));
+    ensure!(!is_taken(&place)?, refused(TAKEN));
+    Ok(Directory { place, ..directory.clone() })
+}
+
+fn are_apart(one: &Path, other: &Path) -> bool {
+    !one.starts_with(other) && !other.starts_with(one)
+}
+
+fn is_taken(path: &Path) -> anyhow::Result<bool> {
+    Ok(mirror::mounts_of("self")?.iter().any(|mount| mount.path == path && is_ours(mount)))
+}
 
 /// Returns the real path. Every machine tries a mount at its start, so that none finds out in a failover that it
 /// cannot.
-pub(super) fn prepare(path: &Path, state_dir: &Path) -> anyhow::Result<PathBuf> {
+fn prepare_mount(path: &Path, state_dir: &Path) -> anyhow::Result<PathBuf> {
     let shown = path.display();
     let refused = |why: &str| Failure::configuration(format!("--mount {shown} {why}"));
-    clear_leftover(path, state_dir)?;
 
-    let (path, state_dir) = (real_path(path)?, real_path(state_dir)?);
-    let is_apart = !path.starts_with(&state_dir) && !state_dir.starts_with(&path);
-    ensure!(is_apart, refused("and the state directory lie inside one another: choose separate directories"));
+    let path = real_path(path)?;
+    ensure!(are_apart(&path, &real_path(state_dir)?), refused(NOT_APART));
     std::fs::create_dir_all(&path).with_context(|| format!("cannot create the directory {shown}"))?;
-    let is_taken =
-        mirror::mounts()?.iter().any(|(name, at)| *at == path && name.to_string_lossy().starts_with(PREFIX));
-    ensure!(!is_taken, refused("is in use by another runner: stop that one, or choose another directory"));
+    ensure!(!is_taken(&path)?, refused(TAKEN));
     let hidden = "is not empty, and the mount would hide its files: move them away; if they are the service's \
                   data, `standby-runner init --from` copies them into the group";
     ensure!(!bare::has_files(&path)?, refused(hidden));
@@ -49,8 +88,9 @@ fn is_held_by_killed_runner(state_dir: &Path) -> bool {
         && matches!(StateDir::open(state_dir), Err(StateDirError::Locked { pid: Some(pid), .. }) if has_main_thread_ended(pid))
 }
 
-/// Removes the mount of a runner that was killed.
-fn clear_leftover(path: &Path, state_dir: &Path) -> anyhow::Result<()> {
+/// Removes the mounts of a runner that was killed.
+pub(super) fn clear_leftovers(layout: &Layout, state_dir: &Path) -> anyhow::Result<()> {
+    let path = &layout.mount;
     let shown = path.display();
     if is_held_by_killed_runner(state_dir) {
         tracing::warn!("the last runner was killed and cannot end: aborting its mount at {shown}");
@@ -59,6 +99,12 @@ fn clear_leftover(path: &Path, state_dir: &Path) -> anyhow::Result<()> {
         std::thread::sleep(EXIT_TIME);
     }
 
+    remove_stale_mount(path)?;
+    layout.directories.iter().try_for_each(|directory| remove_stale_mount(&directory.place))
+}
+
+fn remove_stale_mount(path: &Path) -> anyhow::Result<()> {
+    let shown = path.display();
     let removed = mirror::remove_stale_mount(path);
     if removed.with_context(|| format!("{shown} is a stale mount: run `umount -l {shown}`"))? {
         tracing::warn!("removed the stale mount that a killed runner left at {shown}");
@@ -95,4 +141,15 @@ pub(super) fn mount(
         };
         Failure::configuration(format!("cannot mount {} ({}); {advice}", path.display(), error.to_string().trim())).into()
     })
+}
+
+/// Binds each directory that the copy in `data` has to its place. It can be repeated.
+pub(super) fn show_directories(mount: &Mount, layout: &Layout, data: &Path) -> anyhow::Result<()> {
+    for directory in layout.directories.iter().filter(|directory| data.join(&directory.in_copy).is_dir()) {
+        let shown = directory
+            .create_like(data, Path::new("/"))
+            .and_then(|()| mount.show(&directory.in_copy, &directory.place));
+        shown.with_context(|| format!("cannot mount {}", directory.place.display()))?;
+    }
+    Ok(())
 }

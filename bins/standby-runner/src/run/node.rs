@@ -14,11 +14,13 @@ use standby::{Gate, Id, LinkId, Machine, Plan, Record};
 use tokio::sync::{Notify, watch};
 
 use super::gaps;
+use super::installation::Installation;
 use super::term::{Service, Term};
 use super::traffic::Traffic;
 use crate::config::{Config, Ignored, RunConfig, Tuning};
 use crate::copy::LocalCopy;
 use crate::peer::{Keys, within};
+use crate::port::Port;
 use crate::protocol::{Details, ServiceDetails, Setup};
 
 /// What a problem is about. Each has at most one at a time.
@@ -62,6 +64,7 @@ pub(super) struct Findings {
 pub(super) struct Node {
     pub(super) config: Config,
     pub(super) run: RunConfig,
+    pub(super) installation: Installation,
     pub(super) health: watch::Sender<HealthConfig>,
     pub(super) tuning: watch::Sender<Tuning>,
     pub(super) ignored: watch::Sender<Vec<Ignored>>,
@@ -94,6 +97,7 @@ impl Node {
     pub(super) fn new(
         config: Config,
         run: RunConfig,
+        installation: Installation,
         keys: Keys,
         copy: LocalCopy,
         drain: Drain,
@@ -112,6 +116,7 @@ impl Node {
             open_files: runner::command::raise_open_files(),
             config,
             run,
+            installation,
             keys,
             copy,
             drain,
@@ -217,7 +222,7 @@ impl Node {
     }
 
     pub(super) fn setup(&self) -> Setup {
-        Setup::new(&self.run.address, &self.run.mount, &self.run.command)
+        Setup::new(&self.run.address, &self.run.layout, &self.run.service)
     }
 
     pub(super) fn tuning(&self) -> Tuning {
@@ -273,23 +278,36 @@ impl Node {
         self.service().is_some_and(|service| service.readiness.has_passed())
     }
 
+    pub(super) fn warning_about_clients(&self) -> Option<String> {
+        let warning = "the service sees every client as local, and some services let those in without a login: set \
+                       --client-address real, or --client-address loopback if that does no harm";
+        (self.run.hides_clients_unasked && !self.tuning().proxy_protocol).then(|| warning.to_owned())
+    }
+
     fn warnings(&self) -> Vec<String> {
-        let Some(service) = self.service() else { return Vec::new() };
-        let ignored = self.ignored.borrow();
-        gaps::warnings(&service.gaps.lock(), &ignored)
+        let mut warnings = self.installation.condition.borrow().warnings.clone();
+        if let Some(service) = self.service() {
+            warnings.extend(self.warning_about_clients());
+            warnings.extend(gaps::warnings(&service.gaps.lock(), &self.ignored.borrow()));
+        }
+        warnings
     }
 
     fn service_details(&self) -> ServiceDetails {
         let failure = self.problems.lock().get(&Topic::Service).cloned();
         let Findings { obstacle, taken_addresses } = self.findings.lock().clone();
+        let installed = self.installation.condition.borrow().findings.clone();
+        let uid = self.config.user.as_ref().map_or(geteuid().as_raw(), |user| user.uid);
+
         ServiceDetails {
             state: self.term().map(|term| term.service_state()).unwrap_or_default(),
             failure,
-            obstacle: obstacle.or_else(|| self.bare_obstacle.lock().clone()),
-            addresses: self.run.ports.iter().map(|port| port.service.to_string()).collect(),
+            obstacle: obstacle.or(installed.obstacle).or_else(|| self.bare_obstacle.lock().clone()),
+            addresses: self.run.ports.iter().map(Port::service_name).collect(),
             taken_addresses,
             warnings: self.warnings(),
-            uid: Some(self.config.user.as_ref().map_or(geteuid().as_raw(), |user| user.uid)),
+            uid: (!self.installation.managed.launch.is_driver).then_some(uid),
+            users: installed.users,
         }
     }
 

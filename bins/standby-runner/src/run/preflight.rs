@@ -8,13 +8,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use daemon::settings::Address;
+use installed::Service;
 use rustix::process::geteuid;
 use supervise::User;
 use tokio::time::sleep;
 
 use super::node::{Findings, Node};
 use super::sockets;
-use crate::config::Port;
+use crate::copy::DATA;
+use crate::layout::Layout;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The kernel reads no more of a script's first line.
@@ -44,13 +47,19 @@ pub(super) async fn keep_inspecting(node: Arc<Node>) {
 
 fn inspect(node: &Node) -> Findings {
     let user = node.config.user.as_ref();
-    let data = node.copy.path().join("data");
-    let programs = Programs { mount: &node.run.mount, data: &data, user };
+    let layout = &node.run.layout;
+    let data = node.copy.path().join(DATA);
+    let programs = Programs { layout, data: &data, user };
 
-    let obstacle = mount_obstacle(&node.run.mount)
-        .or_else(|| user_obstacle(user?))
-        .or_else(|| programs.obstacle(node.run.command.first()?));
-    Findings { obstacle, taken_addresses: taken_addresses(&node.run.ports) }
+    // Units and containers have an inspection of their own.
+    let command_obstacle = || match &node.run.service {
+        Service::Command(words) => user.and_then(user_obstacle).or_else(|| programs.obstacle(words.first()?)),
+        Service::Units(_) | Service::Compose(_) => None,
+    };
+    let obstacle = mount_obstacle(&layout.mount)
+        .or_else(|| node.is_in_sync().then(|| layout.mismatch(&data))?)
+        .or_else(command_obstacle);
+    Findings { obstacle, taken_addresses: taken_addresses(&node.installation.entrances.host_addresses()) }
 }
 
 fn mount_obstacle(mount: &Path) -> Option<String> {
@@ -74,20 +83,19 @@ fn user_obstacle(user: &User) -> Option<String> {
     })
 }
 
-fn taken_addresses(ports: &[Port]) -> Vec<String> {
+fn taken_addresses(addresses: &[Address]) -> Vec<String> {
     let listeners = sockets::listeners();
     // Only a bind tells for sure. But it takes the port for a moment, so it is tried only where someone listens.
-    let is_taken = |port: &&Port| {
-        listeners.iter().any(|socket| socket.port == port.service.port())
-            && TcpListener::bind(port.service.to_string())
-                .is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+    let is_taken = |address: &&Address| {
+        listeners.iter().any(|socket| socket.port == address.port())
+            && TcpListener::bind(address.to_string()).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
     };
-    ports.iter().filter(is_taken).map(|port| port.service.to_string()).collect()
+    addresses.iter().filter(is_taken).map(Address::to_string).collect()
 }
 
 /// Looks for programs as the service would see them.
 struct Programs<'a> {
-    mount: &'a Path,
+    layout: &'a Layout,
     data: &'a Path,
     user: Option<&'a User>,
 }
@@ -125,8 +133,8 @@ impl Programs<'_> {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         // A link that leads into the mount dangles here.
         let target = path.read_link().unwrap_or_default();
-        let inside = path.strip_prefix(self.mount).or_else(|_| target.strip_prefix(self.mount));
-        inside.map_or_else(|_| path.clone(), |inside| self.data.join(inside))
+        let inside = self.layout.in_copy(&path).or_else(|| self.layout.in_copy(&target));
+        inside.map_or(path, |inside| self.data.join(inside))
     }
 
     fn may_execute(&self, file: &Metadata) -> bool {
@@ -167,7 +175,8 @@ mod tests {
     fn a_program_needs_its_file_its_mode_and_its_interpreter() {
         let data = testkit::TempDir::new();
         let user = User::find("54321").unwrap();
-        let programs = Programs { mount: Path::new("/srv/mount"), data: &data, user: Some(&user) };
+        let layout = Layout::of_mount("/srv/mount".into());
+        let programs = Programs { layout: &layout, data: &data, user: Some(&user) };
         let obstacle = |content: &str, mode| {
             fs::set_permissions(data.write("start", content), fs::Permissions::from_mode(mode)).unwrap();
             programs.obstacle("/srv/mount/start")

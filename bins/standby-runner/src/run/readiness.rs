@@ -3,7 +3,7 @@
 use runner::health::HealthCheck;
 use tokio::sync::watch;
 
-use crate::config::Port;
+use crate::port::Port;
 use crate::protocol::ServiceState;
 
 /// How far one run of the service has come.
@@ -66,7 +66,7 @@ fn names_public_port(check: &HealthCheck, ports: &[Port]) -> bool {
     };
     let is_only_public = |number: u16| {
         ports.iter().any(|port| port.public.port() == number)
-            && ports.iter().all(|port| port.service.port() != number)
+            && ports.iter().filter_map(|port| port.service.as_ref()).all(|service| service.port() != number)
     };
 
     // A port follows a colon in a URL, and a space in the arguments of a program.
@@ -88,8 +88,7 @@ mod tests {
 
     #[test]
     fn a_check_through_the_runner_is_recognized() {
-        let ports =
-            [Port { public: "0.0.0.0:80".parse().unwrap(), service: "127.0.0.1:8080".parse().unwrap() }];
+        let ports = [Port::parse("0.0.0.0:80=127.0.0.1:8080").unwrap()];
         let is_public = |line: &str| names_public_port(&HealthCheck::Command(line.into()), &ports);
 
         assert!(is_public("curl -f http://127.0.0.1:80/health"));

@@ -1,7 +1,6 @@
 //! Mounts the files and runs the service, while this machine is the primary.
 
 use std::convert::Infallible;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,26 +9,18 @@ use daemon::forward::Forwarded;
 use mirror::Mount;
 use standby::{Machine, Plan, Resignation, SILENCE};
 use supervise::{Boottime, Why};
-use tokio::sync::watch;
+use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use super::node::{Node, Topic};
-use super::readiness::Readiness;
-use super::term::{Service, Term};
-use super::traffic::Traffic;
-use super::{bare, listening, mount_point, syncs, unprotected};
-use crate::config::LOCK_VARIABLE;
+use super::term::{Fence, Service, Term};
+use super::{bare, listening, mount_point, start, syncs, unprotected};
+use crate::copy::DATA;
 use crate::mount_name::mount_name;
 use crate::mount_watchdog::MountWatchdog;
 
-/// What ties the service to the lease.
-pub(super) struct Fence {
-    /// When the guard kills it.
-    pub(super) deadline: watch::Sender<Duration>,
-    /// The lease itself, if it is a kernel lock.
-    pub(super) lock: Option<OwnedFd>,
-}
+/// Units and containers get at least this long to start, and more if `--check-start` is longer.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 fn resigns(plan: &Plan) -> bool {
     plan.resign.is_some()
@@ -50,28 +41,29 @@ pub(super) async fn keep_running(node: &Arc<Node>, term: &Arc<Term>, fence: &Fen
     if node.unless(resigns, node.until(|plan| plan.mount)).await.is_none() {
         return;
     }
-    let mount = match mount(node, term).await {
-        Ok(mount) => mount,
+    let (watchdog, mount) = match mount(node, term).await {
+        Ok((watchdog, mount)) => (watchdog, Arc::new(mount)),
         Err(error) => return node.fail(error),
     };
 
-    tokio::join!(run_until_resignation(node, term, fence), term.jobs.end_with_term(node));
+    tokio::join!(run_until_resignation(node, term, &mount, fence), term.jobs.end_with_term(node));
 
     // What the service wrote as it stopped spares its successor a recovery, and this copy a refill.
     if node.plan().mount {
         let _ = timeout(node.run.timing.expiry, node.replicated(term)).await;
     }
-    threads::blocking(|| drop(mount)).await;
+    // The watchdog comes first, because it keeps the mount busy.
+    threads::blocking(|| drop((watchdog, mount))).await;
 }
 
-async fn run_until_resignation(node: &Node, term: &Term, fence: &Fence) {
+async fn run_until_resignation(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>, fence: &Fence) {
     while let Some(plan) = node.unless(resigns, node.until(|plan| plan.serve || plan.pause)).await {
         if !term.is_mounted() {
             // Nothing watches the mount between two runs.
             report(node, Failure::Other(until_unmounted(node, term).await));
         } else if plan.pause {
             sit_out_pause(node, term).await;
-        } else if let Err(failure) = run_once(node, term, fence).await {
+        } else if let Err(failure) = run_once(node, term, mount, fence).await {
             report(node, failure);
         }
     }
@@ -100,7 +92,6 @@ fn report(node: &Node, failure: Failure) {
     }
 }
 
-/// The watchdog comes first, because it keeps the mount busy until it is dropped.
 async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<MountWatchdog>, Mount)> {
     let name = mount_name(&node.record().context("the record is unknown")?);
     let on_sync = syncs::holder(node.clone(), term.clone());
@@ -108,8 +99,10 @@ async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<Mou
     let term = term.clone();
 
     threads::blocking(move || {
-        let user = node.config.user.as_ref();
-        let mount = mount_point::mount(term.source.clone(), &node.run.mount, &name, user, on_sync)?;
+        let layout = &node.run.layout;
+        let user = node.config.user.as_ref().filter(|_| !layout.has_directories());
+        let mount = mount_point::mount(term.source.clone(), &layout.mount, &name, user, on_sync)?;
+        mount_point::show_directories(&mount, layout, &node.copy.path().join(DATA))?;
         term.mount.get_or_init(|| mount.watch());
         if let Some(error) = mount.watch().blind_because() {
             tracing::warn!(%error, "cannot watch for writes below the mount: raise the limits in fs.inotify");
@@ -123,20 +116,33 @@ async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<Mou
     .await
 }
 
-async fn run_once(node: &Node, term: &Term, fence: &Fence) -> Result<(), Failure> {
-    let Some(free) = node.unless(stops_service, listening::ports_are_free(&node.run)).await else {
+/// Why the service would not get exactly the group's files. It blocks.
+fn obstacle_in_files(node: &Node, mount: &Mount) -> Option<String> {
+    let layout = &node.run.layout;
+    let data = node.copy.path().join(DATA);
+
+    // An operator may have added a directory during a pause.
+    let not_shown =
+        || mount_point::show_directories(mount, layout, &data).err().map(|error| format!("{error:#}"));
+    layout.mismatch(&data).or_else(not_shown).or_else(|| bare::obstacle(layout))
+}
+
+async fn run_once(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>, fence: &Fence) -> Result<(), Failure> {
+    let Some(free) = node.unless(stops_service, listening::ports_are_free(node)).await else {
         return Ok(());
     };
     free.map_err(Failure::Other)?;
 
-    let mount = node.run.mount.clone();
-    if let Some(obstacle) = threads::blocking(move || bare::obstacle(&mount)).await {
+    let inspector = node.clone();
+    let mount = mount.clone();
+    if let Some(obstacle) = threads::blocking(move || obstacle_in_files(&inspector, &mount)).await {
         return Err(Failure::Other(anyhow!("the service was not started, because {obstacle}")));
     }
 
     node.update(Machine::service_starts);
     let mut deadlines = fence.deadline.subscribe();
-    let service = Arc::new(start(node, term, fence).await.map_err(Failure::Other)?);
+    let (service, reports) = start::start(node, term, fence).await.map_err(Failure::Other)?;
+    let service = Arc::new(service);
     tracing::info!(pid = service.child.pid(), "the service has started");
     let rearm = async {
         while deadlines.changed().await.is_ok() {
@@ -146,7 +152,7 @@ async fn run_once(node: &Node, term: &Term, fence: &Fence) -> Result<(), Failure
     };
     let run = async {
         *term.service.lock() = Some(service.clone());
-        let ended = node.unless(stops_service, until_failure(node, term, &service)).await;
+        let ended = node.unless(stops_service, until_failure(node, term, &service, reports)).await;
         *term.service.lock() = None;
         stop(node, term, &service).await;
         ended.unwrap_or(Ok(()))
@@ -157,74 +163,62 @@ async fn run_once(node: &Node, term: &Term, fence: &Fence) -> Result<(), Failure
     }
 }
 
-fn environment(node: &Node, term: &Term) -> Vec<(String, String)> {
-    vec![("STANDBY_ID".into(), node.config.id.to_string()), ("STANDBY_EPOCH".into(), term.epoch.to_string())]
-}
-
-async fn start(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<Service> {
-    let mut spec = runner::command::spec(&node.run.command, LOCK_VARIABLE)
-        .grace(node.run.timing.grace)
-        .stop_grace(node.run.stop_grace)
-        .without_ambient_capabilities()
-        .kill_runner_if_stuck();
-    for (key, value) in environment(node, term) {
-        spec = spec.env(key, value);
-    }
-    // A working directory that was entered before the mount would still be the bare one below it.
-    if let Some(directory) = std::env::current_dir().ok().filter(|own| own.starts_with(&node.run.mount)) {
-        spec = spec.directory(directory);
-    }
-    if let Some(user) = &node.config.user {
-        spec = spec.user(user.clone());
-    }
-    if let Some(limit) = node.open_files {
-        spec = spec.open_files(limit);
-    }
-    if let Some(lock) = &fence.lock {
-        spec = spec.unlock_last(lock.try_clone()?);
-    }
-    let deadline = Boottime::BOOT + *fence.deadline.borrow();
-    let child = spec.spawn(deadline).await.map_err(|error| anyhow!("the service did not start: {error}"))?;
-    Ok(Service {
-        child,
-        traffic: Traffic::default(),
-        refuses: false.into(),
-        readiness: Readiness::default(),
-        gaps: Default::default(),
-        over: CancellationToken::new(),
-    })
-}
-
-async fn until_failure(node: &Node, term: &Term, service: &Service) -> Result<(), Failure> {
-    let checks = runner::health::until_unhealthy(
-        node.health.subscribe(),
-        environment(node, term),
-        node.config.user.clone(),
-        |passes| service.readiness.checked(passes),
-    );
+async fn until_failure(
+    node: &Arc<Node>,
+    term: &Term,
+    service: &Service,
+    reports: Option<pipe::Receiver>,
+) -> Result<(), Failure> {
     tokio::select! {
-        exit = service.child.wait() => {
-            if exit.why == Why::DeadlineReached {
-                node.update(|machine| machine.resign(Resignation::LeaseLost));
-                return Ok(());
-            }
-            Err(Failure::Exited(match exit.succeeded(Duration::ZERO) {
-                Ok(()) => anyhow!("the service exited with code 0: it must stay in the foreground"),
-                Err(how) => anyhow!("the service {how}: its output is in the runner's log"),
-            }))
-        }
-        () = checks => Err(Failure::Other(anyhow!("the service failed its health check: the runner's log says how"))),
+        ended = until_exit(node, service, reports) => ended,
+        error = until_unhealthy(node, term, service) => Err(Failure::Other(error)),
         error = until_unmounted(node, term) => Err(Failure::Other(error)),
-        never = watch_start(node, &service.readiness) => match never {},
-        never = listening::watch(node, &service.readiness) => match never {},
+        never = watch_start(node, service) => match never {},
+        never = listening::watch(node, service) => match never {},
         never = unprotected::watch(node, service) => match never {},
     }
 }
 
+async fn until_exit(
+    node: &Arc<Node>,
+    service: &Service,
+    reports: Option<pipe::Receiver>,
+) -> Result<(), Failure> {
+    let reason = start::follow(node, service, reports).await.map_err(Failure::Other)?;
+    let exit = service.child.wait().await;
+    if exit.why == Why::DeadlineReached {
+        node.update(|machine| machine.resign(Resignation::LeaseLost));
+        return Ok(());
+    }
+
+    Err(Failure::Exited(match (reason, exit.succeeded(Duration::ZERO)) {
+        (Some(reason), _) => anyhow!(reason),
+        (None, Ok(())) => anyhow!("the service exited with code 0: it must stay in the foreground"),
+        (None, Err(how)) => anyhow!("the service {how}: its output is in the runner's log"),
+    }))
+}
+
+async fn until_unhealthy(node: &Node, term: &Term, service: &Service) -> anyhow::Error {
+    let limit = node.health.borrow().start.max(START_TIMEOUT);
+    if timeout(limit, service.until_started()).await.is_err() {
+        return anyhow!(
+            "the service has not started within {} s: find out why, or raise --check-start",
+            limit.as_secs()
+        );
+    }
+
+    let environment = start::environment(node, term);
+    let checked = |passes| service.readiness.checked(passes);
+    runner::health::until_unhealthy(node.health.subscribe(), environment, node.config.user.clone(), checked)
+        .await;
+    anyhow!("the service failed its health check: the runner's log says how")
+}
+
 /// Tells the state machine when the service has begun to work.
-async fn watch_start(node: &Node, readiness: &Readiness) -> Infallible {
+async fn watch_start(node: &Node, service: &Service) -> Infallible {
+    let readiness = &service.readiness;
     let looked = async {
-        listening::until_listening(&node.run.ports).await;
+        listening::until_listening(service).await;
         readiness.listens();
         std::future::pending().await
     };
@@ -245,7 +239,9 @@ async fn until_unmounted(node: &Node, term: &Term) -> anyhow::Error {
     }
     node.update(|machine| machine.resign(Resignation::DiskFailed));
 
-    let mount = node.run.mount.display();
+    let places: Vec<String> =
+        node.run.layout.places().iter().map(|place| place.display().to_string()).collect();
+    let mount = places.join(" or ");
     if term.mount.get().is_some_and(|watch| watch.is_bypassed()) {
         anyhow!(
             "a process has written to the bare directory below {mount}, which is in no copy: stop that process"

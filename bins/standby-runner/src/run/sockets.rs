@@ -19,6 +19,11 @@ pub(super) fn listeners() -> Vec<Socket> {
     read(["/proc/net/tcp", "/proc/net/tcp6"], TCP_LISTENING)
 }
 
+/// The listeners in the network namespace of a process.
+pub(super) fn listeners_beside(pid: i32) -> Vec<Socket> {
+    read([&format!("/proc/{pid}/net/tcp"), &format!("/proc/{pid}/net/tcp6")], TCP_LISTENING)
+}
+
 /// UDP sockets whose port was chosen on purpose. Those of a client, as for DNS, get one from the kernel's range.
 pub(super) fn udp_servers() -> Vec<Socket> {
     let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();

@@ -1,17 +1,22 @@
 //! What exists only while this machine is the primary.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::fd::OwnedFd;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use mirror::{Journal, MountWatch, Source};
 use parking_lot::Mutex;
+use redirect::Attachment;
 use standby::{Hello, Id, LinkId};
 use supervise::Child;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::entrances::Entrance;
 use super::gaps::Gap;
 use super::link::Link;
+use super::processes::Processes;
 use super::readiness::Readiness;
 use super::traffic::Traffic;
 use crate::protocol::{Answer, Details, ServiceState, StandbyDetails};
@@ -35,6 +40,14 @@ pub(super) struct Term {
     pub(super) verify: mpsc::Sender<VerifyRequest>,
 }
 
+/// What ties the service to the lease.
+pub(super) struct Fence {
+    /// When the guard kills it.
+    pub(super) deadline: watch::Sender<Duration>,
+    /// The lease itself, if it is a kernel lock.
+    pub(super) lock: Option<OwnedFd>,
+}
+
 /// The commands of `exec` that run on the mount of one term.
 #[derive(Default)]
 pub(super) struct Jobs {
@@ -46,6 +59,11 @@ pub(super) struct Jobs {
 /// One run of the service.
 pub(super) struct Service {
     pub(super) child: Child,
+    pub(super) processes: Processes,
+    /// One for each port, once all units or containers have started.
+    pub(super) entrances: watch::Sender<Option<Arc<[Entrance]>>>,
+    /// Let it bind the ports that it keeps.
+    pub(super) _attachments: Vec<Attachment>,
     pub(super) traffic: Traffic,
     /// The last attempt to connect to it has failed.
     pub(super) refuses: Mutex<bool>,
@@ -54,6 +72,20 @@ pub(super) struct Service {
     pub(super) gaps: Mutex<BTreeSet<Gap>>,
     /// Ends its connections.
     pub(super) over: CancellationToken,
+}
+
+impl Service {
+    /// Waits until all units or containers have started.
+    pub(super) async fn until_started(&self) -> Arc<[Entrance]> {
+        let mut entrances = self.entrances.subscribe();
+        let entrances = entrances.wait_for(Option::is_some).await.expect("the sender is ours");
+        entrances.clone().unwrap_or_default()
+    }
+
+    /// `index` is a place among the ports.
+    pub(super) fn entrance(&self, index: usize) -> Option<Entrance> {
+        self.entrances.borrow().as_ref()?.get(index).cloned()
+    }
 }
 
 impl Term {

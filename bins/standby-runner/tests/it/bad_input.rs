@@ -115,3 +115,41 @@ async fn a_service_that_never_starts_is_named_and_tried_again() {
     group.dir.write("fixed", "");
     assert_eq!(group.ask(1, "put a 1").await, "ok");
 }
+
+#[tokio::test]
+async fn settings_that_cannot_work_together_are_explained() {
+    let group = Group::new();
+    for (flags, why) in [
+        ("--mount m --port 80 -- true", "only a `unit` or a `compose` project can keep its port 80"),
+        (
+            "--mount m --port :80=10.0.0.1:81 --client-address real -- true",
+            "only for a service on a loopback address",
+        ),
+        ("--mount m --dir /srv/a --unit a", "`directories` takes its place"),
+        ("--dir /srv/a --dir /srv/a/b --unit a", "/srv/a/b is a part of /srv/a"),
+    ] {
+        let (code, said) =
+            group.call(&format!("run -t --state-dir s --advertise 127.0.0.1:7160 {flags}")).await;
+        assert!(code != 0 && said.contains(why), "{flags}: {said}");
+    }
+}
+
+#[tokio::test]
+async fn init_copies_each_directory_under_its_whole_path() {
+    let mut group = Group::new();
+    let seed = group.dir.join("seed");
+    let file = group.dir.write("seed/a", "1");
+    let init =
+        |flags: &str| format!("init --state-dir state0 --dir {} {flags}", seed.display()).trim().to_owned();
+
+    group.says(&init("--dir /no/such"), 1, "cannot copy /no/such").await;
+    group.says(&format!("init --state-dir state0 --dir {}", file.display()), 1, "name its directory").await;
+    group.says(&init("--from seed"), 1, "leave out --from").await;
+    group.done(&init("")).await;
+    assert_eq!(snapshot(&group.data(0).join(seed.strip_prefix("/").unwrap())), snapshot(&seed));
+
+    // A backup has the same form as a copy.
+    group.id = "restored";
+    group.done(&init("--from state0/data").replace("state0 ", "state1 ")).await;
+    assert_eq!(snapshot(&group.data(1)), snapshot(&group.data(0)));
+}

@@ -62,6 +62,21 @@ time.sleep(600)"
 }
 
 #[tokio::test]
+async fn a_file_that_is_open_only_for_a_moment_is_named_too() {
+    needs_fuse!();
+    let mut group = Group::new();
+    for directory in ["settings", "strangers"] {
+        fs::create_dir(group.dir.join(directory)).unwrap();
+    }
+    group.service = format!("while sleep 1; do echo >settings/rules; done & {}", group.service);
+    let group = group.up().await;
+
+    group.dir.write("strangers/file", "");
+    let (code, said) = group.status("/settings, which no standby gets").await;
+    assert!(code == 0 && !said.contains("strangers"), "{said}");
+}
+
+#[tokio::test]
 async fn only_paths_and_ports_can_be_ignored() {
     let mut group = Group::new();
     group.flags = vec!["--ignore-unprotected", "uploads"];

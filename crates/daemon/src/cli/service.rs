@@ -257,6 +257,10 @@ impl Service {
         let values = written::values(program, &request.root, flags);
         let written = written::folders(program, &values);
         self.check_job(program, flags, &values)?;
+        let manages = program.unit.manages_with.iter().any(|key| values.is_set(Key(key)));
+        if manages && request.user.is_some() && !program.unit.mounts {
+            return Err(Failure::usage("only root can run units or containers: leave out --user"));
+        }
         let options = UnitOptions {
             name: request.name.as_ref().map_or(String::new(), |_| self.name.clone()),
             executable,
@@ -265,6 +269,7 @@ impl Service {
             state_dir: state_dir(program, &values),
             writable: shared_folders(program, &values)?.into_iter().chain(written.iter().cloned()).collect(),
             user: request.user.clone().filter(|_| !program.unit.mounts),
+            manages,
             stop_within: stop_within(program, &values),
             systemd: if self.live { self.systemd_version().unwrap_or_default() } else { 0 },
         };
@@ -274,7 +279,8 @@ impl Service {
         std::fs::create_dir_all(folder)
             .and_then(|()| std::fs::write(&self.unit, text))
             .map_err(|error| self.refused("written", &error))?;
-        let advice = written::advice(&written, request.user.as_deref()) + &written::hidden(program, &values);
+        let hidden = if manages { String::new() } else { written::hidden(program, &values) };
+        let advice = written::advice(&written, request.user.as_deref()) + &hidden;
         let mut report = format!("{} written\n{advice}", self.unit.display());
         if self.live {
             self.systemctl(&["daemon-reload"])?;
@@ -317,7 +323,7 @@ impl Service {
         let paths = std::iter::once(options.executable.as_str())
             .chain(options.config.as_deref())
             .chain(options.flags.iter().filter_map(|flag| Some(flag.split_once('=')?.1)));
-        for path in paths.filter(|_| self.live) {
+        for path in paths.filter(|_| self.live && !options.manages) {
             if let Some(top) = hidden_top(program, Path::new(path)) {
                 return Err(Failure::running(format!(
                     "{path}: the service would not see it, because {top} is hidden by the unit's sandbox; \

@@ -198,6 +198,8 @@ pub struct Unit {
     /// Whether it mounts a file system for the host. It then runs as root and sees the host's files, and `--user`
     /// is a setting of its own.
     pub mounts: bool,
+    /// Keys of settings with which it manages other units or containers. If one is set, it runs as root.
+    pub manages_with: &'static [&'static str],
     /// Units that start before it and stop after it, if the host has them.
     pub after: &'static [&'static str],
     /// Extra lines for the `[Service]` section. They replace default lines with the same name.
@@ -220,6 +222,7 @@ impl Unit {
         state_flag: None,
         low_ports: false,
         mounts: false,
+        manages_with: &[],
         after: &[],
         extra: &[],
         stop_after: &[],

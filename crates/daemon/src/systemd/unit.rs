@@ -21,6 +21,8 @@ pub struct UnitOptions {
     pub writable: Vec<PathBuf>,
     /// An existing user to run as, instead of a dynamic user.
     pub user: Option<String>,
+    /// The daemon manages other units or containers, which takes root.
+    pub manages: bool,
     /// The version of the systemd that will read the unit; 0 for any.
     pub systemd: u32,
     /// The maximum duration of the daemon's graceful shutdown.
@@ -77,6 +79,8 @@ CapabilityBoundingSet=CAP_CHOWN CAP_DAC_OVERRIDE CAP_FOWNER CAP_FSETID
 CapabilityBoundingSet=CAP_SETUID CAP_SETGID CAP_KILL
 CapabilityBoundingSet=CAP_NET_BIND_SERVICE
 CapabilityBoundingSet=CAP_SYS_PTRACE
+# The service keeps its port by BPF programs, and sees its clients' addresses by routing rules.
+CapabilityBoundingSet=CAP_NET_ADMIN
 # The data may have device files and file capabilities, which each copy must be able to create.
 CapabilityBoundingSet=CAP_MKNOD CAP_SETFCAP
 # sshd, Postfix and Dovecot confine their own processes, and sshd records each login.
@@ -90,11 +94,26 @@ DeviceAllow=/dev/fuse rw
 DeviceAllow=char-* m
 DeviceAllow=block-* m
 RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK
+# It connects to a container from inside the container's network.
+RestrictNamespaces=net
+RestrictRealtime=yes
+LockPersonality=yes
+SystemCallArchitectures=native
+SystemCallFilter=@system-service mount umount2 open_tree move_mount chroot bpf fanotify_init fanotify_mark
+SystemCallErrorNumber=EPERM
+";
+
+/// The same for a daemon that only manages units or containers.
+const MANAGER_SANDBOX: &str = "\
+# It runs as root, because it writes drop-ins, calls systemctl and docker, and kills a cgroup.
+CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_KILL
+NoNewPrivileges=yes
+RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK
 RestrictNamespaces=yes
 RestrictRealtime=yes
 LockPersonality=yes
 SystemCallArchitectures=native
-SystemCallFilter=@system-service mount umount2 open_tree move_mount chroot
+SystemCallFilter=@system-service
 SystemCallErrorNumber=EPERM
 ";
 
@@ -161,13 +180,17 @@ pub fn unit_text(program: &Program, options: &UnitOptions) -> Result<String, Str
         // Use the shell's built-in kill: minimal systems lack the package with the binary.
         _ => "Type=notify\nExecReload=/bin/sh -c 'kill -HUP $MAINPID'",
     };
+    let is_root = program.unit.mounts || options.manages;
     let refresh = match options.systemd {
-        0 | KNOWS_REFRESH.. if !program.unit.mounts => "RefreshOnReload=credentials\n",
+        0 | KNOWS_REFRESH.. if !is_root => "RefreshOnReload=credentials\n",
         _ => "",
     };
-    let (identity, sandbox) = match program.unit.mounts {
-        true => (String::new(), MOUNT_SANDBOX.to_owned()),
-        false => (identity(name, options), sandbox(program, name, options)),
+    let (identity, sandbox) = match (program.unit.mounts, options.manages) {
+        (true, _) => (close_fences(options), MOUNT_SANDBOX.to_owned()),
+        (false, true) => {
+            (close_fences(options), format!("{}{MANAGER_SANDBOX}", load_credentials(program, name)))
+        }
+        (false, false) => (identity(name, options), sandbox(program, name, options)),
     };
     let after: String = program.unit.after.iter().map(|unit| format!(" {unit}")).collect();
     let extra: String = program.unit.extra.iter().map(|line| format!("{line}\n")).collect();
@@ -199,6 +222,22 @@ LimitNOFILE=1048576
     Ok(format!("{}{extra}\n[Install]\nWantedBy=multi-user.target\n", without(&text, program.unit.extra)))
 }
 
+/// Units and containers are outside this unit, so systemd would leave them running when it kills the rest.
+fn close_fences(options: &UnitOptions) -> String {
+    format!(
+        "# Ends the units or containers of a runner that was killed.\nExecStopPost=-{} close-fences\n",
+        quoted(&options.executable, false)
+    )
+}
+
+fn load_credentials(program: &Program, name: &str) -> String {
+    let lines: String =
+        credentials(program).map(|id| format!("LoadCredential={}.{id}\n", program.name)).collect();
+    format!(
+        "# Optional secrets from /etc/credstore. The running service finds them in /run/credentials/{name}.service.\n{lines}"
+    )
+}
+
 /// The user of an unprivileged daemon, and the directory that it owns.
 fn identity(name: &str, options: &UnitOptions) -> String {
     let user = match &options.user {
@@ -211,8 +250,7 @@ fn identity(name: &str, options: &UnitOptions) -> String {
 /// What an unprivileged daemon may do and see.
 fn sandbox(program: &Program, name: &str, options: &UnitOptions) -> String {
     let capability = if program.unit.low_ports { "CAP_NET_BIND_SERVICE" } else { "" };
-    let credentials: String =
-        credentials(program).map(|id| format!("LoadCredential={}.{id}\n", program.name)).collect();
+    let credentials = load_credentials(program, name);
     // Everything else is read-only for the service.
     let writable = options.state_dir.iter().chain(&options.writable);
     let writable: String = writable
@@ -221,7 +259,6 @@ fn sandbox(program: &Program, name: &str, options: &UnitOptions) -> String {
     format!(
         "AmbientCapabilities={capability}
 CapabilityBoundingSet={capability}
-# Optional secrets from /etc/credstore. The running service finds them in /run/credentials/{name}.service.
 {credentials}{SANDBOX}{writable}"
     )
 }

@@ -1,0 +1,35 @@
+//! What needs neither systemd nor Docker. `crates/deployed/tests/installed` has the rest.
+
+use testkit::TempDir;
+
+use crate::harness::{Setup, call, folder_lock, status};
+
+#[tokio::test]
+async fn a_container_in_a_shell_line_is_reported_in_the_log_and_in_status() {
+    let dir = TempDir::new();
+    let line = "sleep 600; docker run job";
+    let mut runner = Setup::in_folder(&dir).shell(line).start("runner");
+    runner.logs("may run twice: use the setting `compose`").await;
+    assert!(status(&mut runner).await["warnings"][0].as_str().unwrap().contains("may run twice"));
+
+    let settings = format!("id = 'job'\nlock = '{}'\ncommand = ['sh', '-c', '{line}']", folder_lock(&dir));
+    let settings = dir.write("job.toml", settings);
+    let said = call(&["status", "--config", settings.to_str().unwrap()], "").await;
+    assert!(said.status.success() && String::from_utf8_lossy(&said.stderr).contains("may run twice"));
+}
+
+#[tokio::test]
+async fn a_job_is_one_of_command_units_and_project() {
+    for (flags, problem) in [
+        ("--unit a -- true", "take its place"),
+        ("--unit a --compose b.yml", "either `unit` or `compose`"),
+        ("--unit a --stdin json", "cannot get messages"),
+    ] {
+        let line = format!("run -t --id job {flags}");
+        let said = call(&line.split(' ').collect::<Vec<_>>(), "").await;
+        assert!(
+            !said.status.success() && String::from_utf8_lossy(&said.stderr).contains(problem),
+            "{flags}: {said:?}"
+        );
+    }
+}

@@ -1,0 +1,53 @@
+//! Runs a service as it is installed: as systemd units, or in containers.
+//!
+//! systemd and Docker start a service's processes themselves, out of a guard's reach. So the runner owns a **slice**,
+//! a cgroup that they put those processes into, and a **permit**, a file without which they cannot start them. The
+//! guard's [fence](supervise::Fence) removes the permit and kills the slice. The guard's child is a **driver**: this
+//! program, started again, which asks the manager to start the service, watches it, and stops it at SIGTERM.
+//!
+//! A runner first makes a [`Plan`], which changes nothing on the machine, and then [installs](Plan::install) it.
+//! `docs/design/installed.md` has the reasons.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | `plan`, `managed` | chooses how a service is fenced; keeps it ready to start |
+//! | `recognise` | finds `docker` and `systemctl` in a command |
+//! | `slice`, `requirements` | the slice and its permit; what they need of the machine |
+//! | `driver`, `report` | the guard's child, and what it tells the runner |
+//! | `manager`, `systemd`, `compose`, `docker`, `tool` | the managers, through their command lines |
+
+#![forbid(unsafe_code)]
+
+mod compose;
+mod docker;
+mod driver;
+mod managed;
+mod manager;
+mod plan;
+mod recognise;
+mod report;
+mod requirements;
+mod slice;
+mod systemd;
+mod tool;
+
+pub use managed::{Findings, Inspector, Launch, Managed};
+pub use plan::{Options, Plan, Service, job_launch};
+pub use report::{ContainerPort, PublishedPort, Report, Started};
+
+/// The argument with which a runner's unit calls the program after the runner has ended.
+const CLOSE_FENCES: &str = "close-fences";
+
+/// Call it in `main`, after [`supervise::enter`]. It never returns in a process that was started as a driver, or to
+/// close the fences of runners that have died.
+pub fn enter() {
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    match &arguments[..] {
+        [role, task] if role == driver::ROLE => std::process::exit(driver::run(task)),
+        [role] if role == CLOSE_FENCES => {
+            slice::close_abandoned();
+            std::process::exit(0);
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,115 @@
+//! A service that is ready to be started on this machine, any number of times.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use supervise::Fence;
+
+use crate::compose::{Definition, Project};
+use crate::slice::{Claim, Slice};
+use crate::systemd::Units;
+
+/// What a guard starts, and how it ends the service.
+#[derive(Clone, Debug, Default)]
+pub struct Launch {
+    /// The child's command line.
+    pub words: Vec<String>,
+    /// For [`supervise::Spec::fence`].
+    pub fence: Fence,
+    /// The child is a driver of units or containers. It must run as root, reads no input, and writes
+    /// [reports](crate::Report) to its standard output.
+    pub is_driver: bool,
+}
+
+/// The result of [`crate::Plan::install`]. While it exists, no other runner on this machine gets its slice.
+#[derive(Debug)]
+pub struct Managed {
+    /// How to start it.
+    pub launch: Launch,
+    /// Why the service might run twice, and what to do about that.
+    pub warnings: Vec<String>,
+    pub(crate) claim: Option<Claim>,
+    pub(crate) parts: Parts,
+}
+
+/// What can be checked while the service does not run.
+#[derive(Clone, Debug)]
+pub(crate) enum Parts {
+    None,
+    Units(Slice, Units),
+    Project(Project),
+}
+
+impl Managed {
+    /// The cgroup of the service's processes, if they are not the guard's descendants.
+    pub fn cgroup(&self) -> Option<PathBuf> {
+        self.claim.as_ref().map(|claim| claim.slice.cgroup())
+    }
+
+    /// `None` for a command, whose runner knows as much about it as there is to know.
+    pub fn inspector(&self) -> Option<Inspector> {
+        match self.parts {
+            Parts::None => None,
+            _ => Some(Inspector { parts: self.parts.clone(), last_read: None }),
+        }
+    }
+}
+
+/// What an inspection has found.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// Why the service could not start here, and what to do.
+    pub obstacle: Option<String>,
+    /// The ids of the users that its units run as.
+    pub users: BTreeMap<String, u32>,
+    /// Containers of the project that someone had started beside the runner. They have been stopped.
+    pub stopped_strays: Vec<String>,
+}
+
+/// Looks after the units or the project of a service, on every machine.
+#[derive(Debug)]
+pub struct Inspector {
+    parts: Parts,
+    /// Reading a project takes a second, so it is read again only when its files have changed.
+    last_read: Option<(Vec<Option<SystemTime>>, Definition)>,
+}
+
+impl Inspector {
+    /// Blocks while it asks systemd or Docker. `locate` tells where this machine has a file of the service now.
+    pub fn inspect(&mut self, locate: &dyn Fn(&Path) -> PathBuf) -> Findings {
+        let mut findings = Findings::default();
+        let inspected = match self.parts.clone() {
+            Parts::None => Ok(()),
+            Parts::Units(slice, units) => units.inspect(&slice, locate).map(|users| findings.users = users),
+            Parts::Project(project) => self.inspect_project(&project, locate, &mut findings),
+        };
+
+        findings.obstacle = inspected.err().map(|error| format!("{error:#}"));
+        findings
+    }
+
+    fn inspect_project(
+        &mut self,
+        project: &Project,
+        locate: &dyn Fn(&Path) -> PathBuf,
+        findings: &mut Findings,
+    ) -> anyhow::Result<()> {
+        let located = project.located(locate);
+        let definition = self.read(&located)?;
+
+        findings.stopped_strays = project.stop_strays(&project.name(&located, definition))?;
+        project.check_images(definition)
+    }
+
+    fn read(&mut self, project: &Project) -> anyhow::Result<&Definition> {
+        let modified = |file: &PathBuf| file.metadata().and_then(|file| file.modified()).ok();
+        let times: Vec<_> = project.sources().iter().map(modified).collect();
+
+        let current = match self.last_read.take() {
+            Some((known, definition)) if known == times => definition,
+            _ => project.read()?,
+        };
+        Ok(&self.last_read.insert((times, current)).1)
+    }
+}

@@ -1,0 +1,41 @@
+//! What a driver needs of systemd and of compose.
+
+use crate::report::Started;
+
+/// The variables that the runners give a command. Units and containers get them too.
+const VARIABLES: [&str; 5] =
+    ["STANDBY_ID", "STANDBY_EPOCH", "GONE_ID", "GONE_FENCING_TOKEN", "GONE_EXPIRY_MS"];
+
+/// Runs the parts of one service.
+pub(crate) trait Manager {
+    fn start(&mut self) -> anyhow::Result<()>;
+
+    fn progress(&mut self) -> anyhow::Result<Progress>;
+
+    /// Stops all parts in their order. Whatever is left afterwards is killed by the guard.
+    fn stop(&mut self);
+
+    /// Runs the service's own reload command. False if it has none.
+    fn reload(&mut self) -> bool;
+}
+
+/// The state of a service as a whole.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    /// A part is starting, stopping or restarting.
+    Changing,
+    Running {
+        main_pids: Vec<i32>,
+        started: Started,
+    },
+    /// A part has failed or ended, so the whole has.
+    Ended {
+        code: i32,
+        reason: String,
+    },
+}
+
+/// Those of the runner's variables that this driver has got.
+pub(crate) fn runner_variables() -> Vec<(&'static str, String)> {
+    VARIABLES.into_iter().filter_map(|name| Some((name, std::env::var(name).ok()?))).collect()
+}

@@ -1,0 +1,389 @@
+//! Chooses how a service is fenced, from what it is and what this machine can do.
+//!
+//! The settings `unit` and `compose` get a slice, or are refused. A command that has always worked is never refused:
+//! it gets a slice if that is possible, and otherwise a stop command and a warning.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use anyhow::ensure;
+use daemon::Failure;
+use supervise::Fence;
+
+use crate::compose::{Definition, Deployment, Project};
+use crate::docker::{self, CgroupDriver, LABEL};
+use crate::driver::Task;
+use crate::managed::{Launch, Managed, Parts};
+use crate::recognise::{HiddenCall, Recognised, hidden_call, recognise};
+use crate::requirements;
+use crate::slice::Slice;
+use crate::systemd::{self, Units};
+use crate::tool::Tool;
+
+/// Options of `compose up` with which it would return while the containers run.
+const DETACHING: [&str; 3] = ["-d", "--detach", "--wait"];
+const LARGEST_SCRIPT: u64 = 256 << 10;
+
+/// What a runner runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Service {
+    /// A program with its arguments.
+    Command(Vec<String>),
+    /// systemd units.
+    Units(Vec<String>),
+    /// The project of a compose file.
+    Compose(PathBuf),
+}
+
+impl Service {
+    /// The warning about a command that calls Docker or systemd where no runner can fence that, as in a script.
+    pub fn hidden_call_warning(&self) -> Option<String> {
+        let Self::Command(words) = self else { return None };
+        if recognise(words).is_some() {
+            return None;
+        }
+
+        let scripts = words.iter().take(2).filter_map(|word| read_script(Path::new(word)));
+        let call = std::iter::once(words.join(" ")).chain(scripts).find_map(|text| hidden_call(&text))?;
+        let (what, advice) = match call {
+            HiddenCall::Docker => {
+                ("a container", "use the setting `compose`, or make `docker run` itself the command")
+            }
+            HiddenCall::Systemctl => ("a unit", "use the setting `unit`"),
+        };
+        Some(format!(
+            "the command seems to start {what}, which the runner cannot stop, and so may run twice: {advice}"
+        ))
+    }
+}
+
+fn read_script(path: &Path) -> Option<String> {
+    // Reading a pipe or a device could block.
+    let text = path.is_file().then(|| text_file::read(path, LARGEST_SCRIPT).ok())??;
+    (text.starts_with("#!") || path.extension().is_some_and(|extension| extension == "sh")).then_some(text)
+}
+
+/// What a plan needs to know about the runner.
+#[derive(Debug, Default)]
+pub struct Options<'a> {
+    /// One word for the daemon, such as `standby`.
+    pub owner: &'a str,
+    /// The id of the group or the job.
+    pub id: &'a str,
+    /// The ports at which the runner listens in place of the service.
+    pub kept_ports: Vec<u16>,
+    /// A command is to run as another user than the runner.
+    pub changes_user: bool,
+    /// The directories that this machine may get only from other machines.
+    pub mirrored: Vec<PathBuf>,
+}
+
+/// How a service will be run. Making a plan changes nothing.
+#[derive(Debug)]
+pub struct Plan {
+    method: Method,
+    warnings: Vec<String>,
+    /// Those of the kept ports that lead into a container.
+    published_ports: Vec<u16>,
+}
+
+#[derive(Debug)]
+enum Method {
+    /// The command runs without a slice.
+    Direct(Launch),
+    Container {
+        slice: Slice,
+        docker: Tool,
+        arguments: Vec<String>,
+        cgroup_driver: CgroupDriver,
+    },
+    /// `directory` gets the drop-ins.
+    Units {
+        slice: Slice,
+        units: Units,
+        directory: &'static str,
+    },
+    /// With the arguments of the operator's own `compose up`, if that is the command.
+    Project {
+        slice: Slice,
+        deployment: Deployment,
+        up_arguments: Option<Vec<String>>,
+    },
+}
+
+impl Plan {
+    /// Blocks while it asks systemd or Docker.
+    ///
+    /// # Errors
+    /// What this machine lacks for the setting `unit` or `compose`.
+    pub fn new(service: &Service, options: &Options<'_>) -> anyhow::Result<Self> {
+        match service {
+            Service::Command(words) => Ok(Self::of_command(service, words, options)),
+            Service::Units(names) => {
+                Self::of_units(names, systemd::PERMANENT, options).map_err(refusal("unit"))
+            }
+            Service::Compose(file) => Self::of_compose_file(file, options),
+        }
+    }
+
+    fn of(method: Method) -> Self {
+        Self { method, warnings: Vec::new(), published_ports: Vec::new() }
+    }
+
+    fn of_units(names: &[String], directory: &'static str, options: &Options<'_>) -> anyhow::Result<Self> {
+        requirements::of_units()?;
+        let slice = Slice::new(options.owner, options.id)?;
+        let units = Units::find(names)?;
+
+        let warnings = units.warnings()?;
+        Ok(Self { warnings, ..Self::of(Method::Units { slice, units, directory }) })
+    }
+
+    fn of_compose_file(file: &Path, options: &Options<'_>) -> anyhow::Result<Self> {
+        let refuse = refusal("compose");
+        requirements::of_slice().map_err(&refuse)?;
+        let slice = Slice::new(options.owner, options.id).map_err(&refuse)?;
+        let project = Project::of_file(file).map_err(&refuse)?;
+
+        let is_mirrored = options.mirrored.iter().any(|directory| file.starts_with(directory));
+        let published_ports =
+            match project.read().and_then(|mut definition| definition.take_ports(&options.kept_ports)) {
+                Ok(taken) => taken.iter().map(|port| port.public).collect(),
+                // This machine's own version may be missing or outdated. Each start reads the file again.
+                Err(_) if is_mirrored => options.kept_ports.clone(),
+                Err(reason) => return Err(refuse(reason)),
+            };
+
+        // No refusal, because the engine may be back when the runner is restarted.
+        let cgroup_driver = docker::check_engine(&project.docker)?;
+        let deployment = Deployment { project, cgroup_driver, kept_ports: options.kept_ports.clone() };
+        Ok(Self { published_ports, ..Self::of(Method::Project { slice, deployment, up_arguments: None }) })
+    }
+
+    fn of_command(service: &Service, words: &[String], options: &Options<'_>) -> Self {
+        let Some(recognised) = recognise(words) else {
+            let launch = Launch { words: words.to_vec(), ..Launch::default() };
+            let warnings = service.hidden_call_warning().into_iter().collect();
+            return Self { warnings, ..Self::of(Method::Direct(launch)) };
+        };
+
+        let recognised = attached(recognised);
+        Self::with_slice(&recognised, options).unwrap_or_else(|reason| {
+            let (manager, setting) = match recognised {
+                Recognised::SystemctlStart { .. } => ("systemd", "unit"),
+                _ => ("Docker", "compose"),
+            };
+            let warning = format!(
+                "the runner can only ask {manager} to stop the service, so it may run twice if that is slow or fails. \
+                 The setting `{setting}` rules that out, but here {reason:#}"
+            );
+            Self { warnings: vec![warning], ..Self::of(Method::Direct(with_stop_command(&recognised))) }
+        })
+    }
+
+    fn with_slice(command: &Recognised, options: &Options<'_>) -> anyhow::Result<Self> {
+        requirements::of_slice()?;
+        let slice = Slice::new(options.owner, options.id)?;
+        let needs_driver = !matches!(command, Recognised::DockerRun { .. });
+        ensure!(
+            !(needs_driver && options.changes_user),
+            "the command does not run as root: leave out --user"
+        );
+
+        let method = match command.clone() {
+            Recognised::SystemctlStart { systemctl, units } => {
+                ensure!(systemctl.0.len() == 1, "systemctl has options for another manager or mode");
+                // An operator who has not asked for drop-ins should not find them after leaving.
+                return Self::of_units(&units, systemd::UNTIL_REBOOT, options);
+            }
+            Recognised::DockerRun { docker, arguments } => {
+                let has_own_cgroup = arguments.iter().any(|word| word.starts_with("--cgroup-parent"));
+                ensure!(!has_own_cgroup, "the command has a --cgroup-parent: remove it");
+                Method::Container { slice, cgroup_driver: docker::check_engine(&docker)?, docker, arguments }
+            }
+            Recognised::ComposeUp { docker, compose, options, arguments } => {
+                let cgroup_driver = docker::check_engine(&docker)?;
+                let project = Project::of_options(docker, compose, options)?;
+                check_named_services(&project.read()?, &arguments)?;
+
+                let deployment = Deployment { project, cgroup_driver, kept_ports: Vec::new() };
+                Method::Project { slice, deployment, up_arguments: Some(arguments) }
+            }
+        };
+        Ok(Self::of(method))
+    }
+
+    /// Whether the compose file publishes this kept port. Otherwise the service binds it on the host.
+    pub fn publishes(&self, port: u16) -> bool {
+        self.published_ports.contains(&port)
+    }
+
+    /// The names of the units or containers that run now.
+    ///
+    /// # Errors
+    /// If systemd or Docker does not tell.
+    pub fn running_parts(&self) -> anyhow::Result<Vec<String>> {
+        match &self.method {
+            Method::Units { units, .. } => units.running(),
+            Method::Project { deployment, .. } => deployment.project.running_strays(),
+            Method::Direct(_) | Method::Container { .. } => Ok(Vec::new()),
+        }
+    }
+
+    /// Claims the slice, writes the drop-ins of units, and stops them if they run. It also logs the warnings.
+    ///
+    /// # Errors
+    /// If another runner has the slice, or systemd refuses.
+    pub fn install(self) -> anyhow::Result<Managed> {
+        let Self { method, warnings, .. } = self;
+        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+
+        let (launch, claim, parts) = match method {
+            Method::Direct(launch) => (launch, None, Parts::None),
+            Method::Container { slice, docker, arguments, cgroup_driver } => {
+                let claim = slice.claim_any()?;
+                let name = claim.slice.name();
+                let run =
+                    labelled_run(&docker, name).with(docker::slice_options(&claim.slice, cgroup_driver));
+
+                let fence = claim.fence(&docker::stop_command(&docker, name))?;
+                (Launch { words: run.with(arguments).0, fence, is_driver: false }, Some(claim), Parts::None)
+            }
+            Method::Units { slice, units, directory } => {
+                let claim = slice.clone().claim()?;
+                let fence = claim.fence(&units.stop_command(&slice))?;
+                units.take_over(directory, &slice)?;
+
+                let words = Task::Units(slice.clone(), units.clone()).command()?;
+                (Launch { words, fence, is_driver: true }, Some(claim), Parts::Units(slice, units))
+            }
+            Method::Project { slice, deployment, up_arguments } => {
+                let claim = slice.claim_any()?;
+                let project = deployment.project.clone();
+                let fence = claim.fence(&docker::stop_command(&project.docker, claim.slice.name()))?;
+
+                let is_driver = up_arguments.is_none();
+                let task = match up_arguments {
+                    Some(arguments) => Task::AttachedProject(claim.slice.clone(), deployment, arguments),
+                    None => Task::Project(claim.slice.clone(), deployment),
+                };
+                (Launch { words: task.command()?, fence, is_driver }, Some(claim), Parts::Project(project))
+            }
+        };
+        Ok(Managed { launch, warnings, claim, parts })
+    }
+}
+
+/// The launch of a job that runs once. What it has Docker or systemd run is stopped if the job is, and otherwise
+/// left running, since a job may well exist to start something.
+pub fn job_launch(words: &[String]) -> Launch {
+    let mut launch = match recognise(words) {
+        Some(command @ Recognised::DockerRun { .. }) => with_stop_command(&command),
+        Some(command) => Launch { words: words.to_vec(), ..with_stop_command(&command) },
+        None => Launch { words: words.to_vec(), ..Launch::default() },
+    };
+    launch.fence.spares_after_exit = true;
+    launch
+}
+
+/// A restart of the runner will not help with these.
+fn refusal(setting: &str) -> impl Fn(anyhow::Error) -> anyhow::Error {
+    move |reason| Failure::configuration(format!("cannot use the setting `{setting}`: {reason:#}")).into()
+}
+
+/// A runner takes the end of its command for the end of the service.
+fn attached(mut command: Recognised) -> Recognised {
+    if let Recognised::ComposeUp { arguments, .. } = &mut command {
+        arguments.retain(|argument| !DETACHING.contains(&argument.as_str()));
+    }
+    command
+}
+
+/// `docker compose config` leaves out a service whose profile only `up SERVICE` would enable.
+fn check_named_services(definition: &Definition, up_arguments: &[String]) -> anyhow::Result<()> {
+    let last_name =
+        up_arguments.last().filter(|word| word.chars().all(|c| c.is_ascii_alphabetic() || "-_".contains(c)));
+    let is_value = up_arguments.iter().rev().nth(1).is_some_and(|option| option == "--pull");
+
+    if let Some(name) = last_name.filter(|name| !name.starts_with('-') && !is_value) {
+        ensure!(
+            definition.has_service(name),
+            "the project has no service {name} by default: add its --profile"
+        );
+    }
+    Ok(())
+}
+
+fn labelled_run(docker: &Tool, label: &str) -> Tool {
+    docker.with(["run", &format!("--label={LABEL}={label}")])
+}
+
+/// Fences a command without a slice, which any user can do.
+fn with_stop_command(command: &Recognised) -> Launch {
+    let (start, stop) = match command {
+        Recognised::DockerRun { docker, arguments } => {
+            let label = format!("{:016x}", rand::random::<u64>());
+            (labelled_run(docker, &label).with(arguments), docker::stop_command(docker, &label))
+        }
+        Recognised::ComposeUp { compose, options, arguments, .. } => {
+            let compose = compose.with(options);
+            (compose.with(["up"]).with(arguments), compose.with(["stop", "-t", "0"]))
+        }
+        Recognised::SystemctlStart { systemctl, units } => {
+            (systemctl.with(["start", "--wait"]).with(units), systemctl.with(["stop"]).with(units))
+        }
+    };
+
+    let fence = Fence { stop_command: stop.0.into_iter().map(OsString::from).collect(), ..Fence::default() };
+    Launch { words: start.0, fence, is_driver: false }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(line: &str) -> Vec<String> {
+        line.split(' ').map(str::to_owned).collect()
+    }
+
+    fn stop_line(launch: &Launch) -> String {
+        launch.fence.stop_command.join(" ".as_ref()).into_string().unwrap()
+    }
+
+    #[test]
+    fn without_a_slice_a_command_stays_attached_and_is_stopped_by_its_own_tool() {
+        for (given, start, stop) in [
+            ("docker compose -f a up -d web", "docker compose -f a up web", "docker compose -f a stop -t 0"),
+            ("systemctl --user start a", "systemctl --user start --wait a", "systemctl --user stop a"),
+        ] {
+            let launch = with_stop_command(&attached(recognise(&words(given)).unwrap()));
+            assert_eq!((launch.words.join(" "), stop_line(&launch)), (start.into(), stop.into()));
+        }
+    }
+
+    #[test]
+    fn a_job_runs_as_it_was_written_and_may_leave_its_service_running() {
+        let launch = job_launch(&words("systemctl restart nginx"));
+        assert_eq!(launch.words, words("systemctl restart nginx"));
+        assert!(launch.fence.spares_after_exit && stop_line(&launch) == "systemctl stop nginx");
+
+        let launch = job_launch(&words("docker -H far run -d web"));
+        let label = launch.words[4].strip_prefix("--label=").unwrap();
+        assert_eq!(launch.words, words(&format!("docker -H far run --label={label} -d web")));
+        assert!(stop_line(&launch).contains(label) && stop_line(&launch).ends_with(" docker -H far"));
+    }
+
+    #[test]
+    fn a_script_that_starts_a_container_gets_a_warning() {
+        let directory = testkit::TempDir::new();
+        let script = directory.write("start", "#!/bin/sh\nexec docker run --rm web\n").display().to_string();
+        let warning = |line: &str| Service::Command(words(line)).hidden_call_warning().unwrap_or_default();
+
+        assert!(
+            warning(&script).contains("`compose`")
+                && warning(&format!("bash {script}")).contains("`compose`")
+        );
+        assert!(warning("sudo systemctl start wiki").contains("`unit`"));
+        assert_eq!((warning("docker run web"), warning("wiki serve")), Default::default());
+    }
+}

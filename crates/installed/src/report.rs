@@ -1,0 +1,50 @@
+//! What a driver tells its runner. Each report is one line of JSON on the driver's standard output.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// One report.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Report {
+    /// All units or containers have started.
+    Started(Started),
+    /// Why the service has ended without being asked to, and where its log is.
+    Ended(String),
+}
+
+/// What the runner has to know about the containers of a service. It is empty for units.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Started {
+    /// Where the ports lead that the runner has taken over.
+    pub ports: Vec<ContainerPort>,
+    /// The ports that Docker still publishes to the network.
+    pub published: Vec<PublishedPort>,
+    /// The directories of the host that a container may write to.
+    pub volumes: Vec<PathBuf>,
+}
+
+/// A port in a container.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContainerPort {
+    /// The number under which the compose file publishes it.
+    pub public: u16,
+    /// Its number in the container.
+    pub port: u16,
+    /// A process in the container's network namespace.
+    pub pid: i32,
+    /// The container's own addresses.
+    pub addresses: Vec<IpAddr>,
+    /// The address that the host has for the container.
+    pub gateway: Option<IpAddr>,
+}
+
+/// A port of the host that leads straight to a container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PublishedPort {
+    /// A TCP port.
+    Tcp(u16),
+    /// A UDP port.
+    Udp(u16),
+}

@@ -1,0 +1,118 @@
+//! The drop-ins and the target that tie units to a runner.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use anyhow::Context;
+
+use crate::slice::Slice;
+
+/// Of two drop-ins with the same option, the one that sorts last wins.
+const DROP_IN: &str = "zz-muster.conf";
+/// The file in the slice's directory that has the runner's variables.
+pub(super) const ENVIRONMENT: &str = "environment";
+
+/// Writes them into a directory of units, and returns whether anything has changed.
+pub(super) fn write(
+    directory: &Path,
+    slice: &Slice,
+    started: &[String],
+    all: &[String],
+) -> anyhow::Result<bool> {
+    let drop_ins =
+        all.iter().map(|unit| (directory.join(format!("{unit}.d/{DROP_IN}")), drop_in(slice, unit)));
+    let target = (directory.join(slice.target()), target(slice, started));
+
+    let mut has_changed = false;
+    for (path, text) in drop_ins.chain([target]) {
+        if !fs::read(&path).is_ok_and(|old| old == text.as_bytes()) {
+            write_durably(&path, &text).with_context(|| format!("cannot write {}", path.display()))?;
+            has_changed = true;
+        }
+    }
+    Ok(has_changed)
+}
+
+/// It has a condition and not an assertion, so that a package's script which starts the unit does not fail.
+fn drop_in(slice: &Slice, unit: &str) -> String {
+    let common = format!(
+        "# Written by Muster, so that this unit runs only on the machine that has the lease.\n\
+         # To run it without Muster again, delete this file, and run `systemctl daemon-reload`.\n\
+         [Unit]\n\
+         ConditionPathExists={}\n\
+         PartOf={}\n",
+        slice.permit().display(),
+        slice.target()
+    );
+
+    match unit.rsplit('.').next() {
+        Some("service") => format!(
+            "{common}\n\
+             [Service]\n\
+             Slice={}\n\
+             # The runner restarts it. systemd's own restart would not check the condition.\n\
+             Restart=no\n\
+             RestartForceExitStatus=\n\
+             EnvironmentFile=-{}\n",
+            slice.unit(),
+            slice.file(ENVIRONMENT).display()
+        ),
+        Some("socket") => format!("{common}\n[Socket]\nSlice={}\n", slice.unit()),
+        _ => common,
+    }
+}
+
+/// systemd keeps the order of units only if they are started or stopped in one transaction.
+fn target(slice: &Slice, started: &[String]) -> String {
+    format!(
+        "# Written by Muster.\n\
+         [Unit]\n\
+         Description=The units of {}\n\
+         Wants={}\n",
+        slice.name(),
+        started.join(" ")
+    )
+}
+
+/// A drop-in that a power cut has lost would let the unit start at the next boot.
+fn write_durably(path: &Path, text: &str) -> io::Result<()> {
+    let directory = path.parent().unwrap_or(path);
+    fs::create_dir_all(directory)?;
+
+    let temporary = path.with_added_extension("new");
+    let mut file = File::create(&temporary)?;
+    file.set_permissions(Permissions::from_mode(0o644))?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(temporary, path)?;
+
+    directory.ancestors().take(2).try_for_each(|directory| File::open(directory)?.sync_all())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_of_unit_gets_its_options_once() {
+        let directory = testkit::TempDir::new();
+        let slice = Slice::new("gone", "job").unwrap();
+        let all = ["job.service", "job.socket", "job.timer"].map(String::from);
+        let read = |name: &str| fs::read_to_string(directory.join(name)).unwrap();
+
+        assert!(write(&directory, &slice, &all[1..], &all).unwrap());
+        assert!(!write(&directory, &slice, &all[1..], &all).unwrap());
+
+        let [service, socket, timer] = all.map(|unit| read(&format!("{unit}.d/{DROP_IN}")));
+        assert!(timer.contains("\nConditionPathExists=/run/muster/gone-job/runs-on-this-machine\n"));
+        assert!(!timer.contains("Slice=") && service.starts_with(&timer));
+        assert!(
+            service.contains("[Service]\nSlice=muster-gone-job.slice\n")
+                && service.contains("\nRestart=no\n")
+        );
+        assert!(socket.ends_with("[Socket]\nSlice=muster-gone-job.slice\n"));
+        assert!(read("muster-gone-job.target").ends_with("Wants=job.socket job.timer\n"));
+    }
+}

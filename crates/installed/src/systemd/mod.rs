@@ -1,0 +1,233 @@
+//! A service that consists of systemd units.
+
+mod files;
+mod state;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use anyhow::{bail, ensure};
+use serde::{Deserialize, Serialize};
+use supervise::User;
+
+use crate::manager::{Manager, Progress, runner_variables};
+use crate::recognise::{HiddenCall, hidden_call};
+use crate::slice::Slice;
+use crate::tool::Tool;
+use state::{PROPERTIES, Unit, Watch};
+
+/// Drop-ins here also hold at boot, before the runner has started.
+pub(crate) const PERMANENT: &str = "/etc/systemd/system";
+/// Drop-ins here are gone after a reboot.
+pub(crate) const UNTIL_REBOOT: &str = "/run/systemd/system";
+const MOST_UNITS: usize = 200;
+
+fn systemctl(arguments: &[&str], units: &[String]) -> Tool {
+    Tool::new("systemctl").with(arguments).with(["--"]).with(units)
+}
+
+fn show(units: &[String]) -> anyhow::Result<Vec<Unit>> {
+    // Without a unit, it would show the manager itself.
+    if units.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(Unit::parse_all(&systemctl(&["show", "--property", PROPERTIES], units).output()?))
+}
+
+/// The units that an operator has named, and all that belong to them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Units {
+    /// The named ones, and their enabled sockets and timers.
+    started: Vec<String>,
+    /// Those and their parts. Debian's `postgresql.service` does nothing itself, and each cluster is a part of it.
+    watched: Vec<String>,
+    /// Those, all that could start them, and all that they start by a socket or a timer.
+    all: Vec<String>,
+}
+
+impl Units {
+    pub(crate) fn find(names: &[String]) -> anyhow::Result<Self> {
+        let named = show(names)?;
+        ensure!(!named.is_empty(), "no unit matches {}", names.join(" "));
+        named.iter().try_for_each(check_installed)?;
+
+        let is_enabled = |unit: &&Unit| unit.get("UnitFileState").starts_with("enabled");
+        let triggers = show(&named.iter().flat_map(|unit| unit.related("TriggeredBy")).collect::<Vec<_>>())?;
+        let started: Vec<Unit> = named.iter().chain(triggers.iter().filter(is_enabled)).cloned().collect();
+
+        let watched = with_related(&started, &["ConsistsOf"])?;
+        let all = with_related(&watched, &["ConsistsOf", "Triggers", "TriggeredBy"])?;
+        if let Some(socket) = all.iter().find(|unit| unit.get("Accept") == "yes") {
+            bail!(
+                "{} starts a service for each connection, which cannot be fenced: use a daemon",
+                socket.name()
+            );
+        }
+        Ok(Self { started: names_of(&started), watched: names_of(&watched), all: names_of(&all) })
+    }
+
+    /// A container is outside the slice of the unit that has started it.
+    pub(crate) fn warnings(&self) -> anyhow::Result<Vec<String>> {
+        let units = show(&self.all)?;
+        let with_docker =
+            units.iter().filter(|unit| hidden_call(unit.get("ExecStart")) == Some(HiddenCall::Docker));
+
+        let warn = |unit: &Unit| {
+            let risk = "which ends only if the unit stops it, and so may run twice";
+            format!("{} starts a container, {risk}: use the setting `compose` instead", unit.name())
+        };
+        Ok(with_docker.map(warn).collect())
+    }
+
+    pub(crate) fn running(&self) -> anyhow::Result<Vec<String>> {
+        let mut units = show(&self.all)?;
+        units.retain(|unit| !unit.is_stopped());
+        Ok(names_of(&units))
+    }
+
+    /// Writes the drop-ins, and stops the units if they run, as they do after their package was installed.
+    pub(crate) fn take_over(&self, directory: &str, slice: &Slice) -> anyhow::Result<()> {
+        if files::write(Path::new(directory), slice, &self.started, &self.all)? {
+            Tool::new("systemctl").with(["daemon-reload"]).output()?;
+        }
+
+        let running = self.running()?;
+        if !running.is_empty() {
+            tracing::info!("stopping {}, which may run only under the lease", running.join(", "));
+            self.stop_in_order(slice)?;
+        }
+        Ok(())
+    }
+
+    /// Also clears the failure that a kill leaves, which would mark the whole machine as degraded.
+    pub(crate) fn stop_command(&self, slice: &Slice) -> Tool {
+        let line = r#"systemctl stop -- "$@" || exit; systemctl reset-failed -- "$@" || true"#;
+        Tool::new("sh").with(["-c", line, "sh", &slice.target()]).with(&self.all)
+    }
+
+    /// The target comes first, and takes all units along in one transaction. Naming them too waits for them.
+    fn stop_in_order(&self, slice: &Slice) -> anyhow::Result<()> {
+        let units = [vec![slice.target()], self.all.clone()].concat();
+        systemctl(&["stop"], &units).output_without_timeout().map(drop)
+    }
+
+    /// Checks that the units could start here, and returns the ids of their users. `locate` tells where this machine
+    /// has a file now.
+    pub(crate) fn inspect(
+        &self,
+        slice: &Slice,
+        locate: &dyn Fn(&Path) -> PathBuf,
+    ) -> anyhow::Result<BTreeMap<String, u32>> {
+        let mut users = BTreeMap::new();
+        for unit in show(&self.all)? {
+            check_fenced(&unit, slice)?;
+            if !self.watched.iter().any(|name| name == unit.name()) {
+                continue;
+            }
+
+            if let Some(program) = unit.program().filter(|program| program.starts_with('/')) {
+                ensure!(locate(Path::new(program)).exists(), "the program {program} is missing: install it");
+            }
+            let name = unit.get("User");
+            if !name.is_empty() && unit.get("DynamicUser") != "yes" {
+                let Ok(user) = User::find(name) else {
+                    bail!("the user {name} of {} is missing: create it", unit.name())
+                };
+                users.insert(name.to_owned(), user.uid);
+            }
+        }
+        Ok(users)
+    }
+
+    pub(crate) fn in_slice(self, slice: Slice) -> RunningUnits {
+        RunningUnits { watch: Watch::new(&self.started), units: self, slice }
+    }
+}
+
+fn names_of(units: &[Unit]) -> Vec<String> {
+    let names: BTreeSet<&str> = units.iter().map(Unit::name).collect();
+    names.into_iter().map(str::to_owned).collect()
+}
+
+/// These units, and the installed ones that can be reached from them by these properties.
+fn with_related(units: &[Unit], properties: &[&str]) -> anyhow::Result<Vec<Unit>> {
+    let mut found = units.to_vec();
+    let mut known: BTreeSet<String> = names_of(units).into_iter().collect();
+    loop {
+        let related =
+            found.iter().flat_map(|unit| properties.iter().flat_map(|property| unit.related(property)));
+        let new: Vec<String> = related.filter(|name| known.insert(name.clone())).collect();
+        if new.is_empty() {
+            return Ok(found);
+        }
+
+        ensure!(
+            known.len() <= MOST_UNITS,
+            "more than {MOST_UNITS} units belong to these: name the service's own"
+        );
+        found.extend(show(&new)?.into_iter().filter(|unit| check_installed(unit).is_ok()));
+    }
+}
+
+fn check_installed(unit: &Unit) -> anyhow::Result<()> {
+    let name = unit.name();
+    match unit.get("LoadState") {
+        "loaded" => Ok(()),
+        "not-found" => bail!("the unit {name} is not installed: install its package, or correct the name"),
+        "masked" => bail!("the unit {name} is masked: run `systemctl unmask {name}`"),
+        _ => bail!("systemd cannot load the unit {name}: see `systemctl status {name}`"),
+    }
+}
+
+/// Someone may have deleted our drop-in, or written one that overrides it.
+fn check_fenced(unit: &Unit, slice: &Slice) -> anyhow::Result<()> {
+    check_installed(unit)?;
+
+    let name = unit.name();
+    let is_fenced =
+        !name.ends_with(".service") || unit.get("Slice") == slice.unit() && unit.get("Restart") == "no";
+    ensure!(
+        is_fenced,
+        "{name} has lost Slice={} or Restart=no: look for the cause with `systemctl cat {name}`, and restart the runner",
+        slice.unit()
+    );
+    Ok(())
+}
+
+/// One run of the units.
+pub(crate) struct RunningUnits {
+    units: Units,
+    slice: Slice,
+    watch: Watch,
+}
+
+impl Manager for RunningUnits {
+    fn start(&mut self) -> anyhow::Result<()> {
+        show(&self.units.all)?.iter().try_for_each(|unit| check_fenced(unit, &self.slice))?;
+
+        let quoted = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"");
+        let variables =
+            runner_variables().into_iter().map(|(name, value)| format!("{name}=\"{}\"\n", quoted(&value)));
+        self.slice.write_private(files::ENVIRONMENT, &variables.collect::<String>())?;
+
+        // Earlier failures count towards a unit's limit of starts. This fails for a unit that is not loaded.
+        let _ = systemctl(&["reset-failed"], &self.units.all).output();
+        systemctl(&["start", "--no-block"], &[self.slice.target()]).output().map(drop)
+    }
+
+    fn progress(&mut self) -> anyhow::Result<Progress> {
+        Ok(self.watch.judge(&show(&self.units.watched)?))
+    }
+
+    fn stop(&mut self) {
+        let _ = self.units.stop_in_order(&self.slice);
+    }
+
+    fn reload(&mut self) -> bool {
+        let mut units = show(&self.units.started).unwrap_or_default();
+        units.retain(|unit| unit.get("CanReload") == "yes" && !unit.is_stopped());
+
+        // A reload that fails is in the unit's journal, and leaves the service running.
+        !units.is_empty() && systemctl(&["reload", "--no-block"], &names_of(&units)).output().is_ok()
+    }
+}

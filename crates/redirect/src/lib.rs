@@ -1,0 +1,17 @@
+//! Puts a relay in front of an unchanged service, without the service noticing.
+//!
+//! - A [`Rebinding`] moves the service off its public port, so that the relay can listen there.
+//! - A [`Destination`] connects to the service from the address of the relay's client.
+//!
+//! `docs/design/installed.md` has the reasons.
+
+#![deny(unsafe_code)]
+
+mod destination;
+mod network;
+mod rebind;
+mod return_path;
+mod sources;
+
+pub use destination::{ClientAddress, Container, Destination};
+pub use rebind::{Attachment, PrivatePort, Rebinding};

@@ -1,0 +1,137 @@
+//! Reads what a runner runs: a command, units or a compose project. While the runner lives, it keeps an eye on those.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use daemon::settings::{Problems, Values, key};
+use installed::{Findings, Inspector, Launch, Managed, Service};
+use supervise::Spec;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::command;
+pub use crate::settings::{COMPOSE, UNIT};
+
+const INSPECT_EVERY: Duration = Duration::from_secs(5);
+/// A manager that takes longer than this would not start the service in time either.
+const SLOW_INSPECTION: Duration = Duration::from_secs(10);
+/// How long `status` mentions containers that were stopped.
+const STRAYS_SHOWN_FOR: Duration = Duration::from_secs(3600);
+
+/// The service of `run`. `command_variable` is the environment variable of [`command::COMMAND`].
+pub fn read(values: &Values, problems: &mut Problems, command_variable: &str) -> Option<Service> {
+    let Some(service) = read_installed(values, problems) else {
+        return command::words(values, problems, command_variable).map(Service::Command);
+    };
+
+    if !values.texts(key!("command")).is_empty() {
+        problems.report_combination(
+            values,
+            key!("command"),
+            "`unit` and `compose` take its place: remove one of them",
+        );
+    }
+    Some(service)
+}
+
+/// The service, if the setting `unit` or `compose` names it.
+pub fn read_installed(values: &Values, problems: &mut Problems) -> Option<Service> {
+    let units = values.texts(key!("unit"));
+    let Some(file) = values.opt_path(key!("compose")) else {
+        return (!units.is_empty()).then_some(Service::Units(units));
+    };
+
+    if !units.is_empty() {
+        problems.report_combination(
+            values,
+            key!("compose"),
+            "a service is either `unit` or `compose`: remove one of them",
+        );
+    }
+    Some(Service::Compose(std::path::absolute(&file).unwrap_or(file)))
+}
+
+/// The specification of the child. `lock_variable` is the environment variable with the lock URL.
+pub fn spec(launch: &Launch, lock_variable: &str) -> Spec {
+    command::spec(&launch.words, lock_variable).fence(launch.fence.clone())
+}
+
+/// What this machine knows about its units or containers.
+#[derive(Clone, Debug, Default)]
+pub struct Condition {
+    /// The last inspection.
+    pub findings: Findings,
+    /// Why the service might run twice, or has.
+    pub warnings: Vec<String>,
+}
+
+/// Tells where this machine has a file of the service now.
+pub type Locate = Arc<dyn Fn(&Path) -> PathBuf + Send + Sync>;
+
+/// Inspects the service once, and then goes on in the background for as long as the result has a receiver. So
+/// containers of the project that ran beside the runner have stopped when this returns.
+pub async fn inspect(managed: &Managed, locate: Locate) -> watch::Receiver<Condition> {
+    let (condition, receiver) =
+        watch::channel(Condition { warnings: managed.warnings.clone(), ..Condition::default() });
+    let Some(inspector) = managed.inspector() else { return receiver };
+
+    let mut inspections =
+        Inspections { condition, locate, lasting_warnings: managed.warnings.clone(), strays: None };
+    let mut inspector = inspections.run(inspector).await;
+    tokio::spawn(async move {
+        while !inspections.condition.is_closed() {
+            sleep(INSPECT_EVERY).await;
+            inspector = inspections.run(inspector).await;
+        }
+    });
+    receiver
+}
+
+struct Inspections {
+    condition: watch::Sender<Condition>,
+    locate: Locate,
+    lasting_warnings: Vec<String>,
+    /// The last warning about stray containers, and its time.
+    strays: Option<(String, Instant)>,
+}
+
+impl Inspections {
+    async fn run(&mut self, mut inspector: Inspector) -> Inspector {
+        let locate = self.locate.clone();
+        let inspection = threads::blocking(move || (inspector.inspect(&*locate), inspector));
+        tokio::pin!(inspection);
+
+        let (findings, inspector) = match timeout(SLOW_INSPECTION, &mut inspection).await {
+            Ok(inspected) => inspected,
+            Err(_) => {
+                let obstacle = Some("systemd or Docker is slow to respond: check it".to_owned());
+                self.publish(Findings { obstacle, ..Findings::default() });
+                inspection.await
+            }
+        };
+        self.publish(findings);
+        inspector
+    }
+
+    fn publish(&mut self, findings: Findings) {
+        let is_new =
+            |obstacle: &&String| self.condition.borrow().findings.obstacle.as_ref() != Some(obstacle);
+        if let Some(obstacle) = findings.obstacle.as_ref().filter(is_new) {
+            tracing::warn!("the service could not start here, because {obstacle}");
+        }
+
+        if !findings.stopped_strays.is_empty() {
+            let names = findings.stopped_strays.join(", ");
+            let warning =
+                format!("the runner has stopped {names}, which it had not started: leave `compose up` to it");
+            tracing::warn!("{warning}");
+            self.strays = Some((warning, Instant::now()));
+        }
+
+        let recent =
+            self.strays.iter().filter(|(_, at)| at.elapsed() < STRAYS_SHOWN_FOR).map(|(warning, _)| warning);
+        let warnings = self.lasting_warnings.iter().chain(recent).cloned().collect();
+        self.condition.send_replace(Condition { findings, warnings });
+    }
+}
