@@ -22,6 +22,7 @@ pub static PROGRAM: Program = Program {
     unit: Unit {
         subcommand: Some("run"),
         mounts: true,
+        manages_with: &["unit", "compose"],
         // When its machine shuts down, a primary needs the store to hand over, and the engine to stop containers.
         after: &["etcd.service", "consul.service", "docker.service"],
         extra: &[

@@ -26,6 +26,8 @@ pub(crate) const ROLE: &str = "service-driver";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often it asks while the main processes live. Asking starts a program, so it is not cheap.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// The service is down meanwhile.
+const STOP_AFTER_FAILURE: Duration = Duration::from_secs(10);
 const MOST_PENDING_SIGNALS: usize = 64;
 
 /// What a driver does. It is its second argument, as JSON.
@@ -76,9 +78,14 @@ fn drive(slice: &Slice, mut manager: impl Manager) -> anyhow::Result<i32> {
         Err(error) => Some((1, format!("the service did not start: {error:#}"))),
     };
 
+    // The guard limits a stop that it has asked for. A stop that fails leaves the rest to the guard too.
+    let Some((code, reason)) = ending else {
+        let _ = manager.stop_command().output_without_timeout();
+        return Ok(0);
+    };
+
     // What still runs stops in its own order, such as the database of an application that has crashed.
-    manager.stop();
-    let Some((code, reason)) = ending else { return Ok(0) };
+    let _ = manager.stop_command().output_within(STOP_AFTER_FAILURE);
     report_end(reason);
     Ok(code)
 }
@@ -86,14 +93,23 @@ fn drive(slice: &Slice, mut manager: impl Manager) -> anyhow::Result<i32> {
 /// Returns the exit code and the reason if the service ends by itself, and `None` at SIGTERM.
 fn watch(slice: &Slice, manager: &mut impl Manager, signals: &Receiver<i32>) -> Option<(i32, String)> {
     let mut has_reported = false;
+    let mut has_had_processes = false;
     loop {
-        // A manager that is being restarted cannot respond, and its service runs on.
-        let main_pids = match manager.progress().unwrap_or(Progress::Changing) {
+        let progress = match manager.progress() {
+            Ok(progress) => progress,
+            Err(error) if has_had_processes && !slice.is_populated() => {
+                return Some((1, format!("the service has ended, and {error:#}")));
+            }
+            // A manager that is being restarted cannot respond, and its service runs on.
+            Err(_) => Progress::Changing,
+        };
+
+        let main_pids = match progress {
             Progress::Ended { code, reason } => return Some((code, reason)),
             Progress::Changing => None,
             Progress::Running { main_pids, started } => {
                 if let Some(pid) = main_pids.iter().find(|pid| !slice.may_contain(**pid)) {
-                    let reason = format!("its process {pid} has left {}, as with PAMName=", slice.unit());
+                    let reason = format!("its process {pid} has left {}", slice.unit());
                     return Some((
                         1,
                         format!("the service was stopped, because {reason}, and could not be fenced"),
@@ -103,6 +119,7 @@ fn watch(slice: &Slice, manager: &mut impl Manager, signals: &Receiver<i32>) -> 
                     report(&Report::Started(started));
                     has_reported = true;
                 }
+                has_had_processes = !main_pids.is_empty();
                 Some(main_pids)
             }
         };

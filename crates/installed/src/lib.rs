@@ -13,11 +13,13 @@
 //! | `plan`, `managed` | chooses how a service is fenced; keeps it ready to start |
 //! | `recognise` | finds `docker` and `systemctl` in a command |
 //! | `slice`, `requirements` | the slice and its permit; what they need of the machine |
+//! | `aftermath` | stops a service without a slice after its runner was killed |
 //! | `driver`, `report` | the guard's child, and what it tells the runner |
 //! | `manager`, `systemd`, `compose`, `docker`, `tool` | the managers, through their command lines |
 
 #![forbid(unsafe_code)]
 
+mod aftermath;
 mod compose;
 mod docker;
 mod driver;
@@ -46,6 +48,7 @@ pub fn enter() {
         [role, task] if role == driver::ROLE => std::process::exit(driver::run(task)),
         [role] if role == CLOSE_FENCES => {
             slice::close_abandoned();
+            aftermath::run_recorded();
             std::process::exit(0);
         }
         _ => {}

@@ -1,6 +1,7 @@
 //! What a driver needs of systemd and of compose.
 
 use crate::report::Started;
+use crate::tool::Tool;
 
 /// The variables that the runners give a command. Units and containers get them too.
 const VARIABLES: [&str; 5] =
@@ -12,8 +13,8 @@ pub(crate) trait Manager {
 
     fn progress(&mut self) -> anyhow::Result<Progress>;
 
-    /// Stops all parts in their order. Whatever is left afterwards is killed by the guard.
-    fn stop(&mut self);
+    /// The command that stops all parts in their order. Whatever is left afterwards is killed by the guard.
+    fn stop_command(&self) -> Tool;
 
     /// Runs the service's own reload command. False if it has none.
     fn reload(&mut self) -> bool;

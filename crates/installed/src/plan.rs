@@ -10,11 +10,12 @@ use anyhow::ensure;
 use daemon::Failure;
 use supervise::Fence;
 
-use crate::compose::{Definition, Deployment, Project};
+use crate::aftermath;
+use crate::compose::{Deployment, Project};
 use crate::docker::{self, CgroupDriver, LABEL};
 use crate::driver::Task;
 use crate::managed::{Launch, Managed, Parts};
-use crate::recognise::{HiddenCall, Recognised, hidden_call, recognise};
+use crate::recognise::{HiddenCall, Recognised, hidden_call, named_services, recognise};
 use crate::requirements;
 use crate::slice::Slice;
 use crate::systemd::{self, Units};
@@ -202,9 +203,14 @@ impl Plan {
                 Method::Container { slice, cgroup_driver: docker::check_engine(&docker)?, docker, arguments }
             }
             Recognised::ComposeUp { docker, compose, options, arguments } => {
+                // The others may be meant to run on every machine, and must be neither recreated nor stopped.
+                ensure!(
+                    named_services(&arguments).is_empty(),
+                    "the command starts only a part of its project: give that a file of its own"
+                );
                 let cgroup_driver = docker::check_engine(&docker)?;
                 let project = Project::of_options(docker, compose, options)?;
-                check_named_services(&project.read()?, &arguments)?;
+                project.read()?;
 
                 let deployment = Deployment { project, cgroup_driver, kept_ports: Vec::new() };
                 Method::Project { slice, deployment, up_arguments: Some(arguments) }
@@ -239,7 +245,10 @@ impl Plan {
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
 
         let (launch, claim, parts) = match method {
-            Method::Direct(launch) => (launch, None, Parts::None),
+            Method::Direct(launch) => {
+                aftermath::record(&launch.fence);
+                (launch, None, Parts::None)
+            }
             Method::Container { slice, docker, arguments, cgroup_driver } => {
                 let claim = slice.claim_any()?;
                 let name = claim.slice.name();
@@ -299,21 +308,6 @@ fn attached(mut command: Recognised) -> Recognised {
     command
 }
 
-/// `docker compose config` leaves out a service whose profile only `up SERVICE` would enable.
-fn check_named_services(definition: &Definition, up_arguments: &[String]) -> anyhow::Result<()> {
-    let last_name =
-        up_arguments.last().filter(|word| word.chars().all(|c| c.is_ascii_alphabetic() || "-_".contains(c)));
-    let is_value = up_arguments.iter().rev().nth(1).is_some_and(|option| option == "--pull");
-
-    if let Some(name) = last_name.filter(|name| !name.starts_with('-') && !is_value) {
-        ensure!(
-            definition.has_service(name),
-            "the project has no service {name} by default: add its --profile"
-        );
-    }
-    Ok(())
-}
-
 fn labelled_run(docker: &Tool, label: &str) -> Tool {
     docker.with(["run", &format!("--label={LABEL}={label}")])
 }
@@ -327,7 +321,10 @@ fn with_stop_command(command: &Recognised) -> Launch {
         }
         Recognised::ComposeUp { compose, options, arguments, .. } => {
             let compose = compose.with(options);
-            (compose.with(["up"]).with(arguments), compose.with(["stop", "-t", "0"]))
+            (
+                compose.with(["up"]).with(arguments),
+                compose.with(["stop", "-t", "0"]).with(named_services(arguments)),
+            )
         }
         Recognised::SystemctlStart { systemctl, units } => {
             (systemctl.with(["start", "--wait"]).with(units), systemctl.with(["stop"]).with(units))
@@ -353,7 +350,11 @@ mod tests {
     #[test]
     fn without_a_slice_a_command_stays_attached_and_is_stopped_by_its_own_tool() {
         for (given, start, stop) in [
-            ("docker compose -f a up -d web", "docker compose -f a up web", "docker compose -f a stop -t 0"),
+            (
+                "docker compose -f a up -d a -t 5 b",
+                "docker compose -f a up a -t 5 b",
+                "docker compose -f a stop -t 0 a b",
+            ),
             ("systemctl --user start a", "systemctl --user start --wait a", "systemctl --user stop a"),
         ] {
             let launch = with_stop_command(&attached(recognise(&words(given)).unwrap()));

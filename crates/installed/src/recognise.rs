@@ -30,6 +30,9 @@ const COMPOSE_OPTIONS: [&str; 10] = [
     "--progress",
     "--parallel",
 ];
+/// The same for `compose up`.
+const UP_OPTIONS: [&str; 8] =
+    ["-t", "--timeout", "--scale", "--exit-code-from", "--attach", "--no-attach", "--pull", "--wait-timeout"];
 /// Options of `systemctl start` that change neither what is started nor where.
 const PLAIN_SYSTEMCTL_OPTIONS: [&str; 6] =
     ["--wait", "-q", "--quiet", "--no-block", "--no-ask-password", "--system"];
@@ -90,10 +93,28 @@ fn systemctl_start(program: Tool, words: &[String]) -> Option<Recognised> {
     let (late_options, units): (Vec<_>, Vec<_>) =
         words[verb + 1..].iter().cloned().partition(|word| word.starts_with('-'));
 
+    // The word after any other option may be its value, and not a unit.
+    let stands_alone = |option: &String| {
+        PLAIN_SYSTEMCTL_OPTIONS.contains(&option.as_str()) || option == "--user" || option.contains('=')
+    };
+    if !late_options.iter().all(stands_alone) {
+        return None;
+    }
+
     let options = words[..verb].iter().chain(&late_options);
     let systemctl =
         program.with(options.filter(|option| !PLAIN_SYSTEMCTL_OPTIONS.contains(&option.as_str())));
     (!units.is_empty()).then_some(Recognised::SystemctlStart { systemctl, units })
+}
+
+/// The services that the arguments of `compose up` name. None stands for the whole project.
+pub(crate) fn named_services(mut up_arguments: &[String]) -> Vec<String> {
+    let mut services = Vec::new();
+    while let (_, [service, rest @ ..]) = split_options(up_arguments, &UP_OPTIONS) {
+        services.push(service.clone());
+        up_arguments = rest;
+    }
+    services
 }
 
 /// Splits off the options at the beginning.
@@ -213,6 +234,7 @@ mod tests {
             "docker compose logs",
             "docker -H",
             "systemctl start",
+            "systemctl start app -H host",
             "sudo docker run x",
         ] {
             assert_eq!(recognise(&words(line)), None, "{line}");

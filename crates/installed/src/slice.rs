@@ -146,11 +146,11 @@ impl Slice {
             return Ok(None);
         }
 
-        if let Ok(stop_command) = self.recorded_stop_command()
-            && (self.permit().exists() || self.is_populated())
-        {
+        // An engine that was told to mount the permit in the old way has made a directory in its place.
+        let _ = fs::remove_dir(self.permit());
+        if self.permit().exists() || self.is_populated() {
             tracing::warn!("a runner has died without ending its service: killing {}", self.unit());
-            self.fence(&stop_command).close();
+            self.fence(&self.recorded_stop_command().unwrap_or(Tool(Vec::new()))).close();
         }
         Ok(Some(Claim { slice: self.clone(), _lock: lock }))
     }
@@ -159,7 +159,7 @@ impl Slice {
         Ok(serde_json::from_slice(&fs::read(self.file(STOP_COMMAND))?)?)
     }
 
-    fn is_populated(&self) -> bool {
+    pub(crate) fn is_populated(&self) -> bool {
         fs::read_to_string(self.cgroup().join("cgroup.events"))
             .is_ok_and(|events| events.contains("populated 1"))
     }

@@ -41,7 +41,12 @@ impl Tool {
         self.run(Some(TIMEOUT))
     }
 
-    /// Like [`Self::output`], for a start or a stop. Those take as long as the service needs, and the guard bounds them.
+    /// Like [`Self::output`], with another time limit.
+    pub(crate) fn output_within(&self, timeout: Duration) -> anyhow::Result<String> {
+        self.run(Some(timeout))
+    }
+
+    /// Like [`Self::output`], for a start or a stop that systemd or a guard limits.
     pub(crate) fn output_without_timeout(&self) -> anyhow::Result<String> {
         self.run(None)
     }

@@ -15,7 +15,8 @@ const MOST_NAMED_OF_A_KIND: usize = 5;
 /// What lies below these belongs to one machine.
 const SYSTEM_DIRECTORIES: [&str; 6] = ["/run", "/var/run", "/var/lock", "/dev", "/proc", "/sys"];
 /// A link into these leads to something that is installed on every machine.
-const PROGRAM_DIRECTORIES: [&str; 5] = ["/usr", "/bin", "/sbin", "/lib", "/etc/alternatives"];
+const PROGRAM_DIRECTORIES: [&str; 6] =
+    ["/usr", "/bin", "/sbin", "/lib", "/etc/alternatives", "/etc/localtime"];
 /// A file directly in one of these is temporary. A directory there may well be data.
 const TEMPORARY_DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
 const DISPOSABLE_NAMES: [&str; 6] = ["log", "logs", "cache", "caches", ".cache", "__pycache__"];

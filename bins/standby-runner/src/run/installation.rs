@@ -21,9 +21,18 @@ pub(super) struct Installation {
     pub(super) condition: watch::Receiver<Condition>,
 }
 
-/// Checks all that the service needs of this machine, and only then stops and fences what is installed of it. The
-/// links in the paths of `run` are resolved afterwards.
-pub(super) async fn take_over(config: &Config, run: &mut RunConfig) -> anyhow::Result<Installation> {
+/// Checks all that the service needs of this machine, and only then stops and fences what is installed of it. Also
+/// returns the layout with its links resolved.
+pub(super) async fn take_over(config: &Config, run: &RunConfig) -> anyhow::Result<(Installation, Layout)> {
+    let (own_config, own_run) = (config.clone(), run.clone());
+    let (managed, entrances, layout) =
+        threads::blocking(move || check_and_install(&own_config, &own_run)).await?;
+
+    let condition = runner::service::inspect(&managed, locator(&layout, config.state_dir()?)).await;
+    Ok((Installation { managed, entrances, condition }, layout))
+}
+
+fn check_and_install(config: &Config, run: &RunConfig) -> anyhow::Result<(Managed, Entrances, Layout)> {
     let state_dir = config.state_dir()?;
     let options = Options {
         owner: OWNER,
@@ -37,11 +46,8 @@ pub(super) async fn take_over(config: &Config, run: &mut RunConfig) -> anyhow::R
     mount_point::clear_leftovers(&run.layout, state_dir)?;
     let plan = Plan::new(&run.service, &options)?;
     let entrances = Entrances::prepare(&run.ports, run.client_address, &plan)?;
-    run.layout = mount_point::prepare(&run.layout, state_dir)?;
-
-    let managed = plan.install()?;
-    let condition = runner::service::inspect(&managed, locator(&run.layout, state_dir)).await;
-    Ok(Installation { managed, entrances, condition })
+    let layout = mount_point::prepare(&run.layout, state_dir)?;
+    Ok((plan.install()?, entrances, layout))
 }
 
 /// A standby has no mount, so it finds the service's files in its copy. A new one has only its own so far.

@@ -61,7 +61,12 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let mut lifecycle = Lifecycle::new(start)?;
     let (keys, store) = (config.keys()?, Store::new(config, run.timing.expiry / 5)?);
     // Before the ports, which the installed service may still have.
-    let installation = installation::take_over(config, &mut run).await?;
+    let Some(taken_over) = lifecycle.start(installation::take_over(config, &run)).await else {
+        return Ok(());
+    };
+    let (installation, layout) = taken_over?;
+    run.layout = layout;
+
     let peers = listen("peers", &run.listen)?;
     let ports =
         run.ports.iter().map(|port| listen("clients", &port.public)).collect::<Result<Vec<_>, _>>()?;

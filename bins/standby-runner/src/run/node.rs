@@ -9,6 +9,7 @@ use gone::clock;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use runner::health::HealthConfig;
+use runner::service::Condition;
 use rustix::process::geteuid;
 use standby::{Gate, Id, LinkId, Machine, Plan, Record};
 use tokio::sync::{Notify, watch};
@@ -285,8 +286,13 @@ impl Node {
     }
 
     fn warnings(&self) -> Vec<String> {
-        let mut warnings = self.installation.condition.borrow().warnings.clone();
+        let Condition { mut warnings, findings } = self.installation.condition.borrow().clone();
         if let Some(service) = self.service() {
+            warnings.extend(
+                findings
+                    .obstacle
+                    .map(|obstacle| format!("the service could not start again here, because {obstacle}")),
+            );
             warnings.extend(self.warning_about_clients());
             warnings.extend(gaps::warnings(&service.gaps.lock(), &self.ignored.borrow()));
         }

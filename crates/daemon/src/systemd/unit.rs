@@ -186,12 +186,11 @@ pub fn unit_text(program: &Program, options: &UnitOptions) -> Result<String, Str
         _ => "",
     };
     let (identity, sandbox) = match (program.unit.mounts, options.manages) {
-        (true, _) => (close_fences(options), MOUNT_SANDBOX.to_owned()),
-        (false, true) => {
-            (close_fences(options), format!("{}{MANAGER_SANDBOX}", load_credentials(program, name)))
-        }
+        (true, _) => (String::new(), MOUNT_SANDBOX.to_owned()),
+        (false, true) => (String::new(), format!("{}{MANAGER_SANDBOX}", load_credentials(program, name))),
         (false, false) => (identity(name, options), sandbox(program, name, options)),
     };
+    let stop_post = if program.unit.manages_with.is_empty() { String::new() } else { close_fences(options) };
     let after: String = program.unit.after.iter().map(|unit| format!(" {unit}")).collect();
     let extra: String = program.unit.extra.iter().map(|line| format!("{line}\n")).collect();
     let about = program.about.trim_end_matches('.').replace('%', "%%");
@@ -207,7 +206,7 @@ StartLimitIntervalSec=0
 [Service]
 {kind}
 {refresh}ExecStart={command}
-{identity}ConfigurationDirectory={program}
+{stop_post}{identity}ConfigurationDirectory={program}
 Restart=on-failure
 RestartSec=1s
 # A restart cannot fix an invalid configuration, or state written by a newer version.

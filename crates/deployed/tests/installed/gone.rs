@@ -1,5 +1,7 @@
 //! gone-runner with units and with a compose project.
 
+use testkit::beats::now;
+
 use crate::faults::ALL;
 use crate::machines::{Lab, STORE};
 use crate::{INSTALL_PROJECT, INSTALL_UNITS};
@@ -44,4 +46,11 @@ async fn a_project_runs_on_one_machine_through_all_faults() {
     lab.on_each(INSTALL_PROJECT);
     start(&lab, "compose = '/srv/notes/compose.yml'");
     survive_all_faults(&lab).await;
+
+    // The containers end with their engine, which then cannot even say so.
+    let holder = lab.holder().await;
+    let since = now();
+    holder.sh("systemctl stop docker.socket docker");
+    lab.next_run(since).await;
+    lab.beats.assert_one_at_a_time();
 }

@@ -39,7 +39,7 @@ async fn commands_that_call_docker_or_systemd_are_fenced() {
     machine.sh(&format!("{INSTALL_UNITS}\n{INSTALL_PROJECT}"));
     lab.given.write("stubborn", "");
 
-    let compose_up = "docker-compose -f /srv/notes/compose.yml up --detach beat";
+    let compose_up = "docker-compose -f /srv/notes/compose.yml up --detach";
     for command in [DOCKER_RUN, compose_up, "systemctl start redis-server beat"] {
         let log = ends_with_its_runner(&lab, &format!("{RUN} -- {command}")).await;
         assert!(!log.contains("may run twice"), "{log}");
@@ -52,6 +52,18 @@ async fn commands_that_call_docker_or_systemd_are_fenced() {
     let unprivileged = format!("setpriv --reuid nobody --regid docker --clear-groups {RUN} -- {DOCKER_RUN}");
     let log = ends_with_its_runner(&lab, &unprivileged).await;
     assert!(log.contains("may run twice") && log.contains("`compose`") && log.contains("not root"), "{log}");
+
+    // systemd kills the guard of a killed runner at once. Its unit then asks for the stop.
+    machine.sh(&format!(
+        "cat >/etc/job.toml <<'END'\nid = 'job'\nlock = 'file:/var/lib/gone-runner/locks'\ncommand = {:?}\nEND
+        gone-runner service install --config /etc/job.toml && mkdir /etc/systemd/system/gone-runner.service.d
+        printf '[Service]\\nRestart=no\\nSupplementaryGroups=docker\\n' >/etc/systemd/system/gone-runner.service.d/docker.conf
+        systemctl daemon-reload && systemctl start gone-runner",
+        DOCKER_RUN.split_whitespace().collect::<Vec<_>>()
+    ));
+    machine.until(RUNS).await;
+    machine.sh("systemctl kill --signal KILL gone-runner");
+    machine.until(&format!("! {RUNS}")).await;
 
     let once = "gone-runner once --lock file:/run/locks --at-least 0s --grace 1s";
     machine.refuses(&format!("{once} --id slow --at-most 3s -- {DOCKER_RUN}"), 124, "timed out");
@@ -86,6 +98,7 @@ async fn a_missing_requirement_is_named_before_anything_changes() {
             "nor `docker-compose` is installed",
         ),
         (format!("{project} --port 80"), "publishes TCP port 80"),
+        (format!("{units} --unit multi-user.target"), "which is not a part of it"),
         (format!("{units} --unit nothing"), "nothing.service is not installed"),
         (format!("setpriv --reuid nobody {RUN} --unit redis-server"), "not root"),
     ] {
@@ -134,6 +147,10 @@ async fn all_kinds_of_units_keep_their_ports() {
     }
     assert_eq!(machine.sh(&ask("127.0.0.1", 80)), "local 127.0.0.1 80");
     machine.sh("test -s /var/lib/copy/data/var/lib/private/web/clients");
+
+    machine.sh("systemctl add-wants web.service web@second.service");
+    machine.until("grep 'web@second.service has become a part of the service' /run/output").await;
+    machine.sh("rm -r /etc/systemd/system/web.service.wants && systemctl daemon-reload");
 
     // A directory that is added later has to be copied into the group first.
     machine.sh("kill $(cat /run/pid) && mkdir /srv/more && echo text >/srv/more/file");

@@ -69,7 +69,7 @@ impl Definition {
         self.rest.get("name")?.as_str()
     }
 
-    pub(crate) fn has_service(&self, name: &str) -> bool {
+    pub(super) fn has_service(&self, name: &str) -> bool {
         self.services.contains_key(name)
     }
 
@@ -94,7 +94,15 @@ impl Definition {
     }
 
     pub(super) fn place(&mut self, placement: &Placement) {
-        let permit = json!({"type": "bind", "source": placement.permit, "target": PERMIT_IN_CONTAINER, "read_only": true});
+        // Without these options `docker compose` has Docker create a missing source. docker-compose 1 never does, and
+        // does not know the second one.
+        let options = match self.name() {
+            Some(_) => json!({"propagation": "rprivate", "create_host_path": false}),
+            None => json!({"propagation": "rprivate"}),
+        };
+        let permit = json!({
+            "type": "bind", "source": placement.permit, "target": PERMIT_IN_CONTAINER, "read_only": true, "bind": options,
+        });
 
         for service in self.services.values_mut() {
             service.insert("cgroup_parent".into(), json!(placement.cgroup_parent));
@@ -232,7 +240,7 @@ services:
             "environment": {"PASSWORD": "12e34", "UNSET": null, "GONE_ID": "a$$b"},
             "image": "notes-db",
             "restart": "no",
-            "volumes": ["data:/data:rw", {"type": "bind", "source": "/run/p", "target": "/.muster-permit", "read_only": true}],
+            "volumes": ["data:/data:rw", {"type": "bind", "source": "/run/p", "target": "/.muster-permit", "read_only": true, "bind": {"propagation": "rprivate"}}],
             "cgroup_parent": "a.slice",
             "labels": {"muster.runner": "a"},
             "hostname": "db",

@@ -5,6 +5,7 @@ mod project;
 
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,8 @@ use project::is_one_off;
 const CHANGED_FILE: &str = "compose.json";
 /// A container from an earlier run would still have the mounts of that run.
 const UP: [&str; 2] = ["up", "--force-recreate"];
+/// Enough to pull or build images, and to wait for the health checks of dependencies.
+const LONGEST_START: Duration = Duration::from_secs(30 * 60);
 const SHOWN_LOG_LINES: &str = "20";
 
 /// A project, and how it is run on this machine.
@@ -107,15 +110,18 @@ impl RunningProject {
 
     /// The next run replaces the container, and its log with it.
     fn show_log(&self, container: &Container) {
-        let mut logs = self.docker.with(["logs", "--tail", SHOWN_LOG_LINES, container.name()]).command();
-        let _ = writeln!(std::io::stderr(), "the last output of {}:", container.name());
-        let _ = logs.stdout(std::io::stderr()).status();
+        let logs = self.docker.with(["logs", "--tail", SHOWN_LOG_LINES, container.name()]);
+        let both_streams = Tool::new("sh").with(["-c", r#"exec "$@" 2>&1"#, "sh"]).with(logs.0);
+
+        if let Ok(lines) = both_streams.output() {
+            let _ = write!(std::io::stderr(), "the last output of {}:\n{lines}", container.name());
+        }
     }
 }
 
 impl Manager for RunningProject {
     fn start(&mut self) -> anyhow::Result<()> {
-        self.compose.with(UP).with(["--detach"]).output_without_timeout().map(drop)
+        self.compose.with(UP).with(["--detach"]).output_within(LONGEST_START).map(drop)
     }
 
     fn progress(&mut self) -> anyhow::Result<Progress> {
@@ -151,8 +157,8 @@ impl Manager for RunningProject {
         Ok(Progress::Running { main_pids, started: self.describe(&containers) })
     }
 
-    fn stop(&mut self) {
-        let _ = self.compose.with(["stop"]).output_without_timeout();
+    fn stop_command(&self) -> Tool {
+        self.compose.with(["stop"])
     }
 
     fn reload(&mut self) -> bool {

@@ -5,6 +5,7 @@ mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,10 @@ use state::{PROPERTIES, Unit, Watch};
 pub(crate) const PERMANENT: &str = "/etc/systemd/system";
 /// Drop-ins here are gone after a reboot.
 pub(crate) const UNTIL_REBOOT: &str = "/run/systemd/system";
+/// The properties that lead from a unit to others of the same service.
+const RELATIONS: [&str; 3] = ["ConsistsOf", "Triggers", "TriggeredBy"];
+/// For a service that ran before its runner. systemd's own limit is usually much shorter.
+const LONGEST_STOP: Duration = Duration::from_secs(15 * 60);
 const MOST_UNITS: usize = 200;
 
 fn systemctl(arguments: &[&str], units: &[String]) -> Tool {
@@ -56,13 +61,13 @@ impl Units {
         let started: Vec<Unit> = named.iter().chain(triggers.iter().filter(is_enabled)).cloned().collect();
 
         let watched = with_related(&started, &["ConsistsOf"])?;
-        let all = with_related(&watched, &["ConsistsOf", "Triggers", "TriggeredBy"])?;
-        if let Some(socket) = all.iter().find(|unit| unit.get("Accept") == "yes") {
-            bail!(
-                "{} starts a service for each connection, which cannot be fenced: use a daemon",
-                socket.name()
-            );
-        }
+        let all = with_related(&watched, &RELATIONS)?;
+        all.iter().try_for_each(check_fenceable)?;
+        named
+            .iter()
+            .filter(|unit| unit.is_umbrella())
+            .try_for_each(|umbrella| check_parts(umbrella, &all))?;
+
         Ok(Self { started: names_of(&started), watched: names_of(&watched), all: names_of(&all) })
     }
 
@@ -94,7 +99,7 @@ impl Units {
         let running = self.running()?;
         if !running.is_empty() {
             tracing::info!("stopping {}, which may run only under the lease", running.join(", "));
-            self.stop_in_order(slice)?;
+            self.stop_in_order(slice).output_within(LONGEST_STOP)?;
         }
         Ok(())
     }
@@ -106,9 +111,22 @@ impl Units {
     }
 
     /// The target comes first, and takes all units along in one transaction. Naming them too waits for them.
-    fn stop_in_order(&self, slice: &Slice) -> anyhow::Result<()> {
-        let units = [vec![slice.target()], self.all.clone()].concat();
-        systemctl(&["stop"], &units).output_without_timeout().map(drop)
+    fn stop_in_order(&self, slice: &Slice) -> Tool {
+        systemctl(&["stop"], &[vec![slice.target()], self.all.clone()].concat())
+    }
+
+    /// Returns the units as they are now. A part may be new, as after `pg_createcluster`, and has no drop-in then.
+    fn check_all_fenced(&self, slice: &Slice) -> anyhow::Result<Vec<Unit>> {
+        let units = with_related(&show(&self.all)?, &RELATIONS)?;
+        if let Some(new) = units.iter().find(|unit| !self.all.iter().any(|known| known == unit.name())) {
+            bail!(
+                "{} has become a part of the service: restart the runner, so that it takes that over",
+                new.name()
+            );
+        }
+
+        units.iter().try_for_each(|unit| check_fenced(unit, slice))?;
+        Ok(units)
     }
 
     /// Checks that the units could start here, and returns the ids of their users. `locate` tells where this machine
@@ -119,8 +137,7 @@ impl Units {
         locate: &dyn Fn(&Path) -> PathBuf,
     ) -> anyhow::Result<BTreeMap<String, u32>> {
         let mut users = BTreeMap::new();
-        for unit in show(&self.all)? {
-            check_fenced(&unit, slice)?;
+        for unit in self.check_all_fenced(slice)? {
             if !self.watched.iter().any(|name| name == unit.name()) {
                 continue;
             }
@@ -179,6 +196,31 @@ fn check_installed(unit: &Unit) -> anyhow::Result<()> {
     }
 }
 
+fn check_fenceable(unit: &Unit) -> anyhow::Result<()> {
+    let name = unit.name();
+    ensure!(
+        unit.get("Accept") != "yes",
+        "{name} starts a service for each connection, which cannot be fenced: use a daemon"
+    );
+    ensure!(
+        unit.get("PAMName").is_empty(),
+        "{name} has PAMName=, which moves its processes into a session: remove that"
+    );
+    Ok(())
+}
+
+/// Stopping a unit does not stop those that it only wants, so they would go on running after a switchover.
+fn check_parts(umbrella: &Unit, all: &[Unit]) -> anyhow::Result<()> {
+    let mut wanted = umbrella.related("Wants").chain(umbrella.related("Requires"));
+    match wanted.find(|name| name.ends_with(".service") && all.iter().all(|unit| unit.name() != name)) {
+        Some(other) => bail!(
+            "{} starts {other}, which is not a part of it: name that unit too, or only the service's own",
+            umbrella.name()
+        ),
+        None => Ok(()),
+    }
+}
+
 /// Someone may have deleted our drop-in, or written one that overrides it.
 fn check_fenced(unit: &Unit, slice: &Slice) -> anyhow::Result<()> {
     check_installed(unit)?;
@@ -203,7 +245,7 @@ pub(crate) struct RunningUnits {
 
 impl Manager for RunningUnits {
     fn start(&mut self) -> anyhow::Result<()> {
-        show(&self.units.all)?.iter().try_for_each(|unit| check_fenced(unit, &self.slice))?;
+        self.units.check_all_fenced(&self.slice)?;
 
         let quoted = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"");
         let variables =
@@ -219,8 +261,8 @@ impl Manager for RunningUnits {
         Ok(self.watch.judge(&show(&self.units.watched)?))
     }
 
-    fn stop(&mut self) {
-        let _ = self.units.stop_in_order(&self.slice);
+    fn stop_command(&self) -> Tool {
+        self.units.stop_in_order(&self.slice)
     }
 
     fn reload(&mut self) -> bool {

@@ -7,7 +7,8 @@ use crate::report::Started;
 
 /// All that is read of a unit.
 pub(super) const PROPERTIES: &str = "Id,LoadState,ActiveState,SubState,Job,Type,Result,ExecMainCode,ExecMainStatus,\
-    MainPID,Slice,Restart,CanReload,UnitFileState,ConsistsOf,Triggers,TriggeredBy,Accept,ExecStart,User,DynamicUser";
+    MainPID,Slice,Restart,CanReload,UnitFileState,ConsistsOf,Triggers,TriggeredBy,Accept,ExecStart,User,DynamicUser,\
+    PAMName,Wants,Requires";
 /// The value of `ExecMainCode` for a process that was not killed.
 const EXITED: &str = "1";
 
@@ -55,6 +56,12 @@ impl Unit {
     pub(super) fn program(&self) -> Option<&str> {
         let (_, rest) = self.get("ExecStart").split_once("path=")?;
         rest.split(" ;").next()
+    }
+
+    /// Whether it does nothing itself, and only stands for other units.
+    pub(super) fn is_umbrella(&self) -> bool {
+        self.name().ends_with(".target")
+            || self.program().is_some_and(|program| program.ends_with("bin/true"))
     }
 
     fn is_changing(&self) -> bool {
