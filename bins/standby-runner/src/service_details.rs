@@ -24,6 +24,8 @@ pub struct ServiceDetails {
     pub uid: Option<u32>,
     /// The ids of the users that its units run as.
     pub users: BTreeMap<String, u32>,
+    /// For units: the ids that own the service's files, each with its name on this machine if it has one.
+    pub owners: BTreeMap<String, Option<String>>,
 }
 
 /// What the service does on one machine.

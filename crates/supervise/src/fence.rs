@@ -119,7 +119,9 @@ impl Closing {
 
 fn start(words: &[OsString]) -> StopCommand {
     let mut command = Command::new(&words[0]);
-    command.args(&words[1..]).env_remove(GUARD_VARIABLE).process_group(0);
+    command.args(&words[1..]).process_group(0);
+    // systemctl would report to the runner's unit in the runner's place.
+    command.env_remove(GUARD_VARIABLE).env_remove("NOTIFY_SOCKET");
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     sys::unblock_signals_of(&mut command);
 

@@ -257,6 +257,12 @@ components:
               type: integer
               format: int64
               nullable: true
+            owners:
+              type: object
+              description: The ids that own the files of its units, each with its name on this machine.
+              additionalProperties:
+                type: string
+                nullable: true
             users:
               type: object
               description: The ids of the users that its units run as, by name.

@@ -24,7 +24,7 @@ use daemon::{Failure, Start};
 use gone::message::stdin::Form;
 use gone::message::{Inbox, InboxOptions};
 use gone::{Keeper, Options};
-use installed::{Managed, Plan};
+use installed::{Managed, Plan, Service};
 use runner::api::{Api, BoundApi, Routes};
 use runner::lease::check_expiry_conflict;
 use runner::service::Condition;
@@ -108,7 +108,8 @@ async fn open_inbox(config: &Config, run: &RunConfig) -> anyhow::Result<Inbox> {
         limits: run.limits,
         compat: config.compat,
     };
-    if config.key.is_none() && !listen.ip().is_loopback() {
+    let takes_messages = matches!(run.service, Service::Command(_));
+    if takes_messages && config.key.is_none() && !listen.ip().is_loopback() {
         tracing::warn!(%listen, "messages are neither encrypted nor authenticated: set --key-file");
     }
     Inbox::listen(options).await.context("cannot listen for messages")

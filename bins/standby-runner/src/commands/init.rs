@@ -59,8 +59,14 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
         dir.display()
     ));
     let content = if from.is_some() || !init.directories.is_empty() { "" } else { ", without files" };
+    let instance =
+        values.file().and_then(|file| file.strip_prefix("/etc/standby-runner/")?.strip_suffix(".toml"));
+    let start = match instance {
+        Some(name) => format!("systemctl enable --now standby-runner@{name}"),
+        None => format!("standby-runner run {settings}"),
+    };
     say(format!(
-        "Created the group '{id}'{content}. Now run this on each machine, this one included:\n\n  standby-runner run {settings}"
+        "Created the group '{id}'{content}. Now run this on each machine, this one included:\n\n  {start}"
     ))
 }
 

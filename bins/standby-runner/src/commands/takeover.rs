@@ -13,6 +13,7 @@ pub(super) fn obstacle(survey: &Survey, standby: &Details) -> Option<String> {
         .or_else(|| taken_address(survey, standby))
         .or_else(|| other_user(survey.primary()?, standby))
         .or_else(|| other_user_of_unit(survey.primary()?, standby))
+        .or_else(|| other_owner(survey.primary()?, standby))
 }
 
 fn taken_address(survey: &Survey, standby: &Details) -> Option<String> {
@@ -42,5 +43,14 @@ fn other_user_of_unit(primary: &Details, standby: &Details) -> Option<String> {
     standby.service.as_ref()?.users.iter().find_map(|(name, id)| {
         let owner = owners.get(name).filter(|owner| *owner != id)?;
         Some(format!("the user {name} has the id {id} there, and {owner} on the primary: run `usermod -u {owner} {name}` there"))
+    })
+}
+
+fn other_owner(primary: &Details, standby: &Details) -> Option<String> {
+    let names_there = &standby.service.as_ref()?.owners;
+    primary.service.as_ref()?.owners.iter().find_map(|(id, name)| {
+        let differs = names_there.get(id)? != name;
+        let name = name.as_ref().filter(|_| differs)?;
+        Some(format!("the service's files belong to {name} with the id {id}, which is not {name} there: run `usermod -u {id} {name}` there"))
     })
 }

@@ -19,6 +19,7 @@ mod metrics;
 mod mount_point;
 mod node;
 mod observe;
+mod owners;
 mod preflight;
 mod probe;
 mod processes;
@@ -93,6 +94,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     tasks.spawn(lease::take_turns(node.clone()));
     tasks.spawn(calls::listen(node.clone(), peers));
     tasks.spawn(preflight::keep_inspecting(node.clone()));
+    tasks.spawn(owners::keep_looking(node.clone()));
     tasks.spawn(metrics::keep_judging(node.clone()));
     tasks.spawn(service::forward_signals(node.clone(), forwarded));
     for (port, listener) in ports.into_iter().enumerate() {

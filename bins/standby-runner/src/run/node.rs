@@ -85,6 +85,8 @@ pub(super) struct Node {
     pub(super) relayed: Traffic,
     problems: Mutex<BTreeMap<Topic, String>>,
     pub(super) findings: Mutex<Findings>,
+    /// This machine's names for the ids that own the files of units.
+    pub(super) owners: Mutex<BTreeMap<u32, Option<String>>>,
     /// On a standby: who would go on using the bare directory.
     pub(super) bare_obstacle: Mutex<Option<String>>,
     /// On the primary: `status` would have exited with 0 a moment ago.
@@ -129,6 +131,7 @@ impl Node {
             relayed: Traffic::default(),
             problems: Mutex::default(),
             findings: Mutex::default(),
+            owners: Mutex::default(),
             bare_obstacle: Mutex::default(),
             can_lose_machine: Mutex::default(),
             counters: Counters::default(),
@@ -314,6 +317,7 @@ impl Node {
             warnings: self.warnings(),
             uid: (!self.installation.managed.launch.is_driver).then_some(uid),
             users: installed.users,
+            owners: self.owners.lock().iter().map(|(id, name)| (id.to_string(), name.clone())).collect(),
         }
     }
 

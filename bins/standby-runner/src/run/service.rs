@@ -7,8 +7,9 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use daemon::forward::Forwarded;
 use mirror::Mount;
+use rustix::process::Signal;
 use standby::{Machine, Plan, Resignation, SILENCE};
-use supervise::{Boottime, Why};
+use supervise::{Boottime, Status, Why};
 use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
 
@@ -280,7 +281,13 @@ async fn stop(node: &Node, term: &Term, Service { child, traffic, over, .. }: &S
         })
         .await;
         over.cancel();
-        child.wait().await;
+        let exit = child.wait().await;
+        if is_planned_stop(&plan)
+            && exit.why == Why::Stopped
+            && exit.status == Status::Signal(Signal::KILL.as_raw())
+        {
+            tracing::warn!("the service was killed, because it had not stopped in time: raise --stop-grace");
+        }
     };
     tokio::select! {
         () = ended => {}

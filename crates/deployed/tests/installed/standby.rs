@@ -146,6 +146,12 @@ async fn units_are_operated_as_on_one_server() {
     primary.sh("mv /root/redis-check-rdb /usr/bin && usermod -u 4321 redis");
     primary.until(&format!("{RUNNER} status | grep 'the user redis has the id 4321 there'")).await;
     lab.beats.assert_one_at_a_time();
+
+    // A user that no unit names shows only as an owner.
+    let holder = lab.holder().await;
+    primary.sh(&format!("usermod -u {} redis", holder.sh("id -u redis")));
+    holder.sh("useradd --uid 4000 dumper && install -o dumper /dev/null /var/lib/redis/dump");
+    holder.until(&format!("{RUNNER} status | grep 'usermod -u 4000 dumper'")).await;
 }
 
 #[tokio::test]

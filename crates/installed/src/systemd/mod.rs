@@ -120,7 +120,7 @@ impl Units {
         let units = with_related(&show(&self.all)?, &RELATIONS)?;
         if let Some(new) = units.iter().find(|unit| !self.all.iter().any(|known| known == unit.name())) {
             bail!(
-                "{} has become a part of the service: restart the runner, so that it takes that over",
+                "{} has become a part of the service: add it to `unit` on all machines, and restart their runners",
                 new.name()
             );
         }
