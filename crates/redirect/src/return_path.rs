@@ -10,6 +10,8 @@ use std::process::{Command, Stdio};
 const TABLE: &str = "7160";
 /// Before the rules of VPNs, which claim all other traffic.
 const PRIORITY: &str = "71";
+/// By its number, since `ip` looks names up in /etc/protocols, which a minimal system lacks.
+const TCP: &str = "6";
 
 /// A version of IP.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +42,7 @@ fn rule(family: Family, port: u16) -> String {
         Family::V6 => "::1",
     };
     format!(
-        "priority {PRIORITY} from {loopback} iif lo ipproto tcp sport {port} lookup {TABLE} protocol kernel"
+        "priority {PRIORITY} from {loopback} iif lo ipproto {TCP} sport {port} lookup {TABLE} protocol kernel"
     )
 }
 

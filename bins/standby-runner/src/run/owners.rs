@@ -19,7 +19,11 @@ const MOST_OWNERS: usize = 32;
 const DYNAMIC_IDS: std::ops::RangeInclusive<u32> = 61184..=65519;
 
 pub(super) async fn keep_looking(node: Arc<Node>) {
-    while matches!(node.run.service, installed::Service::Units(_)) {
+    if !matches!(node.run.service, installed::Service::Units(_)) {
+        return;
+    }
+
+    loop {
         let looker = node.clone();
         let owners = threads::blocking(move || owners(&looker)).await;
         *node.owners.lock() = owners;
