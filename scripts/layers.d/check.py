@@ -28,6 +28,7 @@ LAYERS = {
     "redis-link": 1,
     "redirect": 1,
     "replication": 1,
+    "secret-tls": 1,
     "standby": 1,
     "supervise": 1,
     "daemon": 1,
@@ -38,6 +39,7 @@ LAYERS = {
     "cluster": 2,
     "update-log": 2,
     "runner": 3,
+    "standby-setup": 3,
 }
 BINS = 4
 # `common` is pure: none of these may be below it, however far.

@@ -33,7 +33,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             "remove" => record::remove(config, argument("address")).await,
             "min-copies" => record::set_min_copies(config, argument("number")).await,
             "promote" => record::promote(config, values).await,
-            _ => Err(Failure::usage("a subcommand is required: see standby-runner --help").into()),
+            _ => Err(Failure::usage("the subcommand must come first: see standby-runner --help").into()),
         }
     });
     // Blocking work that hangs on a disk or a resolver must not delay the exit.

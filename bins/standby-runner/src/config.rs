@@ -20,8 +20,6 @@ use crate::port::{Port, is_wildcard, loopback_addresses};
 
 const COMMAND_VARIABLE: &str = "STANDBY_RUNNER_COMMAND";
 pub(crate) const LOCK_VARIABLE: &str = "STANDBY_RUNNER_LOCK";
-/// This daemon's part in the name of a service's slice.
-pub(crate) const OWNER: &str = "standby";
 
 /// The whole configuration, from flags, environment and file.
 #[derive(Clone, Debug)]

@@ -9,6 +9,7 @@
 //! | `layout`, `port` | the service's directories and ports |
 //! | [`app`] | chooses the subcommand |
 //! | `run` | the daemon |
+//! | [`installer`] | passes `setup`, `join`, `token` and `leave` to the crate `standby-setup` |
 //! | `commands` | all other subcommands |
 //! | `copy`, `store` | the state directory; the group's record |
 //! | [`protocol`], `peer` | what machines say to each other; how it travels |
@@ -21,6 +22,7 @@ pub mod app;
 mod commands;
 mod config;
 mod copy;
+pub mod installer;
 mod layout;
 mod mount_name;
 pub mod mount_watchdog;

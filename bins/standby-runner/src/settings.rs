@@ -5,18 +5,19 @@ use runner::{command, health, lease, service};
 
 /// The command line of standby-runner.
 pub static PROGRAM: Program = Program {
-    examples: "standby-runner init --id wiki --lock etcd://a,b,c --state-dir /var/lib/standby/wiki --from /srv/wiki\n\
-               standby-runner run --id wiki --lock etcd://a,b,c --state-dir /var/lib/standby/wiki --secret-file secret \
-               --advertise 10.0.0.1:7160 --mount /var/lib/wiki --port 0.0.0.0:80=127.0.0.1:8080 -- wiki serve\n\
-               standby-runner status --config wiki.toml\n\
-               standby-runner exec --config wiki.toml -- wiki migrate",
+    examples: "standby-runner setup --unit redis-server.service\n\
+               standby-runner setup --compose /srv/wiki/compose.yml\n\
+               standby-runner status --watch\n\
+               standby-runner switchover\n\
+               standby-runner backup /var/backups/monday",
     settings: SETTINGS,
     shared: &[runner::api::SETTINGS],
     subcommands: &[
-        INIT, RUN, STATUS, SWITCHOVER, PAUSE, RESUME, EXEC, RELOAD, BACKUP, VERIFY, REMOVE, MIN_COPIES,
-        PROMOTE,
+        SETUP, JOIN, TOKEN, LEAVE, INVITE, INIT, RUN, STATUS, SWITCHOVER, PAUSE, RESUME, EXEC, RELOAD,
+        BACKUP, VERIFY, REMOVE, MIN_COPIES, PROMOTE,
     ],
     subcommand_required: true,
+    find_config: Some(crate::installer::find_settings),
     api: Api::Address { address: "api.address", certificates: &["tls.cert"] },
     routes: &[("/status", "GET, HEAD"), ("/primary", "GET, HEAD, OPTIONS")],
     unit: Unit {
@@ -203,6 +204,46 @@ const RUN: Subcommand = Subcommand {
     )
 };
 
+const YES: Setting = option("yes", Kind::Switch, "Do not ask before changing anything");
+
+const ADDRESS: Setting =
+    option("address", Kind::Text, "The IP address at which the other machines reach this one")
+        .value_name("IP")
+        .default_note("that of its route to them");
+
+const SETUP: Subcommand = Subcommand {
+    settings: &[service::UNIT, service::COMPOSE, DIRECTORIES, ADDRESS, YES],
+    ..subcommand(
+        "setup",
+        "Begin a group on the machine on which the service runs, and print the line to join with",
+    )
+};
+
+const JOIN: Subcommand = Subcommand {
+    settings: &[
+        option("replace", Kind::Text, "Take the place of this lost machine").value_name("IP"),
+        option(
+            "witness",
+            Kind::Switch,
+            "Run only a member of etcd, as the third beside two machines with the data",
+        ),
+        ADDRESS,
+        YES,
+    ],
+    arguments: &[Argument::required("token", "As `setup` or `token` has printed it")],
+    ..subcommand("join", "Add this machine to a group")
+};
+
+const TOKEN: Subcommand = subcommand("token", "Print a new line with which a machine can join");
+
+const LEAVE: Subcommand = Subcommand {
+    settings: &[YES],
+    ..subcommand("leave", "Take this machine out of its group; the last one runs the service as before")
+};
+
+const INVITE: Subcommand =
+    subcommand("invite", "Serve the machines that join; `setup` and `token` start it as a unit");
+
 const INIT: Subcommand = Subcommand {
     settings: &[
         option(
@@ -216,6 +257,11 @@ const INIT: Subcommand = Subcommand {
             "Machines that must have a change before a client sees it",
         )
         .default("2"),
+        option(
+            "live",
+            Kind::Switch,
+            "Copy the directories while the units or containers run, stop them, and copy the rest",
+        ),
         DIRECTORIES,
         service::UNIT,
         service::COMPOSE,
@@ -224,7 +270,10 @@ const INIT: Subcommand = Subcommand {
 };
 
 const STATUS: Subcommand = Subcommand {
-    settings: &[option("json", Kind::Switch, "Print JSON")],
+    settings: &[
+        option("json", Kind::Switch, "Print JSON"),
+        option("watch", Kind::Switch, "Go on, and show each change as it happens"),
+    ],
     ..subcommand(
         "status",
         "Show all machines, and exit with 0 only if the service works and any one can be lost",

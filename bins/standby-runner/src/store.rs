@@ -46,7 +46,7 @@ impl Store {
     }
 
     pub(crate) fn missing(&self) -> anyhow::Error {
-        anyhow!(self.missing.clone())
+        NoGroup(self.missing.clone()).into()
     }
 
     /// Returns false if the record has changed since it was last read or written.
@@ -99,3 +99,8 @@ mod tests {
         assert!(parse(r#"{"format":2}"#).unwrap_err().to_string().contains("use a newer version"));
     }
 }
+
+/// The store has responded, and does not have the group.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct NoGroup(String);

@@ -27,25 +27,25 @@ pub struct Member {
 }
 
 #[derive(Deserialize)]
-struct List {
+pub(crate) struct List {
     #[serde(default)]
     header: Header,
     #[serde(default)]
-    members: Vec<Listed>,
+    pub(crate) members: Vec<Listed>,
 }
 
 #[derive(Deserialize)]
-struct Listed {
+pub(crate) struct Listed {
     #[serde(rename = "ID", deserialize_with = "number")]
-    id: u64,
+    pub(crate) id: u64,
     #[serde(default)]
-    name: String,
+    pub(crate) name: String,
     #[serde(rename = "peerURLs", default)]
-    peer_urls: Vec<String>,
+    pub(crate) peer_urls: Vec<String>,
     #[serde(rename = "clientURLs", default)]
     client_urls: Vec<String>,
     #[serde(rename = "isLearner", default)]
-    is_learner: bool,
+    pub(crate) is_learner: bool,
 }
 
 #[derive(Deserialize)]

@@ -1,12 +1,13 @@
 //! The Docker engine, and the containers that it runs.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 
+use crate::description::Description;
 use crate::report::PublishedPort;
 use crate::slice::Slice;
 use crate::tool::Tool;
@@ -149,6 +150,9 @@ struct RestartPolicy {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Mount {
+    /// That of a volume.
+    name: String,
+    destination: PathBuf,
     source: PathBuf,
     #[serde(rename = "RW")]
     is_writable: bool,
@@ -206,6 +210,38 @@ impl Container {
 
     fn networks(&self) -> impl Iterator<Item = &Network> {
         self.network_settings.networks.iter().flat_map(BTreeMap::values)
+    }
+
+    /// Adds its volumes and its published ports.
+    pub(crate) fn add_to(&self, description: &mut Description) {
+        for mount in self.mounts.iter().filter(|mount| mount.is_writable && mount.source.is_dir()) {
+            let is_anonymous = mount.name.len() == 64 && mount.name.chars().all(|c| c.is_ascii_hexdigit());
+            if !is_anonymous {
+                description.directories.insert(mount.source.clone());
+            } else if !crate::disposable::is_disposable(&mount.destination) {
+                let place = format!("{} in {}", mount.destination.display(), self.name());
+                description
+                    .not_covered
+                    .push(format!("{place}, whose volume has no name: give it one in the compose file"));
+            }
+        }
+
+        for (inside, bindings) in self.network_settings.ports.iter().flatten() {
+            for Binding { host_ip, host_port } in bindings.iter().flatten() {
+                let address = host_ip
+                    .parse()
+                    .ok()
+                    .zip(host_port.parse().ok())
+                    .map(|(ip, port)| SocketAddr::new(ip, port));
+                match inside.ends_with("/tcp") {
+                    true => description.ports.extend(address),
+                    false => description
+                        .not_covered
+                        .push(format!("UDP port {host_port}, which will work only on the primary")),
+                }
+            }
+        }
+        description.not_covered.dedup();
     }
 
     /// Its published ports, without those on a loopback address.

@@ -14,6 +14,7 @@
 //! | `recognise` | finds `docker` and `systemctl` in a command |
 //! | `slice`, `requirements` | the slice and its permit; what they need of the machine |
 //! | `aftermath` | stops a service without a slice after its runner was killed |
+//! | `description`, [`sockets`], `disposable` | what a service uses, and which of it is data |
 //! | `driver`, `report` | the guard's child, and what it tells the runner |
 //! | `manager`, `systemd`, `compose`, `docker`, `tool` | the managers, through their command lines |
 
@@ -21,6 +22,8 @@
 
 mod aftermath;
 mod compose;
+mod description;
+mod disposable;
 mod docker;
 mod driver;
 mod managed;
@@ -30,12 +33,19 @@ mod recognise;
 mod report;
 mod requirements;
 mod slice;
+pub mod sockets;
 mod systemd;
 mod tool;
 
+pub use description::{Description, pids_in_cgroup};
+pub use disposable::is_disposable;
 pub use managed::{Findings, Inspector, Launch, Managed};
 pub use plan::{Options, Plan, Service, job_launch};
 pub use report::{ContainerPort, PublishedPort, Report, Started};
+pub use tool::Tool;
+
+/// The [owner](Options::owner) of standby-runner's slices.
+pub const STANDBY: &str = "standby";
 
 /// The argument with which a runner's unit calls the program after the runner has ended.
 const CLOSE_FENCES: &str = "close-fences";

@@ -47,6 +47,18 @@ impl Managed {
         self.claim.as_ref().map(|claim| claim.slice.cgroup())
     }
 
+    /// The names of the units or containers that run although no runner has started them.
+    ///
+    /// # Errors
+    /// If systemd or Docker does not tell.
+    pub fn running_parts(&self) -> anyhow::Result<Vec<String>> {
+        match &self.parts {
+            Parts::None => Ok(Vec::new()),
+            Parts::Units(_, units) => units.running(),
+            Parts::Project(project) => project.running_strays(),
+        }
+    }
+
     /// `None` for a command, whose runner knows as much about it as there is to know.
     pub fn inspector(&self) -> Option<Inspector> {
         match self.parts {

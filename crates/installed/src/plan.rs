@@ -12,6 +12,7 @@ use supervise::Fence;
 
 use crate::aftermath;
 use crate::compose::{Deployment, Project};
+use crate::description::Description;
 use crate::docker::{self, CgroupDriver, LABEL};
 use crate::driver::Task;
 use crate::managed::{Launch, Managed, Parts};
@@ -233,6 +234,51 @@ impl Plan {
             Method::Units { units, .. } => units.running(),
             Method::Project { deployment, .. } => deployment.project.running_strays(),
             Method::Direct(_) | Method::Container { .. } => Ok(Vec::new()),
+        }
+    }
+
+    /// What the units or containers use.
+    ///
+    /// # Errors
+    /// If systemd or Docker does not tell.
+    pub fn describe(&self) -> anyhow::Result<Description> {
+        match &self.method {
+            Method::Units { units, .. } => units.describe(),
+            Method::Project { deployment, .. } => deployment.project.describe(),
+            Method::Direct(_) | Method::Container { .. } => Ok(Description::default()),
+        }
+    }
+
+    /// Whether some runner has taken the service over on this machine.
+    pub fn is_under_runner(&self) -> bool {
+        match &self.method {
+            Method::Units { units, .. } => units.have_drop_ins(),
+            Method::Project { deployment, .. } => deployment.project.is_under_runner().unwrap_or(false),
+            Method::Direct(_) | Method::Container { .. } => false,
+        }
+    }
+
+    /// Undoes [`Self::install`], and starts the service as it was installed. Its runner must have stopped.
+    ///
+    /// # Errors
+    /// If it does not start.
+    pub fn resume_alone(&self) -> anyhow::Result<()> {
+        match &self.method {
+            Method::Units { slice, units, .. } => units.resume_alone(slice),
+            Method::Project { deployment, .. } => deployment.project.resume_alone(),
+            Method::Direct(_) | Method::Container { .. } => Ok(()),
+        }
+    }
+
+    /// Undoes [`Self::install`], and keeps the service stopped, also after a boot.
+    ///
+    /// # Errors
+    /// If systemd or Docker refuses.
+    pub fn retire(&self) -> anyhow::Result<()> {
+        match &self.method {
+            Method::Units { slice, units, .. } => units.retire(slice),
+            Method::Project { deployment, .. } => deployment.project.retire(),
+            Method::Direct(_) | Method::Container { .. } => Ok(()),
         }
     }
 

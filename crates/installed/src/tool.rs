@@ -16,15 +16,16 @@ const LINES_OF_AN_ERROR: usize = 3;
 
 /// A program with its first arguments, such as `docker --context home`.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Tool(pub(crate) Vec<String>);
+pub struct Tool(pub(crate) Vec<String>);
 
 impl Tool {
-    pub(crate) fn new(program: &str) -> Self {
+    /// A program, by its path or its name.
+    pub fn new(program: &str) -> Self {
         Self(vec![program.to_owned()])
     }
 
     /// The same tool with more arguments.
-    pub(crate) fn with(&self, arguments: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+    pub fn with(&self, arguments: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         let arguments = arguments.into_iter().map(|argument| argument.as_ref().to_owned());
         Self(self.0.iter().cloned().chain(arguments).collect())
     }
@@ -36,8 +37,11 @@ impl Tool {
         command
     }
 
-    /// Returns its standard output. If it fails, the error has the last lines that it printed.
-    pub(crate) fn output(&self) -> anyhow::Result<String> {
+    /// Returns its standard output.
+    ///
+    /// # Errors
+    /// If it fails, with the last lines that it printed, or takes more than a minute.
+    pub fn output(&self) -> anyhow::Result<String> {
         self.run(Some(TIMEOUT))
     }
 
@@ -47,7 +51,10 @@ impl Tool {
     }
 
     /// Like [`Self::output`], for a start or a stop that systemd or a guard limits.
-    pub(crate) fn output_without_timeout(&self) -> anyhow::Result<String> {
+    ///
+    /// # Errors
+    /// If it fails.
+    pub fn output_without_timeout(&self) -> anyhow::Result<String> {
         self.run(None)
     }
 

@@ -93,6 +93,14 @@ impl Time {
 }
 
 impl<'a> Change<'a> {
+    /// How many bytes of a file it writes.
+    pub fn data_length(&self) -> u64 {
+        match self.operation {
+            Operation::Edit(Edit::Write { data, .. }) => data.len() as u64,
+            _ => 0,
+        }
+    }
+
     /// The bytes for the journal and the wire.
     pub fn encode(&self) -> Bytes {
         // Of the exact size, since the ring counts only what is used.

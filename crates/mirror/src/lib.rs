@@ -20,6 +20,7 @@ mod dirty;
 mod fuse;
 mod identity;
 mod journal;
+mod live_copy;
 mod path;
 mod refill;
 mod scan;
@@ -39,6 +40,7 @@ pub use fuse::{
     remove_stale_mount,
 };
 pub use journal::{Journal, Reader, Spent};
+pub use live_copy::LiveCopy;
 pub use path::RelativePath;
 pub use refill::refill;
 pub use scan::{Checksum, Checksums, Scan, block_values};

@@ -1,18 +1,19 @@
 //! `init`: creates the group, with this machine's copy as its only member.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
+use daemon::Failure;
 use daemon::settings::{Values, key};
 use installed::{Options, Plan};
-use mirror::Tree;
+use mirror::{LiveCopy, Tree};
 use standby::{Id, Position, Record};
 
 use super::group::say;
-use crate::config::{Config, InitConfig, OWNER};
+use crate::config::{Config, InitConfig};
 use crate::copy::{DATA, LocalCopy, real_path};
-use crate::layout::{Directory, Layout};
+use crate::layout::Layout;
 use crate::store::{COMMAND_TIMEOUT, Store};
 
 pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> {
@@ -32,23 +33,20 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
         dir.display()
     );
     check_sources(config, init, from.as_deref())?;
-    let plan = plan_of_stopped_service(config, init)?;
+    let plan = plan_of_service(config, init, values.switch(key!("live")))?;
 
     let copy = LocalCopy::open(dir)?;
     let record = Record::new(Id::of(rand::random()), copy.id, values.integer(key!("min-copies")));
     gone::keeper::create_released(config.lock.as_ref(), id, COMMAND_TIMEOUT).await?;
     // The directory was empty, and must be so again for the next attempt.
-    fill(&copy, init, from.as_deref())
+    fill(&copy, init, from.as_deref(), plan)
+        .await
         .inspect_err(|_| drop(std::fs::remove_dir_all(copy.path().join(DATA))))?;
     // The record comes last, so that no group exists whose data is not on disk.
     copy.mark(|marks| marks.accept(&record))?;
     copy.complete(Position { epoch: 0, number: 0 })?;
     copy.close()?;
     ensure!(store.write(&record).await?, "{exists}, since a moment ago: remove {} to join it", dir.display());
-    if let Some(plan) = plan {
-        // A boot must not start the service on its own files, which the group has just replaced.
-        runner::service::inspect(&plan.install()?, Arc::new(Path::to_owned)).await;
-    }
 
     if record.min_copies == 1 {
         say(super::record::RISK_OF_ONE_COPY)?;
@@ -94,32 +92,57 @@ fn check_sources(config: &Config, init: &InitConfig, from: Option<&Path>) -> any
     Ok(())
 }
 
-/// The copy of a running service would be inconsistent, and would lack all that it writes later.
-fn plan_of_stopped_service(config: &Config, init: &InitConfig) -> anyhow::Result<Option<Plan>> {
-    let Some(service) = &init.service else { return Ok(None) };
-    let plan = Plan::new(service, &Options { owner: OWNER, id: config.id.as_str(), ..Options::default() })?;
+/// Without `--live`, the operator chooses the moment at which the service stops.
+fn plan_of_service(config: &Config, init: &InitConfig, is_live: bool) -> anyhow::Result<Option<Plan>> {
+    let Some(service) = &init.service else {
+        ensure!(
+            !is_live,
+            Failure::usage("--live needs `unit` or `compose`, so that it can stop the service")
+        );
+        return Ok(None);
+    };
+    let plan = Plan::new(
+        service,
+        &Options { owner: installed::STANDBY, id: config.id.as_str(), ..Options::default() },
+    )?;
 
-    let running = plan.running_parts()?;
+    let running = if is_live { Vec::new() } else { plan.running_parts()? };
     ensure!(running.is_empty(), "the service still runs: stop {}, and run this again", running.join(" "));
     Ok(Some(plan))
 }
 
-fn fill(copy: &LocalCopy, init: &InitConfig, from: Option<&Path>) -> anyhow::Result<()> {
+/// Copies in two passes, between which the service is stopped if it still runs.
+async fn fill(
+    copy: &LocalCopy,
+    init: &InitConfig,
+    from: Option<&Path>,
+    plan: Option<Plan>,
+) -> anyhow::Result<()> {
     let failed = |source: &Path| format!("cannot copy {} to {}", source.display(), copy.path().display());
-    if let Some(from) = from {
-        return Tree::open(from)
-            .and_then(|from| mirror::copy_tree(&from, &copy.tree))
-            .with_context(|| failed(from));
-    }
-
     let data = copy.path().join(DATA);
-    for directory in &init.directories {
-        copy_directory(directory, &data).with_context(|| failed(&directory.place))?;
-    }
-    Ok(())
-}
 
-fn copy_directory(directory: &Directory, data: &Path) -> std::io::Result<()> {
-    directory.create_like(Path::new("/"), data)?;
-    mirror::copy_tree(&Tree::open(&directory.place)?, &Tree::open(&data.join(&directory.in_copy))?)
+    let mut pairs: Vec<(PathBuf, PathBuf)> =
+        from.map(|from| (from.to_owned(), data.clone())).into_iter().collect();
+    for directory in init.directories.iter().filter(|_| from.is_none()) {
+        directory.create_like(Path::new("/"), &data).with_context(|| failed(&directory.place))?;
+        pairs.push((directory.place.clone(), data.join(&directory.in_copy)));
+    }
+
+    let sources: Vec<PathBuf> = pairs.iter().map(|(source, _)| source.clone()).collect();
+    let progress = standby_setup::byte_bar("copying", standby_setup::size_of(&sources));
+    let mut copies = Vec::new();
+    for (source, target) in &pairs {
+        let begin =
+            || LiveCopy::begin(Tree::open(source)?, Tree::open(target)?, &|bytes| progress.inc(bytes));
+        copies.push(begin().with_context(|| failed(source))?);
+    }
+
+    if let Some(plan) = plan {
+        // This also keeps a boot from starting the service on its own files, which the group is about to replace.
+        let managed = plan.install()?;
+        runner::service::inspect(&managed, Arc::new(Path::to_owned)).await;
+        let running = managed.running_parts()?;
+        ensure!(running.is_empty(), "cannot stop {}: stop it by hand, and run this again", running.join(" "));
+    }
+    sources.iter().zip(copies).try_for_each(|(source, copy)| copy.finish().with_context(|| failed(source)))
 }

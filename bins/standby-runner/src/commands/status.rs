@@ -1,5 +1,8 @@
 //! `status`: a row for each machine, and one sentence on what to do.
 
+use std::io::IsTerminal;
+use std::time::Duration;
+
 use anyhow::anyhow;
 use daemon::settings::{Values, key};
 use serde::Serialize;
@@ -13,6 +16,10 @@ use super::takeover;
 use crate::config::Config;
 use crate::peer::Keys;
 use crate::protocol::{Answer, Comparison, Details, Progress, unix_time};
+use crate::store::NoGroup;
+
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 #[derive(Default, Serialize)]
 struct Row<'a> {
@@ -36,37 +43,66 @@ pub(crate) async fn can_lose_machine(config: &Config, keys: &Keys, record: Recor
 }
 
 pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> {
-    let (id, store, as_json) = (config.id.as_str(), config.lock.address(), values.switch(key!("json")));
+    let as_json = values.switch(key!("json"));
+    if values.switch(key!("watch")) {
+        return watch(config, as_json).await;
+    }
+
+    let (text, verdict) = look(config, as_json).await;
+    text.map_or(Ok(()), say)?;
+    verdict
+}
+
+/// On a terminal each new state replaces the last. Elsewhere it follows it.
+async fn watch(config: &Config, as_json: bool) -> anyhow::Result<()> {
+    let start = if std::io::stdout().is_terminal() && !as_json { CLEAR_SCREEN } else { "" };
+    let mut shown = String::new();
+    loop {
+        let (text, verdict) = look(config, as_json).await;
+        let text = text.or(verdict.err().map(|error| format!("{error:#}"))).unwrap_or_default();
+        if text != shown {
+            say(format!("{start}{text}{}", if as_json { "" } else { "\n" }))?;
+            shown = text;
+        }
+        tokio::time::sleep(WATCH_INTERVAL).await;
+    }
+}
+
+/// What to print, and how to exit.
+async fn look(config: &Config, as_json: bool) -> (Option<String>, anyhow::Result<()>) {
+    let (id, store) = (config.id.as_str(), config.lock.address());
     let (survey, members) = match Group::find(config).await {
         Ok(group) => tokio::join!(group.survey(), StoreMembers::ask(config)),
-        Err(error) if as_json => {
-            say(
-                json!({ "id": id, "store": store, "primary": null, "machines": [], "advice": format!("{error:#}") }),
-            )?;
-            return Err(error);
+        Err(error) => {
+            let exists = error.is::<NoGroup>().then_some(false);
+            let report = json!({
+                "id": id, "store": store, "exists": exists, "primary": null, "machines": [], "advice": format!("{error:#}"),
+            });
+            return (as_json.then(|| report.to_string()), Err(error));
         }
-        Err(error) => return Err(error),
     };
+
     let rows: Vec<_> =
         survey.machines.iter().map(|(address, answer)| row(&survey, address, answer)).collect();
-    let (advice, epoch, min_copies) =
-        (advice(&survey, &members), survey.record.epoch, survey.record.min_copies);
+    let Record { epoch, min_copies, paused, .. } = survey.record;
+    let advice = advice(&survey, &members);
     let (Ok(sentence) | Err(sentence)) = &advice;
-    if as_json {
+
+    let text = if as_json {
         let primary = survey.primary().map(|primary| &primary.address);
-        say(json!({
-            "id": id, "store": store, "epoch": epoch, "min_copies": min_copies,
-            "paused": survey.record.paused, "primary": primary, "machines": rows, "advice": sentence,
-            "store_members": members.list(),
-        }))?;
+        let report = json!({
+            "id": id, "store": store, "exists": true, "epoch": epoch, "min_copies": min_copies, "paused": paused,
+            "primary": primary, "machines": rows, "advice": sentence, "store_members": members.list(),
+        });
+        report.to_string()
     } else {
-        say(format!(
+        format!(
             "{id} in {store}: epoch {epoch}, min-copies {min_copies}\n\n{}\n{}\n{sentence}",
             table(&rows),
             members.summary()
-        ))?;
-    }
-    advice.map(drop).map_err(|_| anyhow!(daemon::Failure::silent(1)))
+        )
+    };
+    (Some(text), advice.map(drop).map_err(|_| anyhow!(daemon::Failure::silent(1))))
 }
 
 fn row<'a>(survey: &'a Survey, address: &'a str, answer: &'a Answer<Details>) -> Row<'a> {

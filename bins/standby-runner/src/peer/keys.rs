@@ -1,39 +1,17 @@
-//! TLS 1.3 from one shared secret.
-//!
-//! Every machine derives the same Ed25519 key from the secret and the group's name. Both ends present it as a
-//! raw public key (RFC 7250) and accept no other, so there are no certificates to issue or to expire.
+//! The keys of a group, which every machine derives from the secret and the group's name.
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 
-use anyhow::{Context, anyhow, ensure};
-use argon2::{Algorithm, Argon2, Params, Version};
+use anyhow::ensure;
 use gone::lock::Id;
-use rustls::client::AlwaysResolvesClientRawPublicKeys;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::AlwaysResolvesServerRawPublicKeys;
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::sign::CertifiedKey;
-use rustls::version::TLS13;
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
-    SignatureScheme,
-};
+use secret_tls::{ConnectError, SharedKeys, client, server};
 use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 const SHORTEST_SECRET: usize = 16;
-/// A PKCS #8 document of an Ed25519 key, up to its seed (RFC 8410).
-const PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 #[derive(Clone)]
-pub(crate) struct Keys {
-    connector: TlsConnector,
-    acceptor: TlsAcceptor,
-}
+pub(crate) struct Keys(SharedKeys);
 
 impl Keys {
     /// One secret a line. The first is used and all are accepted, so that it can be changed machine by machine.
@@ -49,120 +27,22 @@ impl Keys {
     }
 
     pub(crate) fn read(file: &Path, group: &Id) -> anyhow::Result<Self> {
-        let keys =
-            Self::secrets(file)?.iter().map(|secret| derive(secret, group)).collect::<Result<Vec<_>, _>>()?;
-        let (own, provider) = (keys[0].clone(), Arc::new(aws_lc_rs::default_provider()));
-        // The first use gathers entropy, which on a busy machine takes longer than a handshake may.
-        provider.secure_random.fill(&mut [0]).map_err(Error::from)?;
-        let known = Arc::new(Known { keys, algorithms: provider.signature_verification_algorithms });
-        let client = ClientConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(&[&TLS13])?
-            .dangerous()
-            .with_custom_certificate_verifier(known.clone())
-            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own.clone())));
-        let mut server = ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(known)
-            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own)));
-        server.send_tls13_tickets = 0;
-        Ok(Self { connector: Arc::new(client).into(), acceptor: Arc::new(server).into() })
+        SharedKeys::derive(&Self::secrets(file)?, &format!("standby-runner 1 {group}")).map(Self)
     }
 
     pub(super) async fn connect(&self, socket: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
-        socket.set_nodelay(true)?;
-        let name = ServerName::from(socket.peer_addr()?.ip());
-        self.connector.connect(name, socket).await.map_err(|error| match error.downcast() {
-            Ok(Error::InvalidCertificate(_)) => io::Error::other(
+        self.0.connect(socket).await.map_err(|error| match error {
+            ConnectError::OtherSecret => io::Error::other(
                 "it has another secret or another --id: give all machines the same secret file",
             ),
-            Ok(other) => io::Error::other(format!("it is no standby-runner ({other}): check --advertise")),
-            Err(error) => error,
+            ConnectError::OtherProtocol(how) => {
+                io::Error::other(format!("it is no standby-runner ({how}): check --advertise"))
+            }
+            ConnectError::Io(error) => error,
         })
     }
 
     pub(super) async fn accept(&self, socket: TcpStream) -> io::Result<server::TlsStream<TcpStream>> {
-        socket.set_nodelay(true)?;
-        self.acceptor.accept(socket).await
-    }
-}
-
-/// Anyone who connects sees the public key and can test guesses against it, so each guess is made dear.
-fn derive(secret: &str, group: &Id) -> anyhow::Result<Arc<CertifiedKey>> {
-    let (salt, mut seed) = (format!("standby-runner 1 {group}"), [0; 32]);
-    Params::new(7 << 10, 5, 1, None)
-        .map(|cost| Argon2::new(Algorithm::Argon2id, Version::V0x13, cost))
-        .and_then(|argon| argon.hash_password_into(secret.as_bytes(), salt.as_bytes(), &mut seed))
-        .map_err(|error| anyhow!("cannot derive a key from the secret: {error}"))?;
-    let key = aws_lc_rs::sign::any_eddsa_type(&[PKCS8, &seed].concat().into())?;
-    let public = key.public_key().context("the key has no public part")?.to_vec();
-    Ok(Arc::new(CertifiedKey::new(vec![public.into()], key)))
-}
-
-#[derive(Debug)]
-struct Known {
-    keys: Vec<Arc<CertifiedKey>>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-type Key<'a> = CertificateDer<'a>;
-type Signed = Result<HandshakeSignatureValid, Error>;
-
-impl Known {
-    fn check(&self, key: &Key<'_>) -> Result<(), Error> {
-        let is_known = self.keys.iter().any(|known| known.cert[0] == *key);
-        is_known.then_some(()).ok_or(CertificateError::UnknownIssuer.into())
-    }
-}
-
-/// The methods that rustls asks of both verifiers.
-macro_rules! signatures {
-    () => {
-        fn verify_tls12_signature(&self, _: &[u8], _: &Key<'_>, _: &DigitallySignedStruct) -> Signed {
-            Err(rustls::PeerIncompatible::Tls12NotOffered.into())
-        }
-
-        fn verify_tls13_signature(&self, text: &[u8], key: &Key<'_>, by: &DigitallySignedStruct) -> Signed {
-            verify_tls13_signature_with_raw_key(text, &key.as_ref().into(), by, &self.algorithms)
-        }
-
-        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            vec![SignatureScheme::ED25519]
-        }
-
-        fn requires_raw_public_keys(&self) -> bool {
-            true
-        }
-    };
-}
-
-impl ServerCertVerifier for Known {
-    signatures!();
-
-    fn verify_server_cert(
-        &self,
-        key: &Key<'_>,
-        _: &[Key<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        self.check(key).map(|()| ServerCertVerified::assertion())
-    }
-}
-
-impl ClientCertVerifier for Known {
-    signatures!();
-
-    fn verify_client_cert(
-        &self,
-        key: &Key<'_>,
-        _: &[Key<'_>],
-        _: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        self.check(key).map(|()| ClientCertVerified::assertion())
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
+        self.0.accept(socket).await
     }
 }

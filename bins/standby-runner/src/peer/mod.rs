@@ -85,7 +85,7 @@ impl Peer {
 }
 
 /// A connection from a machine that has proved to know the secret.
-pub(crate) struct Incoming(h2::server::Connection<tokio_rustls::server::TlsStream<TcpStream>, Bytes>);
+pub(crate) struct Incoming(h2::server::Connection<secret_tls::server::TlsStream<TcpStream>, Bytes>);
 
 impl Incoming {
     pub(crate) async fn accept(keys: &Keys, socket: TcpStream) -> io::Result<Self> {

@@ -8,12 +8,11 @@ use std::sync::Arc;
 use anyhow::Context;
 use daemon::Failure;
 use daemon::settings::Address;
-use installed::{ContainerPort, Plan, Started};
+use installed::{ContainerPort, Plan, Started, sockets};
 use redirect::{Attachment, ClientAddress, Container, Destination, PrivatePort, Rebinding};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use super::sockets;
 use crate::port::{Port, loopback_addresses};
 
 /// One port of the running service.

@@ -5,22 +5,16 @@ use std::fmt;
 use std::mem::discriminant;
 use std::path::{Component, Path, PathBuf};
 
-use installed::{PublishedPort, Started};
+use installed::{PublishedPort, Started, is_disposable};
 
 use crate::config::Ignored;
 use crate::layout::Layout;
 
 const MOST_NAMED_OF_A_KIND: usize = 5;
 
-/// What lies below these belongs to one machine.
-const SYSTEM_DIRECTORIES: [&str; 6] = ["/run", "/var/run", "/var/lock", "/dev", "/proc", "/sys"];
 /// A link into these leads to something that is installed on every machine.
 const PROGRAM_DIRECTORIES: [&str; 6] =
     ["/usr", "/bin", "/sbin", "/lib", "/etc/alternatives", "/etc/localtime"];
-/// A file directly in one of these is temporary. A directory there may well be data.
-const TEMPORARY_DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
-const DISPOSABLE_NAMES: [&str; 6] = ["log", "logs", "cache", "caches", ".cache", "__pycache__"];
-const DISPOSABLE_EXTENSIONS: [&str; 5] = ["log", "pid", "lock", "sock", "tmp"];
 /// SQLite, LMDB and Prometheus rebuild these at each start.
 const REBUILT_ENDINGS: [&str; 4] = ["-shm", "lock.mdb", "-lock", "queries.active"];
 
@@ -158,20 +152,6 @@ pub(super) fn warnings(gaps: &BTreeSet<Gap>, ignored: &[Ignored]) -> Vec<String>
 
 fn may_be_data_outside(path: &Path, layout: &Layout) -> bool {
     !layout.contains(path) && !is_disposable(path)
-}
-
-/// Whether this looks like a log, a cache, or a temporary file.
-pub(super) fn is_disposable(path: &Path) -> bool {
-    let is_in_system = SYSTEM_DIRECTORIES.iter().any(|top| path.starts_with(top));
-    let is_temporary = TEMPORARY_DIRECTORIES
-        .iter()
-        .any(|top| path == Path::new(top) || path.parent() == Some(Path::new(top)));
-    let has_disposable_name = path.iter().any(|name| DISPOSABLE_NAMES.iter().any(|known| name == *known));
-    let has_disposable_extension = path
-        .extension()
-        .is_some_and(|extension| DISPOSABLE_EXTENSIONS.iter().any(|known| extension == *known));
-
-    is_in_system || is_temporary || has_disposable_name || has_disposable_extension
 }
 
 fn without_dots(path: &Path) -> PathBuf {

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::entrances::Entrances;
 use super::mount_point;
-use crate::config::{Config, OWNER, RunConfig};
+use crate::config::{Config, RunConfig};
 use crate::copy::DATA;
 use crate::layout::Layout;
 use crate::port::Port;
@@ -35,7 +35,7 @@ pub(super) async fn take_over(config: &Config, run: &RunConfig) -> anyhow::Resul
 fn check_and_install(config: &Config, run: &RunConfig) -> anyhow::Result<(Managed, Entrances, Layout)> {
     let state_dir = config.state_dir()?;
     let options = Options {
-        owner: OWNER,
+        owner: installed::STANDBY,
         id: config.id.as_str(),
         kept_ports: run.ports.iter().filter_map(Port::kept).collect(),
         changes_user: config.user.as_ref().is_some_and(|user| user.uid != 0),

@@ -26,7 +26,6 @@ mod processes;
 mod readiness;
 mod relay;
 mod service;
-mod sockets;
 mod start;
 mod syncs;
 mod term;

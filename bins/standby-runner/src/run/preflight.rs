@@ -9,13 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daemon::settings::Address;
-use installed::Service;
+use installed::{Service, sockets};
 use rustix::process::geteuid;
 use supervise::User;
 use tokio::time::sleep;
 
 use super::node::{Findings, Node};
-use super::sockets;
 use crate::copy::DATA;
 use crate::layout::Layout;
 

@@ -7,8 +7,6 @@ use mirror::{MountInfo, mounts_of};
 
 use crate::mount_name::is_ours;
 
-const MOST_CGROUPS: usize = 1000;
-
 #[derive(Clone)]
 pub(super) enum Processes {
     /// The descendants of a guard.
@@ -21,7 +19,7 @@ impl Processes {
     pub(super) fn list(&self) -> Vec<i32> {
         match self {
             Self::Below(guard) => supervise::descendants_of(*guard),
-            Self::InCgroup(cgroup) => in_cgroup(cgroup),
+            Self::InCgroup(cgroup) => installed::pids_in_cgroup(cgroup),
         }
     }
 
@@ -35,24 +33,6 @@ impl Processes {
             }
         }
     }
-}
-
-fn in_cgroup(top: &Path) -> Vec<i32> {
-    let mut pids = Vec::new();
-    let mut pending = vec![top.to_owned()];
-    for _ in 0..MOST_CGROUPS {
-        let Some(cgroup) = pending.pop() else { break };
-        let listed = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
-        pids.extend(listed.lines().filter_map(|pid| pid.parse::<i32>().ok()));
-
-        let entries = cgroup.read_dir().into_iter().flatten().flatten();
-        pending.extend(
-            entries
-                .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
-                .map(|entry| entry.path()),
-        );
-    }
-    pids
 }
 
 /// Where a file of a process is.

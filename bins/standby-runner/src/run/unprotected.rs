@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use installed::is_disposable;
+use installed::sockets::{self, Socket};
 use tokio::time::{Instant, sleep};
 
 use super::closed_files::ClosedFiles;
-use super::gaps::{Gap, is_disposable, warnings};
+use super::gaps::{Gap, warnings};
 use super::node::Node;
 use super::processes::{Location, Processes, View};
-use super::sockets::{self, Socket};
 use super::term::Service;
 use crate::layout::Layout;
 use crate::mount_name::is_ours;
@@ -135,7 +136,7 @@ impl OpenFiles {
         for descriptor in descriptors.take(MOST_DESCRIPTORS - self.descriptors) {
             self.descriptors += 1;
             let Ok(target) = fs::read_link(descriptor.path()) else { continue };
-            self.socket_inodes.extend(socket_inode(&target));
+            self.socket_inodes.extend(sockets::inode_in_link(&target));
 
             if is_written_file(&descriptor) && may_be_data(&target) {
                 self.gaps.extend(match view.locate(&target) {
@@ -149,10 +150,6 @@ impl OpenFiles {
         }
         Some(())
     }
-}
-
-fn socket_inode(target: &Path) -> Option<u64> {
-    target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
 }
 
 /// The mode of the link in `/proc` tells how the file was opened. Standard output and error are logs.

@@ -15,7 +15,15 @@ const CHECKS: [(&str, &str); 4] = [
 async fn the_guide_is_true() {
     needs_fuse!();
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = std::fs::read_to_string(here.join("../../docs/guide/standby-runner.md")).unwrap();
+    let read = |name: &str| std::fs::read_to_string(here.join("../../docs/guide").join(name)).unwrap();
+    let (guide, manual) = (read("standby-runner.md"), read("standby-runner-manual.md"));
+
+    // These machines have no systemd, so the group is set up by hand. The daily work is the same.
+    let (setting_up, ending) = manual.split_at(manual.find("## Replace a machine").unwrap());
+    let daily_work = &guide
+        [guide.find("## Give clients one address").unwrap()..guide.find("## Replace a machine").unwrap()];
+    let page = [setting_up, daily_work, ending].concat();
+
     let files = [Path::new(RUNNER), &here.join("tests/it/notes.py")];
     testkit::run_on_machines(&page, include_str!("guide.sh"), &files, &CHECKS, SOON * 4).await;
 }

@@ -109,7 +109,7 @@ fn write_stdout(text: &str) -> anyhow::Result<()> {
 
 fn act<C: Config>(
     program: &'static Program,
-    call: Call,
+    mut call: Call,
     environment: Environment,
     host: Host,
     run: fn(Start<C>) -> anyhow::Result<()>,
@@ -126,15 +126,17 @@ fn act<C: Config>(
         Action::LongHelp => return write_stdout(&long_help(program)),
         Action::Reference => return write_stdout(&reference_table(program)),
         Action::Routes => return write_stdout(&routes(program)),
-        Action::Service(request) => {
-            return write_stdout(&service::perform(program, &request, &call.flags)?);
+        Action::Service(ref request) => {
+            return write_stdout(&service::perform(program, request, &call.flags)?);
         }
         Action::Healthcheck => {
+            find_config(program, &mut call, &environment)?;
             let values = Loaded::best_effort(program, None, &call.flags, &environment);
             return write_stdout(&healthcheck::check(program, &values)?);
         }
         _ => {}
     }
+    find_config(program, &mut call, &environment)?;
     if call.action == Action::Check {
         return check::<C>(program, call, environment);
     }
@@ -154,6 +156,20 @@ fn act<C: Config>(
             ended
         }
     }
+}
+
+/// Lets the program choose a settings file, if neither a flag nor a variable names one.
+fn find_config(program: &Program, call: &mut Call, environment: &Environment) -> Result<(), Failure> {
+    let is_named = call.flags.config.is_some() || environment.contains_key(&program.config_env());
+    let Some(find) = program.find_config.filter(|_| !is_named) else { return Ok(()) };
+
+    let given = |key: &str| {
+        let variable = format!("{}_{key}", program.name).to_uppercase().replace('-', "_");
+        call.flags.texts.get(key).and_then(|texts| texts.last()).or(environment.get(&variable)).cloned()
+    };
+    let file = find(call.subcommand, &given).map_err(Failure::usage)?;
+    call.flags.config = file.map(|file| file.display().to_string());
+    Ok(())
 }
 
 fn check<C: Config>(program: &'static Program, call: Call, environment: Environment) -> anyhow::Result<()> {

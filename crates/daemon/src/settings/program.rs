@@ -45,6 +45,8 @@ pub struct Program {
     pub lowercase_version_flag: bool,
     /// Whether it has kingpin's `--help-long` and `--help-man`, like the program that it replaces.
     pub kingpin_help_flags: bool,
+    /// Finds the settings file of a call that names none.
+    pub find_config: Option<FindConfig>,
     /// What the systemd unit of this daemon needs.
     pub unit: Unit,
 }
@@ -67,6 +69,7 @@ impl Program {
             bare_service_words: false,
             lowercase_version_flag: false,
             kingpin_help_flags: false,
+            find_config: None,
             unit: Unit::DEFAULT,
         }
     }
@@ -115,6 +118,10 @@ impl Program {
         format!("{}_CONFIG", self.name).to_uppercase().replace('-', "_")
     }
 }
+
+/// Gets the subcommand, and a way to look up what a flag or a variable has for a key. Its error is one of usage.
+pub type FindConfig =
+    fn(Option<&str>, &dyn Fn(&str) -> Option<String>) -> Result<Option<std::path::PathBuf>, String>;
 
 /// Which settings say where the admin routes listen.
 #[derive(Debug, Clone, Copy)]

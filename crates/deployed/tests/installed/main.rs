@@ -7,6 +7,7 @@ mod faults;
 mod gone;
 mod machines;
 mod one_machine;
+mod setup;
 mod standby;
 
 /// Redis as Debian installs it, open to the network, and a second unit that depends on it.

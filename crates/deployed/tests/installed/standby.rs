@@ -28,11 +28,11 @@ END"
     ));
 }
 
-fn redis_line(address: &str, command: &str) -> String {
+pub(crate) fn redis_line(address: &str, command: &str) -> String {
     format!("REDISCLI_AUTH=secret timeout 20 redis-cli -e -h {address} {command}")
 }
 
-fn redis(lab: &Lab, machine: &Machine, command: &str) -> String {
+pub(crate) fn redis(lab: &Lab, machine: &Machine, command: &str) -> String {
     lab.client.sh(&redis_line(&machine.ipv4(), command))
 }
 

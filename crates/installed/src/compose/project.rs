@@ -6,6 +6,7 @@ use anyhow::{Context, anyhow, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::definition::Definition;
+use crate::description::Description;
 use crate::docker::{self, Container, LABEL};
 use crate::recognise::take_option;
 use crate::tool::Tool;
@@ -102,9 +103,13 @@ impl Project {
         value.split_whitespace().next().map(str::to_owned)
     }
 
+    fn containers(&self, name: &str) -> anyhow::Result<Vec<Container>> {
+        docker::containers(&self.docker, &format!("com.docker.compose.project={name}"))
+    }
+
     /// The project's containers that no runner has started.
     fn strays(&self, name: &str) -> anyhow::Result<Vec<Container>> {
-        let mut strays = docker::containers(&self.docker, &format!("com.docker.compose.project={name}"))?;
+        let mut strays = self.containers(name)?;
         strays.retain(|container| container.label(LABEL).is_none() && !is_one_off(container));
         Ok(strays)
     }
@@ -141,12 +146,53 @@ impl Project {
         Ok(running)
     }
 
+    pub(crate) fn describe(&self) -> anyhow::Result<Description> {
+        let definition = self.read()?;
+        let name = self.name(self, &definition);
+        let id_of = |image: &str| self.image_id(image).ok();
+        let images = definition.images().into_iter().map(|image| (image.to_owned(), id_of(image))).collect();
+
+        let containers = self.strays(&name)?;
+        let mut description = Description {
+            name,
+            images,
+            settings: self.sources().into_iter().collect(),
+            ..Description::default()
+        };
+        containers.iter().for_each(|container| container.add_to(&mut description));
+        Ok(description)
+    }
+
+    /// Whether a runner has started one of its containers that run now.
+    pub(crate) fn is_under_runner(&self) -> anyhow::Result<bool> {
+        let containers = self.containers(&self.name(self, &self.read()?))?;
+        Ok(containers.iter().any(|container| container.state.running && container.label(LABEL).is_some()))
+    }
+
+    /// Starts the project as its file has it.
+    pub(crate) fn resume_alone(&self) -> anyhow::Result<()> {
+        let name = self.name(self, &self.read()?);
+        let is_as_before =
+            |container: &Container| container.state.running && container.label(LABEL).is_none();
+        let is_untouched = self.containers(&name)?.iter().any(is_as_before);
+
+        let up = self.tool(&self.files).with(["up", "--detach"]);
+        up.with((!is_untouched).then_some("--force-recreate")).output_without_timeout().map(drop)
+    }
+
+    /// Makes sure that none of its containers runs, now or after a boot.
+    pub(crate) fn retire(&self) -> anyhow::Result<()> {
+        self.stop_strays(&self.name(self, &self.read()?)).map(drop)
+    }
+
+    fn image_id(&self, image: &str) -> anyhow::Result<String> {
+        Ok(self.docker.with(["image", "inspect", "--format", "{{.Id}}", image]).output()?.trim().to_owned())
+    }
+
     /// A failover should not wait for a download, or depend on a registry.
     pub(crate) fn check_images(&self, definition: &Definition) -> anyhow::Result<()> {
         for image in definition.images() {
-            let inspect = self.docker.with(["image", "inspect", "--format", "{{.Id}}", image]);
-            inspect
-                .output()
+            self.image_id(image)
                 .map_err(|_| anyhow!("the image {image} is missing: run `docker pull {image}`"))?;
         }
         Ok(())

@@ -3,7 +3,7 @@
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
@@ -21,8 +21,7 @@ pub(super) fn write(
     started: &[String],
     all: &[String],
 ) -> anyhow::Result<bool> {
-    let drop_ins =
-        all.iter().map(|unit| (directory.join(format!("{unit}.d/{DROP_IN}")), drop_in(slice, unit)));
+    let drop_ins = all.iter().map(|unit| (drop_in_path(directory, unit), drop_in(slice, unit)));
     let target = (directory.join(slice.target()), target(slice, started));
 
     let mut has_changed = false;
@@ -33,6 +32,27 @@ pub(super) fn write(
         }
     }
     Ok(has_changed)
+}
+
+pub(super) fn drop_in_path(directory: &Path, unit: &str) -> PathBuf {
+    directory.join(format!("{unit}.d/{DROP_IN}"))
+}
+
+/// Removes what [`write`] has written.
+pub(super) fn remove(directory: &Path, slice: &Slice, all: &[String]) -> anyhow::Result<()> {
+    // Whether the units are enabled has to be on disk before they lose their condition.
+    let sync = || rustix::fs::syncfs(File::open(directory)?).map_err(io::Error::from);
+    sync()?;
+
+    let paths = all.iter().map(|unit| drop_in_path(directory, unit)).chain([directory.join(slice.target())]);
+    for path in paths.filter(|path| path.exists()) {
+        fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
+    }
+    for unit in all {
+        // It stays if it has other drop-ins.
+        let _ = fs::remove_dir(directory.join(format!("{unit}.d")));
+    }
+    Ok(sync()?)
 }
 
 /// It has a condition and not an assertion, so that a package's script which starts the unit does not fail.

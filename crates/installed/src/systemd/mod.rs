@@ -1,5 +1,6 @@
 //! A service that consists of systemd units.
 
+mod describe;
 mod files;
 mod state;
 
@@ -11,6 +12,7 @@ use anyhow::{bail, ensure};
 use serde::{Deserialize, Serialize};
 use supervise::User;
 
+use crate::description::Description;
 use crate::manager::{Manager, Progress, runner_variables};
 use crate::recognise::{HiddenCall, hidden_call};
 use crate::slice::Slice;
@@ -32,16 +34,22 @@ fn systemctl(arguments: &[&str], units: &[String]) -> Tool {
 }
 
 fn show(units: &[String]) -> anyhow::Result<Vec<Unit>> {
+    show_properties(PROPERTIES, units)
+}
+
+fn show_properties(properties: &str, units: &[String]) -> anyhow::Result<Vec<Unit>> {
     // Without a unit, it would show the manager itself.
     if units.is_empty() {
         return Ok(Vec::new());
     }
-    Ok(Unit::parse_all(&systemctl(&["show", "--property", PROPERTIES], units).output()?))
+    Ok(Unit::parse_all(&systemctl(&["show", "--property", properties], units).output()?))
 }
 
 /// The units that an operator has named, and all that belong to them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Units {
+    /// The one that was named first.
+    first: String,
     /// The named ones, and their enabled sockets and timers.
     started: Vec<String>,
     /// Those and their parts. Debian's `postgresql.service` does nothing itself, and each cluster is a part of it.
@@ -68,7 +76,8 @@ impl Units {
             .filter(|unit| unit.is_umbrella())
             .try_for_each(|umbrella| check_parts(umbrella, &all))?;
 
-        Ok(Self { started: names_of(&started), watched: names_of(&watched), all: names_of(&all) })
+        let first = named[0].name().to_owned();
+        Ok(Self { first, started: names_of(&started), watched: names_of(&watched), all: names_of(&all) })
     }
 
     /// A container is outside the slice of the unit that has started it.
@@ -102,6 +111,43 @@ impl Units {
             self.stop_in_order(slice).output_within(LONGEST_STOP)?;
         }
         Ok(())
+    }
+
+    pub(crate) fn describe(&self) -> anyhow::Result<Description> {
+        let mut description =
+            describe::describe(&self.first, &show_properties(describe::PROPERTIES, &self.all)?);
+        description.not_covered.extend(self.warnings()?);
+        Ok(description)
+    }
+
+    pub(crate) fn have_drop_ins(&self) -> bool {
+        self.all.iter().any(|unit| files::drop_in_path(Path::new(PERMANENT), unit).exists())
+    }
+
+    /// Undoes [`Self::take_over`], and lets the units start now and at each boot.
+    pub(crate) fn resume_alone(&self, slice: &Slice) -> anyhow::Result<()> {
+        self.set_enabled("enable");
+        self.remove_drop_ins(slice)?;
+        systemctl(&["start"], &self.started).output_without_timeout().map(drop)
+    }
+
+    /// Undoes [`Self::take_over`], but keeps the units from starting at a boot.
+    pub(crate) fn retire(&self, slice: &Slice) -> anyhow::Result<()> {
+        self.set_enabled("disable");
+        systemctl(&["stop"], &self.all).output_without_timeout()?;
+        self.remove_drop_ins(slice)
+    }
+
+    fn set_enabled(&self, verb: &str) {
+        for unit in &self.started {
+            // A unit without an [Install] section has no such state.
+            let _ = systemctl(&[verb], std::slice::from_ref(unit)).output();
+        }
+    }
+
+    fn remove_drop_ins(&self, slice: &Slice) -> anyhow::Result<()> {
+        files::remove(Path::new(PERMANENT), slice, &self.all)?;
+        Tool::new("systemctl").with(["daemon-reload"]).output().map(drop)
     }
 
     /// Also clears the failure that a kill leaves, which would mark the whole machine as degraded.

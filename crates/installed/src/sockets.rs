@@ -2,30 +2,36 @@
 
 use std::fs;
 use std::net::IpAddr;
+use std::path::Path;
 
 /// The states in which a socket takes what anyone sends.
 const TCP_LISTENING: &str = "0A";
 const UDP_UNCONNECTED: &str = "07";
+const UNIX_LISTENING: &str = "00010000";
 
+/// An IP socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Socket {
-    pub(super) ip: IpAddr,
-    pub(super) port: u16,
+pub struct Socket {
+    /// The address that it is bound to.
+    pub ip: IpAddr,
+    /// Its port.
+    pub port: u16,
     /// Identifies it among the descriptors of a process.
-    pub(super) inode: u64,
+    pub inode: u64,
 }
 
-pub(super) fn listeners() -> Vec<Socket> {
+/// The TCP listeners of this network namespace.
+pub fn listeners() -> Vec<Socket> {
     read(["/proc/net/tcp", "/proc/net/tcp6"], TCP_LISTENING)
 }
 
 /// The listeners in the network namespace of a process.
-pub(super) fn listeners_beside(pid: i32) -> Vec<Socket> {
+pub fn listeners_beside(pid: i32) -> Vec<Socket> {
     read([&format!("/proc/{pid}/net/tcp"), &format!("/proc/{pid}/net/tcp6")], TCP_LISTENING)
 }
 
 /// UDP sockets whose port was chosen on purpose. Those of a client, as for DNS, get one from the kernel's range.
-pub(super) fn udp_servers() -> Vec<Socket> {
+pub fn udp_servers() -> Vec<Socket> {
     let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let first_of_clients =
         range.split_whitespace().next().and_then(|first| first.parse().ok()).unwrap_or(32768);
@@ -33,6 +39,23 @@ pub(super) fn udp_servers() -> Vec<Socket> {
     let mut sockets = read(["/proc/net/udp", "/proc/net/udp6"], UDP_UNCONNECTED);
     sockets.retain(|socket| socket.port < first_of_clients);
     sockets
+}
+
+/// The inode and the path of each listening Unix socket that has a path.
+pub fn unix_listeners() -> Vec<(u64, String)> {
+    let table = fs::read_to_string("/proc/net/unix").unwrap_or_default();
+    let parse = |row: &str| match row.split_whitespace().collect::<Vec<_>>()[..] {
+        [_, _, _, UNIX_LISTENING, _, _, inode, path] if !path.starts_with('@') => {
+            Some((inode.parse().ok()?, path.to_owned()))
+        }
+        _ => None,
+    };
+    table.lines().filter_map(parse).collect()
+}
+
+/// The socket's inode, if a link in `/proc/PID/fd` has this target.
+pub fn inode_in_link(target: &Path) -> Option<u64> {
+    target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
 }
 
 fn read(tables: [&str; 2], state: &str) -> Vec<Socket> {

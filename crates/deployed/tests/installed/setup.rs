@@ -1,0 +1,151 @@
+//! `setup`, `join` and `leave`, from one server to three and back. Each is killed again and again on its way.
+
+use crate::machines::{CLIENT_V4, Lab, Machine};
+use crate::standby::{redis, redis_line};
+use crate::{INSTALL_PROJECT, INSTALL_UNITS};
+
+/// Kills a command after a time that grows by a quarter, and repeats it, until it gets to its end. A repetition passes
+/// quickly over what is done, so the kills fall on all its steps. Returns the last line of the whole run.
+fn with_kills(machine: &Machine, command: &str) -> String {
+    let mut milliseconds = 20;
+    loop {
+        let output = machine.run(&format!("timeout --signal KILL {milliseconds}e-3 {command}; exit $?"));
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        match output.status.code() {
+            Some(137) => milliseconds += milliseconds / 4,
+            // The last kill came after the last step.
+            Some(1) if said.contains("no group is set up") => return said,
+            code => {
+                assert_eq!(code, Some(0), "`{command}`: {said}");
+                return said.lines().last().unwrap_or_default().to_owned();
+            }
+        }
+    }
+}
+
+async fn until_whole(machine: &Machine) -> String {
+    machine.until("standby-runner status").await
+}
+
+/// Writes one more value through this machine, and expects all earlier ones there.
+async fn count(lab: &Lab, machine: &Machine, expected: &mut u32) {
+    assert_eq!(
+        lab.client.until(&redis_line(&machine.ipv4(), "get count")).await.trim(),
+        expected.to_string()
+    );
+    *expected += 1;
+    assert_eq!(redis(lab, machine, "incr count"), expected.to_string());
+}
+
+/// `service` has the flags of `setup`. Only the first machine has data.
+async fn to_three_machines_and_back(lab: &Lab, service: &str) {
+    let [first, second, third] = &lab.machines[..] else { unreachable!() };
+    lab.client.until(&redis_line(&first.ipv4(), "set count 0")).await;
+    let mut expected = 0;
+
+    let join = with_kills(first, &format!("standby-runner setup {service} --address $HERE --yes"));
+    with_kills(second, &format!("{join} --yes"));
+    count(lab, first, &mut expected).await;
+    first.sh("! grep standby-runner: /proc/mounts");
+
+    // The switch happens in a unit on the first machine.
+    first.sh("systemd-run sh -c 'for t in 0.1 0.2 0.3 0.4 0.6 0.8 1 1.3 1.6 2; do
+        until ls /etc/standby-runner/*/switching.json; do sleep 0.05; done
+        sleep $$t; systemctl kill --signal KILL \"standby-runner-invite-*\"; sleep 1; done'");
+    with_kills(third, &format!("{join} --yes"));
+    assert!(until_whole(second).await.contains("min-copies 2"));
+    for machine in &lab.machines {
+        count(lab, machine, &mut expected).await;
+        assert!(redis(lab, machine, "client info").contains(&format!(" addr={CLIENT_V4}:")));
+    }
+
+    lab.cut_power(first);
+    count(lab, second, &mut expected).await;
+    lab.boot(first).await;
+    until_whole(first).await;
+
+    for machine in [second, first] {
+        with_kills(machine, "standby-runner leave --yes");
+        count(lab, third, &mut expected).await;
+    }
+    with_kills(third, "standby-runner leave --yes");
+    count(lab, third, &mut expected).await;
+
+    for machine in [first, third] {
+        lab.reboot(machine).await;
+    }
+    count(lab, third, &mut expected).await;
+    first.sh("systemctl is-system-running --wait || true; ! pgrep redis-server");
+    lab.on_each("! ls -d /etc/standby-runner/*.toml && ! find /etc/systemd /var/lib/private | grep -e muster -e standby-runner");
+}
+
+#[tokio::test]
+async fn a_unit_goes_to_three_machines_and_back() {
+    let Some(lab) = Lab::new(3).await else { return };
+    lab.on_each(&format!("{INSTALL_UNITS}\nsystemctl disable beat && systemctl start redis-server"));
+    to_three_machines_and_back(&lab, "--unit redis-server").await;
+}
+
+#[tokio::test]
+async fn a_project_goes_to_three_machines_and_back() {
+    let Some(lab) = Lab::new(3).await else { return };
+    lab.on_each(&format!("{INSTALL_PROJECT}\ncd /srv/notes && sed -i '/^  beat:/,/beats:/d' compose.yml"));
+
+    // As after a pull, the image is the same everywhere. On the last machine the project has never run.
+    lab.machines[0].sh("docker save programs >/beats/image");
+    lab.on_each("docker load </beats/image");
+    for machine in &lab.machines[..2] {
+        machine.sh("cd /srv/notes && docker-compose up --detach");
+    }
+    to_three_machines_and_back(&lab, "--compose /srv/notes/compose.yml").await;
+}
+
+#[tokio::test]
+async fn mistakes_are_explained_and_a_witness_makes_two_machines_enough() {
+    let Some(lab) = Lab::new(4).await else { return };
+    let [first, second, witness, late] = &lab.machines[..] else { unreachable!() };
+    lab.on_each(&format!("{INSTALL_UNITS}\nsystemctl disable beat"));
+    let setup = "standby-runner setup --unit redis-server --address $HERE";
+
+    first.refuses(&format!("{setup} --yes"), 1, "the service does not run");
+    first.sh("systemctl start redis-server");
+    redis(&lab, first, "set count 0");
+    first.refuses(setup, 1, "nothing was changed: add --yes");
+    let replaced = first.sh(&format!("{setup} --yes | tail -n 1"));
+    let join = first.sh("standby-runner token | tail -n 1") + " --yes";
+
+    second.refuses(&format!("{replaced} --yes"), 1, "has another token now");
+    second.refuses(&replaced[..replaced.len() - 4], 1, "only a part of one");
+    second.refuses(
+        &format!("busybox nc -ll -p 7163 -e true & sleep 0.3; {join} || (kill $!; exit 1)"),
+        1,
+        "cannot listen on 10.0.0.2:7163",
+    );
+    let on_small_disk = format!("unshare --mount sh -ec 'mount -t tmpfs -o size=1m none /var/lib; {join}'");
+    second.refuses(&on_small_disk, 1, "make room");
+    lab.set_connected(first, false);
+    second.refuses(&join, 1, "cannot reach 10.0.0.1:7164");
+    lab.set_connected(first, true);
+
+    // Another package has got Redis's id here. The commands that `join` prints correct that.
+    second.sh("id=$(id -u redis); usermod --uid 777 redis; chown -R redis /var/lib/redis /var/log/redis /etc/redis; useradd --uid $id other");
+    second.until(&format!("{join} >/run/output || grep usermod /run/output")).await;
+    second.sh("! test -e /etc/standby-runner && grep '^  ' /run/output | sh -e");
+    second.sh(&join);
+
+    witness.sh(&format!("rm /lib/systemd/system/redis-server.service && {join} --witness"));
+    late.refuses(&join, 1, "was used by 10.0.0.2 and 10.0.0.3");
+    assert!(until_whole(witness).await.contains("min-copies 1"));
+
+    let mut expected = 0;
+    count(&lab, second, &mut expected).await;
+    let join = second.sh("standby-runner token | tail -n 1") + " --yes --replace 10.0.0.1";
+    late.refuses(&join, 1, "still responds");
+
+    lab.cut_power(first);
+    count(&lab, second, &mut expected).await;
+    late.sh(&join);
+    assert!(until_whole(late).await.contains("store: 3 of 3"));
+    lab.cut_power(second);
+    count(&lab, late, &mut expected).await;
+}

@@ -1,0 +1,226 @@
+//! What a machine needs to run a service as the inviting machine does, and the check of that. It changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{bail, ensure};
+use indicatif::HumanBytes;
+use installed::{Description, Service, Tool};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::accounts::{self, Account, Kind};
+use crate::settings::Settings;
+
+/// Beyond these, the size of the data and its owners are only an estimate.
+const MOST_FILES: usize = 2_000_000;
+const MOST_SETTINGS_FILES: usize = 2000;
+const LARGEST_SETTINGS_FILE: u64 = 1 << 20;
+/// For the store, and for the runner's own files.
+const SPARE_BYTES: u64 = 256 << 20;
+/// systemd gives these ids to dynamic users, and changes the owner of their files at each start.
+const DYNAMIC_IDS: std::ops::RangeInclusive<u32> = 61184..=65519;
+const MOST_NAMED_FILES: usize = 8;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Requirements {
+    pub(crate) data_bytes: u64,
+    accounts: Vec<Account>,
+    /// The version of each package that has one of the units.
+    packages: BTreeMap<String, String>,
+    images: BTreeMap<String, Option<String>>,
+    /// A checksum for each file of settings that is not mirrored.
+    settings: BTreeMap<PathBuf, String>,
+}
+
+/// The size and the owners of some directories.
+#[derive(Default)]
+struct Usage {
+    bytes: u64,
+    uids: BTreeSet<u32>,
+    gids: BTreeSet<u32>,
+}
+
+impl Usage {
+    fn of(directories: &[PathBuf]) -> Self {
+        let mut usage = Self::default();
+        for (_, file) in walk(directories).take(MOST_FILES) {
+            usage.bytes += file.blocks() * 512;
+            usage.uids.insert(file.uid());
+            usage.gids.insert(file.gid());
+        }
+        usage
+    }
+}
+
+/// The space that these directories take on disk. It blocks.
+pub fn size_of(directories: &[PathBuf]) -> u64 {
+    Usage::of(directories).bytes
+}
+
+/// Everything in and below these paths, without following links.
+fn walk(tops: &[PathBuf]) -> impl Iterator<Item = (PathBuf, fs::Metadata)> {
+    let mut pending = tops.to_vec();
+    std::iter::from_fn(move || {
+        loop {
+            let path = pending.pop()?;
+            let Ok(file) = path.symlink_metadata() else { continue };
+            if file.is_dir() {
+                pending.extend(path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()));
+            }
+            return Some((path, file));
+        }
+    })
+}
+
+/// Checks that the file system of a directory, which need not exist yet, has room for a copy.
+pub(crate) fn check_room(directory: &Path, bytes: u64) -> anyhow::Result<()> {
+    let Some(disk) = directory.ancestors().find_map(|path| rustix::fs::statvfs(path).ok()) else {
+        return Ok(());
+    };
+    let (free, needed) = (disk.f_bavail * disk.f_frsize, bytes.saturating_add(SPARE_BYTES));
+
+    ensure!(
+        free >= needed,
+        "{} needs {}, and its disk has {} free: make room",
+        directory.display(),
+        HumanBytes(needed),
+        HumanBytes(free)
+    );
+    Ok(())
+}
+
+impl Requirements {
+    /// The founder has the data in the service's own directories, and any other machine in its copy. It blocks.
+    pub(crate) fn of_this_machine(settings: &Settings, is_founder: bool) -> anyhow::Result<Self> {
+        let description = settings.plan()?.describe()?;
+        let top = if is_founder { PathBuf::from("/") } else { settings.state_dir().join("data") };
+        let below_top = |directory: &PathBuf| top.join(directory.strip_prefix("/").unwrap_or(directory));
+        let usage = Usage::of(&settings.directories().iter().map(below_top).collect::<Vec<_>>());
+
+        Ok(Self {
+            data_bytes: usage.bytes,
+            // The users in a container are those of its image.
+            accounts: if matches!(settings.service(), Service::Units(_)) {
+                accounts(&usage, &description)
+            } else {
+                Vec::new()
+            },
+            packages: packages(&description),
+            settings: checksums(&description, settings.directories()),
+            images: description.images,
+        })
+    }
+
+    /// Fails if this machine could not run the service. Otherwise it returns the differences that may be intended.
+    pub(crate) fn check(&self, settings: &Settings, inviter: &str) -> anyhow::Result<Vec<String>> {
+        let missing: Vec<&str> =
+            self.packages.keys().filter(|name| version_of(name).is_none()).map(String::as_str).collect();
+        let description = match settings.plan().and_then(|plan| plan.describe()) {
+            Err(error) if !missing.is_empty() => {
+                bail!("{error:#}; on {inviter} it comes with `apt install {}`", missing.join(" "))
+            }
+            description => description?,
+        };
+
+        for (image, id) in self.images.iter().filter(|(_, id)| id.is_some()) {
+            match description.images.get(image) {
+                Some(None) => bail!("the image {image} is missing: run `docker pull {image}`"),
+                Some(own) if own != id => {
+                    bail!("the image {image} differs from that on {inviter}: pull the same on both")
+                }
+                _ => {}
+            }
+        }
+        self.check_accounts(settings, inviter)?;
+        Ok(self.differences(&description, settings, inviter))
+    }
+
+    fn check_accounts(&self, settings: &Settings, inviter: &str) -> anyhow::Result<()> {
+        let fixes = accounts::fixes(&self.accounts);
+        let Service::Units(units) = settings.service() else { return Ok(()) };
+        if fixes.is_empty() {
+            return Ok(());
+        }
+
+        let stop = format!("systemctl stop {}", units.join(" "));
+        let heading = format!(
+            "The service's files have owners with other ids than on {inviter}. These commands change that. Another account \
+             that they move must have no running process, and its service needs a restart."
+        );
+        crate::terminal::say_list(&heading, std::iter::once(stop).chain(fixes));
+        bail!("nothing was changed: give the users and groups the same ids, and run this again")
+    }
+
+    fn differences(&self, description: &Description, settings: &Settings, inviter: &str) -> Vec<String> {
+        let mut differences = Vec::new();
+        for (name, version) in &self.packages {
+            if let Some(own) = version_of(name).filter(|own| own != version) {
+                differences.push(format!("{name} has version {own} here, and {version} on {inviter}"));
+            }
+        }
+
+        let own = checksums(description, settings.directories());
+        let paths: BTreeSet<&PathBuf> = own.keys().chain(self.settings.keys()).collect();
+        let differing: Vec<_> =
+            paths.into_iter().filter(|path| own.get(*path) != self.settings.get(*path)).collect();
+        differences.extend(
+            differing
+                .iter()
+                .take(MOST_NAMED_FILES)
+                .map(|path| format!("{} is not as on {inviter}", path.display())),
+        );
+        if differing.len() > MOST_NAMED_FILES {
+            differences.push(format!("and {} more files", differing.len() - MOST_NAMED_FILES));
+        }
+        differences
+    }
+}
+
+fn accounts(usage: &Usage, description: &Description) -> Vec<Account> {
+    let users =
+        description.users.iter().filter_map(|name| Kind::User.id_of(name)).chain(usage.uids.iter().copied());
+    let users = users.collect::<BTreeSet<_>>().into_iter().map(|id| (Kind::User, id));
+    let groups = usage.gids.iter().map(|id| (Kind::Group, *id));
+
+    let fixed = users.chain(groups).filter(|(_, id)| !DYNAMIC_IDS.contains(id));
+    fixed.filter_map(|(kind, id)| Some(Account { kind, name: kind.name_of(id)?, id })).collect()
+}
+
+/// Empty where there is no dpkg.
+fn packages(description: &Description) -> BTreeMap<String, String> {
+    let package_of = |file: &PathBuf| {
+        // dpkg may know the file by its path from before /usr was merged.
+        let pattern = format!("*{}", file.display().to_string().trim_start_matches("/usr"));
+        let found = Tool::new("dpkg-query").with(["--search", &pattern]).output().ok()?;
+        let name = found.split([':', ',']).next()?.to_owned();
+        version_of(&name).map(|version| (name, version))
+    };
+    description.unit_files.iter().filter(|file| file.is_file()).filter_map(package_of).collect()
+}
+
+fn version_of(package: &str) -> Option<String> {
+    let shown = Tool::new("dpkg-query")
+        .with(["--show", "--showformat=${db:Status-Status} ${Version}", "--", package])
+        .output()
+        .ok()?;
+    shown.strip_prefix("installed ").map(str::to_owned)
+}
+
+fn checksums(description: &Description, mirrored: &[PathBuf]) -> BTreeMap<PathBuf, String> {
+    let checksum = |(path, file): (PathBuf, fs::Metadata)| {
+        let content = match file.is_symlink() {
+            true => path.read_link().ok()?.into_os_string().into_encoded_bytes(),
+            false => {
+                (file.is_file() && file.len() <= LARGEST_SETTINGS_FILE).then(|| fs::read(&path).ok())??
+            }
+        };
+        Some((path, Sha256::digest(content).iter().map(|byte| format!("{byte:02x}")).collect()))
+    };
+
+    let tops: Vec<PathBuf> = description.settings.iter().cloned().collect();
+    let files = walk(&tops).filter(|(path, _)| !mirrored.iter().any(|directory| path.starts_with(directory)));
+    files.take(MOST_SETTINGS_FILES).filter_map(checksum).collect()
+}

@@ -1,0 +1,237 @@
+//! A group's settings file. It is the only record of what the group runs, so an operator's changes reach the machines
+//! that join later.
+
+use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::path::PathBuf;
+
+use anyhow::{Context, bail};
+use installed::Service;
+use serde::Deserialize;
+use toml_edit::{Array, DocumentMut, Value, value};
+
+use crate::home::{Home, SECRET};
+
+const FIRST_PORT: u16 = 7160;
+const PORTS_OF_A_GROUP: u16 = 10;
+const MOST_GROUPS: u16 = 50;
+
+/// Where one machine listens for the others. All machines of a group have the same ports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Addresses {
+    pub(crate) runner: SocketAddr,
+}
+
+impl Addresses {
+    /// The first ports that are free here, and that no other group of this machine has.
+    pub(crate) fn choose(ip: IpAddr, taken: &[u16]) -> anyhow::Result<Self> {
+        let ports = (0..MOST_GROUPS)
+            .map(|group| FIRST_PORT + group * PORTS_OF_A_GROUP)
+            .filter(|port| !taken.contains(port));
+        let mut candidates = ports.map(|port| Self { runner: SocketAddr::new(ip, port) });
+        candidates
+            .find(|candidate| candidate.first_busy().is_none())
+            .with_context(|| format!("cannot listen on {ip} at port {FIRST_PORT} or above: check --address"))
+    }
+
+    pub(crate) fn ip(self) -> IpAddr {
+        self.runner.ip()
+    }
+
+    /// Those of another machine of the group.
+    pub(crate) fn at(self, ip: IpAddr) -> Self {
+        Self { runner: SocketAddr::new(ip, self.runner.port()) }
+    }
+
+    pub(crate) fn api(self) -> SocketAddr {
+        self.offset(1)
+    }
+
+    pub(crate) fn store_clients(self) -> SocketAddr {
+        self.offset(2)
+    }
+
+    pub(crate) fn store_peers(self) -> SocketAddr {
+        self.offset(3)
+    }
+
+    pub(crate) fn invitations(self) -> SocketAddr {
+        self.offset(4)
+    }
+
+    fn offset(self, offset: u16) -> SocketAddr {
+        SocketAddr::new(self.ip(), self.runner.port().saturating_add(offset))
+    }
+
+    pub(crate) fn port_range(self) -> String {
+        format!("{} to {}", self.runner.port(), self.invitations().port())
+    }
+
+    pub(crate) fn first_busy(self) -> Option<SocketAddr> {
+        let all = [self.runner, self.api(), self.store_clients(), self.store_peers(), self.invitations()];
+        all.into_iter().find(|address| TcpListener::bind(address).is_err())
+    }
+}
+
+/// The keys that the installer needs.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct Keys {
+    id: String,
+    lock: String,
+    advertise: SocketAddr,
+    secret_file: PathBuf,
+    state_dir: PathBuf,
+    #[serde(default)]
+    unit: Vec<String>,
+    compose: Option<PathBuf>,
+    directories: Vec<PathBuf>,
+    #[serde(default)]
+    ports: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    text: String,
+    keys: Keys,
+}
+
+/// What `setup` has decided.
+pub(crate) struct Draft<'a> {
+    pub(crate) home: &'a Home,
+    pub(crate) addresses: Addresses,
+    pub(crate) lock: String,
+    pub(crate) service: &'a Service,
+    pub(crate) directories: &'a [PathBuf],
+    pub(crate) ports: &'a [String],
+}
+
+impl Draft<'_> {
+    pub(crate) fn into_settings(self) -> anyhow::Result<Settings> {
+        let text = |path: &PathBuf| path.display().to_string();
+
+        let mut file = DocumentMut::new();
+        file["id"] = value(&self.home.name);
+        file["advertise"] = value(self.addresses.runner.to_string());
+        file["lock"] = value(self.lock);
+        file["secret-file"] = value(text(&self.home.file(SECRET)));
+        file["state-dir"] = value(text(&self.home.default_state_dir()));
+        match self.service {
+            Service::Units(units) => file["unit"] = value(Array::from_iter(units)),
+            Service::Compose(compose_file) => file["compose"] = value(text(compose_file)),
+            Service::Command(_) => bail!("a plain command is set up by hand"),
+        }
+        file["directories"] = value(Array::from_iter(self.directories.iter().map(text)));
+        file["ports"] = value(Array::from_iter(self.ports));
+
+        Settings::parse(&format!(
+            "# Written by `standby-runner setup`. Make each change on all machines, and restart their runners in turn.\n\
+             {file}\n[api]\naddress = \"{}\"\n",
+            self.addresses.api()
+        ))
+    }
+}
+
+impl Settings {
+    pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
+        Ok(Self { text: text.to_owned(), keys: toml::from_str(text)? })
+    }
+
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub(crate) fn id(&self) -> &str {
+        &self.keys.id
+    }
+
+    pub(crate) fn lock(&self) -> &str {
+        &self.keys.lock
+    }
+
+    pub(crate) fn addresses(&self) -> Addresses {
+        Addresses { runner: self.keys.advertise }
+    }
+
+    pub(crate) fn secret_file(&self) -> &PathBuf {
+        &self.keys.secret_file
+    }
+
+    pub(crate) fn state_dir(&self) -> &PathBuf {
+        &self.keys.state_dir
+    }
+
+    pub(crate) fn directories(&self) -> &[PathBuf] {
+        &self.keys.directories
+    }
+
+    pub(crate) fn ports(&self) -> &[String] {
+        &self.keys.ports
+    }
+
+    pub(crate) fn service(&self) -> Service {
+        self.keys.compose.clone().map_or_else(|| Service::Units(self.keys.unit.clone()), Service::Compose)
+    }
+
+    /// The service as the runner would run it. It fails if this machine cannot, and changes nothing.
+    pub(crate) fn plan(&self) -> anyhow::Result<installed::Plan> {
+        plan_of(self.id(), &self.service())
+    }
+
+    /// The same settings for the machine with this address.
+    pub(crate) fn for_machine(&self, ip: IpAddr) -> anyhow::Result<Self> {
+        let own = self.addresses().ip();
+        let move_address = |setting: &mut Value| {
+            let address = setting.as_str().and_then(|text| text.parse::<SocketAddr>().ok());
+            if let Some(address) = address.filter(|address| address.ip() == own) {
+                let decor = setting.decor().clone();
+                *setting = SocketAddr::new(ip, address.port()).to_string().into();
+                *setting.decor_mut() = decor;
+            }
+        };
+
+        let mut file: DocumentMut = self.text.parse()?;
+        for key in ["advertise", "listen"] {
+            file.get_mut(key).and_then(|item| item.as_value_mut()).map(move_address);
+        }
+        let api = file.get_mut("api").and_then(|api| api.as_table_like_mut()?.get_mut("address"));
+        api.and_then(|item| item.as_value_mut()).map(move_address);
+        let ports = file.get_mut("ports").and_then(|ports| ports.as_array_mut());
+        ports.into_iter().flat_map(|ports| ports.iter_mut()).for_each(move_address);
+
+        Self::parse(&file.to_string())
+    }
+}
+
+pub(crate) fn plan_of(id: &str, service: &Service) -> anyhow::Result<installed::Plan> {
+    installed::Plan::new(service, &installed::Options { owner: installed::STANDBY, id, ..Default::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_machine_gets_its_own_address_and_all_else_as_it_is() {
+        let draft = Draft {
+            home: &Home { name: "wiki".into() },
+            addresses: Addresses { runner: "10.0.0.1:7170".parse().unwrap() },
+            lock: "etcd://10.0.0.1:2379".into(),
+            service: &Service::Units(vec!["wiki.service".into()]),
+            directories: &["/srv/a \"b\"".into()],
+            ports: &["80".into(), "10.0.0.1:22".into(), "127.0.0.1:81".into()],
+        };
+        let edited = format!("stop-grace = '1m' # slow\n{}", draft.into_settings().unwrap().text());
+        let other = Settings::parse(&edited).unwrap().for_machine("fd00::2".parse().unwrap()).unwrap();
+
+        assert_eq!(other.addresses().store_peers().to_string(), "[fd00::2]:7173");
+        assert_eq!(other.ports(), ["80", "[fd00::2]:22", "127.0.0.1:81"]);
+        assert_eq!(
+            (other.lock(), other.directories()),
+            ("etcd://10.0.0.1:2379", &["/srv/a \"b\"".into()][..])
+        );
+        assert!(
+            other.text().starts_with("stop-grace = '1m' # slow\n")
+                && other.text().contains("\"[fd00::2]:7171\"")
+        );
+    }
+}

@@ -1,0 +1,55 @@
+//! Talks to the operator.
+
+use std::fmt::Display;
+use std::io::{self, IsTerminal, Write};
+use std::time::Duration;
+
+use anyhow::ensure;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
+const TICK: Duration = Duration::from_millis(120);
+
+pub(crate) fn say(line: impl Display) {
+    // A closed pipe must not stop a change halfway.
+    let _ = writeln!(io::stdout(), "{line}");
+}
+
+/// Prints a heading with a list below it, unless the list is empty.
+pub(crate) fn say_list(heading: &str, items: impl IntoIterator<Item = impl Display>) {
+    let lines: String = items.into_iter().map(|item| format!("  {item}\n")).collect();
+    if !lines.is_empty() {
+        say(format!("{heading}\n{lines}"));
+    }
+}
+
+pub(crate) fn confirm(is_confirmed: bool) -> anyhow::Result<()> {
+    if is_confirmed {
+        return Ok(());
+    }
+    ensure!(io::stdin().is_terminal(), "nothing was changed: add --yes to go on without a terminal");
+
+    write!(io::stdout(), "Go on? [y/N] ")?;
+    io::stdout().flush()?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing was changed");
+    Ok(())
+}
+
+/// Shows on a terminal that work of unknown length goes on, until it is dropped.
+pub fn spinner(work: &str) -> ProgressBar {
+    styled(ProgressBar::new_spinner(), "{spinner} {msg} ({elapsed})", work)
+}
+
+/// Shows on a terminal how many of these bytes are done, with an estimate, until it is dropped.
+pub fn byte_bar(work: &str, total: u64) -> ProgressBar {
+    styled(ProgressBar::new(total), "{msg} [{bar:30}] {bytes} of {total_bytes}, about {eta} left", work)
+}
+
+fn styled(bar: ProgressBar, template: &str, work: &str) -> ProgressBar {
+    let style =
+        ProgressStyle::with_template(template).expect("the templates are fixed").progress_chars("=> ");
+    let bar = bar.with_style(style).with_message(work.to_owned()).with_finish(ProgressFinish::AndClear);
+    bar.enable_steady_tick(TICK);
+    bar
+}
