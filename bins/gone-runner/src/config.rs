@@ -191,7 +191,7 @@ impl DaemonConfig for Config {
 
     fn check(values: &Values, problems: &mut Problems) {
         if values.knows(key!("command")) {
-            command::check(values, problems, COMMAND_VARIABLE);
+            service::check(values, problems, COMMAND_VARIABLE);
         }
     }
 }

@@ -133,7 +133,7 @@ impl daemon::settings::Config for Config {
 
     fn check(values: &Values, problems: &mut Problems) {
         if values.knows(key!("command")) {
-            runner::command::check(values, problems, COMMAND_VARIABLE);
+            runner::service::check(values, problems, COMMAND_VARIABLE);
         }
         if let Some(Err(error)) = values.opt_path(key!("secret-file")).map(|file| Keys::secrets(&file)) {
             problems.report(values, key!("secret-file"), error.to_string());

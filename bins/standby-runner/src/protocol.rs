@@ -131,6 +131,9 @@ pub struct Details {
     /// The service's writes fail, because too few standbys have room for them.
     #[serde(default)]
     pub standbys_are_full: bool,
+    /// How much the primary has read in its running or last comparison, for all standbys together.
+    #[serde(default)]
+    pub verified_bytes: u64,
     pub reaches_store: bool,
     /// Its `--lock`, without secrets. Version 0.3 does not send it.
     #[serde(default)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daemon::settings::{Problems, Values, key};
-use installed::{Findings, Inspector, Launch, Managed, Service};
+use installed::{Findings, Inspector, Launch, Managed, Options, Plan, Service};
 use supervise::Spec;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -37,19 +37,35 @@ pub fn read(values: &Values, problems: &mut Problems, command_variable: &str) ->
 
 /// The service, if the setting `unit` or `compose` names it.
 pub fn read_installed(values: &Values, problems: &mut Problems) -> Option<Service> {
-    let units = values.texts(key!("unit"));
-    let Some(file) = values.opt_path(key!("compose")) else {
-        return (!units.is_empty()).then_some(Service::Units(units));
-    };
-
-    if !units.is_empty() {
+    if values.opt_path(key!("compose")).is_some() && !values.texts(key!("unit")).is_empty() {
         problems.report_combination(
             values,
             key!("compose"),
             "a service is either `unit` or `compose`: remove one of them",
         );
     }
-    Some(Service::Compose(std::path::absolute(&file).unwrap_or(file)))
+    named_service(values)
+}
+
+fn named_service(values: &Values) -> Option<Service> {
+    let units = values.texts(key!("unit"));
+    match values.opt_path(key!("compose")) {
+        Some(file) => Some(Service::Compose(std::path::absolute(&file).unwrap_or(file))),
+        None => (!units.is_empty()).then_some(Service::Units(units)),
+    }
+}
+
+/// Extra check for `--check-config`: warns if this host lacks the units or the project, or what they need. Only a
+/// warning, as for a [command](command::check).
+pub fn check(values: &Values, problems: &mut Problems, command_variable: &str) {
+    let installed = values.knows(key!("unit")).then(|| named_service(values)).flatten();
+    let Some(service) = installed else { return command::check(values, problems, command_variable) };
+    let key = if matches!(service, Service::Units(_)) { key!("unit") } else { key!("compose") };
+
+    let options = Options { owner: installed::STANDBY, id: "check", ..Options::default() };
+    if let Err(error) = Plan::new(&service, &options) {
+        problems.warn(values, key, format!("{error:#}"));
+    }
 }
 
 /// The specification of the child. `lock_variable` is the environment variable with the lock URL.

@@ -166,11 +166,14 @@ impl Leaving {
             retry(async || self.home.call(&["min-copies", &remaining.to_string()]).await).await?;
         }
 
-        if status.machine(self.ip()).is_some_and(|own| own.role == "primary") {
-            let _progress = spinner("handing the service over");
-            self.home.call(&["switchover"]).await?;
-        }
-        Ok(())
+        // Just after another machine has left, the store elects a leader, and no standby is ready for a moment.
+        let switch_over = async || {
+            let status = self.home.status().await?;
+            let is_primary = status.machine(self.ip()).is_some_and(|own| own.role == "primary");
+            if is_primary { self.home.call(&["switchover"]).await } else { Ok(()) }
+        };
+        let _progress = spinner("handing the service over");
+        retry(switch_over).await
     }
 
     async fn depart(&self, mut departure: Departure) -> anyhow::Result<()> {

@@ -36,9 +36,10 @@ mod token;
 mod units;
 
 pub use home::groups_on_this_machine;
+pub use indicatif::ProgressBar;
 pub use invite::{invite, print_token};
 pub use join::{JoinOptions, join};
 pub use leave::leave;
 pub use requirements::size_of;
 pub use setup::{SetupOptions, setup};
-pub use terminal::{byte_bar, spinner};
+pub use terminal::{byte_bar, byte_counter, spinner};

@@ -46,6 +46,11 @@ pub fn byte_bar(work: &str, total: u64) -> ProgressBar {
     styled(ProgressBar::new(total), "{msg} [{bar:30}] {bytes} of {total_bytes}, about {eta} left", work)
 }
 
+/// Like [`byte_bar`], where the total is unknown.
+pub fn byte_counter(work: &str) -> ProgressBar {
+    styled(ProgressBar::new_spinner(), "{spinner} {msg}: {bytes} ({elapsed})", work)
+}
+
 fn styled(bar: ProgressBar, template: &str, work: &str) -> ProgressBar {
     let style =
         ProgressStyle::with_template(template).expect("the templates are fixed").progress_chars("=> ");

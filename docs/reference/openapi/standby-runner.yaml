@@ -218,6 +218,10 @@ components:
         standbys_are_full:
           type: boolean
           description: The service's writes fail, because too few standbys have room for them.
+        verified_bytes:
+          type: integer
+          format: int64
+          description: How much the primary has read in its running or last comparison, for all standbys together.
         service_refuses:
           type: boolean
         service_runs:

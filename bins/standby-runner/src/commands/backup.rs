@@ -5,8 +5,10 @@ use std::{fs, io};
 
 use anyhow::{Context, ensure};
 use mirror::{Change, Tree};
+use standby_setup::ProgressBar;
 
 use super::group::{Group, say};
+use super::progress;
 use crate::config::Config;
 use crate::mount_name::mount_name;
 use crate::protocol::{self, Call, Order, Reply};
@@ -27,13 +29,15 @@ pub(crate) async fn run(config: &Config, dir: &Path) -> anyhow::Result<()> {
     let is_in_copy =
         config.state_dir().is_ok_and(|state| state.canonicalize().is_ok_and(|state| dir.starts_with(state)));
     ensure!(!is_in_copy, "{shown} lies inside the state directory: name a directory outside");
+
+    let progress = progress::over_the_data(config, "copying", 1).await;
     let ((), stream) = group.call_primary(&Call::Backup).await?;
     // It gets its name last, so that half a backup is never taken for a whole one.
     let partial = dir.with_added_extension(format!("partial-{:08x}", rand::random::<u32>()));
     let written = async {
         fs::create_dir_all(&partial)?;
         let tree = Tree::open(&partial)?;
-        Replica::run(tree.clone(), stream, receive).await?;
+        Replica::run(tree.clone(), stream, move |replica| receive(replica, &progress)).await?;
         tree.sync()?;
         fs::rename(&partial, &dir)?;
         tree.sync()
@@ -43,7 +47,7 @@ pub(crate) async fn run(config: &Config, dir: &Path) -> anyhow::Result<()> {
     say(format!("{shown} holds the backup. `standby-runner init --from` restores it."))
 }
 
-fn receive(mut replica: Replica) -> io::Result<()> {
+fn receive(mut replica: Replica, progress: &ProgressBar) -> io::Result<()> {
     let mut rounds = 0;
     loop {
         let frame = replica.frame().map_err(|error| explain_end(&error, rounds))?;
@@ -51,7 +55,10 @@ fn receive(mut replica: Replica) -> io::Result<()> {
             Order::Refill => {}
             Order::Scan(after) => replica.begin_scan(after),
             Order::Checksums => replica.send_checksums(),
-            Order::Change { change, .. } => replica.applier.apply(&Change::decode(change)?)?,
+            Order::Change { change, .. } => {
+                replica.applier.apply(&Change::decode(change)?)?;
+                progress.inc(frame.len() as u64);
+            }
             Order::Flush => {
                 rounds += 1;
                 replica.reply(&Reply::Done).map_err(|error| explain_end(&error, rounds))?;

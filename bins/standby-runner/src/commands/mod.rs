@@ -7,6 +7,7 @@ mod group;
 pub(crate) mod init;
 pub(crate) mod pause;
 pub(crate) mod primary;
+mod progress;
 pub(crate) mod record;
 pub(crate) mod status;
 mod store_members;

@@ -9,6 +9,7 @@ use rustix::process::Signal;
 
 use super::advice::difference;
 use super::group::{Group, say};
+use super::progress;
 use crate::config::Config;
 use crate::protocol::{Call, Details, ServiceState};
 
@@ -22,7 +23,9 @@ pub(crate) async fn switchover(config: &Config, values: &Values) -> anyhow::Resu
     {
         return say(format!("{} is the primary already.", group.primary()?));
     }
-    group.call_primary::<String>(&Call::Switchover { to: to.clone() }).await?;
+
+    let (successor, _) = group.call_primary::<String>(&Call::Switchover { to: to.clone() }).await?;
+    let progress = standby_setup::spinner(&format!("stopping the service on {}", group.primary()?));
     let taken_over = async {
         let serves = |(primary, _): (Details, _)| {
             primary.service_runs || primary.service_state() == ServiceState::Paused
@@ -30,11 +33,16 @@ pub(crate) async fn switchover(config: &Config, values: &Values) -> anyhow::Resu
         while group.record.epoch == epoch || !group.call_primary(&Call::Status).await.is_ok_and(serves) {
             tokio::time::sleep(Duration::from_millis(50)).await;
             group.record = group.store.existing().await?;
+            if group.record.epoch != epoch {
+                progress.set_message(format!("starting the service on {successor}"));
+            }
         }
         anyhow::Ok(())
     };
     let taken_over = tokio::time::timeout(LONGEST_SWITCHOVER, taken_over).await;
+    drop(progress);
     taken_over.ok().context("the service has not started again: see `standby-runner status`")??;
+
     let primary = group.primary()?;
     ensure!(to.is_none_or(|to| to == primary), "{primary} took over instead: see `standby-runner status`");
     say(format!("{primary} is the primary now."))
@@ -42,7 +50,11 @@ pub(crate) async fn switchover(config: &Config, values: &Values) -> anyhow::Resu
 
 pub(crate) async fn verify(config: &Config) -> anyhow::Result<()> {
     let group = Group::find(config).await?;
-    let (primary, _): (Details, _) = group.call_primary(&Call::Verify).await?;
+    let (primary, _): (Details, _) = tokio::select! {
+        compared = group.call_primary(&Call::Verify) => compared?,
+        never = progress::of_comparison(config, &group) => match never {},
+    };
+
     let mut compared = 0;
     for (copy, address) in group.record.copies.iter().filter(|(copy, _)| **copy != primary.report.copy) {
         let standby =

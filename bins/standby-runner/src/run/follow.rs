@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mirror::{Applied, Change, Journal, Operation, RelativePath};
@@ -16,34 +16,54 @@ use crate::protocol::{self, Call, Order, Reply};
 use crate::replica::{Replica, unexpected};
 
 const RETRY: Duration = Duration::from_millis(200);
+/// How long it may take from the end of one primary to the start of the next, if that is planned.
+const HANDOVER: Duration = Duration::from_secs(2);
 
 pub(super) async fn follow(node: &Arc<Node>) -> Infallible {
+    let mut failing_since = None;
     loop {
         let epoch = node.until(|plan| plan.follow.is_some()).await.follow;
         let attempt = async {
             if let Some(record) = node.record().filter(|record| Some(record.epoch) == epoch) {
-                let Some(primary) = record.primary_address() else {
-                    node.problem(
-                        Topic::Primary,
-                        "waiting for `standby-runner run` on the machine that has the data".into(),
-                    );
-                    return tokio::time::sleep(RETRY).await;
-                };
-                if let Err(error) = session(node, &record, primary).await {
-                    node.problem(
-                        Topic::Primary,
-                        format!("cannot follow the primary {primary}, retrying: {error}"),
-                    );
-                }
+                follow_once(node, &record, &mut failing_since).await;
             }
             tokio::time::sleep(RETRY).await;
         };
-        node.unless(|plan| plan.follow != epoch, attempt).await;
+        if node.unless(|plan| plan.follow != epoch, attempt).await.is_none() {
+            failing_since = None;
+        }
         node.reread.notify_one();
     }
 }
 
-async fn session(node: &Arc<Node>, record: &Record, primary: &str) -> io::Result<()> {
+async fn follow_once(node: &Arc<Node>, record: &Record, failing_since: &mut Option<Instant>) {
+    let Some(primary) = record.primary_address() else {
+        let text = "waiting for `standby-runner run` on the machine that has the data";
+        return node.problem(Topic::Primary, text.into());
+    };
+
+    let mut was_accepted = false;
+    let Err(error) = session(node, record, primary, &mut was_accepted).await else { return };
+    if was_accepted && node.is_in_sync() {
+        *failing_since = None;
+    }
+
+    // Every switchover ends the connection, so that is a problem only if it lasts.
+    let text = format!("cannot follow the primary {primary}, retrying: {error}");
+    match failing_since {
+        None => tracing::info!("{text}"),
+        Some(since) if since.elapsed() < HANDOVER => {}
+        Some(_) => node.problem(Topic::Primary, text),
+    }
+    failing_since.get_or_insert_with(Instant::now);
+}
+
+async fn session(
+    node: &Arc<Node>,
+    record: &Record,
+    primary: &str,
+    was_accepted: &mut bool,
+) -> io::Result<()> {
     let applying = node.copy.applying.clone().lock_owned().await;
     let peer = Peer::connect(&node.keys, primary, Purpose::Following).await?;
     let joined = record.clone();
@@ -60,6 +80,7 @@ async fn session(node: &Arc<Node>, record: &Record, primary: &str) -> io::Result
         Hello { epoch: record.epoch, copy: node.copy.id, address, position, revision: protocol::REVISION };
     let setup = Some(node.setup());
     let ((), stream) = peer.call(&Call::Follow { group: record.group, hello, setup }).await?;
+    *was_accepted = true;
     tracing::info!(primary, epoch = record.epoch, "this machine is a standby");
     node.solved(Topic::Primary);
     let node = node.clone();

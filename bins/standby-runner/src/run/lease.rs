@@ -164,6 +164,7 @@ async fn begin(node: &Arc<Node>, epoch: u64, verify: mpsc::Sender<VerifyRequest>
         source,
         journal,
         verify,
+        verified_bytes: Mutex::default(),
         mount: OnceLock::new(),
         standbys: Mutex::default(),
         service: Mutex::default(),

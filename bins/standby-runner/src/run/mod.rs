@@ -54,6 +54,8 @@ use node::Node;
 
 /// How long the last sync may take before the shutdown is reported as late.
 const LAST_SYNC: Duration = Duration::from_secs(60);
+/// How long the only machine of a group keeps its clients after the service has ended. No other could serve them.
+const LAST_RESPONSES: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let config = &start.config;
@@ -142,7 +144,9 @@ async fn shut_down(
         clients.wait_idle(node.tuning().drain_timeout).await;
         node.relayed.settle().await;
     };
-    let _ = tokio::time::timeout(node.tuning().drain_timeout, answered).await;
+    let has_successor = node.record().is_none_or(|record| record.copies.len() > 1);
+    let longest = if has_successor { node.tuning().drain_timeout } else { LAST_RESPONSES };
+    let _ = tokio::time::timeout(longest, answered).await;
     outlast_promise(&node).await;
     tasks.shutdown().await;
     node.installation.entrances.remove_routes();

@@ -333,6 +333,7 @@ impl Node {
             service_refuses: self.service().is_some_and(|service| *service.refuses.lock())
                 && self.has_problem(Topic::Service),
             standbys_are_full: self.term().is_some_and(|term| term.journal.are_standbys_full()),
+            verified_bytes: self.term().map_or(0, |term| *term.verified_bytes.lock()),
             reaches_store: !self.has_problem(Topic::Store),
             store: Some(self.config.lock.address()),
             problems,

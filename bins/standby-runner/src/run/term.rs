@@ -38,6 +38,8 @@ pub(super) struct Term {
     pub(super) syncs_released: Notify,
     pub(super) jobs: Jobs,
     pub(super) verify: mpsc::Sender<VerifyRequest>,
+    /// How far the running or last comparison has come.
+    pub(super) verified_bytes: Mutex<u64>,
 }
 
 /// What ties the service to the lease.

@@ -41,6 +41,8 @@ pub(super) async fn keep_comparing(
 async fn compare_all(node: &Node, term: &Arc<Term>, rate: Option<u64>) -> Answer<Details> {
     let mut standbys: Vec<_> = term.standbys.lock().values().cloned().collect();
     standbys.retain(|(_, link)| link.applied.borrow().is_some());
+    *term.verified_bytes.lock() = 0;
+
     let mut findings = Vec::new();
     for (hello, link) in &standbys {
         let compared = threads::blocking({
@@ -102,6 +104,8 @@ fn compare(term: &Term, link: &Arc<Link>, rate: Option<u64>) -> io::Result<Optio
     let scan = |after| link.wait(link.has_applied(term.journal.hurry())).and_then(|()| link.scan(after));
     let mut due = Instant::now();
     mirror::verify(&term.source, scan, |bytes| {
+        *term.verified_bytes.lock() += bytes;
+
         let Some(rate) = rate else { return Ok(()) };
         if term.verify.capacity() == 0 {
             return Err(io::Error::other("`verify` takes over"));

@@ -135,6 +135,20 @@ async fn settings_that_cannot_work_together_are_explained() {
 }
 
 #[tokio::test]
+async fn the_check_of_the_settings_names_a_missing_service() {
+    let group = Group::new();
+    for (service, why) in [
+        ("-- no-such-program", "there is no executable \"no-such-program\""),
+        ("--unit no-such-unit", "cannot use the setting `unit`"),
+        ("--compose no-such-file.yml", "cannot use the setting `compose`"),
+    ] {
+        group
+            .says(&format!("run -t --state-dir s --advertise 127.0.0.1:7160 --mount m {service}"), 0, why)
+            .await;
+    }
+}
+
+#[tokio::test]
 async fn init_copies_each_directory_under_its_whole_path() {
     let mut group = Group::new();
     let seed = group.dir.join("seed");

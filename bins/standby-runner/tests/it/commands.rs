@@ -30,6 +30,23 @@ async fn a_switchover_lets_requests_end_and_new_ones_wait() {
 }
 
 #[tokio::test]
+async fn a_planned_switchover_logs_no_warning() {
+    needs_fuse!();
+    let mut group = Group::new().up().await;
+    let earlier_lines = [0, 1, 2].map(|machine| group.runner(machine).log().len());
+
+    for to in [1, 2] {
+        group.done(&format!("switchover --to {}", group.machines[to].address)).await;
+        assert_eq!(group.whole().await, to);
+    }
+
+    for (machine, earlier) in earlier_lines.into_iter().enumerate() {
+        let log = group.runner(machine).log();
+        assert!(!log[earlier..].iter().any(|line| line.contains(" WARN ")), "{log:#?}");
+    }
+}
+
+#[tokio::test]
 async fn exec_runs_on_the_primary_only_and_ends_with_its_term() {
     needs_fuse!();
     let mut group = Group::new();

@@ -82,7 +82,7 @@ impl Timing {
     pub fn of(expiry: Duration) -> Self {
         Self {
             expiry,
-            extend_every: expiry / 3,
+            extend_every: whole_milliseconds(expiry / 3),
             grace: (expiry / 4).min(Duration::from_secs(5)),
             margin: expiry / MARGIN_SHARE + MARGIN_BASE,
         }
@@ -160,7 +160,7 @@ impl Timing {
             (stop_after.saturating_sub(self.longest_redial())) * 2 / 3,
             stop_after.saturating_sub(self.longest_redial() + Duration::from_millis(200)),
         ];
-        let most = most[0].min(most[1]);
+        let most = whole_milliseconds(most[0].min(most[1]));
         vec![Unsafe::ExtendEvery { extend_every, stop_after, most }]
     }
 }
@@ -236,6 +236,11 @@ impl Failover {
         }
         table
     }
+}
+
+/// Rounds down a time that messages show, which would otherwise read `1.666666666s`.
+fn whole_milliseconds(time: Duration) -> Duration {
+    Duration::new(time.as_secs(), time.subsec_millis() * 1_000_000)
 }
 
 /// Displays a duration in seconds, to the millisecond.

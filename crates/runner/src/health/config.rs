@@ -43,7 +43,9 @@ impl HealthConfig {
         };
         Some(Self {
             check,
-            interval: values.opt_duration(key!("check.interval")).unwrap_or(expiry / 3),
+            interval: values
+                .opt_duration(key!("check.interval"))
+                .unwrap_or(gone::lease::Timing::of(expiry).extend_every),
             failures: values.opt_integer(key!("check.failures"))?,
             start: values.opt_duration(key!("check.start"))?,
         })
