@@ -22,6 +22,7 @@ pub mod app;
 mod commands;
 mod config;
 mod copy;
+mod group_file;
 pub mod installer;
 mod layout;
 mod mount_name;

@@ -17,7 +17,7 @@ pub static PROGRAM: Program = Program {
         BACKUP, VERIFY, REMOVE, MIN_COPIES, PROMOTE,
     ],
     subcommand_required: true,
-    find_config: Some(crate::installer::find_settings),
+    find_config: Some(crate::group_file::find),
     api: Api::Address { address: "api.address", certificates: &["tls.cert"] },
     routes: &[("/status", "GET, HEAD"), ("/primary", "GET, HEAD, OPTIONS")],
     unit: Unit {

@@ -15,3 +15,4 @@ mod sources;
 
 pub use destination::{ClientAddress, Container, Destination};
 pub use rebind::{Attachment, PrivatePort, Rebinding};
+pub use return_path::check_routing;

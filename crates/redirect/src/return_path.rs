@@ -31,6 +31,14 @@ pub(crate) fn open(family: Family, port: u16) -> io::Result<()> {
     }
 }
 
+/// Checks that the routes can be managed here, and changes nothing.
+///
+/// # Errors
+/// What this machine lacks for it.
+pub fn check_routing() -> io::Result<()> {
+    ip(Family::V4, "rule list")
+}
+
 /// Removes the rule. The route stays, since other ports may use it, and without a rule it does nothing.
 pub(crate) fn close(family: Family, port: u16) -> io::Result<()> {
     ip(family, &format!("rule delete {}", rule(family, port)))

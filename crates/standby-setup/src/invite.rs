@@ -83,7 +83,11 @@ pub(crate) async fn new_token(home: &Home, settings: &Settings) -> anyhow::Resul
 /// If it cannot listen, or the switch cannot be completed. Its unit then starts it again.
 pub async fn invite(name: &str) -> anyhow::Result<()> {
     let (home, settings) = Home::existing(name)?;
-    let stage = if home.role() == Some(Role::Founder) { Stage::Waiting } else { Stage::Switched };
+    let stage = match home.role() {
+        Some(Role::Founder) if are_enough(&joined(&home)) => Stage::Switching,
+        Some(Role::Founder) => Stage::Waiting,
+        _ => Stage::Switched,
+    };
     let host = Arc::new(Host {
         home,
         stage: watch::Sender::new(stage),
@@ -214,16 +218,12 @@ impl Host {
         Ok(Offer { settings: settings.text().to_owned(), requirements, seated, alive })
     }
 
-    fn joined(&self) -> BTreeMap<IpAddr, bool> {
-        self.home.read_json(JOINED).unwrap_or_default()
-    }
-
     fn note_joined(&self, machine: IpAddr, is_witness: bool) -> anyhow::Result<()> {
         if self.home.role() != Some(Role::Founder) {
             return Ok(());
         }
 
-        let mut joined = self.joined();
+        let mut joined = joined(&self.home);
         joined.insert(machine, is_witness);
         self.home.write_json(JOINED, &joined)?;
 
@@ -242,7 +242,7 @@ impl Host {
 
         let settings = self.settings()?;
         let mut present = BTreeMap::new();
-        for (ip, is_witness) in self.joined() {
+        for (ip, is_witness) in joined(&self.home) {
             if responds(settings.addresses().at(ip)).await {
                 present.insert(ip, is_witness);
             }
@@ -253,9 +253,13 @@ impl Host {
         }
 
         self.stage.send_replace(Stage::Switching);
-        let copies = 1 + self.joined().values().filter(|is_witness| !**is_witness).count();
+        let copies = 1 + joined(&self.home).values().filter(|is_witness| !**is_witness).count();
         switch::run(&self.home, &settings, copies, &self.stage).await
     }
+}
+
+fn joined(home: &Home) -> BTreeMap<IpAddr, bool> {
+    home.read_json(JOINED).unwrap_or_default()
 }
 
 fn are_enough(joined: &BTreeMap<IpAddr, bool>) -> bool {

@@ -45,7 +45,7 @@ pub async fn join(token: &str, options: JoinOptions) -> anyhow::Result<()> {
     ensure!(ip != token.address.ip(), "this machine has made the token: run this on another one");
 
     let inviter = Inviter::new(token, ip)?;
-    let offer: Offer = inviter.ask(Step::Describe).await?;
+    let offer: Offer = inviter.ask_patiently(Step::Describe).await?;
     let settings = Settings::parse(&offer.settings)?.for_machine(ip)?;
     let home = Home::new(settings.id())?;
     let _only_installer = home.lock()?;
@@ -143,9 +143,7 @@ impl Joining {
 
         // While the service or its runner is up, the ports are theirs.
         if self.settings.plan()?.running_parts()?.is_empty() && !units::is_active(&self.home.runner_unit()) {
-            let is_public = |number: u16| {
-                self.settings.ports().iter().any(|port| port.rsplit(':').next() == Some(&number.to_string()))
-            };
+            let is_public = |number| self.settings.port_numbers().any(|public| public == number);
             if let Some(socket) = sockets::listeners().iter().find(|socket| is_public(socket.port)) {
                 bail!("another program listens on port {}, which is the service's: stop it", socket.port);
             }
@@ -174,7 +172,7 @@ impl Joining {
     async fn install(&self) -> anyhow::Result<()> {
         let Self { home, settings, inviter, options, .. } = self;
         let progress = spinner("joining");
-        let Secrets { secret, authority } = inviter.ask(Step::Admit).await?;
+        let Secrets { secret, authority } = inviter.ask_patiently(Step::Admit).await?;
 
         // Another secret means another group of the same name, whose data must not be mixed with ours.
         let own_secret =
@@ -202,7 +200,7 @@ impl Joining {
             progress.set_message("starting the runner");
             home.start_runner()?;
         }
-        inviter.ask(Step::Joined { is_witness: options.is_witness }).await
+        inviter.ask_patiently(Step::Joined { is_witness: options.is_witness }).await
     }
 
     /// Takes a lost machine off the group's list.

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::certificates::Authority;
 use crate::requirements::Requirements;
@@ -18,6 +18,8 @@ use crate::token::Token;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Describing a service reads its whole directory tree.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+const LONGEST_RESTART: Duration = Duration::from_secs(10);
+const RETRY: Duration = Duration::from_millis(250);
 const LONGEST_LINE: u64 = 4 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,7 +29,7 @@ pub(crate) struct Request {
     pub(crate) step: Step,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum Step {
     /// Gets an [`Offer`].
     Describe,
@@ -108,11 +110,26 @@ impl Inviter {
             .unwrap_or_else(|late| Err(ConnectError::Io(late.into())));
         let mut stream = connected.map_err(|error| self.explain(error))?;
 
-        send(&mut stream, &Request { machine: self.machine, step }).await?;
-        let response = timeout(RESPONSE_TIMEOUT, receive::<Result<T, String>>(&mut stream)).await;
-        match response.with_context(|| format!("{} does not respond", self.ip()))?? {
+        let exchange = async {
+            send(&mut stream, &Request { machine: self.machine, step }).await?;
+            timeout(RESPONSE_TIMEOUT, receive::<Result<T, String>>(&mut stream)).await?
+        };
+        match exchange.await.context(NoResponse(format!("{} does not respond", self.ip())))? {
             Ok(value) => Ok(value),
             Err(refusal) => bail!(refusal),
+        }
+    }
+
+    /// Also outlasts a restart of the other end. Every step can be repeated.
+    pub(crate) async fn ask_patiently<T: DeserializeOwned>(&self, step: Step) -> anyhow::Result<T> {
+        let began = Instant::now();
+        loop {
+            match self.ask(step).await {
+                Err(error) if error.is::<NoResponse>() && began.elapsed() < LONGEST_RESTART => {
+                    sleep(RETRY).await
+                }
+                result => return result,
+            }
         }
     }
 
@@ -127,11 +144,61 @@ impl Inviter {
             ConnectError::OtherProtocol(how) => {
                 anyhow!("another program listens on {address} ({how}): {advice}")
             }
-            ConnectError::Io(error) => {
-                anyhow!(
-                    "cannot reach {address} ({error}): check that the machine is up, and that no firewall closes that port"
-                )
-            }
+            ConnectError::Io(error) => anyhow::Error::new(NoResponse(format!(
+                "cannot reach {address} ({error}): check that the machine is up, and that no firewall closes that port"
+            ))),
         }
+    }
+}
+
+/// An error after which another attempt may succeed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct NoResponse(String);
+
+#[cfg(test)]
+mod tests {
+    use std::time::UNIX_EPOCH;
+
+    use testkit::TempDir;
+
+    use super::*;
+    use crate::settings::Settings;
+
+    const SETTINGS: &str = "id = 'a'\nadvertise = '10.0.0.1:65530'\nlock = 'b'\nsecret-file = 'c'\nstate-dir = 'd'\n\
+                            unit = ['e']\ndirectories = ['/f']\nports = ['10.0.0.1:80']\n";
+
+    /// All that either end makes of the other's bytes, and of the operator's.
+    fn read(bytes: &[u8]) {
+        let _ = (serde_json::from_slice::<Request>(bytes), serde_json::from_slice::<Offer>(bytes));
+        let text = String::from_utf8_lossy(bytes);
+
+        if let Ok(token) = text.parse::<Token>() {
+            assert_eq!(token.to_string(), text.trim());
+        }
+        let own_ip = "fd00::2".parse().unwrap();
+        if let Ok(settings) = Settings::parse(&text).and_then(|settings| settings.for_machine(own_ip)) {
+            assert_eq!(settings.addresses().invitations().ip(), own_ip);
+        }
+    }
+
+    #[test]
+    fn no_bytes_crash_either_end() {
+        let machine = "10.0.0.2".parse().unwrap();
+        let request = Request { machine, step: Step::Joined { is_witness: true } };
+        let offer = Offer {
+            settings: SETTINGS.into(),
+            requirements: Requirements::default(),
+            seated: vec![machine],
+            alive: Vec::new(),
+        };
+        Settings::parse(SETTINGS).unwrap();
+
+        let corpus = TempDir::new();
+        corpus.write("request", serde_json::to_vec(&request).unwrap());
+        corpus.write("offer", serde_json::to_vec(&offer).unwrap());
+        corpus.write("settings", SETTINGS);
+        corpus.write("token", Token::new((machine, 7164).into(), UNIX_EPOCH).to_string());
+        testkit::fuzz(&corpus, &[b"65535", b"[", b"{", b"'", b"\n[api]\n", b"\xff"], read);
     }
 }

@@ -5,9 +5,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use indicatif::HumanBytes;
 use installed::{Description, Service, Tool};
+use redirect::{PrivatePort, Rebinding};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -92,6 +93,21 @@ pub(crate) fn check_room(directory: &Path, bytes: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks what the runner itself needs of this machine. It would find that out only after the service was stopped.
+pub(crate) fn check_host(settings: &Settings) -> anyhow::Result<()> {
+    let fuse = fs::File::options().read(true).write(true).open("/dev/fuse");
+    fuse.context("cannot open /dev/fuse: run `modprobe fuse`")?;
+
+    let Some(port) = settings.port_numbers().next() else { return Ok(()) };
+    let refusal = || format!("the runner could not pass clients to port {port}");
+    redirect::check_routing().with_context(refusal)?;
+    if matches!(settings.service(), Service::Units(_)) {
+        let programs = PrivatePort::reserve(port).and_then(|private| Rebinding::load(port, &private));
+        programs.with_context(refusal)?;
+    }
+    Ok(())
+}
+
 impl Requirements {
     /// The founder has the data in the service's own directories, and any other machine in its copy. It blocks.
     pub(crate) fn of_this_machine(settings: &Settings, is_founder: bool) -> anyhow::Result<Self> {
@@ -124,6 +140,8 @@ impl Requirements {
             }
             description => description?,
         };
+
+        check_host(settings)?;
 
         for (image, id) in self.images.iter().filter(|(_, id)| id.is_some()) {
             match description.images.get(image) {

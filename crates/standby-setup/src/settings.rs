@@ -9,8 +9,6 @@ use installed::Service;
 use serde::Deserialize;
 use toml_edit::{Array, DocumentMut, Value, value};
 
-use crate::home::{Home, SECRET};
-
 const FIRST_PORT: u16 = 7160;
 const PORTS_OF_A_GROUP: u16 = 10;
 const MOST_GROUPS: u16 = 50;
@@ -97,7 +95,9 @@ pub(crate) struct Settings {
 
 /// What `setup` has decided.
 pub(crate) struct Draft<'a> {
-    pub(crate) home: &'a Home,
+    pub(crate) id: &'a str,
+    pub(crate) secret_file: PathBuf,
+    pub(crate) state_dir: PathBuf,
     pub(crate) addresses: Addresses,
     pub(crate) lock: String,
     pub(crate) service: &'a Service,
@@ -110,11 +110,11 @@ impl Draft<'_> {
         let text = |path: &PathBuf| path.display().to_string();
 
         let mut file = DocumentMut::new();
-        file["id"] = value(&self.home.name);
+        file["id"] = value(self.id);
         file["advertise"] = value(self.addresses.runner.to_string());
         file["lock"] = value(self.lock);
-        file["secret-file"] = value(text(&self.home.file(SECRET)));
-        file["state-dir"] = value(text(&self.home.default_state_dir()));
+        file["secret-file"] = value(text(&self.secret_file));
+        file["state-dir"] = value(text(&self.state_dir));
         match self.service {
             Service::Units(units) => file["unit"] = value(Array::from_iter(units)),
             Service::Compose(compose_file) => file["compose"] = value(text(compose_file)),
@@ -168,6 +168,12 @@ impl Settings {
         &self.keys.ports
     }
 
+    /// The numbers of the ports that the service keeps.
+    pub(crate) fn port_numbers(&self) -> impl Iterator<Item = u16> {
+        let kept = self.ports().iter().filter(|port| !port.contains('='));
+        kept.filter_map(|port| port.rsplit(':').next()?.parse().ok())
+    }
+
     pub(crate) fn service(&self) -> Service {
         self.keys.compose.clone().map_or_else(|| Service::Units(self.keys.unit.clone()), Service::Compose)
     }
@@ -213,7 +219,9 @@ mod tests {
     #[test]
     fn another_machine_gets_its_own_address_and_all_else_as_it_is() {
         let draft = Draft {
-            home: &Home { name: "wiki".into() },
+            id: "wiki",
+            secret_file: "/etc/secret".into(),
+            state_dir: "/var/lib/copy".into(),
             addresses: Addresses { runner: "10.0.0.1:7170".parse().unwrap() },
             lock: "etcd://10.0.0.1:2379".into(),
             service: &Service::Units(vec!["wiki.service".into()]),

@@ -10,7 +10,7 @@ use installed::Service;
 use crate::certificates::Authority;
 use crate::home::{Home, Role, SECRET, groups_on_this_machine};
 use crate::invite::new_token;
-use crate::requirements::{check_room, size_of};
+use crate::requirements::{check_host, check_room, size_of};
 use crate::settings::{Addresses, Draft, Settings, plan_of};
 use crate::store::{self, Member};
 use crate::survey::Survey;
@@ -76,7 +76,9 @@ pub async fn setup(options: SetupOptions) -> anyhow::Result<()> {
     let survey = Survey::take(&description, &options.directories, addresses.ip())?;
     let lock = options.lock.clone().unwrap_or_else(|| store::lock_url(&home, addresses));
     let draft = Draft {
-        home: &home,
+        id: &home.name,
+        secret_file: home.file(SECRET),
+        state_dir: home.default_state_dir(),
         addresses,
         lock,
         service: &options.service,
@@ -93,6 +95,7 @@ pub async fn setup(options: SetupOptions) -> anyhow::Result<()> {
         home.name
     );
 
+    check_host(&settings)?;
     let bytes = size_of(settings.directories());
     check_room(settings.state_dir(), bytes)?;
     if options.lock.is_none() {

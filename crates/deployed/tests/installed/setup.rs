@@ -4,7 +4,7 @@ use crate::machines::{CLIENT_V4, Lab, Machine};
 use crate::standby::{redis, redis_line};
 use crate::{INSTALL_PROJECT, INSTALL_UNITS};
 
-/// Kills a command after a time that grows by a quarter, and repeats it, until it gets to its end. A repetition passes
+/// Kills a command after a time that grows by a third, and repeats it, until it gets to its end. A repetition passes
 /// quickly over what is done, so the kills fall on all its steps. Returns the last line of the whole run.
 fn with_kills(machine: &Machine, command: &str) -> String {
     let mut milliseconds = 20;
@@ -12,7 +12,7 @@ fn with_kills(machine: &Machine, command: &str) -> String {
         let output = machine.run(&format!("timeout --signal KILL {milliseconds}e-3 {command}; exit $?"));
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         match output.status.code() {
-            Some(137) => milliseconds += milliseconds / 4,
+            Some(137) => milliseconds += milliseconds / 3,
             // The last kill came after the last step.
             Some(1) if said.contains("no group is set up") => return said,
             code => {
@@ -49,9 +49,10 @@ async fn to_three_machines_and_back(lab: &Lab, service: &str) {
     first.sh("! grep standby-runner: /proc/mounts");
 
     // The switch happens in a unit on the first machine.
-    first.sh("systemd-run sh -c 'for t in 0.1 0.2 0.3 0.4 0.6 0.8 1 1.3 1.6 2; do
-        until ls /etc/standby-runner/*/switching.json; do sleep 0.05; done
-        sleep $$t; systemctl kill --signal KILL \"standby-runner-invite-*\"; sleep 1; done'");
+    first.sh("systemd-run sh -c 'for t in 0.1 0.3 0.6 1 1.4 2 3; do
+        until test -e /etc/standby-runner/*/switching.json; do sleep 0.05; done
+        sleep $$t; systemctl kill --signal KILL \"standby-runner-invite-*\"
+        until systemctl is-active --quiet \"standby-runner-invite-*\"; do sleep 0.05; done; done'");
     with_kills(third, &format!("{join} --yes"));
     assert!(until_whole(second).await.contains("min-copies 2"));
     for machine in &lab.machines {
@@ -123,6 +124,8 @@ async fn mistakes_are_explained_and_a_witness_makes_two_machines_enough() {
     );
     let on_small_disk = format!("unshare --mount sh -ec 'mount -t tmpfs -o size=1m none /var/lib; {join}'");
     second.refuses(&on_small_disk, 1, "make room");
+    let without_ip = format!("unshare --mount sh -ec 'mount --bind /dev/null /bin/ip; {join}'");
+    second.refuses(&without_ip, 1, "could not pass clients to port 6379");
     lab.set_connected(first, false);
     second.refuses(&join, 1, "cannot reach 10.0.0.1:7164");
     lab.set_connected(first, true);
