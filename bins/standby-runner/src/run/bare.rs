@@ -1,20 +1,15 @@
 //! The bare directory below the mount. What is written there is in no copy.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::Context;
 use mirror::{MountInfo, mounts_of};
-use tokio::time::sleep;
 
-use super::node::{Node, Topic};
 use crate::layout::Layout;
 use crate::mount_name::is_ours;
 
-const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// A tree with more directories is taken for data.
 const MOST_DIRECTORIES: usize = 1000;
 
@@ -73,22 +68,4 @@ fn place_on_disk(bare: &Path, mounts: &[MountInfo]) -> Option<(String, PathBuf)>
     let nearest = above.max_by_key(|mount| mount.path.components().count())?;
 
     Some((nearest.device.clone(), nearest.root.join(bare.strip_prefix(&nearest.path).ok()?)))
-}
-
-/// Keeps `status` informed while this machine is a standby.
-pub(super) async fn watch(node: &Node) -> Infallible {
-    loop {
-        let layout = node.run.layout.clone();
-        let (has_files, obstacle) =
-            threads::blocking(move || (has_files(&layout.mount), obstacle(&layout))).await;
-        *node.bare_obstacle.lock() = obstacle;
-
-        if has_files.unwrap_or(false) {
-            let why = "has files that are in no copy, and that will stop the next start: move them away";
-            node.problem(Topic::Mount, format!("{} {why}", node.run.layout.mount.display()));
-        } else {
-            node.solved(Topic::Mount);
-        }
-        sleep(LOOK_EVERY).await;
-    }
 }

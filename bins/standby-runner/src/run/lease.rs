@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::node::{Node, Topic};
 use super::term::{Fence, Term, VerifyRequest};
-use super::{bare, damage, deadline, follow, service, verify};
+use super::{damage, deadline, follow, preflight, service, verify};
 
 struct Won {
     keeper: Handle,
@@ -28,7 +28,7 @@ pub(super) async fn take_turns(node: Arc<Node>) {
         let stand_by = async { tokio::join!(follow::follow(&node), forget_last_term(&node)) };
         let won = tokio::select! {
             won = win(&node) => won,
-            never = bare::watch(&node) => match never {},
+            never = preflight::watch_bare_directory(&node) => match never {},
             (never, ()) = stand_by => match never {},
         };
         match won {

@@ -1,5 +1,6 @@
 //! Finds out on a standby whether the service could start here, so that a failover is not the first try.
 
+use std::convert::Infallible;
 use std::fs::{self, File, Metadata};
 use std::io::{ErrorKind, Read};
 use std::net::TcpListener;
@@ -14,11 +15,13 @@ use rustix::process::geteuid;
 use supervise::User;
 use tokio::time::sleep;
 
-use super::node::{Findings, Node};
+use super::bare;
+use super::node::{Findings, Node, Topic};
 use crate::copy::DATA;
 use crate::layout::Layout;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+const LOOK_AT_BARE_EVERY: Duration = Duration::from_secs(5);
 /// The kernel reads no more of a script's first line.
 const LONGEST_SHEBANG: u64 = 256;
 /// The bits of `CAP_SETGID` and `CAP_SETUID`.
@@ -41,6 +44,24 @@ pub(super) async fn keep_inspecting(node: Arc<Node>) {
         if node.unless(|plan| plan.lead.is_some(), sleep(LOOK_EVERY)).await.is_none() {
             *node.findings.lock() = Findings::default();
         }
+    }
+}
+
+/// Keeps `status` informed about the bare directory while this machine is a standby.
+pub(super) async fn watch_bare_directory(node: &Node) -> Infallible {
+    loop {
+        let layout = node.run.layout.clone();
+        let (has_files, obstacle) =
+            threads::blocking(move || (bare::has_files(&layout.mount), bare::obstacle(&layout))).await;
+        *node.bare_obstacle.lock() = obstacle;
+
+        if has_files.unwrap_or(false) {
+            let why = "has files that are in no copy, and that will stop the next start: move them away";
+            node.problem(Topic::Mount, format!("{} {why}", node.run.layout.mount.display()));
+        } else {
+            node.solved(Topic::Mount);
+        }
+        sleep(LOOK_AT_BARE_EVERY).await;
     }
 }
 
