@@ -65,11 +65,12 @@ fn every_command_of_ours_is_understood() {
 }
 
 /// The guides that are run, either below or by a test of their own.
-const RUN: [&str; 14] = [
+const RUN: [&str; 16] = [
     "cluster-node",
     "compose",
     "consul-template",
     "gone-runner",
+    "installed",
     "keyrouter",
     "keyrouter-proxies",
     "migrating-from-spawn",
@@ -80,6 +81,7 @@ const RUN: [&str; 14] = [
     "spawn-proxy-copies",
     "spawn-proxy-machines",
     "standby-runner",
+    "standby-runner-manual",
 ];
 
 #[test]
