@@ -158,6 +158,12 @@ pub fn groups_on_this_machine() -> Vec<(String, PathBuf)> {
     groups
 }
 
+/// Whether this machine has run `setup` or `join` for a group that has not taken its service over yet.
+pub fn awaits_machines(name: &str) -> bool {
+    Home::existing(name)
+        .is_ok_and(|(home, settings)| home.role() == Some(Role::Founder) || !settings.has_copy())
+}
+
 /// After a power cut, the file has its old content or its new one.
 pub(crate) fn write_durably(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     let directory = path.parent().unwrap_or(path);

@@ -217,11 +217,15 @@ impl Joining {
     /// Stays until the group has what this machine brings.
     async fn follow(&self) -> anyhow::Result<()> {
         let founder = self.inviter.ip();
-        let progress =
-            spinner(&format!("{founder} copies the service's data, and restarts it under the runner"));
+        let progress = spinner("joining");
         loop {
             match retry(async || self.inviter.ask(Step::Progress).await).await? {
-                Stage::Switching => sleep(LOOK_EVERY).await,
+                Stage::Switching => {
+                    progress.set_message(format!(
+                        "{founder} copies the service's data, and restarts it under the runner"
+                    ));
+                    sleep(LOOK_EVERY).await;
+                }
                 Stage::Switched => break,
                 Stage::Failed(why) => bail!(
                     "the service still runs on {founder} alone, because {why}; correct that, and run this again"

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::home::{Home, Role, remove_tree};
 use crate::restore::{below, move_content};
-use crate::runner::Status;
+use crate::runner::{Machine, Status};
 use crate::settings::Settings;
 use crate::store::{self, Member, retry};
 use crate::terminal::{confirm, say, spinner};
@@ -59,12 +59,13 @@ pub async fn leave(name: &str, is_confirmed: bool) -> anyhow::Result<()> {
     let _only_installer = home.lock()?;
     let leaving = Leaving { home, settings };
 
-    let departure = match leaving.home.read_json(DEPARTURE) {
-        Some(interrupted) => interrupted,
-        None => leaving.prepare(is_confirmed).await?,
+    let Departure { outcome, aside, .. } = match leaving.run(is_confirmed).await {
+        Err(error) if leaving.can_turn_back().await => {
+            leaving.turn_back().with_context(|| format!("{error:#}; and the runner does not start again"))?;
+            return Err(error.context("this machine stays in the group, and its runner runs again"));
+        }
+        departure => departure?,
     };
-    let (outcome, aside) = (departure.outcome, departure.aside.clone());
-    leaving.depart(departure).await?;
 
     say(match outcome {
         Outcome::Untouched => format!("This machine has left {name}."),
@@ -95,6 +96,28 @@ impl Leaving {
             .then(|| Member { home: &self.home, addresses: self.settings.addresses() })
     }
 
+    async fn run(&self, is_confirmed: bool) -> anyhow::Result<Departure> {
+        // While the group still lists this machine, others may have left, and an earlier decision may be wrong by now.
+        let departure = match self.home.read_json(DEPARTURE) {
+            Some(interrupted) if !self.can_turn_back().await => interrupted,
+            _ => self.prepare(is_confirmed).await?,
+        };
+        self.depart(departure).await
+    }
+
+    /// Whether a departure has begun, but the group may still count on this machine's copy.
+    async fn can_turn_back(&self) -> bool {
+        let departure: Option<Departure> = self.home.read_json(DEPARTURE);
+        departure.is_some_and(|departure| departure.next == Step::StopRunner)
+            && self.home.status().await.is_ok_and(|status| status.machine(self.ip()).is_some())
+    }
+
+    /// Clients may be waiting for this machine.
+    fn turn_back(&self) -> anyhow::Result<()> {
+        self.home.start_runner()?;
+        remove_tree(&self.home.file(DEPARTURE))
+    }
+
     /// Decides, asks, and lets the group do without this machine.
     async fn prepare(&self, is_confirmed: bool) -> anyhow::Result<Departure> {
         let is_founder = self.home.role() == Some(Role::Founder);
@@ -103,12 +126,7 @@ impl Leaving {
             "the service is being moved under the runner: try again in a moment"
         );
 
-        let has_copy = self
-            .settings
-            .state_dir()
-            .join("data")
-            .read_dir()
-            .is_ok_and(|mut entries| entries.next().is_some());
+        let has_copy = self.settings.has_copy();
         // A `setup` or `join` that has failed halfway may have no working store, and has no data to lose.
         let status = match self.home.status().await {
             Err(_) if !has_copy => Status::default(),
@@ -116,14 +134,15 @@ impl Leaving {
         };
         let outcome = decide(self.home.role(), has_copy, &status, self.ip())?;
 
+        let name = &self.home.name;
         say(match outcome {
-            Outcome::Untouched => "This machine leaves the group. Its own services are not touched.",
+            Outcome::Untouched => format!("This machine leaves {name}. Its own services are not touched."),
             Outcome::Retired => {
-                "This machine leaves the group, and deletes its copy. The service goes on without it."
+                format!("This machine leaves {name}, and deletes its copy. The service goes on without it.")
             }
-            Outcome::Restored => {
-                "This is the last machine. The service is stopped, gets its latest data back, and starts on its own."
-            }
+            Outcome::Restored => format!(
+                "This is the last machine of {name}. The service is stopped, gets its latest data back, and starts on its own."
+            ),
         });
         confirm(is_confirmed)?;
 
@@ -153,18 +172,21 @@ impl Leaving {
         })
     }
 
-    async fn hand_over(&self, status: &Status) -> anyhow::Result<()> {
-        let remaining = status
-            .machines
-            .iter()
-            .filter(|machine| machine.in_sync && machine.ip() != Some(self.ip()))
-            .count();
-        if remaining < status.min_copies {
-            say(format!(
-                "Only {remaining} machine will have the data, so min-copies is lowered to {remaining}."
-            ));
-            retry(async || self.home.call(&["min-copies", &remaining.to_string()]).await).await?;
+    /// Responses must not wait for more machines than are left.
+    async fn lower_min_copies(&self, status: &Status) -> anyhow::Result<()> {
+        let stays =
+            |machine: &&Machine| machine.in_sync && machine.responds() && machine.ip() != Some(self.ip());
+        let remaining = status.machines.iter().filter(stays).count();
+
+        if (1..status.min_copies).contains(&remaining) {
+            self.home.call(&["min-copies", &remaining.to_string()]).await?;
+            say(format!("min-copies is lowered to {remaining}, since no more machines will have the data."));
         }
+        Ok(())
+    }
+
+    async fn hand_over(&self, status: &Status) -> anyhow::Result<()> {
+        retry(async || self.lower_min_copies(status).await).await?;
 
         // Just after another machine has left, the store elects a leader, and no standby is ready for a moment.
         let switch_over = async || {
@@ -176,7 +198,7 @@ impl Leaving {
         retry(switch_over).await
     }
 
-    async fn depart(&self, mut departure: Departure) -> anyhow::Result<()> {
+    async fn depart(&self, mut departure: Departure) -> anyhow::Result<Departure> {
         let _progress = spinner("leaving");
         let steps = [
             Step::StopRunner,
@@ -193,7 +215,7 @@ impl Leaving {
             self.home.write_json(DEPARTURE, &departure)?;
             self.take(step, &departure).await.context("`leave` is not complete, and can be run again")?;
         }
-        Ok(())
+        Ok(departure)
     }
 
     async fn take(&self, step: Step, departure: &Departure) -> anyhow::Result<()> {
@@ -242,18 +264,15 @@ impl Leaving {
         // This is refused for as long as the group counts on this copy, which is deleted afterwards.
         let forget = async || {
             let status = self.home.status().await.unwrap_or_default();
-            let has_copy = self
-                .settings
-                .state_dir()
-                .join("data")
-                .read_dir()
-                .is_ok_and(|mut entries| entries.next().is_some());
-            ensure!(status.exists.is_some() || !has_copy, "{}", status.advice);
+            ensure!(status.exists.is_some() || !self.settings.has_copy(), "{}", status.advice);
+            let Some(own) = status.machine(self.ip()) else { return Ok(()) };
 
-            match status.machine(self.ip()) {
-                Some(own) => self.home.call(&["remove", &own.address]).await,
-                None => Ok(()),
+            let removed = self.home.call(&["remove", &own.address]).await;
+            if removed.is_err() {
+                // Another machine may be leaving at the same time.
+                self.lower_min_copies(&status).await?;
             }
+            removed
         };
         retry(forget).await
     }
@@ -274,7 +293,7 @@ fn decide(role: Option<Role>, has_copy: bool, status: &Status, ip: IpAddr) -> an
     }
 
     let others: Vec<_> = status.machines.iter().filter(|machine| machine.ip() != Some(ip)).collect();
-    if others.iter().any(|machine| machine.in_sync && machine.obstacle.is_none()) {
+    if others.iter().any(|machine| machine.in_sync && machine.responds() && machine.obstacle.is_none()) {
         return Ok(Outcome::Retired);
     }
     if let Some(other) = others.first() {
@@ -296,7 +315,6 @@ fn decide(role: Option<Role>, has_copy: bool, status: &Status, ip: IpAddr) -> an
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runner::Machine;
 
     /// One letter for each machine, the first being this one: `y` if it is in sync.
     fn decided(exists: Option<bool>, has_copy: bool, in_sync: &str) -> Option<Outcome> {

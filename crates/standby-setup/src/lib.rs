@@ -35,7 +35,7 @@ mod terminal;
 mod token;
 mod units;
 
-pub use home::groups_on_this_machine;
+pub use home::{awaits_machines, groups_on_this_machine};
 pub use indicatif::ProgressBar;
 pub use invite::{invite, print_token};
 pub use join::{JoinOptions, join};

@@ -24,6 +24,21 @@ const SPARE_BYTES: u64 = 256 << 20;
 /// systemd gives these ids to dynamic users, and changes the owner of their files at each start.
 const DYNAMIC_IDS: std::ops::RangeInclusive<u32> = 61184..=65519;
 const MOST_NAMED_FILES: usize = 8;
+/// Besides these, all whose names end in `.d`.
+const SHARED_IN_ETC: [&str; 12] = [
+    "NetworkManager",
+    "apt",
+    "dbus-1",
+    "init",
+    "logcheck",
+    "network",
+    "ppp",
+    "resolvconf",
+    "security",
+    "sv",
+    "systemd",
+    "ufw",
+];
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Requirements {
@@ -227,6 +242,41 @@ fn version_of(package: &str) -> Option<String> {
     shown.strip_prefix("installed ").map(str::to_owned)
 }
 
+/// The directories and files in which the service has settings that are not mirrored.
+pub(crate) fn places_of_settings(description: &Description, mirrored: &[PathBuf]) -> Vec<PathBuf> {
+    let of_packages = packages(description).into_keys().flat_map(|package| settings_files_of(&package));
+    let mut places: BTreeSet<PathBuf> = of_packages.filter_map(|file| own_place_in_etc(&file)).collect();
+    places.extend(description.settings.iter().cloned());
+
+    let is_covered = |place: &PathBuf| {
+        place.ancestors().skip(1).any(|outer| places.contains(outer))
+            || mirrored.iter().any(|directory| place.starts_with(directory))
+    };
+    places.iter().filter(|place| place.exists() && !is_covered(place)).cloned().collect()
+}
+
+fn settings_files_of(package: &str) -> Vec<PathBuf> {
+    let listed =
+        Tool::new("dpkg-query").with(["--show", "--showformat=${Conffiles}", "--", package]).output();
+    listed
+        .unwrap_or_default()
+        .lines()
+        .filter_map(|line| line.split_whitespace().next())
+        .map(PathBuf::from)
+        .collect()
+}
+
+/// `/etc/mysql` for `/etc/mysql/conf.d/server.cnf`. `None` for a file that a package has put there for another program.
+fn own_place_in_etc(file: &Path) -> Option<PathBuf> {
+    let name = file.strip_prefix("/etc").ok()?.iter().next()?.to_str()?;
+    let is_shared = name.ends_with(".d") || name.starts_with("cron.") || SHARED_IN_ETC.contains(&name);
+
+    match name {
+        "default" => Some(file.to_owned()),
+        _ => (!is_shared).then(|| Path::new("/etc").join(name)),
+    }
+}
+
 fn checksums(description: &Description, mirrored: &[PathBuf]) -> BTreeMap<PathBuf, String> {
     let checksum = |(path, file): (PathBuf, fs::Metadata)| {
         let content = match file.is_symlink() {
@@ -238,7 +288,25 @@ fn checksums(description: &Description, mirrored: &[PathBuf]) -> BTreeMap<PathBu
         Some((path, Sha256::digest(content).iter().map(|byte| format!("{byte:02x}")).collect()))
     };
 
-    let tops: Vec<PathBuf> = description.settings.iter().cloned().collect();
+    let tops = places_of_settings(description, mirrored);
     let files = walk(&tops).filter(|(path, _)| !mirrored.iter().any(|directory| path.starts_with(directory)));
     files.take(MOST_SETTINGS_FILES).filter_map(checksum).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_a_package_leads_to_the_settings_of_its_service() {
+        let place = |file: &str| own_place_in_etc(Path::new(file));
+
+        assert_eq!(place("/etc/mysql/mariadb.conf.d/50-server.cnf"), Some("/etc/mysql".into()));
+        assert_eq!(place("/etc/memcached.conf"), Some("/etc/memcached.conf".into()));
+        assert_eq!(place("/etc/default/slapd"), Some("/etc/default/slapd".into()));
+        for file in ["/etc/init.d/mariadb", "/etc/cron.daily/apache2", "/etc/ufw/applications.d/a", "/opt/a"]
+        {
+            assert_eq!(place(file), None, "{file}");
+        }
+    }
 }

@@ -160,6 +160,11 @@ impl Settings {
         &self.keys.state_dir
     }
 
+    /// Whether this machine's state directory has any files of the service.
+    pub(crate) fn has_copy(&self) -> bool {
+        self.state_dir().join("data").read_dir().is_ok_and(|mut entries| entries.next().is_some())
+    }
+
     pub(crate) fn directories(&self) -> &[PathBuf] {
         &self.keys.directories
     }

@@ -10,7 +10,7 @@ use installed::Service;
 use crate::certificates::Authority;
 use crate::home::{Home, Role, SECRET, groups_on_this_machine};
 use crate::invite::new_token;
-use crate::requirements::{check_host, check_room, size_of};
+use crate::requirements::{check_host, check_room, places_of_settings, size_of};
 use crate::settings::{Addresses, Draft, Settings, plan_of};
 use crate::store::{self, Member};
 use crate::survey::Survey;
@@ -102,7 +102,8 @@ pub async fn setup(options: SetupOptions) -> anyhow::Result<()> {
         store::find_etcd()?;
     }
 
-    show_plan(&home, &settings, &survey, bytes);
+    let own_settings = places_of_settings(&description, settings.directories());
+    show_plan(&home, &settings, &survey, &own_settings, bytes);
     confirm(options.is_confirmed)?;
     let line = install(&home, &settings).await?;
 
@@ -149,7 +150,7 @@ fn ports_of_other_groups() -> Vec<u16> {
     groups_on_this_machine().into_iter().filter_map(port_in).collect()
 }
 
-fn show_plan(home: &Home, settings: &Settings, survey: &Survey, bytes: u64) {
+fn show_plan(home: &Home, settings: &Settings, survey: &Survey, own_settings: &[PathBuf], bytes: u64) {
     let addresses = settings.addresses();
     say(format!("The group {} begins on this machine, {}.\n", home.name, addresses.ip()));
 
@@ -157,6 +158,10 @@ fn show_plan(home: &Home, settings: &Settings, survey: &Survey, bytes: u64) {
         format!("These directories will be mirrored ({}). Add others with --dir:", HumanBytes(bytes));
     say_list(&heading, settings.directories().iter().map(|directory| directory.display()));
     say_list("Every machine will accept clients at these ports:", settings.ports());
+    say_list(
+        "Each machine keeps its own settings in these. Keep them equal, or mirror a directory with --dir:",
+        own_settings.iter().map(|place| place.display()),
+    );
     say_list("This will not be protected:", &survey.not_covered);
 
     let store =

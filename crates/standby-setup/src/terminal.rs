@@ -1,11 +1,11 @@
 //! Talks to the operator.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use anyhow::ensure;
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::{HumanDuration, ProgressBar, ProgressFinish, ProgressState, ProgressStyle};
 
 const TICK: Duration = Duration::from_millis(120);
 
@@ -43,7 +43,7 @@ pub fn spinner(work: &str) -> ProgressBar {
 
 /// Shows on a terminal how many of these bytes are done, with an estimate, until it is dropped.
 pub fn byte_bar(work: &str, total: u64) -> ProgressBar {
-    styled(ProgressBar::new(total), "{msg} [{bar:30}] {bytes} of {total_bytes}, about {eta} left", work)
+    styled(ProgressBar::new(total), "{msg} [{bar:30}] {bytes} of {total_bytes}{estimate}", work)
 }
 
 /// Like [`byte_bar`], where the total is unknown.
@@ -52,9 +52,18 @@ pub fn byte_counter(work: &str) -> ProgressBar {
 }
 
 fn styled(bar: ProgressBar, template: &str, work: &str) -> ProgressBar {
-    let style =
-        ProgressStyle::with_template(template).expect("the templates are fixed").progress_chars("=> ");
+    let style = ProgressStyle::with_template(template).expect("the templates are fixed");
+    let style = style.progress_chars("=> ").with_key("estimate", write_estimate);
     let bar = bar.with_style(style).with_message(work.to_owned()).with_finish(ProgressFinish::AndClear);
     bar.enable_steady_tick(TICK);
     bar
+}
+
+/// The first bytes say nothing about the rate, and after the last ones other work follows, such as a sync.
+fn write_estimate(state: &ProgressState, line: &mut dyn fmt::Write) {
+    let _ = match state.fraction() {
+        ..0.03 => Ok(()),
+        0.98.. => write!(line, ", finishing"),
+        _ => write!(line, ", about {:#} left", HumanDuration(state.eta())),
+    };
 }

@@ -31,7 +31,7 @@ pub(super) async fn over_the_data(config: &Config, work: &str, times: u64) -> Pr
 /// Follows the primary's comparison, for as long as it is polled.
 pub(super) async fn of_comparison(config: &Config, group: &Group) -> Infallible {
     let standbys = group.record.copies.len().saturating_sub(1);
-    let progress = over_the_data(config, "comparing", standbys as u64).await;
+    let progress = over_the_data(config, "comparing with each standby", standbys as u64).await;
 
     while !progress.is_hidden() {
         tokio::time::sleep(ASK_EVERY).await;

@@ -19,6 +19,8 @@ use crate::protocol::{Answer, Comparison, Details, Progress, unix_time};
 use crate::store::NoGroup;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+const AWAITS_MACHINES: &str = "the service still runs on the first machine alone: run `standby-runner join` until \
+                               the group has three machines; `standby-runner token` on the first prints the line";
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 #[derive(Default, Serialize)]
@@ -75,6 +77,9 @@ async fn look(config: &Config, as_json: bool) -> (Option<String>, anyhow::Result
         Ok(group) => tokio::join!(group.survey(), StoreMembers::ask(config)),
         Err(error) => {
             let exists = error.is::<NoGroup>().then_some(false);
+            let is_early = exists.is_some() && standby_setup::awaits_machines(id);
+            let error = if is_early { anyhow!(AWAITS_MACHINES) } else { error };
+
             let report = json!({
                 "id": id, "store": store, "exists": exists, "primary": null, "machines": [], "advice": format!("{error:#}"),
             });

@@ -47,6 +47,7 @@ async fn to_three_machines_and_back(lab: &Lab, service: &str) {
     with_kills(second, &format!("{join} --yes"));
     count(lab, first, &mut expected).await;
     first.sh("! grep standby-runner: /proc/mounts");
+    second.refuses("standby-runner status", 1, "until the group has three machines");
 
     // The switch happens in a unit on the first machine.
     first.sh("systemd-run sh -c 'for t in 0.1 0.3 0.6 1 1.4 2 3; do
@@ -65,6 +66,11 @@ async fn to_three_machines_and_back(lab: &Lab, service: &str) {
     lab.boot(first).await;
     until_whole(first).await;
 
+    // The first machine's departure is decided while there are three, and goes on when there are two.
+    first.sh("standby-runner leave --yes >/run/output 2>&1 &
+        until test -e /etc/standby-runner/*/departure.json; do sleep 0.01; done; kill -KILL $!
+        systemctl start standby-runner@$(basename /etc/standby-runner/*.toml .toml)");
+    until_whole(third).await;
     for machine in [second, first] {
         with_kills(machine, "standby-runner leave --yes");
         count(lab, third, &mut expected).await;
@@ -112,6 +118,7 @@ async fn mistakes_are_explained_and_a_witness_makes_two_machines_enough() {
     first.sh("systemctl start redis-server");
     redis(&lab, first, "set count 0");
     first.refuses(setup, 1, "nothing was changed: add --yes");
+    first.sh(&format!("{setup} | grep -A 2 'keeps its own settings' | grep /etc/default/redis-server"));
     let replaced = first.sh(&format!("{setup} --yes | tail -n 1"));
     let join = first.sh("standby-runner token | tail -n 1") + " --yes";
 
