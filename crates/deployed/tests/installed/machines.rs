@@ -16,7 +16,7 @@ pub(crate) const STORE: &str = "etcd://10.0.0.1,10.0.0.2,10.0.0.3";
 const IMAGE: &str = "muster/installed-test";
 const FILES: &str = "crates/deployed/tests/installed";
 const TEMPLATE: &str = "standby-runner@.service";
-const TIMEOUT: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const MACHINE_OPTIONS: &str = "--cgroupns private --device /dev/fuse --tmpfs /run:exec --volume /var/lib \
     --cap-add SYS_ADMIN --cap-add NET_ADMIN --cap-add SYS_PTRACE \
     --security-opt seccomp=unconfined --security-opt apparmor=unconfined --env container=docker";

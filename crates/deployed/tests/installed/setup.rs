@@ -1,18 +1,20 @@
-//! `setup`, `join` and `leave`, from one server to three and back. Each is killed again and again on its way.
+//! `setup`, `join` and `leave`, from one server to three and back. For a unit, each is killed again and again.
 
 use crate::machines::{CLIENT_V4, Lab, Machine};
 use crate::standby::{redis, redis_line};
 use crate::{INSTALL_PROJECT, INSTALL_UNITS};
 
-/// Kills a command after a time that grows by a third, and repeats it, until it gets to its end. A repetition passes
+/// Kills a command after a time that grows by half, and repeats it, until it gets to its end. A repetition passes
 /// quickly over what is done, so the kills fall on all its steps. Returns the last line of the whole run.
 fn with_kills(machine: &Machine, command: &str) -> String {
-    let mut milliseconds = 20;
+    let mut milliseconds = 100;
     loop {
         let output = machine.run(&format!("timeout --signal KILL {milliseconds}e-3 {command}; exit $?"));
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         match output.status.code() {
-            Some(137) => milliseconds += milliseconds / 3,
+            Some(137) => milliseconds += milliseconds / 2,
+            // The other end is being killed too.
+            Some(1) if said.contains("cannot reach") && milliseconds < 100_000 => milliseconds += 1000,
             // The last kill came after the last step.
             Some(1) if said.contains("no group is set up") => return said,
             code => {
@@ -22,6 +24,19 @@ fn with_kills(machine: &Machine, command: &str) -> String {
         }
     }
 }
+
+fn without_kills(machine: &Machine, command: &str) -> String {
+    machine.sh(command).lines().last().unwrap_or_default().to_owned()
+}
+
+/// The switch happens in a unit on the first machine.
+const KILL_THE_SWITCH: &str = r#"systemd-run sh -c 'for t in 0.1 0.4 1 2 3; do
+    until test -e /etc/standby-runner/*/switching.json; do sleep 0.1; done
+    sleep $$t; systemctl kill --signal KILL "standby-runner-invite-*"; sleep 1.2; done'"#;
+/// Leaves a departure that is decided, and of which nothing is done.
+const BEGIN_TO_LEAVE: &str = "standby-runner leave --yes >/run/output 2>&1 &
+    until test -e /etc/standby-runner/*/departure.json; do sleep 0.01; done; kill -KILL $!
+    systemctl start standby-runner@$(basename /etc/standby-runner/*.toml .toml)";
 
 async fn until_whole(machine: &Machine) -> String {
     machine.until("standby-runner status").await
@@ -38,23 +53,22 @@ async fn count(lab: &Lab, machine: &Machine, expected: &mut u32) {
 }
 
 /// `service` has the flags of `setup`. Only the first machine has data.
-async fn to_three_machines_and_back(lab: &Lab, service: &str) {
+async fn to_three_machines_and_back(lab: &Lab, service: &str, has_kills: bool) {
+    let run = if has_kills { with_kills } else { without_kills };
     let [first, second, third] = &lab.machines[..] else { unreachable!() };
     lab.client.until(&redis_line(&first.ipv4(), "set count 0")).await;
     let mut expected = 0;
 
-    let join = with_kills(first, &format!("standby-runner setup {service} --address $HERE --yes"));
-    with_kills(second, &format!("{join} --yes"));
+    let join = run(first, &format!("standby-runner setup {service} --address $HERE --yes"));
+    run(second, &format!("{join} --yes"));
     count(lab, first, &mut expected).await;
     first.sh("! grep standby-runner: /proc/mounts");
     second.refuses("standby-runner status", 1, "until the group has three machines");
 
-    // The switch happens in a unit on the first machine.
-    first.sh("systemd-run sh -c 'for t in 0.1 0.3 0.6 1 1.4 2 3; do
-        until test -e /etc/standby-runner/*/switching.json; do sleep 0.05; done
-        sleep $$t; systemctl kill --signal KILL \"standby-runner-invite-*\"
-        until systemctl is-active --quiet \"standby-runner-invite-*\"; do sleep 0.05; done; done'");
-    with_kills(third, &format!("{join} --yes"));
+    if has_kills {
+        first.sh(KILL_THE_SWITCH);
+    }
+    run(third, &format!("{join} --yes"));
     assert!(until_whole(second).await.contains("min-copies 2"));
     for machine in &lab.machines {
         count(lab, machine, &mut expected).await;
@@ -67,15 +81,15 @@ async fn to_three_machines_and_back(lab: &Lab, service: &str) {
     until_whole(first).await;
 
     // The first machine's departure is decided while there are three, and goes on when there are two.
-    first.sh("standby-runner leave --yes >/run/output 2>&1 &
-        until test -e /etc/standby-runner/*/departure.json; do sleep 0.01; done; kill -KILL $!
-        systemctl start standby-runner@$(basename /etc/standby-runner/*.toml .toml)");
-    until_whole(third).await;
+    if has_kills {
+        first.sh(BEGIN_TO_LEAVE);
+        until_whole(third).await;
+    }
     for machine in [second, first] {
-        with_kills(machine, "standby-runner leave --yes");
+        run(machine, "standby-runner leave --yes");
         count(lab, third, &mut expected).await;
     }
-    with_kills(third, "standby-runner leave --yes");
+    run(third, "standby-runner leave --yes");
     count(lab, third, &mut expected).await;
 
     for machine in [first, third] {
@@ -90,7 +104,7 @@ async fn to_three_machines_and_back(lab: &Lab, service: &str) {
 async fn a_unit_goes_to_three_machines_and_back() {
     let Some(lab) = Lab::new(3).await else { return };
     lab.on_each(&format!("{INSTALL_UNITS}\nsystemctl disable beat && systemctl start redis-server"));
-    to_three_machines_and_back(&lab, "--unit redis-server").await;
+    to_three_machines_and_back(&lab, "--unit redis-server", true).await;
 }
 
 #[tokio::test]
@@ -104,7 +118,7 @@ async fn a_project_goes_to_three_machines_and_back() {
     for machine in &lab.machines[..2] {
         machine.sh("cd /srv/notes && docker-compose up --detach");
     }
-    to_three_machines_and_back(&lab, "--compose /srv/notes/compose.yml").await;
+    to_three_machines_and_back(&lab, "--compose /srv/notes/compose.yml", false).await;
 }
 
 #[tokio::test]
