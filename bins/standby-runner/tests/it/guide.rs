@@ -11,6 +11,13 @@ const CHECKS: [(&str, &str); 4] = [
     ("", "has_all in-backup"),
 ];
 
+/// Keeps the blocks that are marked as only shown from being run.
+fn without_shown_blocks(page: &str) -> String {
+    let mut parts = page.split("<!-- only shown");
+    let start = parts.next().unwrap_or_default().to_owned();
+    parts.fold(start, |page, part| page + &part.replacen("```sh", "```", 1))
+}
+
 #[tokio::test]
 async fn the_guide_is_true() {
     needs_fuse!();
@@ -22,7 +29,7 @@ async fn the_guide_is_true() {
     let (setting_up, ending) = manual.split_at(manual.find("## Replace a machine").unwrap());
     let daily_work = &guide
         [guide.find("## Give clients one address").unwrap()..guide.find("## Replace a machine").unwrap()];
-    let page = [setting_up, daily_work, ending].concat();
+    let page = without_shown_blocks(&[setting_up, daily_work, ending].concat());
 
     let files = [Path::new(RUNNER), &here.join("tests/it/notes.py")];
     testkit::run_on_machines(&page, include_str!("guide.sh"), &files, &CHECKS, SOON * 4).await;
