@@ -77,9 +77,16 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
 mod tests {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-    use testkit::{TempDir, snapshot};
+    use testkit::{Snapshot, TempDir, snapshot};
 
     use super::*;
+
+    /// Moving its entries changes the time of the directory itself.
+    fn below_top(top: &Path) -> Snapshot {
+        let mut files = snapshot(top);
+        files.0.remove(Path::new("."));
+        files
+    }
 
     #[test]
     fn a_move_can_be_repeated_also_across_file_systems() {
@@ -92,11 +99,11 @@ mod tests {
             from.write("a/file", "1");
             from.write("b", "2");
             fs::set_permissions(&*from, fs::Permissions::from_mode(0o750)).unwrap();
-            let before = snapshot(&from);
+            let before = below_top(&from);
 
             move_content(&from, &to).unwrap();
             move_content(&from, &to).unwrap();
-            assert_eq!((snapshot(&to), to.metadata().unwrap().mode() & 0o777), (before, 0o750));
+            assert_eq!((below_top(&to), to.metadata().unwrap().mode() & 0o777), (before, 0o750));
             assert_eq!(from.read_dir().unwrap().count(), 0);
             remove_tree(&to).unwrap();
         }
