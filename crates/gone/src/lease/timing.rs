@@ -113,7 +113,7 @@ impl Timing {
     pub fn request_timeout(&self) -> Duration {
         let spare = self.stop_after().saturating_sub(self.extend_every + self.longest_redial());
         // Without a limit, a lease of an hour would wait for a quarter of one on a connection that is dead.
-        (spare / 4).min(Duration::from_secs(30)).max(self.least_request_timeout())
+        whole_milliseconds(spare / 4).min(Duration::from_secs(30)).max(self.least_request_timeout())
     }
 
     /// What a timing has to leave for a request at least.
