@@ -97,19 +97,30 @@ impl Leaving {
     }
 
     async fn run(&self, is_confirmed: bool) -> anyhow::Result<Departure> {
-        // While the group still lists this machine, others may have left, and an earlier decision may be wrong by now.
         let departure = match self.home.read_json(DEPARTURE) {
-            Some(interrupted) if !self.can_turn_back().await => interrupted,
+            Some(interrupted) if !self.may_be_outdated(&interrupted).await => interrupted,
             _ => self.prepare(is_confirmed).await?,
         };
         self.depart(departure).await
     }
 
-    /// Whether a departure has begun, but the group may still count on this machine's copy.
+    /// Other machines may have left or joined since it was decided.
+    async fn may_be_outdated(&self, departure: &Departure) -> bool {
+        let Some(status) = self.status_while_listed(departure).await else { return false };
+        departure.outcome != Outcome::Restored || status.machines.len() > 1
+    }
+
     async fn can_turn_back(&self) -> bool {
-        let departure: Option<Departure> = self.home.read_json(DEPARTURE);
-        departure.is_some_and(|departure| departure.next == Step::StopRunner)
-            && self.home.status().await.is_ok_and(|status| status.machine(self.ip()).is_some())
+        let Some(departure) = self.home.read_json(DEPARTURE) else { return false };
+        self.status_while_listed(&departure).await.is_some()
+    }
+
+    /// The group's status, if the departure has moved no data yet and the group may still count on this machine.
+    async fn status_while_listed(&self, departure: &Departure) -> Option<Status> {
+        if departure.next != Step::StopRunner {
+            return None;
+        }
+        self.home.status().await.ok().filter(|status| status.machine(self.ip()).is_some())
     }
 
     /// Clients may be waiting for this machine.
