@@ -49,10 +49,14 @@ async fn a_refused_watch_waits_for_retry_after_while_the_lease_is_still_read() {
     let watches = || server.read_entries().iter().filter(|entry| entry.target.contains("watch=")).count();
     eventually("the first watch", SOON, async || (watches() > 0).then_some(())).await;
 
-    let reads_before = server.reads();
-    tokio::time::sleep(Duration::from_millis(2500)).await;
-    eventually("more reads", SOON, async || (server.reads() >= reads_before + 2).then_some(())).await;
-    assert_eq!(watches(), 1);
+    // This server fails each attempt to create the lease. That ends the watch, which may not have read its refusal yet.
+    let has_paused = async || {
+        let (watches_before, reads_before) = (watches(), server.reads());
+        tokio::time::sleep(Duration::from_millis(2500)).await;
+        eventually("more reads", SOON, async || (server.reads() >= reads_before + 2).then_some(())).await;
+        watches() == watches_before
+    };
+    assert!(has_paused().await || has_paused().await, "{} watches", watches());
 }
 
 #[test]
