@@ -91,12 +91,14 @@ impl Step<'_> {
             |replica: &Replica| (replica.checks.differences.is_empty(), replica.observed.applied_before);
         let Some(node) = self.group.best_node(is_back, rank) else { return };
 
-        if replicas.len() > 1 {
+        // A single node has no other data to differ from. The target of a clone is inactive, but still counts.
+        let is_single = replicas.len() == 1
+            && !replicas[node].observed.is_copied
+            && !self.group.healing.has_inactive_target();
+        if !is_single {
             tracing::warn!(node = %replicas[node].id, "the node is back and serves clients unchecked, since no other node is in sync and up: make sure that it has its data");
         }
-        // A single node has no other data to differ from. The target of a clone is inactive, but still counts.
-        let is_checked = replicas.len() == 1 && !replicas[node].observed.is_copied;
-        self.admit(node, is_checked);
+        self.admit(node, is_single);
     }
 
     /// Keeps the primary while it can serve, and otherwise takes the best node that can.

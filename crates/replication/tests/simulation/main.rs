@@ -29,7 +29,7 @@ use world::World;
 const BUSY: u64 = 30_000;
 
 /// Seeds of rare histories.
-const ONCE_FAILED: [&[u64]; 10] = [
+const ONCE_FAILED: [&[u64]; 11] = [
     // The last node that was up lacked the write that it seemed to have twice.
     &[9789, 56_906, 67_619, 95_072, 121_236, 137_647],
     // A new primary denied a write that a read had shown at its predecessor.
@@ -50,6 +50,8 @@ const ONCE_FAILED: [&[u64]; 10] = [
     &[40_978, 46_166, 73_249, 86_660, 91_474, 111_994, 122_065],
     // The denial of a primary was final, because maintenance had begun while the write was in flight.
     &[22_357, 27_886, 68_377],
+    // The only active node lost data between two attempts to heal the other.
+    &[53_734],
 ];
 
 fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {

@@ -133,8 +133,11 @@ impl Step<'_> {
     /// Drops the probes that can show nothing any more, and notes which resources still exist.
     fn prune_sample(&mut self, audit: &Audit) {
         let group = &mut *self.group;
+        // What only the target of a clone may have must also forbid the next attempt to overwrite it.
+        let is_anyone_unasked = group.healing.has_inactive_target();
+
         for row in audit.rows.iter().filter(|row| row.is_current) {
-            let is_gone = group.nodes().all(|node| row.is_lacked_by(node));
+            let is_gone = !is_anyone_unasked && group.nodes().all(|node| row.is_lacked_by(node));
             let is_at_checked_node =
                 row.answered().any(|node| row.is_held_by(node) && group.replicas[node].is_checked());
 
