@@ -48,6 +48,6 @@ pub use event::{
 pub use finding::{Finding, OutOfSync, Reason, Record};
 pub use fingerprint::{ComparedFields, Fingerprint};
 pub use floor::{Floor, Level};
-pub use group::{Group, NodeReport, Status, is_denial};
+pub use group::{Group, NodeReport, Status, api_path, is_denial};
 pub use probe::{Exchange, Probe, ProbeKind, Seen, may_show_loss};
 pub use role::{Access, Assignment, Role};

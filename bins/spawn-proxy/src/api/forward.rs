@@ -61,7 +61,7 @@ pub(super) async fn ask_leader(
 async fn last_known(shared: &Shared<()>, peers: &LeaderClient, call: &Call) -> Option<Reply> {
     let table = shared.table.load_full();
     match call {
-        Call::Status => Some(status::of(shared, Some(peers)).await),
+        Call::Status => Some(status::of(shared, None, Some(peers)).await),
         _ if table.entries().is_empty() => None,
         Call::Queues => Some(Reply::list(queues(shared))),
         Call::Nodes(selector) => {

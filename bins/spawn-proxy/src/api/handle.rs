@@ -128,7 +128,7 @@ pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[
         }
         Call::AbsentNodes => absent_nodes::list(nodes).await,
         Call::ForgetNode(node) => absent_nodes::forget(nodes, node).await?,
-        Call::Status => status::of(shared, executor.peers.as_deref()).await,
+        Call::Status => status::of(shared, Some(nodes), executor.peers.as_deref()).await,
         Call::Queues => Reply::list(queues(shared)),
         Call::DiscardQueue(id) => discard_queue(nodes, id).await?,
         Call::Writes(filter) => writes(shared, filter).await?,

@@ -9,9 +9,11 @@ use serde_json::json;
 use super::envelope::{Content, Reply};
 use super::nodes_json::QueueView;
 use super::queues::{in_order, queues};
+use super::status_of_clones;
 use crate::config::Ack;
 use crate::leader_client::roster::{self, Proxy};
 use crate::leader_client::{Leader, LeaderClient};
+use crate::nodes::Nodes;
 use crate::state::Shared;
 use crate::upstream::dictionary;
 use crate::upstream::table::NodeEntry;
@@ -31,8 +33,13 @@ struct Part {
 /// The parts of one kind, and why they cannot spare a machine.
 type Section = (Vec<Part>, Option<String>);
 
-pub(super) async fn of<L>(shared: &Shared<L>, peers: Option<&LeaderClient>) -> Reply {
-    let sections = [nodes(shared), proxies(shared, peers), redis(peers).await];
+/// Only the leader has `managed`, and so only it knows of clones.
+pub(super) async fn of<L>(
+    shared: &Shared<L>,
+    managed: Option<&Nodes>,
+    peers: Option<&LeaderClient>,
+) -> Reply {
+    let sections = [nodes(shared, managed), proxies(shared, peers), redis(peers).await];
     let kept_tables = kept_tables(shared);
     // Without a leader, what is known of the rest is old.
     let order = if peers.is_some() && shared.local_driver().is_none() { [1, 0, 2] } else { [0, 1, 2] };
@@ -46,10 +53,12 @@ pub(super) async fn of<L>(shared: &Shared<L>, peers: Option<&LeaderClient>) -> R
     Reply::new(StatusCode::OK, Content::Wrapped(status))
 }
 
-fn nodes<L>(shared: &Shared<L>) -> Section {
+fn nodes<L>(shared: &Shared<L>, managed: Option<&Nodes>) -> Section {
     let (table, queues) = (shared.table.load(), queues(shared));
     let queue = |entry: &NodeEntry| queues.iter().find(|queue| queue.node() == entry.node.id.as_str());
-    let parts: Vec<_> = in_order(shared, &table).into_iter().map(|entry| node(entry, queue(entry))).collect();
+    let clone = |entry: &NodeEntry| status_of_clones::detail(managed?, &entry.node.id);
+    let part = |entry| node(entry, queue(entry), clone(entry));
+    let parts: Vec<_> = in_order(shared, &table).into_iter().map(part).collect();
     let active = || table.entries().iter().filter(|entry| entry.node.active);
     let is_good =
         |entry: &&NodeEntry| parts.iter().any(|part| part.ok && part.name == entry.node.id.as_str());
@@ -71,9 +80,9 @@ fn is_unproven<L>(shared: &Shared<L>, entry: &NodeEntry) -> bool {
     report.is_some_and(|report| report.may_have_lost_data)
 }
 
-fn node(entry: &NodeEntry, queue: Option<&QueueView>) -> Part {
+fn node(entry: &NodeEntry, queue: Option<&QueueView>, clone_detail: Option<String>) -> Part {
     let part = |ok, state, detail| Part { kind: "node", name: entry.node.id.to_string(), ok, state, detail };
-    let Some(queue) = queue else { return part(false, "inactive", String::new()) };
+    let Some(queue) = queue else { return part(false, "inactive", clone_detail.unwrap_or_default()) };
     let sync = queue.sync.as_ref();
     let backlog =
         format!("{} write(s) wait, the oldest for {:.0} s now", queue.pending, queue.oldest_seconds);
@@ -94,6 +103,10 @@ fn node(entry: &NodeEntry, queue: Option<&QueueView>) -> Part {
         ("flowing", _) => {
             let state = if entry.node_state.role.is_primary() { "primary" } else { "serving" };
             return part(true, state, message.unwrap_or_default());
+        }
+        ("cloning", _) if let Some(detail) = clone_detail => {
+            let error = queue.last_error.as_ref().map(|error| format!(". Its last error: {error}"));
+            ("cloning", Some(detail + &error.unwrap_or_default()))
         }
         (state, _) => (state, message.or_else(|| queue.last_error.clone()).or(Some(backlog))),
     };

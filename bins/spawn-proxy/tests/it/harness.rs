@@ -155,6 +155,15 @@ impl Proxy {
         body["data"]["results"].as_array().cloned().unwrap_or_else(|| panic!("no results in {body}"))
     }
 
+    /// The `detail` of a node's row in `/status`.
+    pub(crate) async fn status_detail(&self, node: SocketAddr) -> String {
+        let status = self.api("/status").await;
+        let parts = status["data"]["parts"].as_array().unwrap();
+        let part = parts.iter().find(|part| part["name"] == node.to_string()).unwrap();
+
+        part["detail"].as_str().unwrap().to_owned()
+    }
+
     /// Sends a JSON change for a node and returns the status.
     pub(crate) async fn change(&self, addr: SocketAddr, change: &str) -> u16 {
         self.change_with(addr, "", change).await

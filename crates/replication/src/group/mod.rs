@@ -31,7 +31,7 @@ use crate::replica::Replica;
 use crate::sample::Sample;
 pub use denials::is_denial;
 use outcome::{Outcome, Outcomes};
-pub use report::{NodeReport, Status};
+pub use report::{NodeReport, Status, api_path};
 
 /// The copies of one service.
 #[derive(Debug, Default)]

@@ -54,13 +54,17 @@ impl Group {
         })
     }
 
+    /// A sentence, if healing leaves this node to a person. The node may be inactive.
+    pub fn why_healing_waits(&self, id: &NodeId) -> Option<String> {
+        let obstacle = self.healing.obstacle(id)?;
+        Some(format!("Healing waits for a person, because {}", obstacle.explanation()))
+    }
+
     /// Both sides of a difference, and the calls of the API that decide for each.
     pub(super) fn next_step(&self, id: &NodeId, finding: &Finding) -> String {
         let path = api_path(id);
         let mut sentences = Vec::new();
-        if let Some(obstacle) = self.healing.obstacle(id) {
-            sentences.push(format!("Healing waits for a person, because {}", obstacle.explanation()));
-        }
+        sentences.extend(self.why_healing_waits(id));
         sentences.extend(self.first_step(id, finding));
 
         let (out_of_sync, mut in_sync): (Vec<&Replica>, Vec<&Replica>) =
@@ -135,7 +139,8 @@ fn status(replica: &Replica) -> Status {
     }
 }
 
-fn api_path(id: &NodeId) -> String {
+/// The path of a node in spawn-proxy's API.
+pub fn api_path(id: &NodeId) -> String {
     format!("/nodes/{}/{}", id.host(), id.port())
 }
 

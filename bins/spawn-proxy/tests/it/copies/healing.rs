@@ -1,7 +1,7 @@
 //! Healing overwrites a node only on good grounds, and otherwise leaves the choice to a person.
 
 use testkit::eventually;
-use testkit::http::{ask, get};
+use testkit::http::ask;
 
 use super::service::{Data, Fault, Service};
 use super::{in_front_of, primary_mode, three};
@@ -22,13 +22,9 @@ fn assert_overwrites(line: &str, target: &Service) {
 
 /// The calls that `status` names for one choice about a node.
 async fn choice(proxy: &Proxy, node: &Service, choice: &str) -> Vec<String> {
-    let status = get(proxy.api, "/status").await.json();
-    let parts = status["data"]["parts"].as_array().unwrap();
-    let part = parts.iter().find(|part| part["name"] == node.addr.to_string()).unwrap();
-
-    let detail = part["detail"].as_str().unwrap();
+    let detail = proxy.status_detail(node.addr).await;
     assert!(detail.contains("Healing waits for a person, because only one node"), "{detail}");
-    let calls = detail.split(". ").find_map(|sentence| sentence.strip_prefix(choice)).expect(detail);
+    let calls = detail.split(". ").find_map(|sentence| sentence.strip_prefix(choice)).expect(&detail);
     calls.split(", ").map(str::to_owned).collect()
 }
 
@@ -141,6 +137,62 @@ async fn one_of_two_nodes_heals_the_other_after_a_write_in_doubt() {
     proxy.post("/counter", "").await;
 
     assert_overwrites(&proxy.process.logs(OVERWRITTEN).await, &copies[1]);
+}
+
+/// A clone that fails leaves its target inactive, so that the source is the only node which an audit can ask.
+async fn assert_failed_clone_is_not_repeated_from_a_backup(is_seen_to_leave: bool) {
+    let copies = three(false);
+    let flags = primary_mode(&copies[..2]).and(&["--timeout", "2s", "--heal", "--clone-command", "false"]);
+    let mut proxy = flags.spawn().await;
+    proxy.put("/items/a", "1").await;
+    proxy.caught_up().await;
+    let backup = copies[0].data();
+    proxy.put("/items/b", "2").await;
+    proxy.caught_up().await;
+
+    copies[1].fail(Fault::DiesAfter);
+    proxy.post("/counter", "").await;
+    proxy.process.logs(OVERWRITTEN).await;
+    proxy.process.logs("clone cancelled").await;
+
+    let restore = || copies[0].set_data(backup);
+    if is_seen_to_leave {
+        proxy.maintain(&copies[0], restore).await;
+    } else {
+        restore();
+    }
+    proxy.process.logs(WAITS).await;
+
+    // The first audit must not use up the evidence, so further ones have to run.
+    let probes_of_lost_item = || copies[0].reads_of("/items/b");
+    let so_far = probes_of_lost_item();
+    eventually("two more audits", SOON, async || {
+        let clones = proxy.process.log().iter().filter(|line| line.contains(OVERWRITTEN)).count();
+        assert_eq!(clones, 1, "healing has begun another clone");
+        (probes_of_lost_item() >= so_far + 2).then_some(())
+    })
+    .await;
+
+    assert_eq!(proxy.queue(copies[0].addr).await["sync"]["state"] == "unchecked", is_seen_to_leave);
+    let detail = proxy.status_detail(copies[1].addr).await;
+    assert!(detail.starts_with("Its last clone failed") && detail.contains("Healing waits"), "{detail}");
+
+    // The guide's way back to the node that has the data.
+    let (restored, intact) = (copies[0].addr, copies[1].addr);
+    assert!(proxy.change_with(restored, "?discard=true", r#"{"active":false}"#).await < 300);
+    assert!(proxy.change(intact, r#"{"active":true}"#).await < 300);
+    assert!(proxy.act(intact, "in-sync").await.status < 300);
+    assert_eq!(proxy.get("/items/b").await.text(), "2");
+}
+
+#[tokio::test]
+async fn a_failed_clone_is_not_repeated_from_a_source_that_returns_from_a_backup() {
+    assert_failed_clone_is_not_repeated_from_a_backup(true).await;
+}
+
+#[tokio::test]
+async fn a_failed_clone_is_not_repeated_from_a_source_that_is_restored_unseen() {
+    assert_failed_clone_is_not_repeated_from_a_backup(false).await;
 }
 
 #[tokio::test]

@@ -49,7 +49,8 @@ struct State {
     delay: Duration,
     generates: bool,
     writes: usize,
-    read_paths: BTreeSet<String>,
+    /// How often each path was read.
+    reads: BTreeMap<String, usize>,
     item_refusal: Option<u16>,
 }
 
@@ -112,7 +113,11 @@ impl Service {
     }
 
     pub(super) fn read_paths(&self) -> Vec<String> {
-        self.state().read_paths.iter().cloned().collect()
+        self.state().reads.keys().cloned().collect()
+    }
+
+    pub(super) fn reads_of(&self, path: &str) -> usize {
+        self.state().reads.get(path).copied().unwrap_or(0)
     }
 
     /// Reads of items get this status from now on.
@@ -160,7 +165,7 @@ async fn serve(stream: TcpStream, state: Arc<Mutex<State>>) -> Option<()> {
             let mut state = state.lock().unwrap();
             (fault, delay, state.writes) = (state.faults.pop_front(), state.delay, state.writes + 1);
         } else {
-            state.lock().unwrap().read_paths.insert(request.path.clone());
+            *state.lock().unwrap().reads.entry(request.path.clone()).or_default() += 1;
         }
         if !delay.is_zero() {
             sleep(delay).await;
