@@ -56,7 +56,7 @@ pub(super) async fn of<L>(
 fn nodes<L>(shared: &Shared<L>, managed: Option<&Nodes>) -> Section {
     let (table, queues) = (shared.table.load(), queues(shared));
     let queue = |entry: &NodeEntry| queues.iter().find(|queue| queue.node() == entry.node.id.as_str());
-    let clone = |entry: &NodeEntry| status_of_clones::detail(managed?, &entry.node.id);
+    let clone = |entry: &NodeEntry| status_of_clones::detail(managed?, &entry.node);
     let part = |entry| node(entry, queue(entry), clone(entry));
     let parts: Vec<_> = in_order(shared, &table).into_iter().map(part).collect();
     let active = || table.entries().iter().filter(|entry| entry.node.active);

@@ -1,13 +1,14 @@
-//! What `/status` says of a node that is part of a clone, or that a failed clone has left inactive.
+//! What `/status` says of a node that is part of a clone, or is inactive, as a failed clone leaves it.
 
-use common::node::NodeId;
+use common::node::{Node, NodeId};
 use replication::api_path;
 use update_log::OngoingClone;
 
 use crate::nodes::Nodes;
 
-/// What the node waits for, and what an operator can do; `None` if no clone concerns it.
-pub(super) fn detail(nodes: &Nodes, id: &NodeId) -> Option<String> {
+/// What the node waits for, and what an operator can do; `None` if it is active and part of no clone.
+pub(super) fn detail(nodes: &Nodes, node: &Node) -> Option<String> {
+    let id = &node.id;
     let clones = nodes.shared.log.clones();
 
     if let Some(clone) = clones.iter().find(|clone| clone.to == *id) {
@@ -15,7 +16,7 @@ pub(super) fn detail(nodes: &Nodes, id: &NodeId) -> Option<String> {
     } else if let Some(clone) = clones.iter().find(|clone| clone.from.as_ref() == Some(id)) {
         Some(format!("It is the source of the clone to {}, and serves no clients until that ends", clone.to))
     } else {
-        failure_detail(nodes, id)
+        (!node.active).then(|| inactive_detail(nodes, id))
     }
 }
 
@@ -34,12 +35,13 @@ fn target_detail(nodes: &Nodes, clone: &OngoingClone) -> Option<String> {
     Some(format!("{step}. To cancel: DELETE {path}/clone"))
 }
 
-fn failure_detail(nodes: &Nodes, id: &NodeId) -> Option<String> {
-    let why = nodes.clone_note(id)?;
-    let healing = nodes.shared.driver().inspect(|group| group.why_healing_waits(id));
+fn inactive_detail(nodes: &Nodes, id: &NodeId) -> String {
+    let cause = match nodes.clone_note(id) {
+        Some(why) => format!("Its last clone did not finish, so its data may be incomplete: {why}"),
+        // The note does not outlast a restart.
+        None => "It was deactivated, or a clone to it did not finish".to_owned(),
+    };
+    let next_step = nodes.shared.driver().inspect(|group| group.next_step_for_inactive(id));
 
-    let mut sentences = vec![format!("Its last clone failed, so its data may be incomplete: {why}")];
-    sentences.extend(healing);
-    sentences.push(format!("To overwrite this node: POST {}/clone?from=SOURCE", api_path(id)));
-    Some(sentences.join(". "))
+    format!("{cause}. {next_step}")
 }

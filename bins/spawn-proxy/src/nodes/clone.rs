@@ -189,7 +189,7 @@ impl Nodes {
         drop(editor);
         self.notes.set(to, Some(why.to_owned()));
         self.resume_source(&clone).await;
-        tracing::error!(node = %to, why, "clone cancelled: the node stays inactive, and its data is incomplete");
+        tracing::error!(node = %to, why, "clone cancelled: the node stays inactive, and its data may be incomplete");
         Ok(Some(discarded))
     }
 

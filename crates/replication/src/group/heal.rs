@@ -68,6 +68,11 @@ impl Healing {
         self.running.is_some() || self.repairs.values().any(will_be_tried_again)
     }
 
+    /// Whether a clone to this node is planned, and nothing has spoken against it so far.
+    pub(super) fn will_try_again(&self, id: &NodeId) -> bool {
+        self.repairs.get(id).is_some_and(|repair| repair.due.is_some() && repair.obstacle.is_none())
+    }
+
     /// Why this node is left to a person, if it is.
     pub(super) fn obstacle(&self, id: &NodeId) -> Option<Obstacle> {
         self.repairs.get(id)?.obstacle

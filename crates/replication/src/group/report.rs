@@ -54,10 +54,40 @@ impl Group {
         })
     }
 
-    /// A sentence, if healing leaves this node to a person. The node may be inactive.
-    pub fn why_healing_waits(&self, id: &NodeId) -> Option<String> {
+    /// What an operator can do about an inactive node, which may be the target of a clone that has failed.
+    pub fn next_step_for_inactive(&self, id: &NodeId) -> String {
+        let path = api_path(id);
+        let mut sentences = Vec::new();
+        sentences.extend(self.why_healing_waits(id));
+        if self.healing.will_try_again(id) {
+            sentences.push("Healing will try again".to_owned());
+        }
+
+        if let Some(source) = self.in_sync_by_fitness().first().map(|replica| &replica.id) {
+            sentences.push(format!("To overwrite this node with {source}: POST {path}/clone?from={source}"));
+        }
+        if self.healing.obstacle(id).is_some() {
+            let advice = "Compare their data first: if this node's is better, follow \"When healing waits\" in the manual";
+            sentences.push(advice.to_owned());
+        } else {
+            sentences
+                .push(format!(r#"To activate it with the data that it has: PUT {path} {{"active":true}}"#));
+        }
+        sentences.join(". ")
+    }
+
+    fn why_healing_waits(&self, id: &NodeId) -> Option<String> {
         let obstacle = self.healing.obstacle(id)?;
         Some(format!("Healing waits for a person, because {}", obstacle.explanation()))
+    }
+
+    /// The nodes in sync, with the best source for a clone first.
+    fn in_sync_by_fitness(&self) -> Vec<&Replica> {
+        let mut in_sync: Vec<&Replica> =
+            self.replicas.iter().filter(|replica| !replica.is_out_of_sync()).collect();
+        in_sync
+            .sort_by_key(|replica| (!replica.is_present(), !replica.may_be_source(), replica.record.primary));
+        in_sync
     }
 
     /// Both sides of a difference, and the calls of the API that decide for each.
@@ -67,10 +97,9 @@ impl Group {
         sentences.extend(self.why_healing_waits(id));
         sentences.extend(self.first_step(id, finding));
 
-        let (out_of_sync, mut in_sync): (Vec<&Replica>, Vec<&Replica>) =
-            self.replicas.iter().partition(|replica| replica.is_out_of_sync());
-        in_sync
-            .sort_by_key(|replica| (!replica.is_present(), !replica.may_be_source(), replica.record.primary));
+        let in_sync = self.in_sync_by_fitness();
+        let out_of_sync: Vec<&Replica> =
+            self.replicas.iter().filter(|replica| replica.is_out_of_sync()).collect();
         let Some(source) = in_sync.first().map(|replica| &replica.id) else {
             sentences.push(format!(
                 "No active node is in sync. If this one has the right data: POST {path}/in-sync"

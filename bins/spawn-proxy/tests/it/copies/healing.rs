@@ -154,6 +154,7 @@ async fn assert_failed_clone_is_not_repeated_from_a_backup(is_seen_to_leave: boo
     proxy.post("/counter", "").await;
     proxy.process.logs(OVERWRITTEN).await;
     proxy.process.logs("clone cancelled").await;
+    let first_missed = proxy.put("/items/late", "3").await.header("spawn-sequence").unwrap().to_owned();
 
     let restore = || copies[0].set_data(backup);
     if is_seen_to_leave {
@@ -175,14 +176,41 @@ async fn assert_failed_clone_is_not_repeated_from_a_backup(is_seen_to_leave: boo
 
     assert_eq!(proxy.queue(copies[0].addr).await["sync"]["state"] == "unchecked", is_seen_to_leave);
     let detail = proxy.status_detail(copies[1].addr).await;
-    assert!(detail.starts_with("Its last clone failed") && detail.contains("Healing waits"), "{detail}");
+    assert!(detail.starts_with("Its last clone did not finish"), "{detail}");
+    assert!(detail.contains("Healing waits") && detail.contains("Compare their data first"), "{detail}");
 
     // The guide's way back to the node that has the data.
     let (restored, intact) = (copies[0].addr, copies[1].addr);
     assert!(proxy.change_with(restored, "?discard=true", r#"{"active":false}"#).await < 300);
     assert!(proxy.change(intact, r#"{"active":true}"#).await < 300);
     assert!(proxy.act(intact, "in-sync").await.status < 300);
+    assert!(proxy.act(intact, &format!("sync?from={first_missed}")).await.status < 300);
+    proxy.caught_up().await;
     assert_eq!(proxy.get("/items/b").await.text(), "2");
+    assert_eq!(proxy.get("/items/late").await.text(), "3");
+}
+
+#[tokio::test]
+async fn status_says_what_can_be_done_about_an_inactive_node() {
+    let copies = three(false);
+    let flags = primary_mode(&copies[..2]).and(&["--timeout", "2s", "--heal", "--clone-command", "false"]);
+    let proxy = flags.spawn().await;
+    let (source, target) = (copies[0].addr, copies[1].addr);
+
+    copies[1].fail(Fault::DiesAfter);
+    proxy.post("/counter", "").await;
+    let detail = eventually("healing to plan another clone", SOON, async || {
+        Some(proxy.status_detail(target).await).filter(|detail| detail.contains("Healing will try again"))
+    })
+    .await;
+    assert!(
+        detail.contains("exited with code 1") && detail.contains(&format!("clone?from={source}")),
+        "{detail}"
+    );
+
+    proxy.change_with(source, "?discard=true", r#"{"active":false}"#).await;
+    let detail = proxy.status_detail(source).await;
+    assert!(detail.starts_with("It was deactivated") && detail.ends_with(r#"{"active":true}"#), "{detail}");
 }
 
 #[tokio::test]
