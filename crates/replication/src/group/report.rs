@@ -140,7 +140,7 @@ impl Group {
                 "If it is a known node under a new address, remove that address, DELETE /absent-nodes/{id}, and add it again with --moved-node OLD={id}"
             ),
             Reason::Missed => format!(
-                "If it has all earlier writes, and has got none of the later ones under another address, resend those while the log holds them: POST {}/sync?from={}",
+                "If it has all earlier writes, you can resend the later ones while the log holds them, but any that it has got since it returned, or under another address, is then applied twice: POST {}/sync?from={}",
                 api_path(id),
                 finding.sequence?
             ),

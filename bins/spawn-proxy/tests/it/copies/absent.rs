@@ -265,6 +265,32 @@ async fn node_that_missed_writes_returns_out_of_sync_after_a_restart_and_a_sync_
 }
 
 #[tokio::test]
+async fn node_that_returns_in_maintenance_gets_missed_and_later_writes_once() {
+    let copies = three(false);
+    let proxy = primary_mode(&copies).start().await;
+    let returning = copies[2].addr;
+    proxy.post("/counter", "").await;
+    proxy.all_serve().await;
+
+    assert_eq!(proxy.change(returning, r#"{"active":false}"#).await, 202);
+    proxy.post("/counter", "").await;
+    assert_eq!(proxy.change(returning, r#"{"active":true,"maintenance":true}"#).await, 202);
+    proxy.post("/counter", "").await;
+
+    let detail = proxy.status_detail(returning).await;
+    assert!(detail.contains("applied twice") && detail.contains("sync?from=2"), "{detail}");
+    assert_eq!(proxy.act(returning, "sync?from=2").await.status, 202);
+    assert_eq!(proxy.change(returning, r#"{"maintenance":false}"#).await, 202);
+
+    eventually("the sync to repair it", SOON, async || {
+        (proxy.queue(returning).await["state"] == "flowing").then_some(())
+    })
+    .await;
+    proxy.caught_up().await;
+    assert_eq!(copies.each_ref().map(|copy| copy.data().counter), [3; 3]);
+}
+
+#[tokio::test]
 async fn stale_node_serves_nobody_even_alone_and_stays_out_of_sync_when_it_leaves_again() {
     let copies = three(false);
     let proxy = in_front_of(&copies).start().await;
