@@ -64,8 +64,8 @@ impl Healing {
     /// Whether a node is inactive for a clone that is under way, or that has failed and will be tried again. It is not
     /// among the replicas, but may still have all its data.
     pub(super) fn has_inactive_target(&self) -> bool {
-        let will_be_tried_again = |repair: &Repair| repair.is_incomplete && repair.clones < PAUSES.len();
-        self.running.is_some() || self.repairs.values().any(will_be_tried_again)
+        let has_attempts_left = |repair: &Repair| repair.is_incomplete && repair.clones < PAUSES.len();
+        self.running.is_some() || self.repairs.values().any(has_attempts_left)
     }
 
     /// Whether a clone to this node is planned, and nothing has spoken against it so far.
