@@ -75,7 +75,7 @@ lose() {
 }
 
 each_copy_has_all() {
-    local host id n
+    local host
     for host in 10.0.0.{1,2,3}; do
         on "$host" <<'EOF'
 until spawn-proxy status; do sleep 0.5; done
@@ -83,7 +83,10 @@ test -e /var/lib/desk/migrate -a -e /var/lib/desk/import -a ! -e /var/lib/desk/s
 [ -z "$(awk 1 /var/lib/desk/*.note | sort | uniq -d)" ]
 curl -fs -X POST "localhost:7118/nodes/$HERE/7217/primary"
 EOF
-        while read -r id n; do [ "$(curl -fs "$host:7117/notes/$id")" = "$n" ]; done <acknowledged
+        # One curl for all notes, because a process for each takes minutes on a busy machine.
+        awk -v host="$host" '{ print "url = " host ":7117/notes/" $1 }' acknowledged |
+            curl -fs -w '\n' -K - >read-back
+        cut -d' ' -f2 acknowledged | diff - read-back
     done
 }
 
