@@ -1,8 +1,12 @@
 //! Runs the commands of the guide on three machines in namespaces, while a client writes.
 
 use std::path::Path;
+use std::time::Duration;
 
-use crate::harness::{RUNNER, SOON};
+use crate::harness::RUNNER;
+
+/// Only ends a run that hangs. The guide takes under a minute alone, but five times as long on a loaded machine.
+const WHOLE_GUIDE: Duration = Duration::from_secs(600);
 
 const CHECKS: [(&str, &str); 5] = [
     ("Give clients one address", "start_writing"),
@@ -33,5 +37,5 @@ async fn the_guide_is_true() {
     let page = without_shown_blocks(&[setting_up, daily_work, ending].concat());
 
     let files = [Path::new(RUNNER), &here.join("tests/it/notes.py")];
-    testkit::run_on_machines(&page, include_str!("guide.sh"), &files, &CHECKS, SOON * 4).await;
+    testkit::run_on_machines(&page, include_str!("guide.sh"), &files, &CHECKS, WHOLE_GUIDE).await;
 }
