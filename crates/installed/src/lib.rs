@@ -17,6 +17,7 @@
 //! | `description`, [`sockets`], `disposable` | what a service uses, and which of it is data |
 //! | `driver`, `report` | the guard's child, and what it tells the runner |
 //! | `manager`, `systemd`, `compose`, `docker`, `tool` | the managers, through their command lines |
+//! | `sync` | puts what they have written on disk |
 
 #![forbid(unsafe_code)]
 
@@ -34,6 +35,7 @@ mod report;
 mod requirements;
 mod slice;
 pub mod sockets;
+mod sync;
 mod systemd;
 mod tool;
 
@@ -42,6 +44,7 @@ pub use disposable::is_disposable;
 pub use managed::{Findings, Inspector, Launch, Managed};
 pub use plan::{Options, Plan, Service, job_launch};
 pub use report::{ContainerPort, PublishedPort, Report, Started};
+pub use sync::sync_file_system;
 pub use tool::Tool;
 
 /// The [owner](Options::owner) of standby-runner's slices.

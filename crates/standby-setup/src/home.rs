@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use installed::sync_file_system;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -184,10 +185,6 @@ pub(crate) fn write_durably(path: &Path, text: &str, mode: u32) -> anyhow::Resul
         directory.ancestors().take(2).try_for_each(|directory| File::open(directory)?.sync_all())
     };
     write().with_context(|| format!("cannot write {}", path.display()))
-}
-
-pub(crate) fn sync_file_system(path: &Path) -> anyhow::Result<()> {
-    Ok(rustix::fs::syncfs(File::open(path)?)?)
 }
 
 /// Removes a file or a directory, if it exists.

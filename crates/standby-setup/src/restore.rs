@@ -5,9 +5,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use installed::Tool;
+use installed::{Tool, sync_file_system};
 
-use crate::home::{remove_tree, sync_file_system};
+use crate::home::remove_tree;
 
 /// Where a copy across file systems is made, and where its source goes before it is deleted.
 const UNFINISHED: &str = ".standby-runner-unfinished";

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use installed::Tool;
+use installed::{Tool, sync_file_system};
 
 use crate::certificates::{AUTHORITY, CERTIFICATE, KEY};
-use crate::home::{Home, remove_tree, sync_file_system, write_durably};
+use crate::home::{Home, remove_tree, write_durably};
 
 const DIRECTORY: &str = "/etc/systemd/system";
 /// The variables of the store's member, among the group's files.

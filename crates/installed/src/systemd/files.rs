@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 
 use crate::slice::Slice;
+use crate::sync::sync_file_system;
 
 /// Of two drop-ins with the same option, the one that sorts last wins.
 const DROP_IN: &str = "zz-muster.conf";
@@ -41,8 +42,7 @@ pub(super) fn drop_in_path(directory: &Path, unit: &str) -> PathBuf {
 /// Removes what [`write`] has written.
 pub(super) fn remove(directory: &Path, slice: &Slice, all: &[String]) -> anyhow::Result<()> {
     // Whether the units are enabled has to be on disk before they lose their condition.
-    let sync = || rustix::fs::syncfs(File::open(directory)?).map_err(io::Error::from);
-    sync()?;
+    sync_file_system(directory)?;
 
     let paths = all.iter().map(|unit| drop_in_path(directory, unit)).chain([directory.join(slice.target())]);
     for path in paths.filter(|path| path.exists()) {
@@ -52,7 +52,7 @@ pub(super) fn remove(directory: &Path, slice: &Slice, all: &[String]) -> anyhow:
         // It stays if it has other drop-ins.
         let _ = fs::remove_dir(directory.join(format!("{unit}.d")));
     }
-    Ok(sync()?)
+    sync_file_system(directory)
 }
 
 /// It has a condition and not an assertion, so that a package's script which starts the unit does not fail.
