@@ -60,6 +60,8 @@ async fn the_package_installs_runs_and_leaves_nothing() {
         return eprintln!("no Docker engine answers: the package was not tried");
     };
     host.until("systemctl is-system-running | grep -qE 'running|degraded'").await;
+    // At midnight, one of Debian's own would write backups that are not the package's.
+    host.sh("systemctl stop '*.timer'");
     let before = host.sh(FILES);
     replaces_the_release(&host).await;
 
