@@ -5,8 +5,8 @@ use std::time::Duration;
 use testkit::http::ask;
 use testkit::{Raw, TempDir, eventually, free_port};
 
-use super::service::{Fault, ROWS};
-use super::{in_front_of, post, three};
+use super::service::{Fault, ROWS, Service};
+use super::{in_front_of, post, primary_mode, three};
 use crate::harness::{Flags, SOON};
 
 #[tokio::test]
@@ -45,6 +45,29 @@ async fn a_write_that_is_harmless_twice_leaves_its_node_in_service() {
         assert_eq!(copies[1].data(), copies[0].data());
     }
     assert_eq!(proxy.metric("doubts_total").await, 3.0);
+}
+
+#[tokio::test]
+async fn a_post_that_is_declared_idempotent_is_repeated_and_leaves_its_node_in_service() {
+    let rule = "[[updates.match]]\nmethod = 'POST'\npath = '/silent'\nidempotent = true";
+    for (settings, covers_other_paths) in [("updates.idempotent = true", true), (rule, false)] {
+        let (copies, dir) = (three(false), TempDir::new());
+        let proxy = primary_mode(&copies).settings(&dir, settings).start().await;
+
+        // The response is a bare `ok`, so only the declaration can clear the node.
+        copies[1].fail(Fault::DiesAfter);
+        assert_eq!(proxy.post("/silent", "").await.status, 200);
+        proxy.all_serve().await;
+        assert_eq!(copies.each_ref().map(Service::writes), [1, 2, 1], "{settings}");
+
+        copies[2].fail(Fault::DiesAfter);
+        assert_eq!(proxy.post("/login", "").await.status, 200);
+        if covers_other_paths {
+            proxy.all_serve().await;
+        } else {
+            proxy.out_of_sync(copies[2].addr).await;
+        }
+    }
 }
 
 #[tokio::test]

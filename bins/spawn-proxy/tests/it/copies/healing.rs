@@ -43,6 +43,32 @@ async fn two_nodes_that_agree_heal_an_emptied_primary() {
 }
 
 #[tokio::test]
+async fn a_clone_command_without_heal_overwrites_a_node_only_on_request() {
+    let copies = three(false);
+    let mut proxy = primary_mode(&copies).and(&["--clone-command", "true"]).spawn().await;
+    proxy.put("/items/a", "1").await;
+    proxy.all_serve().await;
+
+    copies[1].fail(Fault::DiesAfter);
+    proxy.post("/counter", "").await;
+    proxy.out_of_sync(copies[1].addr).await;
+
+    // Healing begins at the end of an audit, and a node that returns from maintenance gets one.
+    let probes = copies[2].reads_of("/items/a");
+    proxy.maintain(&copies[2], || ()).await;
+    eventually("an audit to end", SOON, async || {
+        let is_probed = copies[2].reads_of("/items/a") > probes;
+        (is_probed && proxy.queue(copies[2].addr).await["sync"].is_null()).then_some(())
+    })
+    .await;
+    assert_eq!(proxy.queue(copies[1].addr).await["state"], "out-of-sync");
+
+    assert_eq!(proxy.act(copies[1].addr, &format!("clone?from={}", copies[0].addr)).await.status, 202);
+    proxy.process.logs("clone finished").await;
+    assert!(!proxy.process.log().iter().any(|line| line.contains(OVERWRITTEN)));
+}
+
+#[tokio::test]
 async fn a_lone_primary_overwrites_nobody_and_status_names_the_calls_that_overrule_it() {
     let copies = three(false);
     let mut old = Data::default();
