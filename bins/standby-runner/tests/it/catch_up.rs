@@ -52,9 +52,10 @@ async fn after_a_kill_or_a_power_cut_of_standby_or_primary() {
         let survivor = (victim + 1) % 3;
         assert_eq!(group.ask(survivor, "put a before").await, "ok");
 
-        group.runner(victim).kill9();
         if loses_power {
-            group.edit_marks(victim, |marks| marks["boot"] = "an earlier boot".into());
+            group.cut_power(&[victim]);
+        } else {
+            group.runner(victim).kill9();
         }
         assert_eq!(group.ask(survivor, "put a after").await, "ok");
         let compared = bytes_compared_for(&mut group, victim).await;

@@ -70,3 +70,18 @@ async fn files_that_only_the_primary_has_are_not_voted_away() {
     group.says("verify", 1, "all copies are kept").await;
     group.runner(0).logs("no copy agrees with the primary").await;
 }
+
+#[tokio::test]
+async fn verify_finds_a_file_that_another_program_deleted_deep_in_a_standby() {
+    needs_fuse!();
+    let group = Group::new();
+    fs::create_dir(group.dir.join("seed/pages")).unwrap();
+    group.dir.write("seed/pages/home.txt", "good");
+    let group = group.up().await;
+    let page = group.data(1).join("pages/home.txt");
+    fs::remove_file(&page).unwrap();
+
+    group.says("verify", 1, "differed at ./pages").await;
+
+    eventually("the repair", SOON, async || (fs::read(&page).ok()? == b"good").then_some(())).await;
+}

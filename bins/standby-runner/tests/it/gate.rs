@@ -59,6 +59,25 @@ async fn an_answer_that_waits_too_long_becomes_a_reset_and_sighup_changes_the_li
 }
 
 #[tokio::test]
+async fn a_request_in_flight_is_not_repeated_on_the_next_primary() {
+    needs_fuse!();
+    let mut group = Group::new().up().await;
+    let mut client = established(&group, 1).await;
+
+    // Outside the mirrored directory, the file has the attempts of all machines.
+    let attempts = group.dir.join("attempts");
+    let count_attempts = || std::fs::read_to_string(&attempts).unwrap_or_default().lines().count();
+    client.write_all(format!("append-and-hang {}\n", attempts.display()).as_bytes()).await.unwrap();
+    eventually("the request", SOON, async || (count_attempts() == 1).then_some(())).await;
+
+    group.lose(0);
+
+    assert_eq!(rest(&mut client).await.unwrap_or_default(), "");
+    assert_eq!(group.ask(1, "put a 1").await, "ok");
+    assert_eq!(count_attempts(), 1);
+}
+
+#[tokio::test]
 async fn megabytes_pass_after_a_half_close_beside_a_client_that_does_not_read() {
     needs_fuse!();
     let (group, text) = (Group::new().up().await, "0123456789".repeat(1 << 20));

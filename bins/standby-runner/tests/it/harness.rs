@@ -126,6 +126,21 @@ impl Group {
         std::fs::remove_dir_all(self.dir.join(format!("state{machine}"))).unwrap();
     }
 
+    /// Kills these machines at one moment. Their runners will find that they have been rebooted.
+    pub(crate) fn cut_power(&mut self, machines: &[usize]) {
+        // None may live to see another one die.
+        machines.iter().for_each(|machine| self.runner(*machine).sigstop());
+
+        for &machine in machines {
+            self.runner(machine).kill9();
+            self.mark_as_rebooted(machine);
+        }
+    }
+
+    pub(crate) fn mark_as_rebooted(&self, machine: usize) {
+        self.edit_marks(machine, |marks| marks["boot"] = "an earlier boot".into());
+    }
+
     pub(crate) fn mount(&self, machine: usize) -> PathBuf {
         self.dir.join(format!("mount{machine}"))
     }

@@ -30,5 +30,6 @@ mod starting;
 mod status;
 mod stores;
 mod syncs;
+mod two_copies;
 mod unprotected;
 mod upgrade;

@@ -27,6 +27,11 @@ class Notes(socketserver.StreamRequestHandler):
                     Path(name).touch()
                     time.sleep(2)
                     answer = "done"
+                case ["append-and-hang", name]:
+                    with open(name, "a") as file:
+                        file.write("attempt\n")
+                    time.sleep(600)
+                    answer = "done"
                 case ["map", name]:
                     MAPPED.append(mmap.mmap(os.open(name, os.O_RDWR), 0))
                     answer = "ok"

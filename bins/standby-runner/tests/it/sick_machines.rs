@@ -61,6 +61,27 @@ async fn a_snapshot_of_a_running_machine_does_not_lead() {
 }
 
 #[tokio::test]
+async fn a_promotion_saves_the_data_from_a_last_primary_that_was_rolled_back_after_a_power_cut() {
+    needs_fuse!();
+    let mut group = Group::new().up().await;
+    assert_eq!(group.ask(0, "put a old").await, "ok");
+    shell(&group, "cp -a state0 snapshot");
+    assert_eq!(group.ask(0, "put a new").await, "ok");
+
+    group.cut_power(&[0, 1, 2]);
+    roll_back(&group, 0);
+    group.mark_as_rebooted(0);
+
+    group.done("promote --state-dir state1 --accept-loss").await;
+    (0..3).for_each(|machine| _ = group.start(machine));
+
+    group.whole().await;
+    for machine in 0..3 {
+        assert_eq!(std::fs::read_to_string(group.data(machine).join("a")).unwrap(), "new");
+    }
+}
+
+#[tokio::test]
 async fn a_clone_of_a_member_is_not_used_and_says_so() {
     needs_fuse!();
     let mut group = Group::new().up().await;
