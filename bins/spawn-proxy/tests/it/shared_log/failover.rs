@@ -118,7 +118,7 @@ async fn nothing_is_delivered_or_acknowledged_that_the_replica_lacks() {
 async fn lost_sequences_are_skipped_and_a_node_that_lacks_their_writes_is_out_of_sync() {
     let (mut server, mut nodes, dir) =
         (RedisServer::start().await, RecorderNode::start_many(2), TempDir::new());
-    let proxy = flags(&server).nodes(&nodes).settings(&dir, QUICK).start().await;
+    let mut proxy = flags(&server).nodes(&nodes).settings(&dir, QUICK).spawn().await;
     assert_eq!(proxy.put("/kept", "v").await.status, 200);
     proxy.caught_up().await;
     // What a replica would have that stopped here.
@@ -150,6 +150,9 @@ async fn lost_sequences_are_skipped_and_a_node_that_lacks_their_writes_is_out_of
     assert_eq!(queues[0]["state"], "flowing", "{queues:?}");
     assert_eq!(queues[1]["sync"]["reason"], "lost", "{queues:?}");
     assert!(get(proxy.api, "/metrics").await.text().contains("spawn_proxy_log_lost_total 3"));
+
+    let line = proxy.process.logs("Redis has lost acknowledged changes").await;
+    assert!(line.contains(r#""level":"ERROR""#) && line.contains(r#""lost":3,"first":2"#), "{line}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -55,6 +55,29 @@ fn a_kill_leaves_only_the_attempt_in_flight_in_doubt_and_a_power_cut_the_backlog
 }
 
 #[test]
+fn a_power_cut_repeats_a_bounded_number_of_writes_and_leaves_each_in_doubt() {
+    const MOST_REPEATED: usize = 16_384;
+    const BACKLOG: usize = MOST_REPEATED + 2000;
+
+    // In one segment, and with no write during the deliveries, only that bound causes a sync.
+    let options = |boot: &str| FileLogOptions { boot: boot.into(), ..FileLogOptions::new("/log") };
+    let disk = MemDisk::default();
+    let log = FileLog::open_on(Arc::new(disk.clone()), options("before"), None).unwrap();
+    wait(log.subscribe(&node("a"))).unwrap();
+    for _ in 0..BACKLOG {
+        append(&log, new_write("w", 1));
+    }
+
+    (1..=BACKLOG as u64).for_each(|sequence| deliver(&log, "a", sequence));
+    wait(log.write_records()).unwrap();
+
+    let log = FileLog::open_on(Arc::new(disk.synced_only()), options("after"), None).unwrap();
+    let repeated = sequences(&log, "a");
+    assert!((1..=MOST_REPEATED).contains(&repeated.len()), "{} writes are repeated", repeated.len());
+    assert_eq!(unjudged(&log, "a"), repeated);
+}
+
+#[test]
 fn evidence_and_references_survive_a_kill() {
     let disk = MemDisk::default();
     let log = with_writes(&disk, 1);

@@ -117,6 +117,17 @@ impl MemDisk {
         Self(Arc::new(Mutex::new(copy)))
     }
 
+    /// The disk after a power cut that has lost all that it may lose.
+    pub(super) fn synced_only(&self) -> Self {
+        let copy = self.killed();
+        {
+            let mut tree = copy.0.lock().unwrap();
+            tree.names = tree.durable_names.clone();
+            tree.contents.values_mut().for_each(|content| content.now = content.durable.clone());
+        }
+        copy
+    }
+
     /// The disk as a new process may find it after a power cut.
     pub(super) fn crashed(&self, dice: &mut Dice) -> Self {
         let copy = self.killed();
