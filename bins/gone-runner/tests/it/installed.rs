@@ -1,4 +1,4 @@
-//! What needs neither systemd nor Docker. `crates/deployed/tests/installed` has the rest.
+//! What needs neither systemd nor Docker. `crates/testing/deployed/tests/installed` has the rest.
 
 use testkit::TempDir;
 

@@ -7,7 +7,7 @@ use testkit::http::ask;
 use crate::harness::{Router, service};
 
 const GOLDEN: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/common/tests/data/keyrouter-0.2.json");
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/shared/common/tests/data/keyrouter-0.2.json");
 
 /// The node names in one step.
 fn names(step: &Value) -> Vec<String> {

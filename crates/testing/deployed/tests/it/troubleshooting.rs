@@ -10,7 +10,7 @@ use deployed::{blocks, files, read};
 const PAGE: &str = "docs/troubleshooting.md";
 
 /// Directories whose strings no daemon prints.
-const NOT_THE_PRODUCT: [&str; 3] = ["bins/demo", "crates/deployed", "crates/testkit"];
+const NOT_THE_PRODUCT: [&str; 3] = ["bins/demo", "crates/testing/deployed", "crates/testing/testkit"];
 
 /// A quotation needs one fragment of this length, because shorter ones would be found by chance.
 const SHORTEST_EVIDENCE: usize = 12;
@@ -50,7 +50,7 @@ fn fragments(quotation: &str) -> Vec<String> {
 
 /// Whether a Rust file, given by its path from the root, is compiled into a daemon.
 fn is_product_source(path: &Path) -> bool {
-    let is_in_src = path.iter().nth(2).is_some_and(|part| part == "src");
+    let is_in_src = path.iter().any(|part| part == "src");
     let is_test = path.iter().any(|part| part == "tests" || part == "tests.rs");
 
     is_in_src && !is_test && !NOT_THE_PRODUCT.iter().any(|directory| path.starts_with(directory))

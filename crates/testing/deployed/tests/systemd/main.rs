@@ -50,7 +50,7 @@ async fn the_package_installs_runs_and_leaves_nothing() {
     let made = package(programs[0].parent().unwrap(), &given);
     std::fs::rename(made, given.join("muster.deb")).unwrap();
     std::fs::copy(binary("demo", "demo"), given.join("demo")).unwrap();
-    let release = root().join("crates/deployed/tests/data/release");
+    let release = root().join("crates/testing/deployed/tests/data/release");
     assert!(Command::new("cp").arg("-r").arg(release).arg(&*given).status().unwrap().success());
     for (name, settings) in SETTINGS {
         given.write(format!("{name}.toml"), settings);

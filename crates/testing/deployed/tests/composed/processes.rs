@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
 use std::process::Command;
 
 use testkit::{
@@ -151,7 +150,7 @@ impl Builder {
     }
 
     fn runners(&mut self) {
-        let job = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/examples/job.sh");
+        let job = deployed::root().join("deploy/examples/job.sh");
         for (number, api) in (1..).zip(self.places.runners) {
             let name = format!("gone-runner-{number}");
             let (link, lock) = self.link(self.lock);

@@ -14,7 +14,7 @@ pub(crate) const CLIENT_V6: &str = "fd00::9";
 pub(crate) const STORE: &str = "etcd://10.0.0.1,10.0.0.2,10.0.0.3";
 
 const IMAGE: &str = "muster/installed-test";
-const FILES: &str = "crates/deployed/tests/installed";
+const FILES: &str = "crates/testing/deployed/tests/installed";
 const TEMPLATE: &str = "standby-runner@.service";
 const TIMEOUT: Duration = Duration::from_secs(180);
 const MACHINE_OPTIONS: &str = "--cgroupns private --device /dev/fuse --tmpfs /run:exec --volume /var/lib \

@@ -13,7 +13,7 @@ pub const DAEMONS: [&str; 6] =
 
 /// The root of the source tree.
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("crates/deployed lies in the root")
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("this crate lies in crates/testing")
 }
 
 /// Reads a file by its path from the root. Panics with the path if it cannot be read.

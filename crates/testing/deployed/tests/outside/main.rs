@@ -83,7 +83,7 @@ rm -rf "$CARGO_TARGET_DIR"
 mkdir "$CARGO_TARGET_DIR"
 cp -r --link "$BUILT" "$CARGO_TARGET_DIR/debug"
 rm -rf "$CARGO_TARGET_DIR"/debug/{.cargo-lock,incremental}
-for part in "$ROOT"/{bins,crates}/*; do
+for part in "$ROOT"/{bins,crates/*}/*; do
     rm -rf "$CARGO_TARGET_DIR/debug/.fingerprint/${part##*/}"-*
 done
 cargo() { command cargo "$1" --quiet --config profile.dev.package.tokio.opt-level=0 "${@:2}"; }

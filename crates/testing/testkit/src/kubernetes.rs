@@ -11,7 +11,7 @@ use crate::{EtcdServer, Pki, Process, Program, TempDir, eventually, free_port};
 
 const LIMIT: Duration = Duration::from_secs(180);
 const ADMINISTRATOR: &str = "the-test-s-administrator";
-const MANIFEST: &str = include_str!("../../../deploy/kubernetes/gone-runner.yaml");
+const MANIFEST: &str = include_str!("../../../../deploy/kubernetes/gone-runner.yaml");
 
 /// `kube-apiserver` with RBAC on its own etcd. The namespace `jobs` has what `deploy/kubernetes` describes.
 #[derive(Debug)]

@@ -15,7 +15,8 @@ const SOON: Duration = Duration::from_secs(30);
 
 /// A temporary copy of one directory of the stored state.
 fn stored(part: &str) -> TempDir {
-    let (folder, from) = (TempDir::new(), root().join("crates/deployed/tests/data/release").join(part));
+    let (folder, from) =
+        (TempDir::new(), root().join("crates/testing/deployed/tests/data/release").join(part));
     let copied = Command::new("cp").arg("-rT").arg(from).arg(&*folder).status().unwrap();
     assert!(copied.success());
     folder

@@ -30,9 +30,9 @@ fn profile_folder() -> PathBuf {
 
 fn sources(package: &str) -> PathBuf {
     let root =
-        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("crates/testkit lies in the root");
+        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("this crate lies in crates/testing");
     let daemon = root.join("bins").join(package).join("src");
-    if daemon.is_dir() { daemon } else { root.join("crates").join(package).join("src") }
+    if daemon.is_dir() { daemon } else { root.join("crates/testing").join(package).join("src") }
 }
 
 fn newest(folder: &Path) -> Option<SystemTime> {
