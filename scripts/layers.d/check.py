@@ -15,7 +15,7 @@ import modules
 # Dependencies point to a lower layer only.
 LAYERS = {
     # Tests of the whole tree, and of no crate: it depends on none, and none on it.
-    "deployed": 0,
+    "system-tests": 0,
     "common": 0,
     "http1": 0,
     "http-fetch": 0,
@@ -26,14 +26,14 @@ LAYERS = {
     "consul-client": 1,
     "etcd-gateway": 1,
     "redis-link": 1,
-    "redirect": 1,
+    "transparent-relay": 1,
     "replication": 1,
     "secret-tls": 1,
     "standby": 1,
     "supervise": 1,
     "daemon": 1,
     "gone": 2,
-    "installed": 2,
+    "managed-service": 2,
     "mirror": 2,
     "reception": 2,
     "cluster": 2,

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use daemon::settings::key;
 use daemon::{Failure, Start};
-use installed::Service;
+use managed_service::Service;
 
 use crate::config::Config;
 use crate::{keygen, once, run, send, status};

@@ -9,7 +9,7 @@ use gone::lease::Timing;
 use gone::lock::{Id, Lock};
 use gone::message::stdin::Form;
 use gone::message::{Encryption, HolderLimits};
-use installed::Service;
+use managed_service::Service;
 use runner::api::ApiConfig;
 use runner::health::HealthConfig;
 use runner::{command, lease, service};

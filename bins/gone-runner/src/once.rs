@@ -199,7 +199,7 @@ fn fixed_settings(once: &OnceConfig, release_timeout: Duration) -> ReloadableCon
 
 fn command(id: &Id, once: &OnceConfig) -> ChildCommand {
     ChildCommand {
-        launch: installed::job_launch(&once.command),
+        launch: managed_service::job_launch(&once.command),
         id: id.as_str().to_owned(),
         expiry: once.timing.expiry,
         grace: once.timing.grace,

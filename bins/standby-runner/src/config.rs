@@ -8,11 +8,11 @@ use daemon::Failure;
 use daemon::settings::{Address, Key, Problems, Values, key};
 use gone::lease::Timing;
 use gone::lock::{Id, Lock};
-use installed::Service;
-use redirect::ClientAddress;
+use managed_service::Service;
 use runner::api::ApiConfig;
 use runner::health::HealthConfig;
 use supervise::User;
+use transparent_relay::ClientAddress;
 
 use crate::layout::{Directory, Layout};
 use crate::peer::Keys;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use daemon::settings::{Problems, Values, key};
 use daemon::{Failure, Start};
-use installed::Service;
+use managed_service::Service;
 use standby_setup::{JoinOptions, SetupOptions};
 
 /// The subcommands of the installer.

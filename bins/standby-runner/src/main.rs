@@ -8,7 +8,7 @@ use standby_runner::settings::PROGRAM;
 fn main() -> ExitCode {
     // The guard, the driver and the watchdog are this program, started again. In their processes, these calls never return.
     supervise::enter();
-    installed::enter();
+    managed_service::enter();
     standby_runner::mount_watchdog::enter();
 
     // The installer's commands do not need the settings that all others do.

@@ -1,6 +1,6 @@
 //! What the machines of a group must have in common, or one of them would lose writes as the primary.
 
-use installed::Service;
+use managed_service::Service;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 

@@ -3,7 +3,7 @@
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use installed::Launch;
+use managed_service::Launch;
 use supervise::{Child, Error, Io, Spec};
 
 use super::messages::MessagePipes;

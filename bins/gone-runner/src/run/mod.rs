@@ -24,7 +24,7 @@ use daemon::{Failure, Start};
 use gone::message::stdin::Form;
 use gone::message::{Inbox, InboxOptions};
 use gone::{Keeper, Options};
-use installed::{Managed, Plan, Service};
+use managed_service::{Managed, Plan, Service};
 use runner::api::{Api, BoundApi, Routes};
 use runner::lease::check_expiry_conflict;
 use runner::service::Condition;
@@ -89,7 +89,8 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
 async fn take_over(id: String, run: &RunConfig) -> anyhow::Result<(Managed, watch::Receiver<Condition>)> {
     let service = run.service.clone();
     let managed = threads::blocking(move || {
-        Plan::new(&service, &installed::Options { owner: "gone", id: &id, ..Default::default() })?.install()
+        Plan::new(&service, &managed_service::Options { owner: "gone", id: &id, ..Default::default() })?
+            .install()
     });
     let managed = managed.await?;
 

@@ -1,4 +1,4 @@
-//! What needs neither systemd nor Docker. `crates/testing/deployed/tests/installed` has the rest.
+//! What needs neither systemd nor Docker. `crates/testing/system-tests/tests/installed` has the rest.
 
 use testkit::TempDir;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail, ensure};
 use daemon::Failure;
 use daemon::settings::{Values, key};
-use installed::{Options, Plan};
+use managed_service::{Options, Plan};
 use mirror::{LiveCopy, Tree};
 use standby::{Id, Position, Record};
 
@@ -103,7 +103,7 @@ fn plan_of_service(config: &Config, init: &InitConfig, is_live: bool) -> anyhow:
     };
     let plan = Plan::new(
         service,
-        &Options { owner: installed::STANDBY, id: config.id.as_str(), ..Options::default() },
+        &Options { owner: managed_service::STANDBY, id: config.id.as_str(), ..Options::default() },
     )?;
 
     let running = if is_live { Vec::new() } else { plan.running_parts()? };

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use anyhow::Context;
 use daemon::Failure;
 use daemon::settings::Address;
-use installed::{ContainerPort, Plan, Started, sockets};
-use redirect::{Attachment, ClientAddress, Container, Destination, PrivatePort, Rebinding};
+use managed_service::{ContainerPort, Plan, Started, sockets};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
+use transparent_relay::{Attachment, ClientAddress, Container, Destination, PrivatePort, Rebinding};
 
 use crate::port::{Port, loopback_addresses};
 

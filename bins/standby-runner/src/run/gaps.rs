@@ -5,7 +5,7 @@ use std::fmt;
 use std::mem::discriminant;
 use std::path::{Component, Path, PathBuf};
 
-use installed::{PublishedPort, Started, is_disposable};
+use managed_service::{PublishedPort, Started, is_disposable};
 
 use crate::config::Ignored;
 use crate::layout::Layout;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use installed::{Managed, Options, Plan};
+use managed_service::{Managed, Options, Plan};
 use runner::service::{Condition, Locate};
 use tokio::sync::watch;
 
@@ -35,7 +35,7 @@ pub(super) async fn take_over(config: &Config, run: &RunConfig) -> anyhow::Resul
 fn check_and_install(config: &Config, run: &RunConfig) -> anyhow::Result<(Managed, Entrances, Layout)> {
     let state_dir = config.state_dir()?;
     let options = Options {
-        owner: installed::STANDBY,
+        owner: managed_service::STANDBY,
         id: config.id.as_str(),
         kept_ports: run.ports.iter().filter_map(Port::kept).collect(),
         changes_user: config.user.as_ref().is_some_and(|user| user.uid != 0),

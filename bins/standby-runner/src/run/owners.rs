@@ -19,7 +19,7 @@ const MOST_OWNERS: usize = 32;
 const DYNAMIC_IDS: std::ops::RangeInclusive<u32> = 61184..=65519;
 
 pub(super) async fn keep_looking(node: Arc<Node>) {
-    if !matches!(node.run.service, installed::Service::Units(_)) {
+    if !matches!(node.run.service, managed_service::Service::Units(_)) {
         return;
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daemon::settings::Address;
-use installed::{Service, sockets};
+use managed_service::{Service, sockets};
 use rustix::process::geteuid;
 use supervise::User;
 use tokio::time::sleep;

@@ -19,7 +19,7 @@ impl Processes {
     pub(super) fn list(&self) -> Vec<i32> {
         match self {
             Self::Below(guard) => supervise::descendants_of(*guard),
-            Self::InCgroup(cgroup) => installed::pids_in_cgroup(cgroup),
+            Self::InCgroup(cgroup) => managed_service::pids_in_cgroup(cgroup),
         }
     }
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use mirror::{Journal, MountWatch, Source};
 use parking_lot::Mutex;
-use redirect::Attachment;
 use standby::{Hello, Id, LinkId};
 use supervise::Child;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
+use transparent_relay::Attachment;
 
 use super::entrances::Entrance;
 use super::gaps::Gap;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use installed::is_disposable;
-use installed::sockets::{self, Socket};
+use managed_service::is_disposable;
+use managed_service::sockets::{self, Socket};
 use tokio::time::{Instant, sleep};
 
 use super::closed_files::ClosedFiles;
@@ -39,7 +39,7 @@ pub(super) async fn watch(node: &Arc<Node>, service: &Service) -> Infallible {
 async fn keep_looking(node: &Arc<Node>, service: &Service) -> Infallible {
     let began = Instant::now();
     // In a container a link means something else than here. Its volumes are checked instead.
-    let mut has_searched_links = matches!(node.run.service, installed::Service::Compose(_));
+    let mut has_searched_links = matches!(node.run.service, managed_service::Service::Compose(_));
     loop {
         sleep(began.elapsed().clamp(FIRST_LOOK, LOOK_EVERY)).await;
         // The search reads every directory, so it runs once, and does not compete with a recovery.

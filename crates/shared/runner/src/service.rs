@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daemon::settings::{Problems, Values, key};
-use installed::{Findings, Inspector, Launch, Managed, Options, Plan, Service};
+use managed_service::{Findings, Inspector, Launch, Managed, Options, Plan, Service};
 use supervise::Spec;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -62,7 +62,7 @@ pub fn check(values: &Values, problems: &mut Problems, command_variable: &str) {
     let Some(service) = installed else { return command::check(values, problems, command_variable) };
     let key = if matches!(service, Service::Units(_)) { key!("unit") } else { key!("compose") };
 
-    let options = Options { owner: installed::STANDBY, id: "check", ..Options::default() };
+    let options = Options { owner: managed_service::STANDBY, id: "check", ..Options::default() };
     if let Err(error) = Plan::new(&service, &options) {
         problems.warn(values, key, format!("{error:#}"));
     }

@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use installed::sync_file_system;
+use managed_service::sync_file_system;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

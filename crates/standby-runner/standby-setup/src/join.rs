@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use installed::sockets;
+use managed_service::sockets;
 use tokio::time::{Instant, sleep};
 
 use crate::home::{Home, Role, write_durably};

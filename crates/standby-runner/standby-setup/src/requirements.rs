@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use indicatif::HumanBytes;
-use installed::{Description, Service, Tool};
-use redirect::{PrivatePort, Rebinding};
+use managed_service::{Description, Service, Tool};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use transparent_relay::{PrivatePort, Rebinding};
 
 use crate::accounts::{self, Account, Kind};
 use crate::home::settings_on_this_machine;
@@ -117,7 +117,7 @@ pub(crate) fn check_host(settings: &Settings) -> anyhow::Result<()> {
 
     let Some(port) = settings.port_numbers().next() else { return Ok(()) };
     let refusal = || format!("the runner could not pass clients to port {port}");
-    redirect::check_routing().with_context(refusal)?;
+    transparent_relay::check_routing().with_context(refusal)?;
     if matches!(settings.service(), Service::Units(_)) {
         let programs = PrivatePort::reserve(port).and_then(|private| Rebinding::load(port, &private));
         programs.with_context(refusal)?;

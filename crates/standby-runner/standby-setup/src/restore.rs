@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use installed::{Tool, sync_file_system};
+use managed_service::{Tool, sync_file_system};
 
 use crate::home::remove_tree;
 

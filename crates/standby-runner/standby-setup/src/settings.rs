@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use installed::Service;
+use managed_service::Service;
 use serde::Deserialize;
 use toml_edit::{Array, DocumentMut, Value, value};
 
@@ -184,7 +184,7 @@ impl Settings {
     }
 
     /// The service as the runner would run it. It fails if this machine cannot, and changes nothing.
-    pub(crate) fn plan(&self) -> anyhow::Result<installed::Plan> {
+    pub(crate) fn plan(&self) -> anyhow::Result<managed_service::Plan> {
         plan_of(self.id(), &self.service())
     }
 
@@ -213,8 +213,11 @@ impl Settings {
     }
 }
 
-pub(crate) fn plan_of(id: &str, service: &Service) -> anyhow::Result<installed::Plan> {
-    installed::Plan::new(service, &installed::Options { owner: installed::STANDBY, id, ..Default::default() })
+pub(crate) fn plan_of(id: &str, service: &Service) -> anyhow::Result<managed_service::Plan> {
+    managed_service::Plan::new(
+        service,
+        &managed_service::Options { owner: managed_service::STANDBY, id, ..Default::default() },
+    )
 }
 
 #[cfg(test)]

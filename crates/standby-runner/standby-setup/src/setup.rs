@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use indicatif::HumanBytes;
-use installed::Service;
+use managed_service::Service;
 
 use crate::certificates::Authority;
 use crate::home::{Home, Role, SECRET, settings_on_this_machine};

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use installed::{Description, is_disposable, sockets};
+use managed_service::{Description, is_disposable, sockets};
 
 /// A service's directory usually lies directly in one of these. The longer paths come first.
 const PARENTS: [&str; 9] =

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use installed::{Tool, sync_file_system};
+use managed_service::{Tool, sync_file_system};
 
 use crate::certificates::{AUTHORITY, CERTIFICATE, KEY};
 use crate::home::{Home, remove_tree, write_durably};

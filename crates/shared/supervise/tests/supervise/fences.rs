@@ -1,4 +1,4 @@
-//! A child with a fence. The part of a cgroup is tested on the machines of `crates/testing/deployed/tests/installed`.
+//! A child with a fence. The part of a cgroup is tested on the machines of `crates/testing/system-tests/tests/installed`.
 
 use std::time::Duration;
 
